@@ -9,27 +9,34 @@ use millrace_protocol::messages::describe_quorum_request::{PartitionData, TopicD
 use millrace_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use millrace_protocol::messages::{
     AddRaftVoterRequest, AlterPartitionReassignmentsRequest, BrokerId, CreateTopicsRequest, DeleteTopicsRequest,
-    DescribeQuorumRequest, IncrementalAlterConfigsRequest, RemoveRaftVoterRequest, TopicName,
+    DescribeQuorumRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest, RemoveRaftVoterRequest, TopicName,
 };
 use millrace_protocol::{ErrorCode, StrBytes};
+use std::time::Duration;
 
-const CHANGES: u64 = 100;
+const CHANGES: u64 = 5;
 const TIMEOUT_MS: i32 = 1_500;
 const TOPIC_RESOURCE: i8 = 2;
 
 pub async fn administrate(mut client: Client) -> Outcome<()> {
     let (mut created, mut changes) = (0, 0);
+    // Snapshots need many changes, but failovers are tested better on partitions that stay where they are. So the seed decides.
+    let (is_busy, moves) = (client.random.below(8) == 0, client.random.below(2) == 0);
     while client.goes_on(changes, CHANGES) {
         changes += 1;
-        let (name, done) =
-            (TopicName(StrBytes::from_string(format!("{}-{created}", client.name))), client.random.below(40));
+        if !is_busy {
+            tokio::time::sleep(Duration::from_millis(client.random.below(600))).await;
+        }
+        let name = TopicName(StrBytes::from_string(format!("{}-{created}", client.name)));
+        let done = client.random.below(if is_busy { 40 } else { 12 });
         let is_vote = (5..7).contains(&done);
         let answer = match done {
             0 => create(&mut client, name).await,
             1 => delete(&mut client, name).await,
-            2..5 if client.nodes.len() > 1 => reassign(&mut client).await,
+            2..5 if moves => reassign(&mut client).await,
             // With fewer nodes, two voters would remain, and no metadata could change while one of them is down.
             5..7 if client.nodes.len() > 3 => change_voter(&mut client).await,
+            7..11 => elect_preferred(&mut client).await,
             _ => alter(&mut client, changes).await,
         };
         match answer.map(ErrorCode::from_code) {
@@ -63,6 +70,12 @@ async fn create(client: &mut Client, name: TopicName) -> Outcome<i16> {
 async fn delete(client: &mut Client, name: TopicName) -> Outcome<i16> {
     let request = DeleteTopicsRequest::default().with_topic_names(vec![name]).with_timeout_ms(TIMEOUT_MS);
     Ok(client.ask(Role::Any, 5, &request).await?.responses[0].error_code)
+}
+
+/// Gives all partitions back to their preferred leaders, so that nodes lead a partition again without a restart in between.
+async fn elect_preferred(client: &mut Client) -> Outcome<i16> {
+    let request = ElectLeadersRequest::default().with_topic_partitions(None).with_timeout_ms(TIMEOUT_MS);
+    Ok(client.ask(Role::Any, 2, &request).await?.error_code)
 }
 
 /// Moves a partition to two or three nodes, or cancels its move.

@@ -3,7 +3,6 @@
 use crate::groups::GROUP;
 use crate::history::History;
 use crate::network::{Network, SimStream};
-use crate::node::TOPIC;
 use crate::seeded::Seeded;
 use millrace::peer::Peer;
 use millrace_model::{Batch, Timestamp};
@@ -51,9 +50,12 @@ pub struct Client {
     pub address: IpAddr,
     /// The bootstrap addresses.
     pub nodes: Vec<SocketAddr>,
+    pub topic: &'static str,
     pub partitions: i32,
     /// The partition to which the client produces, if it uses only one.
     pub partition: i32,
+    /// The longest time between two pieces of work.
+    pub pace_ms: u64,
     /// True until the last fault has ended.
     pub is_disturbed: Arc<AtomicBool>,
     /// True if the client can read records that are not synced yet. They can be lost with the power.
@@ -64,6 +66,10 @@ pub struct Client {
 }
 
 impl Client {
+    pub fn topic(&self) -> TopicName {
+        TopicName(StrBytes::from_static_str(self.topic))
+    }
+
     pub fn note(&self, line: impl AsRef<str>) {
         self.history.note(format!("{}: {}", self.name, line.as_ref()));
     }
@@ -119,11 +125,11 @@ impl Client {
 
     /// Requests the address of a role from any node.
     async fn find(&mut self, role: Role) -> Outcome<SocketAddr> {
-        let any = self.nodes[usize::try_from(self.random.below(self.nodes.len() as u64)).unwrap()];
+        let any = self.random.one_of(&self.nodes);
         let (host, port) = match role {
             Role::Any => return Ok(any),
             Role::Leader(index) => {
-                let wanted = MetadataRequestTopic::default().with_name(Some(topic()));
+                let wanted = MetadataRequestTopic::default().with_name(Some(self.topic()));
                 let request =
                     MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(false);
                 let answer = self.exchange(any, 12, &request).await?;
@@ -147,13 +153,14 @@ impl Client {
         Ok(SocketAddr::new(host.parse().unwrap(), u16::try_from(port).unwrap()))
     }
 
+    /// Waits before a retry.
     pub async fn pause(&self) {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(PAUSE + Duration::from_millis(self.random.below(self.pace_ms))).await;
     }
 
-    /// Waits up to 60 ms. The seed determines the time.
+    /// Waits before the next piece of work.
     pub async fn idle(&self) {
-        tokio::time::sleep(Duration::from_millis(self.random.below(60))).await;
+        tokio::time::sleep(Duration::from_millis(self.random.below(self.pace_ms))).await;
     }
 
     /// Produces a batch. Returns its offset and the error code.
@@ -165,7 +172,7 @@ impl Client {
         batch: &Batch,
     ) -> Outcome<(i64, i16)> {
         let data = PartitionProduceData::default().with_index(index).with_records(Some(batch.bytes().clone()));
-        let topic = TopicProduceData::default().with_name(topic()).with_partition_data(vec![data]);
+        let topic = TopicProduceData::default().with_name(self.topic()).with_partition_data(vec![data]);
         let request = ProduceRequest::default()
             .with_transactional_id(transactional_id)
             .with_acks(-1)
@@ -196,7 +203,7 @@ impl Client {
             .with_max_bytes(1 << 20)
             .with_session_epoch(-1)
             .with_isolation_level(isolation)
-            .with_topics(vec![FetchTopic::default().with_topic(topic()).with_partitions(vec![partition])]);
+            .with_topics(vec![FetchTopic::default().with_topic(self.topic()).with_partitions(vec![partition])]);
         let mut answer: FetchResponse = self.ask(Role::Leader(index), FETCH, &request).await?;
         let partition = answer.responses.remove(0).partitions.remove(0);
         match partition.error_code {
@@ -214,7 +221,7 @@ impl Client {
             .with_partition_index(index)
             .with_current_leader_epoch(-1)
             .with_timestamp(-1);
-        let topic = ListOffsetsTopic::default().with_name(topic()).with_partitions(vec![partition]);
+        let topic = ListOffsetsTopic::default().with_name(self.topic()).with_partitions(vec![partition]);
         let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
         let answer = self.ask(Role::Leader(index), 7, &request).await?;
         let partition = &answer.topics[0].partitions[0];
@@ -226,10 +233,6 @@ impl Client {
             }
         }
     }
-}
-
-fn topic() -> TopicName {
-    TopicName(StrBytes::from_static_str(TOPIC))
 }
 
 /// The timestamp of all records.

@@ -21,6 +21,10 @@ pub const FAULTS: u32 = 6;
 pub enum Fault {
     /// One node or all nodes stop in the middle of a disk operation, and start again.
     Crash,
+    /// A node shuts down in order, and starts again. Its machine may be switched off in between.
+    Shutdown,
+    /// Connections of a node are reset.
+    Reset,
     /// All machines lose power. Every batch is then synced before its acknowledgement.
     PowerLoss,
     /// The disk of a node is full.
@@ -35,6 +39,13 @@ pub enum Fault {
     Pause,
     /// The wall clock of a node is wrong.
     WrongClock,
+}
+
+impl Fault {
+    /// Returns true if the fault has had its effect when its nodes are down.
+    pub const fn stops(self) -> bool {
+        matches!(self, Self::Crash | Self::PowerLoss | Self::Shutdown)
+    }
 }
 
 /// A current fault.
@@ -84,6 +95,11 @@ impl Schedule {
         self.ended == FAULTS
     }
 
+    /// Lets the next fault begin now. No fault may be active.
+    pub fn hurry(&mut self) {
+        self.next_ms = 0;
+    }
+
     /// Returns the change that is due. `harmed` is true if the current fault has had an effect.
     pub fn turn(&mut self, time: &Time, harmed: bool) -> Option<Turn> {
         if time.ms() < self.next_ms {
@@ -101,7 +117,9 @@ impl Schedule {
             return None;
         }
         self.begun += 1;
-        self.next_ms = time.ms() + 10 + self.random.below(self.longest_ms);
+        // Short faults end while the cluster still reacts to them.
+        let longest_ms = self.longest_ms / self.random.one_of(&[1, 1, 5, 25]);
+        self.next_ms = time.ms() + 10 + self.random.below(longest_ms);
         Some(Turn::Begin)
     }
 }
@@ -180,7 +198,7 @@ pub struct Hardware {
     time: Time,
     pub clock_error_ms: Arc<AtomicI64>,
     pub disk_delay_ms: Arc<AtomicU64>,
-    /// The number of times that a wrong clock was read or a job was delayed.
+    /// The number of times that a wrong clock was read, a job was delayed or a connection was reset.
     pub harm: Arc<AtomicU64>,
 }
 

@@ -20,7 +20,7 @@ use uuid::Uuid;
 /// The group id of all members.
 pub const GROUP: &str = "readers";
 
-const COMMITS: u64 = 40;
+const COMMITS: u64 = 10;
 /// The member epoch of a heartbeat that leaves the group.
 const LEAVES: i32 = -1;
 

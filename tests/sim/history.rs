@@ -30,3 +30,15 @@ impl History {
         }
     }
 }
+
+/// Takes log lines, one with each call.
+impl Write for History {
+    fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
+        self.note(String::from_utf8_lossy(line).trim_end());
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}

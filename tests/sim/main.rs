@@ -3,6 +3,8 @@
 //! A run has one node with a plugin, or a cluster, and several clients, on a simulated network and simulated disks.
 //! Each process runs one seed: tokio numbers its tasks and seeds its random generator with counters of the process, so
 //! a second run in the same process would be different. `sim/seeds.rs` runs many seeds.
+//!
+//! With `MILLRACE_LOG=millrace=info`, the history includes the log lines of the nodes.
 
 #![expect(
     clippy::unwrap_used,
@@ -12,6 +14,7 @@
 )]
 
 mod admin;
+mod cleaning;
 mod client;
 mod copies;
 mod faults;
@@ -45,6 +48,11 @@ fn main() -> ExitCode {
     let panicked = watch_for_panics();
     let world = World::new(scenario, seed);
     let history = world.history();
+    if let Ok(filter) = std::env::var("MILLRACE_LOG") {
+        let history = history.clone();
+        let log = tracing_subscriber::fmt().with_env_filter(filter).without_time().with_ansi(false);
+        log.with_writer(move || history.clone()).init();
+    }
     let outcome = std::panic::catch_unwind(AssertUnwindSafe(|| world.run()));
     history.print();
     match outcome {

@@ -201,6 +201,24 @@ impl Network {
         });
     }
 
+    /// Resets about half of the connections of a machine, as a firewall does that has forgotten them. Bytes that are under way are lost.
+    /// Returns the number of these connections.
+    pub fn reset(&self, machine: IpAddr) -> u64 {
+        self.act(|state| {
+            let is_hit = |Connection { ends }: &Connection| {
+                ends.iter().all(|end| end.open)
+                    && ends.iter().any(|end| end.address.ip() == machine)
+                    && state.random.below(2) == 0
+            };
+            let ids: Vec<u64> = state.connections.iter().filter(|(_, it)| is_hit(it)).map(|(id, _)| *id).collect();
+            for (id, at) in ids.iter().flat_map(|id| [(*id, 0), (*id, 1)]) {
+                state.end(id, at).coming.clear();
+                state.send(id, at, Segment::Reset);
+            }
+            ids.len() as u64
+        })
+    }
+
     /// Restores the power of a machine.
     pub fn power_on(&self, machine: IpAddr) {
         self.lock().without_power.remove(&machine);
@@ -356,6 +374,7 @@ impl State {
         }
         match segment {
             Segment::Syn => end.established = true,
+            Segment::Data(_) if end.reset => {}
             Segment::Data(bytes) => end.arrived.put(bytes),
             Segment::Fin => end.ended = true,
             Segment::Reset => end.reset = true,

@@ -1,5 +1,6 @@
 //! The nodes, each on its own simulated machine.
 
+use crate::cleaning::{CLEANED, CONFIGS};
 use crate::copies::{CONDITION, COPIES};
 use crate::faults::{Hardware, PlannedStop};
 use crate::history::History;
@@ -15,11 +16,11 @@ use millrace::partition::Partitions;
 use millrace_plugin_host::{Compiler, InlineThreads, Interruption};
 use millrace_storage::io::sim::{Crash, SimDisk};
 use std::fmt::Write;
-use std::future::pending;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// The topic to which clients produce.
 pub const TOPIC: &str = "cards";
@@ -71,6 +72,8 @@ impl Setup {
                 "\"min.insync.replicas\" = 2\n\"broker.session.timeout.ms\" = 3000\n\"replica.lag.time.max.ms\" = 4000\n\
                  \"group.consumer.min.session.timeout.ms\" = 3000\n\"group.consumer.session.timeout.ms\" = 3000\n\
                  \"group.consumer.min.heartbeat.interval.ms\" = 500\n\"group.consumer.heartbeat.interval.ms\" = 500\n\
+                 \"log.cleaner.backoff.ms\" = 1000\n\"log.retention.check.interval.ms\" = 2000\n\
+                 \"log.flush.offset.checkpoint.interval.ms\" = 5000\n\
                  \"offsets.topic.num.partitions\" = 2\n\"transaction.state.log.num.partitions\" = 2\n",
             );
         }
@@ -87,6 +90,12 @@ impl Setup {
             text.push_str("\n[topic.config]\n\"flush.messages\" = 1\n");
         }
         let mut files = Vec::new();
+        if self.nodes > 1 {
+            let text = format!(
+                "[topic]\nname = \"{CLEANED}\"\npartitions = 1\nreplication-factor = 3\n[topic.config]\n{CONFIGS}"
+            );
+            files.push(SourceFile { file: "accounts.toml".to_owned(), text });
+        }
         if self.copies {
             let plugin = format!(
                 "\n[[plugin]]\nuse = \"filter-fields@1\"\nstage = \"follow\"\noutputs = [\"{COPIES}\"]\n\
@@ -107,6 +116,7 @@ impl Setup {
 pub struct View {
     pub cluster: ClusterHandle,
     pub partitions: Partitions,
+    pub disk: SimDisk,
 }
 
 /// A machine with its disk, and the node on it if one is running.
@@ -117,6 +127,8 @@ pub struct Server {
     pub disk: SimDisk,
     pub hardware: Hardware,
     pub planned_stop: PlannedStop,
+    /// True from the request for a shutdown until the machine has stopped.
+    pub shutdown: watch::Sender<bool>,
     machine: Option<Machine>,
     view: Arc<Mutex<Option<View>>>,
     start_at_ms: Option<u64>,
@@ -131,6 +143,7 @@ impl Server {
             random,
             hardware,
             planned_stop: PlannedStop::none(),
+            shutdown: watch::Sender::new(false),
             machine: None,
             view: Arc::default(),
             start_at_ms: None,
@@ -157,7 +170,7 @@ impl Server {
 
     /// Returns true if the machine has stopped, or if a stop is planned.
     pub fn is_stopping_or_down(&self) -> bool {
-        self.planned_stop.is_set() || self.is_down()
+        self.planned_stop.is_set() || *self.shutdown.borrow() || self.is_down()
     }
 
     pub fn start(&mut self) {
@@ -172,6 +185,7 @@ impl Server {
             hardware: self.hardware.clone(),
             random: self.random.branch(),
             view: Arc::clone(&self.view),
+            shutdown: self.shutdown.subscribe(),
         };
         self.machine = Some(Machine::start(start.serve()));
     }
@@ -194,13 +208,15 @@ impl Server {
             let reason = machine.outcome();
             self.note(&format!("the node ended: {reason:?}"));
             // A supervisor would restart the process. Only a failed disk operation may end it.
-            if self.disk.damage().failed_operations == 0 {
+            if reason.is_err() && self.disk.damage().failed_operations == 0 {
                 return Err(format!("node {} ended: {reason:?}", self.number));
             }
             self.setup.network.stop(self.address(), Stop::Process);
             self.view.lock().unwrap().take();
-            self.disk = self.disk.restart(Crash::Process);
-            self.start_at_ms = Some(now_ms + PAUSE_MS);
+            // A node that has shut down in order has nothing to lose with its power.
+            let is_switched_off = reason.is_ok() && self.random.below(2) == 0;
+            self.disk = self.disk.restart(if is_switched_off { Crash::Power } else { Crash::Process });
+            self.start_at_ms = (!self.shutdown.send_replace(false)).then_some(now_ms + PAUSE_MS);
         } else {
             self.machine = Some(machine);
         }
@@ -223,12 +239,13 @@ struct Start {
     hardware: Hardware,
     random: Seeded,
     view: Arc<Mutex<Option<View>>>,
+    shutdown: watch::Receiver<bool>,
 }
 
 impl Start {
     /// Runs a node until its machine stops.
     async fn serve(self) -> Result<(), String> {
-        let Self { setup, number, disk, hardware, random, view } = self;
+        let Self { setup, number, disk, hardware, random, view, mut shutdown } = self;
         let overrides = Overrides { data_dir: Some("/data".into()), ..Overrides::default() };
         let text = setup.node_file(number);
         let options = NodeOptions::from_text(Some(("node.toml", text.as_str(), "/".as_ref())), &overrides)
@@ -237,7 +254,7 @@ impl Start {
         let seams = Seams {
             clock: Arc::new(hardware.clone()),
             random: Arc::new(random),
-            disk: Arc::new(disk),
+            disk: Arc::new(disk.clone()),
             offload: Arc::new(hardware),
             dial: Arc::new(Uplink { network: network.clone(), machine }),
             guests: Arc::new(InlineThreads),
@@ -253,7 +270,8 @@ impl Start {
             nodes: (setup.nodes > 1).then(|| listen(PORTS[1])),
         };
         let node = Node::start_on(&options, seams, listeners).await.map_err(|error| error.to_string())?;
-        *view.lock().unwrap() = Some(View { cluster: node.cluster().clone(), partitions: node.partitions().clone() });
+        *view.lock().unwrap() =
+            Some(View { cluster: node.cluster().clone(), partitions: node.partitions().clone(), disk });
         // The replicas of the topic need all brokers.
         let mut images = node.cluster().watch();
         drop(images.wait_for(|image| image.brokers().len() == usize::from(setup.nodes)).await);
@@ -270,9 +288,9 @@ impl Start {
             tokio::time::sleep(Duration::from_millis(PAUSE_MS)).await;
         }
         setup.history.note(format!("{machine}: the node serves"));
-        pending::<()>().await;
-        drop(node);
-        Ok(())
+        drop(shutdown.wait_for(|is_due| *is_due).await);
+        view.lock().unwrap().take();
+        node.shutdown().await.map_err(|error| error.to_string())
     }
 }
 

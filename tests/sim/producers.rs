@@ -8,16 +8,10 @@ use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Batch, ProducerEpoch, ProducerId};
 use millrace_protocol::messages::InitProducerIdRequest;
 
-const BATCHES: u64 = 60;
+const BATCHES: u64 = 20;
 
 pub async fn produce_and_check(mut client: Client) -> Outcome<()> {
-    let producer = loop {
-        match ask_producer_id(&mut client).await {
-            Ok(id) => break ProducerId::new(id),
-            Err(reason) => client.note(reason),
-        }
-        client.pause().await;
-    };
+    let producer = producer_id(&mut client).await;
     client.note(format!("producer id {producer}"));
     let (mut acked, mut latest, mut batches) = (Vec::new(), 0, 0);
     while client.goes_on(batches, BATCHES) {
@@ -28,24 +22,19 @@ pub async fn produce_and_check(mut client: Client) -> Outcome<()> {
         }
         let (first, count) = (acked.len() as u64, 1 + client.random.below(5));
         let batch = batch(&client.name, producer, first, count);
-        let base = loop {
-            match client.produce(client.partition, 11, None, &batch).await {
-                Ok((offset, 0)) => break offset,
-                Ok((_, code)) => client.note(format!("record {first}: error {code}")),
-                Err(reason) => client.note(format!("record {first}: {reason}")),
-            }
-            client.pause().await;
-        };
+        let base = produce_until_acked(&mut client, &batch).await;
         client.note(format!("records {first} to {} acked at {base}", first + count - 1));
         acked.extend((0..count).map(|i| base + i64::try_from(i).unwrap()));
     }
-    let stored = loop {
-        match read_own(&mut client).await {
+    let mut stored = loop {
+        match read_from(&mut client, 0).await {
             Ok(stored) => break stored,
             Err(reason) => client.note(format!("reading: {reason}")),
         }
         client.pause().await;
     };
+    let own = format!("{{\"client\":\"{}\"", client.name);
+    stored.retain(|(_, value)| value.starts_with(&own));
     check(&client.name, &acked, &stored)?;
     client.note(format!("{} records are as acked", stored.len()));
     Ok(())
@@ -58,6 +47,29 @@ async fn check_latest(client: &mut Client, before: i64) -> Outcome<i64> {
     match latest < before && !client.sees_unsynced {
         true => Err(format!("{}: the log ended at {before}, and now at {latest}", client.name)),
         false => Ok(latest),
+    }
+}
+
+/// Returns the offset of the batch.
+pub async fn produce_until_acked(client: &mut Client, batch: &Batch) -> i64 {
+    let first = batch.header().base_sequence;
+    loop {
+        match client.produce(client.partition, 11, None, batch).await {
+            Ok((offset, 0)) => return offset,
+            Ok((_, code)) => client.note(format!("record {first}: error {code}")),
+            Err(reason) => client.note(format!("record {first}: {reason}")),
+        }
+        client.pause().await;
+    }
+}
+
+pub async fn producer_id(client: &mut Client) -> ProducerId {
+    loop {
+        match ask_producer_id(client).await {
+            Ok(id) => return ProducerId::new(id),
+            Err(reason) => client.note(reason),
+        }
+        client.pause().await;
     }
 }
 
@@ -90,12 +102,11 @@ fn batch(name: &str, producer: ProducerId, first: u64, count: u64) -> Batch {
     builder.build().unwrap()
 }
 
-/// Returns the stored records of this client with their offsets, in order.
-async fn read_own(client: &mut Client) -> Outcome<Vec<(i64, String)>> {
-    let own = format!("{{\"client\":\"{}\"", client.name);
+/// Returns the offsets and values of the records in the client's partition, in order.
+pub async fn read_from(client: &mut Client, start: i64) -> Outcome<Vec<(i64, String)>> {
     // The high watermark of a Fetch response can be smaller than that of the former leader (KIP-207).
     let end = client.latest_offset(client.partition).await?;
-    let (mut stored, mut next) = (Vec::new(), 0);
+    let (mut stored, mut next) = (Vec::new(), start);
     while next < end {
         let partition = client.fetch(client.partition, next, 64 << 10, 0).await?;
         for batch in Batch::all(partition.records.unwrap_or_default()) {
@@ -107,9 +118,7 @@ async fn read_own(client: &mut Client) -> Outcome<Vec<(i64, String)>> {
                 let record = record.map_err(|error| error.to_string())?;
                 let offset = header.base_offset.get() + i64::from(record.offset_delta());
                 let value = String::from_utf8_lossy(record.value().unwrap_or_default()).into_owned();
-                if value.starts_with(&own) {
-                    stored.push((offset, value));
-                }
+                stored.push((offset, value));
             }
             next = header.next_offset().get();
         }

@@ -5,12 +5,17 @@
 //! - A partition has one leader at each leader epoch.
 //! - Committed records remain. Every new leader has all batches below the highest high watermark that any leader has
 //!   had, byte for byte.
+//! - Every replica that the controller may elect reaches that high watermark, also if it is never elected.
+//! - A node's vote is on its disk before the node acts on it.
 
+use crate::cleaning::CLEANED;
 use crate::client::Outcome;
 use crate::node::View;
 use millrace::partition::PartitionHandle;
+use millrace_metadata::Image;
 use millrace_model::{Batch, LeaderEpoch, NodeId, Offset, TopicPartition};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The most bytes in one read.
 const READ: u32 = 1 << 20;
@@ -21,6 +26,12 @@ pub struct Referee {
     images: BTreeMap<u64, u32>,
     /// The index of each node's metadata at the last check.
     seen: BTreeMap<NodeId, u64>,
+    /// The newest metadata that any node has had.
+    newest: Arc<Image>,
+    /// The term of each node's vote at the last check.
+    terms: BTreeMap<NodeId, u64>,
+    /// The node that has last voted or begun to lead a partition.
+    pub in_transition: Option<NodeId>,
     leaders: BTreeMap<(TopicPartition, LeaderEpoch), NodeId>,
     /// The high watermark of each replica at the last check.
     watermarks: BTreeMap<(TopicPartition, NodeId), Offset>,
@@ -36,6 +47,8 @@ struct Committed {
     batches: BTreeMap<Offset, u32>,
     /// The highest high watermark at each leader epoch.
     ends: BTreeMap<LeaderEpoch, Offset>,
+    /// The highest high watermark of a leader. That of a follower can depend on metadata that no check has seen yet.
+    end: Option<Offset>,
 }
 
 impl Committed {
@@ -46,7 +59,12 @@ impl Committed {
 }
 
 impl Referee {
-    pub fn watch(&mut self, view: &View) -> Outcome<()> {
+    pub fn watch(&mut self, views: &[View]) -> Outcome<()> {
+        views.iter().try_for_each(|view| self.watch_metadata(view))?;
+        views.iter().try_for_each(|view| self.watch_partitions(view))
+    }
+
+    fn watch_metadata(&mut self, view: &View) -> Outcome<()> {
         let (image, node) = (view.cluster.image(), view.cluster.node_id());
         let index = image.index();
         if self.seen.insert(node, index) != Some(index) {
@@ -55,12 +73,29 @@ impl Referee {
                 return Err(format!("node {node} has other metadata than another node at index {index}"));
             }
         }
+        if index > self.newest.index() {
+            self.newest = image;
+        }
+        let term = view.cluster.term();
+        if self.terms.insert(node, term) < Some(term) {
+            self.in_transition = Some(node);
+            let journal = view.disk.synced("/data/cluster/journal".as_ref()).unwrap_or_default();
+            if !String::from_utf8_lossy(&journal).contains(&format!("\"term\":{term},")) {
+                return Err(format!("node {node} has voted in term {term}, and would forget that with its power"));
+            }
+        }
+        Ok(())
+    }
+
+    fn watch_partitions(&mut self, view: &View) -> Outcome<()> {
+        let node = view.cluster.node_id();
         for partition in view.partitions.all() {
             let (id, assignment) = (partition.id(), partition.assignment());
             let epoch = assignment.leader_epoch;
             if assignment.is_leader() {
                 match self.leaders.insert((id, epoch), node) {
                     None => {
+                        self.in_transition = Some(node);
                         let end = self.committed.get(&id).map_or(Offset::ZERO, |it| it.end_before(epoch));
                         self.check(&partition, node, end)?;
                     }
@@ -74,8 +109,24 @@ impl Referee {
                 }
             }
             self.watch_commits(&partition, node, epoch)?;
+            self.check_candidate(&partition, node)?;
         }
         Ok(())
+    }
+
+    /// Checks that the controller cannot elect a replica that lacks committed records.
+    fn check_candidate(&self, partition: &PartitionHandle, node: NodeId) -> Outcome<()> {
+        let end = partition.reader().end_offset();
+        let Some(committed) = self.committed.get(&partition.id()).and_then(|it| it.end).filter(|it| end < *it) else {
+            return Ok(());
+        };
+        match self.newest.partition(partition.id()) {
+            Some((_, known)) if known.isr.contains(&node) || known.elr.contains(&node) => Err(format!(
+                "{}: node {node} can be elected and ends at {end}, but {committed} was committed",
+                name(partition)
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// Compares the batches that a replica has committed since the last check with those of the other replicas.
@@ -94,6 +145,9 @@ impl Referee {
         }
         let end = committed.ends.entry(epoch).or_insert(upto);
         *end = upto.max(*end);
+        if partition.assignment().is_leader() {
+            committed.end = committed.end.max(Some(upto));
+        }
         Ok(())
     }
 
@@ -170,7 +224,8 @@ fn name(partition: &PartitionHandle) -> String {
 /// Returns the checksums of the stored batches by their base offsets.
 fn batches(partition: &PartitionHandle, from: Offset, upto: Offset) -> Outcome<BTreeMap<Offset, u32>> {
     let (mut found, mut next) = (BTreeMap::new(), from.max(partition.log_start()));
-    while next < upto {
+    // Each replica is cleaned at its own times. The client of this topic checks its records.
+    while next < upto && **partition.topic() != *CLEANED {
         let read = partition.reader().read(next, upto, READ, true).map_err(|error| error.to_string())?;
         let bytes = read.to_bytes().map_err(|error| error.to_string())?;
         if bytes.is_empty() {

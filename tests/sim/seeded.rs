@@ -29,6 +29,10 @@ impl Seeded {
     pub fn below(&self, limit: u64) -> u64 {
         self.next() % limit
     }
+
+    pub fn one_of<T: Copy>(&self, all: &[T]) -> T {
+        all[usize::try_from(self.below(all.len() as u64)).unwrap()]
+    }
 }
 
 impl Random for Seeded {

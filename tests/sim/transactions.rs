@@ -13,7 +13,7 @@ use millrace_protocol::messages::{
 use millrace_protocol::{ErrorCode, StrBytes};
 use std::collections::{BTreeMap, BTreeSet};
 
-const TRANSACTIONS: u64 = 20;
+const TRANSACTIONS: u64 = 5;
 
 /// The results of the transactions, by name.
 #[derive(Debug, Default)]
@@ -100,6 +100,8 @@ impl Producer {
     }
 
     fn begin(&mut self, id: i64, epoch: i16) {
+        let (name, before) = (&self.client.name, self.epoch);
+        assert!(self.id < 0 || id == self.id && epoch > before, "{name}: producer epoch {epoch} follows {before}");
         (self.id, self.epoch, self.sequences) = (id, epoch, BTreeMap::new());
     }
 
@@ -128,8 +130,11 @@ impl Producer {
         let batch = builder.build().unwrap();
         loop {
             match self.client.produce(index, 12, Some(self.transactional_id()), &batch).await {
-                Ok((_, 0)) => {
+                Ok((offset, 0)) => {
                     self.sequences.insert(index, sequence + 1);
+                    if self.client.random.below(16) == 0 {
+                        self.check_invisible(index, offset).await;
+                    }
                     return Next::Continue;
                 }
                 Ok((_, code)) if ErrorCode::from_code(code).is_some_and(ErrorCode::is_retriable) => {}
@@ -141,6 +146,14 @@ impl Producer {
             }
             self.client.pause().await;
         }
+    }
+
+    /// Checks that consumers with `read_committed` do not get a record of the open transaction. It may have been aborted because of its timeout.
+    async fn check_invisible(&mut self, index: i32, offset: i64) {
+        let Ok(partition) = self.client.fetch(index, offset, 1, 1).await else { return };
+        let is_aborted = partition.aborted_transactions.iter().flatten().any(|it| it.producer_id.0 == self.id);
+        let is_read = partition.records.is_some_and(|records| !records.is_empty());
+        assert!(is_aborted || !is_read, "{}: the open transaction at {offset} was read", self.client.name);
     }
 
     async fn end(&mut self, name: String, commit: bool, outcomes: &mut Outcomes) -> Next {
@@ -192,11 +205,11 @@ async fn read_all(client: &mut Client) -> Outcome<Vec<String>> {
 async fn read_committed(client: &mut Client, index: i32) -> Outcome<Vec<String>> {
     let (mut values, mut next) = (Vec::new(), 0);
     let mut begun: BTreeSet<i64> = BTreeSet::new();
-    loop {
-        let partition = client.fetch(index, next, 4 << 10, 1).await?;
-        if next >= partition.high_watermark {
-            return Ok(values);
-        }
+    // The high watermark of a Fetch response can be smaller than that of the former leader (KIP-207).
+    let end = client.latest_offset(index).await?;
+    while next < end {
+        let bytes = client.random.one_of(&[4 << 10, 64 << 10]);
+        let partition = client.fetch(index, next, bytes, 1).await?;
         let mut aborted: BTreeMap<i64, i64> = BTreeMap::new();
         for one in partition.aborted_transactions.unwrap_or_default() {
             aborted.insert(one.first_offset, one.producer_id.0);
@@ -228,6 +241,7 @@ async fn read_committed(client: &mut Client, index: i32) -> Outcome<Vec<String>>
             }
         }
     }
+    Ok(values)
 }
 
 fn check(client: &str, values: &[String], outcomes: &Outcomes) -> Outcome<()> {

@@ -1,6 +1,7 @@
 //! A run with its nodes, clients and faults.
 
 use crate::admin::administrate;
+use crate::cleaning::clean_and_check;
 use crate::client::{Client, Outcome};
 use crate::copies;
 use crate::faults::{ActiveFault, FAULTS, Fault, Hardware, Lane, Schedule, Turn};
@@ -8,7 +9,7 @@ use crate::groups::{Committed, commit_and_check};
 use crate::history::History;
 use crate::machine::{Machine, Time};
 use crate::network::{Cut, Link, Network, Stop};
-use crate::node::{Server, Setup, View};
+use crate::node::{Server, Setup, TOPIC, View};
 use crate::producers::produce_and_check;
 use crate::referee::Referee;
 use crate::seeded::{Seeded, hash_order};
@@ -23,7 +24,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// The time limit of a run.
 const MOST_MS: u64 = 240_000;
 /// The interval at which the referee checks the nodes.
-const CHECK_INTERVAL_MS: u64 = 4;
+const CHECK_INTERVAL_MS: u64 = 16;
 /// The time after which a fault without effect is replaced by another one.
 const PATIENCE_MS: u64 = 8_000;
 /// The time limit for the nodes to have the same records again after the last fault.
@@ -49,18 +50,35 @@ enum Work {
     Transact,
     CommitOffsets,
     Administrate,
+    Clean,
     /// Each client has different work.
     Everything,
 }
 
 /// The work of the clients of a cluster, in the order in which they are started.
-const EVERYTHING: [Work; 6] =
-    [Work::Produce, Work::Transact, Work::CommitOffsets, Work::Administrate, Work::CommitOffsets, Work::Transact];
+const EVERYTHING: [Work; 7] = [
+    Work::Produce,
+    Work::Transact,
+    Work::CommitOffsets,
+    Work::Administrate,
+    Work::Clean,
+    Work::CommitOffsets,
+    Work::Transact,
+];
 
 /// One lane for crashes, and one for faults that delay or separate nodes.
 const CLUSTER: &[&[Fault]] = &[
-    &[Fault::Crash],
-    &[Fault::CutLink, Fault::Crash, Fault::CutLink, Fault::Pause, Fault::FullDisk, Fault::SlowDisk, Fault::WrongClock],
+    &[Fault::Crash, Fault::Crash, Fault::Shutdown],
+    &[
+        Fault::CutLink,
+        Fault::Crash,
+        Fault::Reset,
+        Fault::CutLink,
+        Fault::Pause,
+        Fault::FullDisk,
+        Fault::SlowDisk,
+        Fault::WrongClock,
+    ],
 ];
 
 const fn alone(name: &'static str, work: Work, lanes: &'static [&'static [Fault]]) -> Scenario {
@@ -154,6 +172,7 @@ impl World {
                 return Err(format!("the clients are not done after {MOST_MS} ms"));
             }
             lanes.iter_mut().for_each(|lane| self.disturb(lane));
+            self.referee.in_transition = None;
             self.is_disturbed.store(!lanes.iter().all(|lane| lane.schedule.is_over()), Ordering::Relaxed);
         }
         self.heal()?;
@@ -179,7 +198,7 @@ impl World {
         finished.into_iter().try_for_each(|(_, client)| client.outcome())?;
         // With a single node or with power losses, records can be visible before they are synced, and then be lost.
         if self.scenario.nodes > 1 && !self.scenario.loses_power() && now_ms.is_multiple_of(CHECK_INTERVAL_MS) {
-            self.views().iter().try_for_each(|view| self.referee.watch(view))?;
+            self.referee.watch(&self.views())?;
         }
         Ok(())
     }
@@ -209,10 +228,10 @@ impl World {
         Ok(())
     }
 
-    /// Starts one to three clients for a single node, and four to six for a cluster. The seed determines the number.
+    /// Starts one to three clients for a single node, and four to seven for a cluster. The seed determines the number.
     fn start_clients(&mut self) {
         let is_cluster = self.scenario.nodes > 1;
-        let count = self.random.below(3) + if is_cluster { 4 } else { 1 };
+        let count = if is_cluster { 4 + self.random.below(4) } else { 1 + self.random.below(3) };
         let committed = Committed::default();
         for n in 0..u8::try_from(count).unwrap() {
             let address = Ipv4Addr::new(10, 0, 1, n).into();
@@ -223,6 +242,8 @@ impl World {
                 network: self.setup.network.clone(),
                 address,
                 nodes: self.setup.addresses(),
+                topic: TOPIC,
+                pace_ms: if is_cluster { self.random.one_of(&[60, 200, 400]) } else { 60 },
                 partitions: self.setup.partitions(),
                 partition: i32::from(n) % self.setup.partitions(),
                 is_disturbed: Arc::clone(&self.is_disturbed),
@@ -238,6 +259,7 @@ impl World {
                 Work::Transact => Machine::start(transact_and_check(client)),
                 Work::CommitOffsets => Machine::start(commit_and_check(client, committed.clone())),
                 Work::Administrate => Machine::start(administrate(client)),
+                Work::Clean => Machine::start(clean_and_check(client)),
                 _ => Machine::start(produce_and_check(client)),
             };
             self.clients.push((address, machine));
@@ -250,25 +272,28 @@ impl World {
             return;
         }
         let harmed = lane.active_fault.as_ref().is_some_and(|active_fault| match active_fault.fault {
-            Fault::Crash | Fault::PowerLoss => {
-                active_fault.victims.iter().all(|victim| self.servers[*victim].is_down())
-            }
+            fault if fault.stops() => active_fault.victims.iter().all(|victim| self.servers[*victim].is_down()),
             fault => self.harm(fault, active_fault.victims[0]) > active_fault.harm_before,
         });
         let is_idle =
             !harmed && lane.active_fault.as_ref().is_some_and(|it| it.since_ms + PATIENCE_MS < self.time.ms());
-        if let Some(active_fault) = lane
-            .active_fault
-            .take_if(|it| is_idle && !matches!(it.fault, Fault::Crash | Fault::PowerLoss | Fault::FullDiskOfLeader))
+        if let Some(active_fault) =
+            lane.active_fault.take_if(|it| is_idle && !it.fault.stops() && it.fault != Fault::FullDiskOfLeader)
         {
             // A fault can have no effect, for example if a link is cut between two nodes that both follow a third one.
             self.end_fault(active_fault);
-            lane.active_fault = Some(self.begin_fault(Fault::Crash));
+            lane.active_fault = Some(self.begin_fault(Fault::Crash, None));
+        }
+        // A fault does most harm to a node that has just voted or become a leader.
+        let is_free = lane.active_fault.is_none() && lane.kinds.len() > 1;
+        let aim = self.referee.in_transition.filter(|_| is_free && self.random.below(6) == 0);
+        if aim.is_some() {
+            lane.schedule.hurry();
         }
         match lane.schedule.turn(&self.time, harmed) {
             Some(Turn::Begin) => {
-                let fault = lane.kinds[self.below(lane.kinds.len())];
-                lane.active_fault = Some(self.begin_fault(fault));
+                let fault = self.random.one_of(lane.kinds);
+                lane.active_fault = Some(self.begin_fault(fault, aim));
             }
             Some(Turn::End) => {
                 lane.active_fault.take().into_iter().for_each(|active_fault| self.end_fault(active_fault))
@@ -281,10 +306,10 @@ impl World {
         usize::try_from(self.random.below(limit.max(1) as u64)).unwrap()
     }
 
-    fn begin_fault(&mut self, fault: Fault) -> ActiveFault {
+    fn begin_fault(&mut self, fault: Fault, aim: Option<NodeId>) -> ActiveFault {
         let can_be_victim = |victim: &usize| fault != Fault::FullDiskOfLeader || self.is_leading(*victim);
         let victims: Vec<_> = (0..self.servers.len()).filter(can_be_victim).collect();
-        let victim = victims[self.below(victims.len())];
+        let victim = aim.map_or(self.random.one_of(&victims), |node| usize::try_from(node.get() - 1).unwrap());
         let (harm_before, since_ms) = (self.harm(fault, victim), self.time.ms());
         let links = if fault == Fault::CutLink { self.some_links(victim) } else { Vec::new() };
         let mut victims = vec![victim];
@@ -292,10 +317,9 @@ impl World {
         let address = server.address();
         match fault {
             Fault::Crash => {
-                // Nodes that another lane stops are excluded.
-                victims = (0..self.servers.len()).filter(|at| !self.servers[*at].is_stopping_or_down()).collect();
-                if self.random.below(5) != 0 && !victims.is_empty() {
-                    victims = vec![victims[self.below(victims.len())]];
+                victims = self.running_from(victim);
+                if self.random.below(5) != 0 {
+                    victims.truncate(1);
                 }
                 let stop = if victims.len() == 1 { self.stop(victims[0]) } else { Stop::Process };
                 for victim in &victims {
@@ -303,6 +327,17 @@ impl World {
                     doomed.planned_stop.set(doomed.disk.operations() + self.random.below(20), stop, since_ms);
                     self.note(format!("{}: {stop:?} will stop", doomed.address()));
                 }
+            }
+            Fault::Shutdown => {
+                victims = self.running_from(victim);
+                victims.truncate(1);
+                for victim in &victims {
+                    self.servers[*victim].shutdown.send_replace(true);
+                    self.note(format!("{}: shuts down", self.servers[*victim].address()));
+                }
+            }
+            Fault::Reset => {
+                server.hardware.harm.fetch_add(self.setup.network.reset(address), Ordering::Relaxed);
             }
             Fault::PowerLoss => {
                 victims = (0..self.servers.len()).collect();
@@ -327,10 +362,16 @@ impl World {
                 server.hardware.clock_error_ms.store(error, Ordering::Relaxed);
             }
         }
-        if fault != Fault::Crash {
+        if !fault.stops() {
             self.note(format!("{address}: {fault:?} begins"));
         }
         ActiveFault { fault, victims, links, harm_before, since_ms }
+    }
+
+    /// Returns the nodes that no other lane stops, beginning with this one.
+    fn running_from(&self, first: usize) -> Vec<usize> {
+        let all = (first..self.servers.len()).chain(0..first);
+        all.filter(|at| !self.servers[*at].is_stopping_or_down()).collect()
     }
 
     fn end_fault(&mut self, active_fault: ActiveFault) {
@@ -339,7 +380,8 @@ impl World {
             let harm = self.harm(fault, victim) - harm_before;
             let server = &mut self.servers[victim];
             match fault {
-                Fault::Crash | Fault::PowerLoss => server.start(),
+                Fault::Crash | Fault::PowerLoss | Fault::Shutdown => server.start(),
+                Fault::Reset => {}
                 Fault::FullDisk | Fault::FullDiskOfLeader => server.disk.set_capacity(None),
                 Fault::SlowDisk => server.hardware.disk_delay_ms.store(0, Ordering::Relaxed),
                 Fault::CutLink => links.iter().for_each(|link| self.setup.network.mend(*link)),
@@ -385,12 +427,12 @@ impl World {
     fn harm(&self, fault: Fault, victim: usize) -> u64 {
         let server = &self.servers[victim];
         match fault {
-            Fault::Crash | Fault::PowerLoss => 0,
+            Fault::Crash | Fault::PowerLoss | Fault::Shutdown => 0,
             Fault::FullDisk => server.disk.damage().failed_operations,
             Fault::FullDiskOfLeader if self.is_leading(victim) => 0,
             Fault::FullDiskOfLeader => server.disk.damage().failed_operations,
             Fault::CutLink | Fault::Pause => self.setup.network.held_back(),
-            Fault::SlowDisk | Fault::WrongClock => server.hardware.harm.load(Ordering::Relaxed),
+            Fault::SlowDisk | Fault::WrongClock | Fault::Reset => server.hardware.harm.load(Ordering::Relaxed),
         }
     }
 

@@ -159,6 +159,11 @@ impl ClusterHandle {
         self.inner.group.raft.metrics().borrow().current_leader.and_then(node_id)
     }
 
+    /// Returns the Raft term of this node's last vote.
+    pub fn term(&self) -> u64 {
+        self.inner.group.raft.metrics().borrow().vote.leader_id().get_term()
+    }
+
     /// Returns the controller, unless it is silent or does not hear from a majority of the voters.
     pub fn live_controller(&self) -> Option<NodeId> {
         let is_live = |controller: &NodeId| match &self.inner.quorum {

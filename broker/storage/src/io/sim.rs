@@ -226,6 +226,12 @@ impl SimDisk {
         Self { state: Arc::clone(&self.state), generation: state.generation }
     }
 
+    /// Returns the content of a file as of its last sync.
+    pub fn synced(&self, path: &Path) -> Option<Vec<u8>> {
+        let state = self.state();
+        state.inodes.get(&state.file(path).ok()?).map(|inode| inode.synced.clone())
+    }
+
     /// Flips bits in a byte of a file, as a faulty disk does.
     pub fn corrupt(&self, path: &Path, position: usize, mask: u8) {
         let mut state = self.state();
