@@ -2,7 +2,7 @@
 //! for the cluster alone, that is for a client that never waits before it tries again.
 //!
 //! If the node is paused or cut off, only the latter is measured. The producer waits for the responses of that node for up
-//! to a minute.
+//! to a minute. `MILLRACE_REFEREE=kafka` measures three nodes of Kafka.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -13,9 +13,9 @@ use millrace_protocol::messages::metadata_request::MetadataRequestTopic;
 use millrace_protocol::messages::metadata_response::MetadataResponseTopic;
 use millrace_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use millrace_protocol::messages::{MetadataRequest, MetadataResponse, ProduceRequest, TopicName};
-use millrace_tests::broker::Options;
+use millrace_tests::broker::{Kind, Options};
 use millrace_tests::client::{Commands as _, Library};
-use millrace_tests::cluster::Cluster;
+use millrace_tests::cluster::{Cluster, Layout};
 use millrace_tests::librdkafka::{Context, Reports};
 use millrace_tests::network::Network;
 use millrace_tests::patience::Closing;
@@ -196,7 +196,8 @@ fn the_time_until_the_partitions_of_a_failed_node_take_writes_again() {
     let rounds = std::env::var("MILLRACE_ROUNDS").map_or(20, |text| text.parse().expect("a number of rounds"));
     let only = std::env::var("MILLRACE_CASE").unwrap_or_default();
     let mut seed = Seed::from_environment("failover");
-    let mut cluster = Cluster::with(&Options::default(), Network::with_links());
+    let layout = Layout { kind: Kind::from_environment(), network: Network::with_links(3), ..Layout::default() };
+    let mut cluster = Cluster::launch(&Options::default(), layout);
     let mut rows = Vec::new();
     for (at, (case, failure, is_controller, (median, worst))) in CASES.into_iter().enumerate() {
         if !case.contains(&only) || failure == Failure::CutOff && !cluster.network().has_links() {

@@ -1,10 +1,12 @@
 //! Nodes of a cluster are killed, shut down, paused and cut off from each other while exactly-once jobs copy a topic. No
 //! record may be missing or duplicated, neither for a consumer that reads meanwhile nor for one that reads afterwards.
 //!
-//! Each job is a consumer group of two libraries whose members write in transactions. `.ci/campaign cluster` runs longer.
+//! Each job is a consumer group of two libraries whose members write in transactions. `.ci/campaign cluster` runs longer,
+//! also with five nodes and full disks, and adds Kafka's verifiable clients and a Streams application whose input passes a plugin.
 //! `MILLRACE_SEED` repeats the faults, but not the scheduling of the processes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
@@ -19,20 +21,23 @@ use millrace_protocol::messages::{
 };
 use millrace_tests::broker::{Options, skipped_on_kafka};
 use millrace_tests::client::{Client, Commands as _, Library, acks, seen};
-use millrace_tests::cluster::Cluster;
+use millrace_tests::cluster::{BOTH, Cluster, Layout};
 use millrace_tests::librdkafka::config;
-use millrace_tests::load::{Account, Ledger, Load};
+use millrace_tests::load::{Account, Ledger, Load, scan};
 use millrace_tests::network::Network;
 use millrace_tests::patience::{self, Closing};
 use millrace_tests::record::Record;
 use millrace_tests::seed::Seed;
-use millrace_tests::session;
 use millrace_tests::wire::ask;
+use millrace_tests::{flights, session};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::{Message as _, Offset, TopicPartitionList};
 use rustix::process::Signal;
 use serde_json::{Value, json};
+
+use super::streams::{self, Counting, FLIGHTS};
+use super::verifiable::{self, Verifiable};
 
 const PARTITIONS: i32 = 6;
 const INPUT: &str = "input";
@@ -150,7 +155,7 @@ fn state_of(cluster: &Cluster, job: &str) -> String {
     let group = OffsetFetchRequestGroup::default().with_group_id(GroupId(text(job))).with_topics(None);
     let offsets = OffsetFetchRequest::default().with_groups(vec![group]);
     let groups = DescribeGroupsRequest::default().with_groups(vec![GroupId(text(job))]);
-    let each = (1..=3).map(|id| {
+    let each = cluster.ids().map(|id| {
         let address = cluster.address(id);
         format!(
             "--- node {id}\n{:?}\n{:?}\n{:?}\n{:?}\n",
@@ -191,15 +196,14 @@ fn follow(bootstrap: &str, topic: &str, read: &AtomicU64, stop: &AtomicBool) -> 
 }
 
 /// Harms the cluster until the time is over. Returns how often each kind of fault occurred.
-fn harm(cluster: &mut Cluster, seed: &mut Seed, seconds: u64) -> BTreeMap<String, u32> {
-    let kinds = std::env::var("MILLRACE_FAULTS").unwrap_or_else(|_| "kill,stop,pause,cut".to_owned());
+fn harm(cluster: &mut Cluster, seed: &mut Seed, kinds: &str, seconds: u64) -> BTreeMap<String, u32> {
     let mut kinds: Vec<&str> = kinds.split(',').collect();
     kinds.retain(|kind| *kind != "cut" || cluster.network().has_links());
     let longest = (1_000 * seconds / 8).min(30_000);
     let (began, mut counts) = (Instant::now(), BTreeMap::new());
     while began.elapsed() < Duration::from_secs(seconds) {
         std::thread::sleep(Duration::from_millis(seed.between(200, 2_000)));
-        let node = usize::try_from(seed.between(1, 4)).expect("a small number");
+        let node = usize::try_from(seed.between(1, cluster.ids().count() as u64 + 1)).expect("a small number");
         let kind = kinds[usize::try_from(seed.between(0, kinds.len() as u64)).expect("a small number")];
         let time = Duration::from_millis(seed.between(0, longest));
         let is_controller = cluster.controller() == node;
@@ -215,7 +219,7 @@ fn harm(cluster: &mut Cluster, seed: &mut Seed, seconds: u64) -> BTreeMap<String
 }
 
 fn one_fault(cluster: &mut Cluster, seed: &mut Seed, kind: &str, node: usize, time: Duration) {
-    let others = [node % 3 + 1, (node + 1) % 3 + 1];
+    let others = cluster.ids().skip(node).chain(1..node).collect::<Vec<_>>();
     match kind {
         "kill" => {
             cluster.kill(node);
@@ -235,12 +239,16 @@ fn one_fault(cluster: &mut Cluster, seed: &mut Seed, kind: &str, node: usize, ti
             std::thread::sleep(time);
             cluster.signal(node, Signal::CONT);
         }
+        "full" => {
+            let _filled = cluster.volume(node).fill();
+            std::thread::sleep(time);
+        }
         "cut" => {
-            // One link or both, in one direction or both.
-            let links = [(node, others[0]), (others[0], node), (node, others[1]), (others[1], node)];
-            let cut = [0b1111, 0b1111, 0b0011, 0b0001, 0b0101, 0b1010]
+            // One link or all, in one direction or both.
+            let links = others.iter().flat_map(|other| [(node, *other), (*other, node)]);
+            let cut = [0xff, 0xff, 0b11, 0b01, 0b0101_0101, 0b1010_1010]
                 [usize::try_from(seed.between(0, 6)).expect("a small number")];
-            let cut = links.into_iter().enumerate().filter(|(at, _)| cut >> at & 1 == 1).map(|(_, link)| link);
+            let cut = links.enumerate().filter(|(at, _)| cut >> at & 1 == 1).map(|(_, link)| link);
             let cut: Vec<_> = cut.collect();
             cut.iter().for_each(|(from, to)| cluster.network().cut(*from, *to));
             std::thread::sleep(time);
@@ -255,20 +263,29 @@ fn exactly_once_jobs_copy_every_record_though_nodes_are_killed_paused_and_cut_of
     if skipped_on_kafka("a cluster of three Kafka brokers is started otherwise") {
         return;
     }
-    let seconds =
-        std::env::var("MILLRACE_CLUSTER_SECONDS").map_or(25, |text| text.parse().expect("a number of seconds"));
+    let campaign =
+        std::env::var("MILLRACE_CLUSTER_SECONDS").ok().map(|text| text.parse().expect("a number of seconds"));
+    let nodes = std::env::var("MILLRACE_CLUSTER_NODES").map_or(3, |text| text.parse().expect("a number of nodes"));
+    let kinds = std::env::var("MILLRACE_FAULTS").unwrap_or_else(|_| "kill,stop,pause,cut".to_owned());
     let mut seed = Seed::from_environment("faults");
     // If a member ends without leaving the group, its partitions are assigned to another member after ten seconds
     // instead of 45.
     let sessions = [("group.consumer.min.session.timeout.ms", "6000"), ("group.consumer.session.timeout.ms", "10000")];
     let config = sessions.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();
-    let mut cluster = Cluster::with(&Options { config, ..Options::default() }, Network::with_links());
+    let (roles, network, has_volumes) = (vec![BOTH; nodes], Network::with_links(nodes), kinds.contains("full"));
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let options = Options { config, topics: campaign.map(|_| masked_flights(dir.path())), ..Options::default() };
+    let mut cluster = Cluster::launch(&options, Layout { roles, network, has_volumes, ..Layout::default() });
     let bootstrap = cluster.bootstrap();
     let mut admin = session::open(Library::Librdkafka, &bootstrap).expect("always there");
-    for topic in [INPUT, JOBS[0], JOBS[1]] {
+    if campaign.is_some() {
+        cluster.wait(1, "the topic of the file", |response| !response.topics.is_empty());
+    }
+    for topic in [INPUT, JOBS[0], JOBS[1], verifiable::TOPIC] {
         admin.must(json!({"op": "create", "topic": topic, "partitions": PARTITIONS}));
     }
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let counting = campaign.and_then(|_| Counting::start(&bootstrap, dir.path(), &mut seed));
+    let verifiable = campaign.and_then(|_| Verifiable::start(&bootstrap, dir.path()));
     let loads = [("small", 50, 150), ("large", 3_000, 20)].map(|(producer, bytes, rate)| {
         let path = dir.path().join(producer);
         let command = json!({
@@ -289,7 +306,7 @@ fn exactly_once_jobs_copy_every_record_though_nodes_are_killed_paused_and_cut_of
         }
     }
 
-    let counts = harm(&mut cluster, &mut seed, seconds);
+    let counts = harm(&mut cluster, &mut seed, &kinds, campaign.unwrap_or(25));
     cluster.wait_until_in_sync();
     let accounts = loads.map(|(producer, acks, load)| {
         let done = load.stop();
@@ -309,4 +326,28 @@ fn exactly_once_jobs_copy_every_record_though_nodes_are_killed_paused_and_cut_of
         }
     }
     eprintln!("faults: {acked} records copied by each job through {counts:?}");
+    if let Some((counting, verifiable)) = counting.zip(verifiable) {
+        let (counted, verified) = (counting.finish(), verifiable.finish());
+        let mut masked = 0;
+        for partition in 0..streams::PARTITIONS {
+            scan(&bootstrap, FLIGHTS, partition, |_, value| {
+                masked += u64::from(flights::field(&String::from_utf8_lossy(value), "origin").contains('*'));
+            });
+        }
+        assert_eq!(masked, counted, "masked flights against those that were sent");
+        eprintln!("faults: {counted} flights masked and counted, {verified} records of Kafka's verifiable clients");
+    }
+}
+
+/// Writes the topic file for the input of the Streams application, and returns its directory.
+fn masked_flights(dir: &Path) -> PathBuf {
+    let (topics, partitions) = (dir.join("topics"), streams::PARTITIONS);
+    let text = format!(
+        "[topic]\nname = \"{FLIGHTS}\"\npartitions = {partitions}\n[[plugin]]\nuse = \"mask-fields\"\n\
+         stage = \"produce\"\nconfig = {{ fields = [\"origin\"] }}\nlimits = {{ time = \"1s\" }}\n"
+    );
+    std::fs::create_dir(&topics)
+        .and_then(|()| std::fs::write(topics.join("flights.toml"), text))
+        .expect("a topic file");
+    topics
 }

@@ -48,4 +48,5 @@ mod stock;
 mod streams;
 mod times;
 mod transactions;
+mod verifiable;
 mod views;

@@ -25,8 +25,8 @@ use rdkafka::producer::{BaseRecord, Producer as _, ThreadedProducer};
 use rdkafka::{Message as _, Offset, TopicPartitionList};
 use serde_json::json;
 
-const PARTITIONS: i32 = 3;
-const FLIGHTS: &str = "flights";
+pub const PARTITIONS: i32 = 3;
+pub const FLIGHTS: &str = "flights";
 const COUNTS: &str = "flights-by-carrier";
 const REPARTITION: &str = "flight-counts-by-carrier-repartition";
 const CHANGELOG: &str = "flight-counts-counts-changelog";
@@ -170,6 +170,34 @@ fn application(bootstrap: &str, dir: &Path) -> Option<Application> {
     Some(Application::start("the Streams application", dir, command))
 }
 
+/// The application with its input and a consumer of its counts.
+pub struct Counting {
+    application: Application,
+    source: Source,
+    follower: Follower,
+}
+
+impl Counting {
+    /// Returns when the first flights are counted, or `None` without Java. The topic [`FLIGHTS`] must exist.
+    pub fn start(bootstrap: &str, dir: &Path, seed: &mut Seed) -> Option<Self> {
+        session::open(Library::Librdkafka, bootstrap)?
+            .must(json!({"op": "create", "topic": COUNTS, "partitions": PARTITIONS}));
+        let mut application = application(bootstrap, dir)?;
+        let (source, follower) = (Source::start(bootstrap, Seed::new(seed.number())), Follower::start(bootstrap));
+        follower.reaches(100, &mut application);
+        Some(Self { application, source, follower })
+    }
+
+    /// Checks that every flight was counted once, and returns their number.
+    pub fn finish(mut self) -> u64 {
+        let model = self.source.stop();
+        let flights = model.values().sum();
+        self.follower.reaches(flights, &mut self.application);
+        assert_eq!(self.follower.stop(), model, "counts against flights");
+        flights
+    }
+}
+
 /// Kills the application, the broker, or both, and waits each time until the application has caught up.
 fn kill_in_turn(
     kills: u64,
@@ -206,11 +234,8 @@ fn a_streams_application_counts_every_flight_once_though_it_and_its_broker_are_k
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut client = session::open(Library::Librdkafka, &broker.bootstrap()).expect("always there");
     client.create(FLIGHTS, PARTITIONS, json!({}));
-    client.create(COUNTS, PARTITIONS, json!({}));
-    let Some(mut application) = application(&broker.bootstrap(), dir.path()) else { return };
-    let source = Source::start(&broker.bootstrap(), Seed::new(seed.number()));
-    let follower = Follower::start(&broker.bootstrap());
-    follower.reaches(100, &mut application);
+    let Some(counting) = Counting::start(&broker.bootstrap(), dir.path(), &mut seed) else { return };
+    let Counting { mut application, source, follower } = counting;
     kill_in_turn(kills, &mut seed, &mut broker, &mut application, (&source, &follower));
     let first = |at| json!({"op": "times", "topic": REPARTITION, "partition": at, "timestamps": [-2]});
     application.wait("what was read of the repartition topic is deleted", PATIENCE, || {

@@ -124,7 +124,7 @@ impl Broker {
         // The tests expect Kafka's default, which the example files change.
         options.config.insert(0, ("min.insync.replicas".to_owned(), "1".to_owned()));
         let cluster = Cluster::with(&options, Network::Loopback);
-        let port = cluster.address(1).rsplit(':').next().and_then(|port| port.parse().ok()).expect("a port");
+        let port = cluster.port(1);
         let (kind, http, properties) = (Kind::Millrace, cluster.http(1), PathBuf::new());
         Self { kind, options, port, http, properties, process: None, dir: None, cluster: Some(cluster) }
     }
@@ -220,6 +220,11 @@ impl Broker {
             assert!(Instant::now() < deadline, "the broker does not answer after {PATIENCE:?}");
             std::thread::sleep(Duration::from_millis(20));
         }
+    }
+
+    /// Kills and restarts one of several nodes after each interval, as long as the tests run.
+    pub fn keep_killing(&mut self, interval: Duration) {
+        self.cluster.as_mut().expect("MILLRACE_NODES=3").keep_killing(interval);
     }
 
     /// Sends SIGKILL; with several nodes to another one each time.

@@ -1,25 +1,57 @@
-//! Three broker processes that form a cluster, from the files of `examples/cluster` with other addresses.
+//! Broker processes that form a cluster, from the files of `examples/cluster` with other addresses.
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use millrace_protocol::messages::{MetadataRequest, MetadataResponse};
+use millrace_protocol::StrBytes;
+use millrace_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
+use millrace_protocol::messages::{DescribeQuorumRequest, MetadataRequest, MetadataResponse, TopicName};
 use rustix::process::Signal;
 
-use crate::broker::{Options, millrace};
+use crate::broker::{Kind, Options, millrace};
 use crate::leash::Leashed;
 use crate::network::Network;
-use crate::{paths, ports, wire};
+use crate::volume::Volume;
+use crate::{kafka, paths, ports, wire};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_secs(180);
 
-/// A cluster of three nodes with the ids 1 to 3.
+/// The roles of a node.
+pub type Roles = &'static [&'static str];
+
+/// The default roles.
+pub const BOTH: Roles = &["broker", "controller"];
+
+/// What a cluster consists of. The default is three nodes of Millrace on loopback.
+#[derive(Debug)]
+pub struct Layout {
+    /// Millrace or Kafka.
+    pub kind: Kind,
+    /// The roles of each node.
+    pub roles: Vec<Roles>,
+    /// The network.
+    pub network: Network,
+    /// True if each node has a file system of its own.
+    pub has_volumes: bool,
+}
+
+impl Default for Layout {
+    fn default() -> Self {
+        Self { kind: Kind::Millrace, roles: vec![BOTH; 3], network: Network::Loopback, has_volumes: false }
+    }
+}
+
+/// A cluster whose nodes have the ids from 1 on.
 #[derive(Debug)]
 pub struct Cluster {
+    kind: Kind,
     nodes: Vec<Node>,
+    seeds: Vec<String>,
     network: Network,
+    volumes: Vec<Volume>,
     dir: tempfile::TempDir,
     /// The node that [`Self::kill_next`] has killed last.
     victim: usize,
@@ -36,35 +68,93 @@ struct Node {
 }
 
 impl Cluster {
-    /// Starts the nodes and waits until each of them lists all three.
+    /// Starts three nodes and waits until each of them lists all three.
     pub fn start() -> Self {
         Self::with(&Options::default(), Network::Loopback)
     }
 
-    /// Does the same with options, which take precedence over the example files, and on another network.
+    /// Does the same with options, which take precedence over the example file, and on another network.
     pub fn with(options: &Options, network: Network) -> Self {
-        Self::launch(options, network, [&["broker", "controller"]; 3])
+        Self::launch(options, Layout { network, ..Layout::default() })
     }
 
     /// Starts nodes with these roles, and waits until each broker lists all brokers.
-    pub fn start_as(roles: [&[&str]; 3]) -> Self {
-        Self::launch(&Options::default(), Network::Loopback, roles)
+    pub fn start_as(roles: [Roles; 3]) -> Self {
+        Self::launch(&Options::default(), Layout { roles: roles.to_vec(), ..Layout::default() })
     }
 
-    fn launch(options: &Options, network: Network, roles: [&[&str]; 3]) -> Self {
+    /// Starts any cluster, and waits until each broker lists all brokers.
+    pub fn launch(options: &Options, layout: Layout) -> Self {
+        let Layout { kind, roles, network, has_volumes } = layout;
         let dir = tempfile::Builder::new().prefix("millrace-cluster-").tempdir().expect("a temporary directory");
-        // The addresses in the example files: for clients, for HTTP, which must be on loopback, and for the other nodes.
-        let mut addresses = Vec::new();
-        for id in 1..=3 {
-            let hosts = [(9091, network.host(id)), (8091, "127.0.0.1".to_owned()), (9191, network.host(id))];
-            addresses.extend(hosts.map(|(port, host)| (format!("127.0.0.1:{}", port + id), host, ports::free())));
+        let ids = 1..=roles.len();
+        let listeners: Vec<_> = ids.clone().map(|id| format!("{}:{}", network.host(id), ports::free())).collect();
+        // Only the controllers form the cluster.
+        let controllers = listeners.iter().zip(&roles).filter(|(_, roles)| roles.contains(&"controller"));
+        let seeds = controllers.map(|(address, _)| address.clone()).collect();
+        let (nodes, volumes) = (Vec::new(), Vec::new());
+        let mut cluster = Self { kind, nodes, seeds, network, volumes, dir, victim: 0 };
+        if has_volumes {
+            cluster.volumes = ids.clone().map(|id| Volume::mount(cluster.data_dir(id))).collect();
         }
-        let nodes = (1..=3).map(|id| Node::new(dir.path(), id, &addresses, &roles, options)).collect();
-        let mut cluster = Self { nodes, network, dir, victim: 0 };
+        listeners.iter().zip(&roles).for_each(|(listener, roles)| cluster.configure(listener, roles, options));
         cluster.spawn_missing();
-        let brokers: Vec<usize> = (1..=3).filter(|id| roles[id - 1].contains(&"broker")).collect();
+        let brokers: Vec<usize> = ids.filter(|id| roles[id - 1].contains(&"broker")).collect();
         brokers.iter().for_each(|id| cluster.wait_for_brokers(*id, brokers.len()));
         cluster
+    }
+
+    /// Writes the configuration of one more node. `listener` is its address for the other nodes.
+    fn configure(&mut self, listener: &str, roles: Roles, options: &Options) {
+        let (id, http) = (self.nodes.len() + 1, ports::free());
+        let address = format!("{}:{}", self.network.host(id), ports::free());
+        if self.kind == Kind::Kafka {
+            let file = kafka::format_node(&self.data_dir(id), id, &address, &self.seeds, &options.config);
+            return self.nodes.push(Node { file, address, http, process: None });
+        }
+        // Further nodes begin with the file of the third one.
+        let like = id.min(3);
+        let example = paths::root().join(format!("examples/cluster/node-{like}.toml"));
+        let local = |port: usize| format!("127.0.0.1:{port}");
+        let mut text = std::fs::read_to_string(&example).expect("the example file");
+        for (old, new) in [
+            (format!("{:?}", [9192, 9193, 9194].map(local)), format!("{:?}\nroles = {roles:?}", self.seeds)),
+            (format!("node-id = {like}"), format!("node-id = {id}")),
+            (format!("data/node-{like}"), format!("data/node-{id}")),
+            (local(9091 + like), address.clone()),
+            (local(8091 + like), local(http.into())),
+            (local(9191 + like), listener.to_owned()),
+        ] {
+            assert!(text.contains(&old), "{} has no {old}", example.display());
+            text = text.replace(&old, &new);
+        }
+        if let Some(topics) = &options.topics {
+            text = format!("topics = {topics:?}\n{text}");
+        }
+        // The table `[config]` is the last one.
+        for (key, value) in &options.config {
+            let key = format!("{key:?} = ");
+            text = text.lines().filter(|line| !line.starts_with(&key)).map(|line| format!("{line}\n")).collect();
+            text.push_str(&format!("{key}{value:?}\n"));
+        }
+        let file = self.dir.path().join(format!("node-{id}.toml"));
+        std::fs::write(&file, text).expect("the configuration can be written");
+        self.nodes.push(Node { file, address, http, process: None });
+    }
+
+    /// Returns the ids of all nodes.
+    pub const fn ids(&self) -> RangeInclusive<usize> {
+        1..=self.nodes.len()
+    }
+
+    /// Returns the file system of a node; see [`Layout::has_volumes`].
+    pub fn volume(&self, id: usize) -> &Volume {
+        &self.volumes[id - 1]
+    }
+
+    /// Returns the port of a node for clients.
+    pub fn port(&self, id: usize) -> u16 {
+        self.address(id).rsplit(':').next().and_then(|port| port.parse().ok()).expect("a port")
     }
 
     fn node(&mut self, id: usize) -> &mut Node {
@@ -98,17 +188,42 @@ impl Cluster {
 
     /// Starts the process of a node.
     pub fn spawn(&mut self, id: usize) {
+        self.node(id).process = Some(Leashed::spawn(&mut self.command(id)));
+    }
+
+    /// Gives the processes to a thread that kills and restarts one of them after each interval, as long as the tests run.
+    pub fn keep_killing(&mut self, interval: Duration) {
+        let mut nodes: Vec<_> = self.ids().map(|id| (self.command(id), self.node(id).process.take())).collect();
+        std::thread::spawn(move || {
+            loop {
+                for (command, process) in &mut nodes {
+                    std::thread::sleep(interval);
+                    *process = None;
+                    *process = Some(Leashed::spawn(command));
+                }
+            }
+        });
+    }
+
+    fn command(&self, id: usize) -> Command {
         let log = File::options().create(true).append(true).open(self.log_path(id)).expect("a log file");
-        let mut command = self.network.command(id, millrace());
-        let node = self.node(id);
-        command.arg("serve").arg("--config").arg(&node.file);
+        let file = &self.nodes[id - 1].file;
+        let mut command;
+        if self.kind == Kind::Kafka {
+            let java = kafka::run(file);
+            command = self.network.command(id, java.get_program());
+            command.args(java.get_args());
+        } else {
+            command = self.network.command(id, millrace());
+            command.arg("serve").arg("--config").arg(file);
+        }
         command.stdin(Stdio::null()).stdout(log.try_clone().expect("a second handle")).stderr(log);
-        node.process = Some(Leashed::spawn(&mut command));
+        command
     }
 
     /// Starts all nodes without a process.
     pub fn spawn_missing(&mut self) {
-        let missing: Vec<usize> = (1..=3).filter(|id| self.node(*id).process.is_none()).collect();
+        let missing: Vec<usize> = self.ids().filter(|id| self.node(*id).process.is_none()).collect();
         missing.into_iter().for_each(|id| self.spawn(id));
     }
 
@@ -120,7 +235,7 @@ impl Cluster {
     /// Sends SIGKILL to the node after the last victim, or to the last victim if a node is still missing.
     pub fn kill_next(&mut self) {
         if self.nodes.iter().all(|node| node.process.is_some()) {
-            self.victim = self.victim % 3 + 1;
+            self.victim = self.victim % self.nodes.len() + 1;
         }
         self.kill(self.victim);
     }
@@ -137,14 +252,21 @@ impl Cluster {
         assert!(status.success(), "node {id} ended with {status}");
     }
 
-    /// Returns the node that became the controller last, according to the logs.
+    /// Returns the node that became the controller last, according to the logs. Kafka is asked, so its first node must run.
     pub fn controller(&self) -> usize {
+        if self.kind == Kind::Kafka {
+            let topic =
+                TopicData::default().with_topic_name(TopicName(StrBytes::from_static_str("__cluster_metadata")));
+            let topics = vec![topic.with_partitions(vec![PartitionData::default()])];
+            let quorum = wire::ask(self.address(1), &DescribeQuorumRequest::default().with_topics(topics));
+            return quorum.expect("an answer").topics[0].partitions[0].leader_id.0.try_into().expect("a controller");
+        }
         let term = |id: &usize| {
             let log = self.log(*id);
             let line = log.lines().rfind(|line| line.contains("this node is the controller"))?;
             line.rsplit_once("term=")?.1.split_whitespace().next()?.parse::<u64>().ok()
         };
-        (1..=3).max_by_key(term).expect("three nodes")
+        self.ids().max_by_key(term).expect("there are nodes")
     }
 
     /// Returns the Metadata response of a node: all topics and brokers.
@@ -162,15 +284,17 @@ impl Cluster {
 
     /// Waits until all nodes run and every replica is in sync.
     pub fn wait_until_in_sync(&mut self) {
+        let nodes = self.nodes.len();
         let is_whole = |response: &MetadataResponse| {
             let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-            response.brokers.len() == 3
+            response.brokers.len() == nodes
                 && partitions.all(|it| it.leader_id.0 >= 0 && it.isr_nodes.len() == it.replica_nodes.len())
         };
-        (1..=3).for_each(|id| self.wait(id, "all replicas in sync", is_whole));
+        self.ids().for_each(|id| self.wait(id, "all replicas in sync", is_whole));
     }
 
-    fn wait(&mut self, id: usize, what: &str, is_there: impl Fn(&MetadataResponse) -> bool) {
+    /// Waits until the Metadata response of a node meets a condition.
+    pub fn wait(&mut self, id: usize, what: &str, is_there: impl Fn(&MetadataResponse) -> bool) {
         let deadline = Instant::now() + PATIENCE;
         loop {
             let response = self.metadata(id);
@@ -192,47 +316,11 @@ impl Cluster {
     }
 }
 
-impl Node {
-    fn new(
-        dir: &Path,
-        id: usize,
-        addresses: &[(String, String, u16)],
-        roles: &[&[&str]; 3],
-        options: &Options,
-    ) -> Self {
-        let name = format!("node-{id}.toml");
-        let example = paths::root().join("examples/cluster").join(&name);
-        let mut text = std::fs::read_to_string(&example).expect("the example file");
-        for (example, host, port) in addresses {
-            text = text.replace(example.as_str(), &format!("{host}:{port}"));
-        }
-        // Only the controllers form the cluster.
-        let nodes = addresses.chunks(3).map(|of_node| format!("{}:{}", of_node[2].1, of_node[2].2));
-        let nodes: Vec<String> = nodes.collect();
-        let controllers = nodes.iter().zip(roles).filter(|(_, roles)| roles.contains(&"controller"));
-        let seeds: Vec<&String> = controllers.map(|(address, _)| address).collect();
-        text = text.replace(&format!("seeds = {nodes:?}"), &format!("seeds = {seeds:?}\nroles = {:?}", roles[id - 1]));
-        if let Some(topics) = &options.topics {
-            text = format!("topics = {topics:?}\n{text}");
-        }
-        // The table `[config]` is the last one.
-        for (key, value) in &options.config {
-            let key = format!("{key:?} = ");
-            text = text.lines().filter(|line| !line.starts_with(&key)).map(|line| format!("{line}\n")).collect();
-            text.push_str(&format!("{key}{value:?}\n"));
-        }
-        let file = dir.join(name);
-        std::fs::write(&file, text).expect("the configuration can be written");
-        let [(_, host, port), (_, _, http)] = &addresses[3 * (id - 1)..][..2] else { panic!("three addresses a node") };
-        Self { file, address: format!("{host}:{port}"), http: *http, process: None }
-    }
-}
-
 impl Drop for Cluster {
     fn drop(&mut self) {
         self.nodes.iter_mut().for_each(|node| node.process = None);
         if std::thread::panicking() {
-            for id in 1..=3 {
+            for id in self.ids() {
                 let log = self.log(id);
                 let lines: Vec<&str> = log.lines().collect();
                 let last = lines[lines.len().saturating_sub(40)..].join("\n");

@@ -1,11 +1,11 @@
-//! Apache Kafka as the reference: one node that is broker and controller, with default settings.
+//! Apache Kafka as the reference: nodes that are broker and controller, with default settings.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::{ports, tools};
 
-/// Writes the configuration and formats the storage. Returns the path of the configuration.
+/// Writes the configuration of a single node and formats its storage. Returns the path of the configuration. `config` takes precedence.
 pub fn format(dir: &Path, port: u16, config: &[(String, String)]) -> PathBuf {
     let java = tools::java().expect("the referee is Kafka, which needs Java");
     let controller = ports::free();
@@ -27,6 +27,25 @@ pub fn format(dir: &Path, port: u16, config: &[(String, String)]) -> PathBuf {
     let mut format = java.tool("kafka.tools.StorageTool");
     tools::stdout(format.args(["format", "-t", "bWlsbHJhY2UtcmVmZXJlZQ", "-c"]).arg(&file));
     file
+}
+
+/// Does the same for a node of a cluster. `voters` are the addresses of all nodes for each other.
+pub fn format_node(dir: &Path, id: usize, address: &str, voters: &[String], config: &[(String, String)]) -> PathBuf {
+    let quorum: Vec<String> = (1..).zip(voters).map(|(id, address)| format!("{id}@{address}")).collect();
+    let own: [(&str, &str); 9] = [
+        ("node.id", &id.to_string()),
+        ("controller.quorum.voters", &quorum.join(",")),
+        ("listeners", &format!("PLAINTEXT://{address},CONTROLLER://{}", voters[id - 1])),
+        ("advertised.listeners", &format!("PLAINTEXT://{address}")),
+        ("offsets.topic.replication.factor", "3"),
+        ("transaction.state.log.replication.factor", "3"),
+        ("transaction.state.log.min.isr", "2"),
+        // As in `examples/cluster`.
+        ("default.replication.factor", "3"),
+        ("min.insync.replicas", "2"),
+    ];
+    std::fs::create_dir_all(dir).expect("a directory for the node");
+    format(dir, 0, &[&own.map(|(key, value)| (key.to_owned(), value.to_owned())), config].concat())
 }
 
 /// Returns the directory of the partitions.

@@ -35,4 +35,5 @@ pub mod segments;
 pub mod session;
 pub mod shared;
 pub mod tools;
+pub mod volume;
 pub mod wire;

@@ -16,7 +16,7 @@ use crate::tools;
 /// A hardware address that no interface has.
 const NOBODY: &str = "02:00:00:00:00:01";
 
-/// The network of three nodes.
+/// The network of the nodes.
 #[derive(Debug)]
 pub enum Network {
     /// All nodes are on 127.0.0.1.
@@ -32,13 +32,14 @@ pub struct Namespaces {
     name: String,
     /// The first three numbers of the addresses.
     subnet: String,
+    nodes: usize,
 }
 
 impl Network {
     /// Creates the namespaces. Returns loopback if the system does not allow it.
-    pub fn with_links() -> Self {
+    pub fn with_links(nodes: usize) -> Self {
         let id = std::process::id();
-        let namespaces = Namespaces { name: format!("mr{id}"), subnet: format!("10.213.{}", id % 256) };
+        let namespaces = Namespaces { name: format!("mr{id}"), subnet: format!("10.213.{}", id % 256), nodes };
         match namespaces.create() {
             Ok(()) => Self::Namespaces(namespaces),
             Err(why) => {
@@ -57,7 +58,7 @@ impl Network {
     }
 
     /// Returns the command that runs a program on a node.
-    pub fn command(&self, id: usize, program: &std::path::Path) -> Command {
+    pub fn command(&self, id: usize, program: impl AsRef<std::ffi::OsStr>) -> Command {
         match self {
             Self::Loopback => Command::new(program),
             Self::Namespaces(namespaces) => {
@@ -99,7 +100,7 @@ impl Namespaces {
         ip(&format!("link add {bridge} type bridge"))?;
         ip(&format!("addr add {subnet}.254/24 dev {bridge}"))?;
         ip(&format!("link set {bridge} up"))?;
-        for id in 1..=3 {
+        for id in 1..=self.nodes {
             let node = self.of(id);
             ip(&format!("netns add {node}"))?;
             ip(&format!("link add {node} type veth peer name eth0 netns {node}"))?;
@@ -120,7 +121,7 @@ impl Namespaces {
 
 impl Drop for Namespaces {
     fn drop(&mut self) {
-        for id in 1..=3 {
+        for id in 1..=self.nodes {
             // Its interface goes with it.
             let _ = ip(&format!("link del {}", self.of(id)));
             let _ = ip(&format!("netns del {}", self.of(id)));

@@ -12,15 +12,19 @@ use crate::session;
 
 type Slot = Mutex<Option<Box<dyn Client>>>;
 
-/// Returns the shared broker, and starts it for the first test.
+/// Returns the shared broker, and starts it for the first test. With several nodes, `MILLRACE_KILL_EVERY=20` kills one of them every
+/// 20 seconds.
 pub fn broker() -> &'static Broker {
     static BROKER: OnceLock<Broker> = OnceLock::new();
     // The default of three seconds for each new group would make the tests much slower.
     let at_once = ("group.initial.rebalance.delay.ms".to_owned(), "0".to_owned());
     BROKER.get_or_init(|| {
-        let broker = Broker::with(Options { config: vec![at_once], ..Options::default() });
+        let mut broker = Broker::with(Options { config: vec![at_once], ..Options::default() });
         if broker.kind() == Kind::Kafka {
             wake_coordinators(&broker);
+        }
+        if let Ok(seconds) = std::env::var("MILLRACE_KILL_EVERY") {
+            broker.keep_killing(Duration::from_secs(seconds.parse().expect("a number of seconds")));
         }
         broker
     })

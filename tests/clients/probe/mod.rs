@@ -17,6 +17,7 @@ use millrace_tests::wire::Wire;
 
 mod admin;
 pub mod batch;
+mod cluster;
 pub mod data;
 mod edges;
 mod frames;
@@ -44,8 +45,8 @@ struct Known {
 
 impl Known {
     /// Parses the table: case, lines (separated by semicolons), reason.
-    fn all() -> Vec<Self> {
-        let rows = KNOWN.lines().filter(|line| line.starts_with("| ")).skip(1);
+    fn all(table: &'static str) -> Vec<Self> {
+        let rows = table.lines().filter(|line| line.starts_with("| ")).skip(1);
         let rows = rows.map(|row| row.trim_matches('|').split(" | ").map(str::trim).collect::<Vec<_>>());
         rows.map(|columns| match columns[..] {
             [case, lines, why] if !why.is_empty() => {
@@ -69,6 +70,11 @@ impl Known {
 pub struct Pair {
     ours: Broker,
     kafka: Broker,
+    comparison: Comparison,
+}
+
+/// The differences so far.
+struct Comparison {
     asked: usize,
     known: Vec<Known>,
     /// The versions with a difference, by case and differing lines.
@@ -90,7 +96,7 @@ impl Pair {
             config.iter().chain(more).map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         let kafka = Broker::of(Kind::Kafka, Options { config: config.clone(), ..Options::default() });
         let ours = Broker::with(Options { config, ..Options::default() });
-        Some(Self { ours, kafka, asked: 0, known: Known::all(), differences: BTreeMap::new() })
+        Some(Self { ours, kafka, comparison: Comparison::new(KNOWN) })
     }
 
     /// Sends a request in every version that can encode it.
@@ -114,7 +120,7 @@ impl Pair {
             Err(error) => error,
         };
         let (ours, kafkas) = (answer(&self.ours), answer(&self.kafka));
-        self.compare(case, version, &ours, &kafkas);
+        self.comparison.compare(case, version, &ours, &kafkas);
     }
 
     /// Sends a request in every version that can encode it. `tidy` sorts each response before the comparison.
@@ -133,7 +139,7 @@ impl Pair {
                 Err(error) => error,
             };
             let (ours, kafkas) = (answer(&self.ours), answer(&self.kafka));
-            self.compare(case, version, &ours, &kafkas);
+            self.comparison.compare(case, version, &ours, &kafkas);
         }
     }
 
@@ -146,7 +152,13 @@ impl Pair {
             judge(&mut wire)
         };
         let (ours, kafkas) = (answer(&self.ours), answer(&self.kafka));
-        self.compare(case, 0, &ours, &kafkas);
+        self.comparison.compare(case, 0, &ours, &kafkas);
+    }
+}
+
+impl Comparison {
+    fn new(known: &'static str) -> Self {
+        Self { asked: 0, known: Known::all(known), differences: BTreeMap::new() }
     }
 
     fn compare(&mut self, case: &str, version: i16, ours: &str, kafkas: &str) {
@@ -321,8 +333,8 @@ fn millrace_answers_as_kafka_does_field_by_field() {
     group_scripts::all(&mut pair);
     topics::delete(&mut pair);
     frames::malformed(&mut pair);
-    let gone: Vec<&str> = pair.known.iter().filter(|known| !known.met).map(|known| known.case).collect();
-    pair.conclude();
+    let gone: Vec<&str> = pair.comparison.known.iter().filter(|known| !known.met).map(|known| known.case).collect();
+    pair.comparison.conclude();
     assert!(gone.is_empty(), "known.md lists differences that no longer exist: {gone:?}");
 }
 
@@ -335,10 +347,10 @@ fn overdue_offsets_expire_as_in_kafka_field_by_field() {
     topics::create(&mut pair);
     transactions::prepare(&mut pair);
     txn_scripts::expiry(&mut pair);
-    pair.conclude();
+    pair.comparison.conclude();
 }
 
-impl Pair {
+impl Comparison {
     /// Panics if there are differences that `known.md` does not list.
     fn conclude(self) {
         eprintln!("probe: {} requests compared", self.asked);

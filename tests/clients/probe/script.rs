@@ -85,7 +85,7 @@ impl Script<'_> {
             shown(answer::<R>(side.port, &frame, version), |answer| keep(side, answer))
         };
         let (ours, kafkas) = (each(&mut self.ours), each(&mut self.kafka));
-        self.pair.compare(&format!("{}: {step}", self.name), version, &ours, &kafkas);
+        self.pair.comparison.compare(&format!("{}: {step}", self.name), version, &ours, &kafkas);
     }
 
     /// Does the same for a request that kafka-protocol cannot encode. `show` formats the body of the response.
@@ -109,7 +109,7 @@ impl Script<'_> {
             }
         };
         let (ours, kafkas) = (each(&self.ours), each(&self.kafka));
-        self.pair.compare(&format!("{}: {step}", self.name), version, &ours, &kafkas);
+        self.pair.comparison.compare(&format!("{}: {step}", self.name), version, &ours, &kafkas);
     }
 
     /// Sends the same request repeatedly on one connection. The responses are not compared.
@@ -155,7 +155,7 @@ impl Script<'_> {
             shown(read::<R>(&mut wire, version), |answer| keep(side, answer))
         };
         let (ours, kafkas) = (each(&mut self.ours), each(&mut self.kafka));
-        self.pair.compare(&format!("{}: {wait}, in the end", self.name), version, &ours, &kafkas);
+        self.pair.comparison.compare(&format!("{}: {wait}, in the end", self.name), version, &ours, &kafkas);
     }
 
     /// Repeats a request on each broker until `done` returns true, but at most 100 times. The responses are not
