@@ -2,11 +2,18 @@
 
 use millrace::peer::PeerError;
 use millrace_protocol::messages::create_topics_request::CreatableTopic;
-use millrace_protocol::messages::{CreateTopicsRequest, MetadataRequest, MetadataResponse, TopicName};
+use millrace_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use millrace_protocol::messages::{
+    CreateTopicsRequest, DeleteRecordsRequest, MetadataRequest, MetadataResponse, TopicName,
+};
 use millrace_protocol::{ErrorCode, StrBytes};
 use millrace_tests::broker::skipped_on_kafka;
+use millrace_tests::client::{Commands as _, Library};
 use millrace_tests::cluster::Cluster;
+use millrace_tests::record::Record;
+use millrace_tests::session;
 use millrace_tests::wire::ask;
+use serde_json::json;
 use std::time::{Duration, Instant};
 
 pub fn metadata(address: &str) -> MetadataResponse {
@@ -59,4 +66,30 @@ fn a_cluster_creates_topics_again_soon_after_its_controller_was_killed() {
     cluster.wait_for_brokers(killed, 3);
     assert_eq!(create(cluster.address(killed), "by-the-old-controller").expect("it answers"), ErrorCode::None);
     (1..=3).for_each(|id| cluster.stop(id));
+}
+
+#[test]
+fn deleted_records_do_not_return_with_another_leader() {
+    if skipped_on_kafka("a cluster of three Kafka brokers is started otherwise") {
+        return;
+    }
+    let mut cluster = Cluster::start();
+    assert_eq!(create_with(cluster.address(1), "deleted", 1, 3).expect("it answers"), ErrorCode::None);
+    let mut client = session::open(Library::Librdkafka, &cluster.bootstrap()).expect("always there");
+    let acks = client.produce("deleted", "none", &vec![Record::new(None, Some(b"secret"), 1_700_000_000_000); 5]);
+    assert!(acks.iter().all(Result::is_ok), "{acks:?}");
+    let topic = DeleteRecordsTopic::default().with_name(TopicName(StrBytes::from_static_str("deleted")));
+    let topic = topic.with_partitions(vec![DeleteRecordsPartition::default().with_offset(3)]);
+    let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(9_000);
+    let deletes = |id: &usize| ask(cluster.address(*id), &request).unwrap().topics[0].partitions[0].error_code == 0;
+    let leader = (1..=3).find(deletes).expect("the leader deletes the records");
+    (1..=3).for_each(|id| cluster.kill(id));
+    (1..=3).filter(|id| *id != leader).for_each(|id| cluster.spawn(id));
+    cluster.wait(leader % 3 + 1, "another leader", |response| {
+        let partition = &response.topics[0].partitions[0];
+        partition.isr_nodes.len() == 2 && !partition.isr_nodes.iter().any(|id| usize::try_from(id.0) == Ok(leader))
+    });
+    let mut client = session::open(Library::Librdkafka, cluster.address(leader % 3 + 1)).expect("always there");
+    let first = client.must(json!({"op": "times", "topic": "deleted", "partition": 0, "timestamps": [-2]}));
+    assert_eq!(first["offsets"][0], 3);
 }

@@ -109,8 +109,12 @@ impl Node {
         let process = self.process.as_ref()?;
         let assignment = process.version.assignment(index);
         let Role::Follower { leader } = assignment.role else { return None };
-        let fetch =
-            FollowerFetch { follower: process.broker, leader_epoch: assignment.leader_epoch, offset: self.end() };
+        let fetch = FollowerFetch {
+            follower: process.broker,
+            leader_epoch: assignment.leader_epoch,
+            offset: self.end(),
+            log_start: Offset::ZERO,
+        };
         let last_epoch = self.log.last().map_or(LeaderEpoch::NONE, |record| record.epoch);
         Some(Fetch { leader: crate::controller::index(leader), fetch, last_epoch })
     }

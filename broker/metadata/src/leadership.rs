@@ -60,6 +60,7 @@ impl Follower {
 struct Position {
     /// The broker epoch of the process that fetched.
     process: u64,
+    start: Offset,
     end: Offset,
 }
 
@@ -72,6 +73,8 @@ pub struct FollowerFetch {
     pub leader_epoch: LeaderEpoch,
     /// The end of its log.
     pub offset: Offset,
+    /// Its log start offset.
+    pub log_start: Offset,
 }
 
 /// The effect of a follower's fetch.
@@ -79,6 +82,8 @@ pub struct FollowerFetch {
 pub struct Progress {
     /// The high watermark may have moved.
     pub moved: bool,
+    /// The low watermark may have moved.
+    pub has_deleted: bool,
     /// The follower can join the in-sync set.
     pub can_join: bool,
     /// The high watermark waits for the follower, because it is about to join.
@@ -138,7 +143,7 @@ impl Leadership {
 
     /// Records a fetch. `end` is the end of the leader's log, `committed` the high watermark.
     pub fn fetched(&mut self, fetch: FollowerFetch, end: Offset, committed: Offset, now: Duration) -> Progress {
-        let FollowerFetch { follower: BrokerEpoch { id, epoch: process }, leader_epoch, offset } = fetch;
+        let FollowerFetch { follower: BrokerEpoch { id, epoch: process }, leader_epoch, offset, log_start } = fetch;
         // A follower that claims to have more than the leader has another log.
         if leader_epoch != self.leader_epoch || offset > end {
             return Progress::default();
@@ -153,11 +158,17 @@ impl Leadership {
             follower.caught_up = follower.caught_up.max(follower.last_fetch.0);
         }
         follower.last_fetch = (now, end);
-        let position = Some(Position { process, end: offset });
+        let has_deleted = follower.position.map_or(Offset::ZERO, |known| known.start) < log_start;
+        let position = Some(Position { process, start: log_start, end: offset });
         let moved = std::mem::replace(&mut follower.position, position) != position;
         let is_joining = !self.isr.contains(&id) && follower.keeps_pace(self.start, now);
         let has_all = offset >= committed && offset >= self.start;
-        Progress { moved, can_join: has_all && self.proposed.is_none() && !self.isr.contains(&id), is_joining }
+        Progress {
+            moved,
+            has_deleted,
+            can_join: has_all && self.proposed.is_none() && !self.isr.contains(&id),
+            is_joining,
+        }
     }
 
     /// Returns the high watermark, which was `current`, after the leader's log or a follower has moved. It stays where it is while fewer
@@ -166,17 +177,22 @@ impl Leadership {
         if self.isr.len() < min_insync {
             return current;
         }
-        let may_be_elected = |node: &NodeId| {
-            self.isr.contains(node)
-                || self.proposed.iter().flatten().any(|it| it == node)
-                || self.unsettled.contains(node)
-        };
         // A follower that has not fetched yet holds the high watermark where it is.
         let end_of = |follower: &Follower| follower.position.map_or(current, |position| position.end);
         let counts =
-            |(node, follower): &(&NodeId, &Follower)| may_be_elected(node) || follower.keeps_pace(self.start, now);
+            |(node, follower): &(&NodeId, &Follower)| self.may_be_elected(node) || follower.keeps_pace(self.start, now);
         let ends = self.followers.iter().filter(counts).map(|(_, follower)| end_of(follower));
         ends.fold(end, Offset::min).max(current)
+    }
+
+    /// Returns the smallest log start offset among the in-sync replicas (KIP-107). `start` is that of the leader.
+    pub fn low_watermark(&self, start: Offset) -> Offset {
+        let followers = self.followers.iter().filter(|(node, _)| self.may_be_elected(node));
+        followers.map(|(_, it)| it.position.map_or(Offset::ZERO, |position| position.start)).fold(start, Offset::min)
+    }
+
+    fn may_be_elected(&self, node: &NodeId) -> bool {
+        self.isr.contains(node) || self.proposed.iter().flatten().any(|it| it == node) || self.unsettled.contains(node)
     }
 
     /// Returns true if the high watermark waits for a replica that is not in sync. That can end without a fetch or an append.
@@ -275,7 +291,8 @@ mod tests {
 
         fn fetch(&mut self, id: NodeId, offset: i64, end: i64, committed: i64) -> Progress {
             let follower = BrokerEpoch { id, epoch: self.process };
-            let fetch = FollowerFetch { follower, leader_epoch: LeaderEpoch::new(4), offset: at(offset) };
+            let fetch =
+                FollowerFetch { follower, leader_epoch: LeaderEpoch::new(4), offset: at(offset), log_start: at(0) };
             self.leadership.fetched(fetch, at(end), at(committed), self.now)
         }
 
@@ -419,7 +436,7 @@ mod tests {
     fn a_fetch_of_another_leadership_shows_nothing() {
         let mut bench = Bench::new(&[ONE, TWO], 10);
         let follower = BrokerEpoch { id: TWO, epoch: 7 };
-        let fetch = FollowerFetch { follower, leader_epoch: LeaderEpoch::new(3), offset: at(12) };
+        let fetch = FollowerFetch { follower, leader_epoch: LeaderEpoch::new(3), offset: at(12), log_start: at(0) };
         assert_eq!(bench.leadership.fetched(fetch, at(12), at(10), Duration::ZERO), Progress::default());
         assert_eq!(bench.committed(10, 12, 1), 10);
     }

@@ -1,11 +1,15 @@
 //! DeleteRecords: advances the log start offset at the request of a client.
 //!
 //! Invariant: the new log start offset is on the disk before it takes effect. So a restart does not undo a deletion,
-//! and a deletion that was answered with an error has not taken effect. Retention removes the segments before it later.
+//! and a deletion that could not be stored has not taken effect. Retention removes the segments before it later.
+//!
+//! Followers delete in the same way when they see the leader's log start offset, and report theirs with the next fetch. The client is answered
+//! after that, so the records do not return with another leader.
 
 use super::error::AppendError;
 use super::handle::PartitionHandle;
 use super::registry::Partitions;
+use super::waiters::Waiter;
 use millrace_model::Offset;
 use std::sync::atomic::Ordering;
 use thiserror::Error;
@@ -33,6 +37,23 @@ pub enum DeleteRecordsError {
 }
 
 impl PartitionHandle {
+    /// Returns when all in-sync replicas have deleted the records before an offset.
+    ///
+    /// # Errors
+    /// Fails with [`AppendError::NotLeader`] if the leadership ends first.
+    pub async fn deleted_everywhere(&self, start: Offset) -> Result<(), AppendError> {
+        let waiter = Waiter::new();
+        let _waiting = self.wait(&waiter);
+        while self.assignment().is_leader() {
+            let low = self.inner().leadership.with(|leadership, _| leadership.low_watermark(start));
+            if low == Some(start) || self.assignment().others.is_empty() {
+                return Ok(());
+            }
+            waiter.woken().await;
+        }
+        Err(AppendError::NotLeader)
+    }
+
     /// Returns the new log start offset for a request. −1 means the high watermark.
     fn check_deletion(&self, offset: i64) -> Result<Offset, DeleteRecordsError> {
         let settings = self.settings();
@@ -76,12 +97,23 @@ impl Partitions {
     /// Deletes the records of partitions before an offset; −1 means the high watermark. Returns the new log start
     /// offset of each partition, or the reason why its records were not deleted.
     pub async fn delete_records(&self, wanted: Vec<(PartitionHandle, i64)>) -> Vec<Result<Offset, DeleteRecordsError>> {
+        let checked = wanted.into_iter().map(|(partition, offset)| Ok((partition.check_deletion(offset)?, partition)));
+        self.advance_starts(checked.collect()).await
+    }
+
+    /// Deletes the committed records of followers before the log start offsets of their leaders. Returns false if that fails for any.
+    pub async fn follow_deletions(&self, starts: &[(Offset, PartitionHandle)]) -> bool {
+        let committed = starts.iter().map(|(start, it)| Ok((it.high_watermark().min(*start), it.clone())));
+        self.advance_starts(committed.collect()).await.iter().all(Result::is_ok)
+    }
+
+    async fn advance_starts(
+        &self,
+        starts: Vec<Result<(Offset, PartitionHandle), DeleteRecordsError>>,
+    ) -> Vec<Result<Offset, DeleteRecordsError>> {
         let _turn = self.registry().deletions.lock().await;
-        let plan = |(partition, offset): (PartitionHandle, i64)| {
-            let start = partition.check_deletion(offset)?;
-            Ok(PlannedDeletion::new(partition, start))
-        };
-        let planned: Vec<Result<_, DeleteRecordsError>> = wanted.into_iter().map(plan).collect();
+        let plan = |(start, partition)| PlannedDeletion::new(partition, start);
+        let planned: Vec<_> = starts.into_iter().map(|checked| checked.map(plan)).collect();
         let kept = if planned.iter().any(Result::is_ok) { self.keep_starts().await } else { Ok(()) };
         if let Err(error) = &kept {
             tracing::error!(%error, "no records are deleted, because the new starts of the logs cannot be stored");

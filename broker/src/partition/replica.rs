@@ -53,8 +53,6 @@ pub struct LeaderState {
     pub leader_epoch: LeaderEpoch,
     /// The high watermark.
     pub high_watermark: Offset,
-    /// The log start offset.
-    pub log_start: Offset,
 }
 
 /// The parameters of a follower's next fetch.
@@ -155,6 +153,9 @@ impl PartitionHandle {
             && let Ok(log) = partition.lock().log()
         {
             partition.advance(partition.log_end(), |committed| log.first_unstable(committed));
+        }
+        if progress.has_deleted {
+            partition.waiters.wake();
         }
         if progress.can_join || progress.is_joining {
             partition.options.join_requests.add(partition.id);
@@ -258,7 +259,7 @@ impl PartitionHandle {
         }
     }
 
-    /// Appends the complete batches in `records`, which the leader sent, and takes over its high watermark and log start offset.
+    /// Appends the complete batches in `records`, which the leader sent, and takes over its high watermark.
     ///
     /// # Errors
     /// Fails if this node does not follow that leadership any more, if a batch is damaged or does not continue the log, or if the disk
@@ -273,9 +274,6 @@ impl PartitionHandle {
         let mut rolled = false;
         self.as_follower(leader.leader_epoch, |log| {
             rolled = log.append_replicated(&batches)?;
-            if leader.log_start > log.start_offset() {
-                log.advance_start(leader.log_start.min(log.end_offset()))?;
-            }
             Ok(leader.high_watermark)
         })?;
         if rolled {

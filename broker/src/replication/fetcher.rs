@@ -167,7 +167,7 @@ impl Fetcher {
         session: &Session,
         response: FetchResponse,
     ) -> Result<Vec<(TopicPartition, Duration)>, Ended> {
-        let mut pauses = Vec::new();
+        let (mut pauses, mut deletions) = (Vec::new(), Vec::new());
         for topic in response.responses {
             for data in topic.partitions {
                 let partition = millrace_model::PartitionId::new(data.partition_index);
@@ -177,6 +177,7 @@ impl Fetcher {
                     continue;
                 };
                 let bytes = data.records.as_ref().map_or(0, bytes::Bytes::len);
+                let start = Offset::new(data.log_start_offset);
                 let pause = match apply(&self.partitions, &handle, &asked, data).await {
                     Next::Fetch => {
                         self.throttle.copied(&handle, self.cluster.node_id(), bytes);
@@ -200,7 +201,13 @@ impl Fetcher {
                     Next::Pause(pause) => pause,
                 };
                 pauses.push((at, pause));
+                if start.min(handle.high_watermark()) > handle.log_start() {
+                    deletions.push((start, handle));
+                }
             }
+        }
+        if !deletions.is_empty() && !self.partitions.follow_deletions(&deletions).await {
+            pauses.extend(deletions.iter().map(|(_, handle)| (handle.id(), FAILED_PAUSE)));
         }
         Ok(pauses)
     }
@@ -229,11 +236,7 @@ async fn apply(partitions: &Partitions, handle: &PartitionHandle, asked: &NextFe
         let diverging = (LeaderEpoch::new(data.diverging_epoch.epoch), Offset::new(data.diverging_epoch.end_offset));
         handle.truncate(partitions, epoch, diverging).await
     } else {
-        let leader = LeaderState {
-            leader_epoch: epoch,
-            high_watermark: Offset::new(data.high_watermark),
-            log_start: Offset::new(data.log_start_offset),
-        };
+        let leader = LeaderState { leader_epoch: epoch, high_watermark: Offset::new(data.high_watermark) };
         handle.append_replicated(data.records.unwrap_or_default(), leader)
     };
     if let Err(error) = applied {

@@ -31,6 +31,8 @@ pub(super) struct Entry {
     pub(super) leader_epoch: i32,
     /// The leader epoch of the last record that the client has read; negative if unknown.
     pub(super) last_epoch: LeaderEpoch,
+    /// The log start offset of a follower.
+    pub(super) log_start: Offset,
     /// The high watermark and the log start offset in the last response.
     pub(super) last_sent: Option<(Offset, Offset)>,
 }
@@ -225,6 +227,7 @@ mod tests {
             max_bytes: 1,
             leader_epoch: -1,
             last_epoch: LeaderEpoch::NONE,
+            log_start: Offset::ZERO,
             last_sent: None,
         }
     }

@@ -107,15 +107,15 @@ impl Cluster {
                 return follower.truncate(partitions, next.leader_epoch, (epoch, end)).await.unwrap();
             }
         }
-        let follower_fetch =
-            FollowerFetch { follower: self.broker(node), leader_epoch: next.leader_epoch, offset: next.offset };
+        let follower_fetch = FollowerFetch {
+            follower: self.broker(node),
+            leader_epoch: next.leader_epoch,
+            offset: next.offset,
+            log_start: next.log_start,
+        };
         leader.follower_fetched(follower_fetch);
         let read = reader.read(next.offset, reader.end_offset(), 1 << 20, true).unwrap();
-        let state = LeaderState {
-            leader_epoch: next.leader_epoch,
-            high_watermark: leader.high_watermark(),
-            log_start: leader.log_start(),
-        };
+        let state = LeaderState { leader_epoch: next.leader_epoch, high_watermark: leader.high_watermark() };
         follower.append_replicated(read.to_bytes().unwrap(), state).unwrap();
     }
 
@@ -309,11 +309,7 @@ async fn what_a_former_leader_sends_is_not_appended() {
     append(cluster.replica(1), "a").await;
     let reader = cluster.replica(1).reader().clone();
     let records = reader.read(Offset::ZERO, Offset::new(1), 1 << 20, true).unwrap().to_bytes().unwrap();
-    let state = |epoch| LeaderState {
-        leader_epoch: LeaderEpoch::new(epoch),
-        high_watermark: Offset::new(1),
-        log_start: Offset::ZERO,
-    };
+    let state = |epoch| LeaderState { leader_epoch: LeaderEpoch::new(epoch), high_watermark: Offset::new(1) };
     cluster.elect(2, &[2, 3]);
     let refused = cluster.replica(3).append_replicated(records.clone(), state(0));
     assert!(matches!(refused, Err(ReplicaError::NotFollower { .. })), "{refused:?}");

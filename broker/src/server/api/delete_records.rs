@@ -1,4 +1,6 @@
 //! DeleteRecords (21), versions 0 to 2: moves the log start offset of partitions; −1 stands for the high watermark.
+//!
+//! The response waits for the in-sync followers, up to `timeout_ms` (KIP-107).
 
 use super::list_offsets::missing;
 use super::{Asked, errors};
@@ -12,6 +14,8 @@ use millrace_protocol::messages::delete_records_response::{
 };
 use millrace_protocol::messages::{DeleteRecordsRequest, TopicName};
 use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
 
 pub(super) async fn handle(asked: Asked, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let (mut found, mut topics) = (Vec::new(), Vec::new());
@@ -28,8 +32,16 @@ pub(super) async fn handle(asked: Asked, request: DeleteRecordsRequest) -> Delet
     }
     let results = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
     let results = results.filter(|result| result.error_code == ErrorCode::None.code());
-    for (result, outcome) in results.zip(asked.context.partitions.delete_records(found).await) {
-        let outcome = outcome.map(|start| start.get()).map_err(|error| code(&error));
+    let until = Instant::now() + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let deleted = asked.context.partitions.delete_records(found.clone()).await;
+    for ((result, outcome), (partition, _)) in results.collect::<Vec<_>>().into_iter().zip(deleted).zip(found) {
+        let outcome = match outcome {
+            Ok(start) => match timeout_at(until, partition.deleted_everywhere(start)).await {
+                Ok(done) => done.map(|()| start.get()).map_err(|error| errors::append(&error)),
+                Err(_) => Err(ErrorCode::RequestTimedOut),
+            },
+            Err(error) => Err(code(&error)),
+        };
         *result = response(result.partition_index, outcome);
     }
     DeleteRecordsResponse::default().with_topics(topics)

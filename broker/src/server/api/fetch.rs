@@ -257,6 +257,7 @@ fn entry(topic: TopicId, name: &TopicName, requested: &FetchPartition) -> Entry 
         max_bytes: u32::try_from(requested.partition_max_bytes).unwrap_or(0),
         leader_epoch: requested.current_leader_epoch,
         last_epoch: LeaderEpoch::new(requested.last_fetched_epoch),
+        log_start: Offset::new(requested.log_start_offset),
         last_sent: None,
     }
 }
@@ -323,6 +324,9 @@ impl FetchOperation {
                     None => missing_partition(&self.context, by_id, entry),
                 },
             };
+            // A DeleteRecords request waits until the followers know the new log start offset.
+            let known_start = entry.last_sent.map_or(entry.log_start, |(_, start)| start);
+            results.urgent |= follower.is_some() && known_start < result.head.log_start;
             left = left.saturating_sub(result.slice.len());
             results.bytes += u64::from(result.slice.len());
             results.useful_bytes += result.useful_bytes();
@@ -526,7 +530,12 @@ fn read_partition(handle: &PartitionHandle, entry: &Entry, limits: ReadLimits) -
     let upto = match follower {
         Some(follower) => {
             let leader_epoch = LeaderEpoch::new(entry.leader_epoch);
-            handle.follower_fetched(FollowerFetch { follower, leader_epoch, offset: entry.offset });
+            handle.follower_fetched(FollowerFetch {
+                follower,
+                leader_epoch,
+                offset: entry.offset,
+                log_start: entry.log_start,
+            });
             reader.end_offset()
         }
         None if committed => last_stable,
