@@ -334,6 +334,8 @@ impl PartitionHandle {
         change: impl FnOnce(&mut Log, Offset) -> Result<(), StorageError> + Send + 'static,
     ) -> Result<(), ReplicaError> {
         let gone = ReplicaError::NotFollower { epoch: leader };
+        // A truncation is synced under the log's lock. After this flush that is quick. If the flush fails, so does the truncation, or it takes longer.
+        drop(self.inner().flush_to(self.inner().log_end()).await);
         let _turn = self.inner().cleaning.interrupt().await;
         let files = self.inner().flusher.files().await;
         let end = self.inner().lock().log().map(|log| find_end(log));

@@ -11,7 +11,10 @@ mod common;
 
 use common::{Bench, batch, read_all};
 use millrace_model::{Batch, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use millrace_storage::io::Disk;
+use millrace_storage::io::sim::{Crash, SimDisk};
 use millrace_storage::{Log, LogConfig, OpenContext, SequenceCheck, StorageError};
+use std::sync::Arc;
 
 fn open(bench: &Bench) -> Log {
     let config = LogConfig { segment_bytes: 4096, ..LogConfig::default() };
@@ -158,4 +161,34 @@ fn records_that_the_new_leader_does_not_have_are_truncated_in_each_epoch() {
         followers.iter().for_each(|(epoch, batches)| append(&mut follower, *batches, *epoch));
         catch_up(&mut follower, &leader);
     }
+}
+
+#[test]
+fn removed_batches_do_not_return_after_a_power_loss() {
+    let clock = Bench::new().clock;
+    common::seeds(200, |seed| {
+        let open = |disk: &SimDisk| {
+            common::open(
+                Arc::new(disk.clone()),
+                clock.clone(),
+                "/".into(),
+                LogConfig::default(),
+                OpenContext::default(),
+            )
+        };
+        let mut disk = SimDisk::new(seed);
+        let mut log = open(&disk);
+        for epoch in 0..4 {
+            append(&mut log, 6, epoch);
+            disk.sync_dir("/".as_ref()).unwrap();
+            let written = batches(&log);
+            disk = disk.restart(Crash::Power);
+            log = open(&disk);
+            assert!(written.starts_with(&batches(&log)), "after epoch {epoch}");
+            // In the other runs, only the recovery removes batches.
+            if seed % 2 == 0 {
+                log.truncate_to(Offset::new(log.end_offset().get() / 2)).unwrap();
+            }
+        }
+    });
 }

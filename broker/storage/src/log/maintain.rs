@@ -192,7 +192,7 @@ impl Log {
         self.unsynced.retain(|segment| segment.base >= first);
     }
 
-    fn sync_names(&self) -> Result<(), StorageError> {
+    pub(super) fn sync_names(&self) -> Result<(), StorageError> {
         let path = &self.shared.dir.path;
         self.shared.dir.disk.sync_dir(path).map_err(StorageError::io("sync", path))
     }
@@ -294,7 +294,10 @@ impl Log {
         if cut_at < target.size() {
             let path = fresh.path(Kind::Log);
             let file = fresh.open(Kind::Log, crate::io::Open::Write).map_err(StorageError::io("open", &path))?;
-            file.set_len(cut_at).map_err(StorageError::io("cut", path))?;
+            file.set_len(cut_at).map_err(StorageError::io("cut", &path))?;
+            // Otherwise a power loss could leave old batches between new ones. Their checksums are right, and if the last batch is a new one,
+            // the leader sees no difference.
+            file.sync_data().map_err(StorageError::io("sync", path))?;
         }
         self.install_tail(list, fresh)
     }

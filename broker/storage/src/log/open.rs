@@ -289,6 +289,11 @@ impl Log {
             let mut scanned = self.scan(&segment, false, true)?;
             let torn = matches!(scanned.rest, Rest::Torn(_));
             self.cut_rest(&segment, &scanned)?;
+            if !matches!(scanned.rest, Rest::Nothing) {
+                // Valid batches can follow the damaged one. Another power loss must not put them between new ones.
+                let synced = segment.open(Kind::Log, Open::Write).and_then(|file| file.sync_data());
+                synced.map_err(StorageError::io("sync", segment.path(Kind::Log)))?;
+            }
             scanned.index.finish();
             for (kind, bytes) in [(Kind::TimeIndex, &scanned.index.time), (Kind::Index, &scanned.index.index)] {
                 segment.close_files();
@@ -313,6 +318,9 @@ impl Log {
                             _ => {}
                         }
                     }
+                }
+                if next.is_some() {
+                    self.sync_names()?;
                 }
                 let unsealed = Segment::new(Arc::clone(&self.shared.dir), segment.base, scanned.size, false);
                 if let Some(last) = segments.last_mut() {
