@@ -35,9 +35,24 @@ macro_rules! builtin {
 
 /// Returns all first-party plugins.
 pub fn builtins() -> &'static [Builtin] {
-    static BUILTINS: [Builtin; 4] =
-        [builtin!("filter-fields"), builtin!("mask-fields"), builtin!("route-by-field"), builtin!("validate-json")];
-    &BUILTINS
+    static BUILTINS: &[Builtin] = &[
+        builtin!("add-headers"),
+        builtin!("cast-fields"),
+        builtin!("encrypt-fields"),
+        builtin!("filter-fields"),
+        builtin!("flatten"),
+        builtin!("hash-fields"),
+        builtin!("mask-fields"),
+        builtin!("project-fields"),
+        builtin!("rename-fields"),
+        builtin!("route-by-field"),
+        builtin!("sample"),
+        builtin!("set-key"),
+        builtin!("timestamp"),
+        builtin!("unwrap-debezium"),
+        builtin!("validate-json"),
+    ];
+    BUILTINS
 }
 
 /// Returns the files in `examples/plugin/`, `plugin-sdk/` and `wit/`: their paths from the root of the repository, and their texts.

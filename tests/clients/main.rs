@@ -27,6 +27,7 @@ mod exactly_once;
 mod exchange;
 mod failover;
 mod faults;
+mod first_party;
 mod follow;
 mod group_crash;
 mod groups;

@@ -71,6 +71,24 @@ fn run(arguments: &[&str], dir: &Path) -> (Option<i32>, String) {
     (output.status.code(), tools::everything(&output))
 }
 
+/// Returns what `millrace plugin test` makes of each record. `attachment` has the other keys of `[[plugin]]`.
+pub fn results(component: &[u8], attachment: &str, records: &[Value]) -> Vec<Value> {
+    let dir = tempfile::tempdir().expect("a directory");
+    let write = |name: &str, bytes: &[u8]| std::fs::write(dir.path().join(name), bytes).expect("a file");
+    std::fs::create_dir(dir.path().join("test")).expect("a directory");
+    write("plugin.wasm", component);
+    write(
+        "topic.toml",
+        format!("[topic]\nname = \"t\"\n[[plugin]]\npath = \"plugin.wasm\"\n{attachment}\n").as_bytes(),
+    );
+    write("test/input.jsonl", records.iter().map(|record| format!("{record}\n")).collect::<String>().as_bytes());
+    let (code, said) = run(&["plugin", "test", "--update"], dir.path());
+    assert_eq!(code, Some(0), "{said}");
+    let results = std::fs::read_to_string(dir.path().join("test/expected.jsonl")).expect("the results");
+    assert_eq!(results.lines().count(), records.len());
+    results.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
+}
+
 #[test]
 fn a_plugin_is_tested_without_a_broker_and_differences_are_shown_line_by_line() {
     let dir = tempfile::tempdir().expect("a directory");

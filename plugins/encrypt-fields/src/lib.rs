@@ -1,0 +1,145 @@
+//! The plugin `encrypt-fields`: encrypts or decrypts fields of JSON objects with AES-256-GCM. `README.md` is its reference, and describes the
+//! format, which is stored and must stay readable.
+
+use aes_gcm::aead::{Aead, Payload};
+use aes_gcm::{Aes256Gcm, KeyInit};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use millrace::{Change, Record};
+use toolkit::{Fallbacks, Json, Paths, Table};
+
+const PREFIX: &str = "enc:v1:";
+/// The bytes of a nonce.
+const NONCE: usize = 12;
+
+#[derive(serde::Deserialize)]
+#[serde(try_from = "Table")]
+struct Config {
+    fields: Paths,
+    /// The keys with their ids. There is at least one, and the first one encrypts.
+    keys: Vec<(String, Aes256Gcm)>,
+    decrypts: bool,
+    fallbacks: Fallbacks,
+}
+
+impl TryFrom<Table> for Config {
+    type Error = String;
+
+    fn try_from(mut table: Table) -> Result<Self, String> {
+        table.allow(&["fields", "keys", "mode", "invalid", "tombstones"])?;
+        let mut keys: Vec<(String, _)> = Vec::new();
+        for entry in table.require("keys")?.list()? {
+            let mut entry = entry.table()?;
+            entry.allow(&["id", "key"])?;
+            let (id, key) = (entry.require("id")?, entry.require("key")?);
+            let name = id.text()?;
+            if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte)) {
+                return Err(id.error("expected letters, digits, `.`, `_` and `-`"));
+            }
+            if keys.iter().any(|(other, _)| other == name) {
+                return Err(id.error("another key has this id"));
+            }
+            let cipher = BASE64_STANDARD.decode(key.text()?).ok().and_then(|key| Aes256Gcm::new_from_slice(&key).ok());
+            let advice = "expected 32 bytes in Base64; `openssl rand -base64 32` makes a key";
+            keys.push((name.to_owned(), cipher.ok_or_else(|| key.error(advice))?));
+        }
+        let decrypts =
+            table.take("mode").map_or(Ok(false), |mode| mode.one_of(&[("encrypt", false), ("decrypt", true)]))?;
+        Ok(Self { fields: table.require("fields")?.paths()?, keys, decrypts, fallbacks: Fallbacks::take(&mut table)? })
+    }
+}
+
+#[millrace::transform]
+fn process(record: &Record, config: &Config) -> Change {
+    config.fallbacks.with_object(record, &|reader| {
+        let replaced = config.fields.replace(reader, &|at, value, out| {
+            let path = config.fields.list[at].names.join(".");
+            if config.decrypts { config.decrypt(&path, value, out) } else { config.encrypt(&path, value, out) }
+        });
+        replaced.map(Change::Value)
+    })
+}
+
+impl Config {
+    fn encrypt(&self, path: &str, value: Json, out: &mut Vec<u8>) -> Result<(), &'static str> {
+        let (id, cipher) = &self.keys[0];
+        let random = [millrace::random().to_le_bytes(), millrace::random().to_le_bytes()];
+        let nonce = &random.as_flattened()[..NONCE];
+        let encrypted = cipher.encrypt(nonce.into(), Payload { msg: value.text, aad: path.as_bytes() });
+        let encoded = BASE64_STANDARD.encode([nonce, &encrypted.or(Err("is too long"))?].concat());
+        for part in ["\"", PREFIX, id, ":", &encoded, "\""] {
+            out.extend_from_slice(part.as_bytes());
+        }
+        Ok(())
+    }
+
+    fn decrypt(&self, path: &str, value: Json, out: &mut Vec<u8>) -> Result<(), &'static str> {
+        const FAILED: &str = "cannot be decrypted: it was changed or moved, or the key is wrong";
+        let text = value.content();
+        let (id, encoded) =
+            text.strip_prefix(PREFIX).and_then(|rest| rest.split_once(':')).ok_or("is not encrypted")?;
+        let (_, cipher) =
+            self.keys.iter().find(|(other, _)| other == id).ok_or("needs a key that is not in the config")?;
+        let bytes = BASE64_STANDARD.decode(encoded).or(Err(FAILED))?;
+        let (nonce, encrypted) = bytes.split_at_checked(NONCE).ok_or(FAILED)?;
+        let plain = cipher.decrypt(nonce.into(), Payload { msg: encrypted, aad: path.as_bytes() }).or(Err(FAILED))?;
+        // Another program may have encrypted it.
+        out.extend_from_slice(Json::parse(&plain).or(Err("does not contain JSON"))?.text);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use toolkit::testing::{CONTENT, Tested, objects};
+
+    #[test]
+    fn the_examples_of_the_readme_are_true() {
+        Tested(process).check_readme(include_str!("../README.md"));
+    }
+
+    #[test]
+    fn awkward_values_are_encrypted_and_decrypted() {
+        let (encrypt, decrypt) = (config("encrypt", "A"), config("decrypt", "A"));
+        Tested(process).check_awkward(&encrypt, |result| result.contains("enc:v1:A:") && !result.contains(CONTENT));
+        for (name, value) in objects() {
+            let value = String::from_utf8(value).unwrap();
+            assert!(run("decrypt", "A", &run("encrypt", "A", &value)) == value, "{name}");
+        }
+        Tested(process).check_invalid(&decrypt);
+    }
+
+    #[test]
+    fn after_a_rotation_both_keys_decrypt() {
+        let value = r#"{"a":[{"b":1.0},"x",null]}"#;
+        let (old, new) = (run("encrypt", "A", value), run("encrypt", "BA", value));
+        assert_ne!(old, run("encrypt", "A", value), "each value has its own nonce");
+        assert_eq!([run("decrypt", "BA", &old), run("decrypt", "B", &new)], [value; 2]);
+        assert_eq!(run("decrypt", "B", &old), "rejected: the field a needs a key that is not in the config");
+        assert_eq!(run("decrypt", "AA", &old), "refused: keys[1].id: another key has this id");
+    }
+
+    #[test]
+    fn a_value_that_was_changed_or_moved_is_rejected() {
+        let encrypted = run("encrypt", "A", r#"{"a":12345}"#);
+        let mut wrong = vec![encrypted.replace("\"a\"", "\"z\""), encrypted.replace(":A:", ":B:")];
+        for at in r#"{"a":"enc:v1:A:"#.len()..encrypted.len() - 2 {
+            let other = if &encrypted[at..=at] == "x" { "y" } else { "x" };
+            wrong.push(format!("{}{other}{}", &encrypted[..at], &encrypted[at + 1..]));
+            wrong.push(format!("{}\"}}", &encrypted[..at]));
+        }
+        for value in wrong {
+            assert!(run("decrypt", "AB", &value).contains("cannot be decrypted"), "{value}");
+        }
+    }
+
+    /// Returns a config with a key for each letter of `ids`.
+    fn config(mode: &str, ids: &str) -> String {
+        let keys: Vec<_> = ids.chars().map(|id| format!(r#"{{ id = "{id}", key = "{id:A<43}=" }}"#)).collect();
+        format!(r#"{{ fields = ["a", "z"], mode = "{mode}", keys = [{}] }}"#, keys.join(", "))
+    }
+
+    fn run(mode: &str, ids: &str, value: &str) -> String {
+        Tested(process).run(&config(mode, ids), value)
+    }
+}

@@ -1,0 +1,78 @@
+//! The plugin `flatten`: moves the fields of nested JSON objects to the top level. `README.md` is its reference.
+
+use millrace::{Change, Record};
+use toolkit::{Fallbacks, Kind, Reader, Table, ValueError, check_growth, push_name, push_string};
+
+#[derive(serde::Deserialize)]
+#[serde(try_from = "Table")]
+struct Config {
+    /// The delimiter with the escapes of JSON.
+    delimiter: Vec<u8>,
+    fallbacks: Fallbacks,
+}
+
+impl TryFrom<Table> for Config {
+    type Error = String;
+
+    fn try_from(mut table: Table) -> Result<Self, String> {
+        table.allow(&["delimiter", "invalid", "tombstones"])?;
+        let mut quoted = Vec::new();
+        push_string(&mut quoted, table.take("delimiter").as_ref().map_or(Ok("."), |setting| setting.text())?);
+        Ok(Self { delimiter: quoted[1..quoted.len() - 1].to_vec(), fallbacks: Fallbacks::take(&mut table)? })
+    }
+}
+
+#[millrace::transform]
+fn flatten(record: &Record, config: &Config) -> Change {
+    config.fallbacks.with_object(record, &|reader| {
+        let mut out = Vec::with_capacity(reader.text().len() + 64);
+        out.push(b'{');
+        write_fields(reader, &config.delimiter, &mut Vec::new(), &mut out)?;
+        out.push(b'}');
+        Ok(Change::Value(out))
+    })
+}
+
+/// Appends the fields of an object. `path` has the names that lead to the object, each followed by the delimiter.
+fn write_fields(
+    reader: &mut Reader,
+    delimiter: &[u8],
+    path: &mut Vec<u8>,
+    out: &mut Vec<u8>,
+) -> Result<(), ValueError> {
+    let prefix = path.len();
+    reader.fields(&mut |reader, name| {
+        path.truncate(prefix);
+        path.extend_from_slice(name.written);
+        if reader.kind()? == Kind::Object {
+            path.extend_from_slice(delimiter);
+            return write_fields(reader, delimiter, path, out);
+        }
+        push_name(out, path);
+        reader.copy(out)?;
+        check_growth(reader.text(), out)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use toolkit::testing::{CONTENT, Tested};
+
+    #[test]
+    fn the_examples_of_the_readme_are_true() {
+        Tested(flatten).check_readme(include_str!("../README.md"));
+    }
+
+    #[test]
+    fn awkward_values_become_flat() {
+        Tested(flatten)
+            .check_awkward("{}", |result| result == "unchanged" || result.contains(CONTENT) && !result.contains(":{"));
+    }
+
+    #[test]
+    fn a_long_name_above_many_fields_is_rejected() {
+        let value = format!(r#"{{"{}":{{{}}}}}"#, "a".repeat(100_000), vec![r#""b":0"#; 100_000].join(","));
+        assert!(Tested(flatten).run("{}", &value).starts_with("rejected: the value would grow"));
+    }
+}

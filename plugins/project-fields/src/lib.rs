@@ -1,0 +1,95 @@
+//! The plugin `project-fields`: keeps or removes fields of JSON objects. `README.md` is its reference.
+
+use millrace::{Change, Record};
+use toolkit::{Fallbacks, Kind, Node, Paths, Reader, Table, ValueError, push_name, separate};
+
+#[derive(serde::Deserialize)]
+#[serde(try_from = "Table")]
+struct Config {
+    fields: Paths,
+    /// True if the fields are kept, false if they are removed.
+    keeps: bool,
+    fallbacks: Fallbacks,
+}
+
+impl TryFrom<Table> for Config {
+    type Error = String;
+
+    fn try_from(mut table: Table) -> Result<Self, String> {
+        table.allow(&["keep", "remove", "invalid", "tombstones"])?;
+        let (fields, keeps) = match (table.take("keep"), table.take("remove")) {
+            (Some(fields), None) => (fields, true),
+            (None, Some(fields)) => (fields, false),
+            _ => return Err("give either `keep` or `remove`".to_owned()),
+        };
+        Ok(Self { fields: fields.paths()?, keeps, fallbacks: Fallbacks::take(&mut table)? })
+    }
+}
+
+#[millrace::transform]
+fn project(record: &Record, config: &Config) -> Change {
+    config.fallbacks.with_object(record, &|reader| {
+        let mut out = Vec::with_capacity(reader.text().len());
+        config.write(reader, Some(&config.fields.root), &mut out)?;
+        Ok(Change::Value(out))
+    })
+}
+
+impl Config {
+    /// Returns true if any part of a value remains. `node` is its place among the paths.
+    fn remains(&self, kind: Kind, node: Option<&Node>) -> bool {
+        match node {
+            Some(node) if node.is_leaf() => self.keeps,
+            Some(_) if matches!(kind, Kind::Object | Kind::Array | Kind::Null) => true,
+            _ => !self.keeps,
+        }
+    }
+
+    fn write(&self, reader: &mut Reader, node: Option<&Node>, out: &mut Vec<u8>) -> Result<(), ValueError> {
+        match (reader.kind()?, node.filter(|node| !node.is_leaf())) {
+            (Kind::Object, Some(node)) => {
+                out.push(b'{');
+                reader.fields(&mut |reader, name| {
+                    let child = node.child(name.plain);
+                    if !self.remains(reader.kind()?, child) {
+                        return reader.value().map(drop);
+                    }
+                    push_name(out, name.written);
+                    self.write(reader, child, out)
+                })?;
+                out.push(b'}');
+            }
+            (Kind::Array, Some(_)) => {
+                out.push(b'[');
+                reader.elements(&mut |reader| {
+                    if !self.remains(reader.kind()?, node) {
+                        return reader.value().map(drop);
+                    }
+                    separate(out);
+                    self.write(reader, node, out)
+                })?;
+                out.push(b']');
+            }
+            _ => reader.copy(out)?,
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use toolkit::testing::{CONTENT, Tested};
+
+    #[test]
+    fn the_examples_of_the_readme_are_true() {
+        Tested(project).check_readme(include_str!("../README.md"));
+    }
+
+    #[test]
+    fn the_field_is_removed_from_awkward_values() {
+        for config in [r#"{ remove = ["a", "b.c"] }"#, r#"{ keep = ["n", "b.b", "a.b"] }"#] {
+            Tested(project).check_awkward(config, |result| result.starts_with('{') && !result.contains(CONTENT));
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! The plugin `rename-fields`: renames fields of JSON objects. `README.md` is its reference.
+
+use millrace::{Change, Record};
+use toolkit::{
+    Fallbacks, Kind, Node, Paths, Reader, Table, ValueError, check_growth, push_name, push_string, separate,
+};
+
+#[derive(serde::Deserialize)]
+#[serde(try_from = "Table")]
+struct Config {
+    fields: Paths,
+    /// The new name of each field.
+    names: Vec<String>,
+    fallbacks: Fallbacks,
+}
+
+impl TryFrom<Table> for Config {
+    type Error = String;
+
+    fn try_from(mut table: Table) -> Result<Self, String> {
+        table.allow(&["fields", "invalid", "tombstones"])?;
+        let (paths, settings) = table.require("fields")?.by_path()?;
+        let (mut names, mut targets) = (Vec::new(), Vec::new());
+        for (path, setting) in paths.iter().zip(&settings) {
+            let [name] = &setting.path()?.names[..] else {
+                return Err(setting.error("expected a name, not a path: a field stays in its object"));
+            };
+            if name == path.name() {
+                return Err(setting.error("the field already has this name"));
+            }
+            let target = (&path.names[..path.names.len() - 1], name.clone());
+            if targets.contains(&target) {
+                return Err(setting.error("another field of the object gets the same name"));
+            }
+            targets.push(target);
+            names.push(name.clone());
+        }
+        Ok(Self { fields: Paths::new(paths)?, names, fallbacks: Fallbacks::take(&mut table)? })
+    }
+}
+
+#[millrace::transform]
+fn rename(record: &Record, config: &Config) -> Change {
+    config.fallbacks.with_object(record, &|reader| {
+        let mut out = Vec::with_capacity(reader.text().len() + 64);
+        config.write(reader, Some(&config.fields.root), &mut out)?;
+        Ok(Change::Value(out))
+    })
+}
+
+impl Config {
+    fn write(&self, reader: &mut Reader, node: Option<&Node>, out: &mut Vec<u8>) -> Result<(), ValueError> {
+        match (reader.kind()?, node.filter(|node| !node.is_leaf())) {
+            (Kind::Object, Some(node)) => self.write_object(reader, node, out)?,
+            (Kind::Array, Some(_)) => {
+                out.push(b'[');
+                reader.elements(&mut |reader| {
+                    separate(out);
+                    self.write(reader, node, out)
+                })?;
+                out.push(b']');
+            }
+            _ => reader.copy(out)?,
+        }
+        check_growth(reader.text(), out)
+    }
+
+    fn write_object(&self, reader: &mut Reader, node: &Node, out: &mut Vec<u8>) -> Result<(), ValueError> {
+        // For each new name: whether a field gets it, and whether a field keeps it.
+        let mut uses = vec![(false, false); self.names.len()];
+        out.push(b'{');
+        reader.fields(&mut |reader, name| {
+            let child = node.child(name.plain);
+            if let Some(at) = child.and_then(|child| child.entry) {
+                uses[at].0 = true;
+                separate(out);
+                push_string(out, &self.names[at]);
+                out.push(b':');
+            } else {
+                for (new, (_, is_kept)) in self.names.iter().zip(&mut uses) {
+                    *is_kept |= new.as_bytes() == name.plain;
+                }
+                push_name(out, name.written);
+            }
+            self.write(reader, child, out)
+        })?;
+        out.push(b'}');
+        match uses.iter().position(|uses| *uses == (true, true)) {
+            Some(at) => Err(self.fields.list[at].rejects("cannot be renamed: another field has the new name")),
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use toolkit::testing::{CONTENT, Tested};
+
+    #[test]
+    fn the_examples_of_the_readme_are_true() {
+        Tested(rename).check_readme(include_str!("../README.md"));
+    }
+
+    #[test]
+    fn the_field_is_renamed_in_awkward_values() {
+        Tested(rename).check_awkward(r#"{ fields = { a = "z", "b.b" = "c" } }"#, |result| {
+            result.starts_with(&format!(r#"{{"z":"{CONTENT}""#)) && !result.contains(r#""a""#)
+        });
+    }
+}

@@ -1,0 +1,102 @@
+//! The plugin `unwrap-debezium`: replaces a change event of Debezium by the row in it. `README.md` is its reference.
+
+use millrace::{Change, NewRecord, Record};
+use toolkit::{Fallbacks, Json, Kind, Path, Reader, Table, ValueError};
+
+#[derive(serde::Deserialize)]
+#[serde(try_from = "Table")]
+struct Config {
+    deletes: Deletes,
+    /// The fields of the event that are added to the row, with their names there.
+    added: Vec<(String, Path)>,
+    fallbacks: Fallbacks,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Deletes {
+    Tombstone,
+    Drop,
+    Rewrite,
+}
+
+impl TryFrom<Table> for Config {
+    type Error = String;
+
+    fn try_from(mut table: Table) -> Result<Self, String> {
+        const EVENT: [&str; 8] = ["op", "ts_ms", "ts_us", "ts_ns", "source", "transaction", "before", "after"];
+        table.allow(&["deletes", "add-fields", "invalid", "tombstones"])?;
+        let modes = [("tombstone", Deletes::Tombstone), ("drop", Deletes::Drop), ("rewrite", Deletes::Rewrite)];
+        let deletes = table.take("deletes").map_or(Ok(Deletes::Tombstone), |mode| mode.one_of(&modes))?;
+        let mut added = Vec::new();
+        if let Some(fields) = table.take("add-fields") {
+            for path in fields.paths()?.list {
+                if !EVENT.contains(&path.names[0].as_str()) {
+                    return Err(fields.error(&format!("events have no field {0}; try source.{0}", path.text)));
+                }
+                added.push((format!("__{}", path.names.join("_")), path));
+            }
+        }
+        Ok(Self { deletes, added, fallbacks: Fallbacks::take(&mut table)? })
+    }
+}
+
+#[millrace::transform]
+fn unwrap(record: &Record, config: &Config) -> Change {
+    config.fallbacks.with_object(record, &|reader| {
+        let value = reader.value()?;
+        // Connect's JsonConverter puts the event beside its schema, unless `schemas.enable` is false.
+        let event = value.field("payload").unwrap_or(value);
+        match (event.field("op").map(Json::content).as_deref(), config.deletes) {
+            (Some("c" | "r" | "u"), _) => config.row(event, false),
+            (Some("d"), Deletes::Rewrite) => config.row(event, true),
+            (Some("d"), Deletes::Tombstone) => Ok(Change::Record(NewRecord::new().value(None))),
+            (Some("d" | "t" | "m"), _) => Ok(Change::Drop),
+            _ => Err(ValueError::Invalid("the value is not a change event: op is missing or unknown".to_owned())),
+        }
+    })
+}
+
+impl Config {
+    fn row(&self, event: Json, is_deleted: bool) -> Result<Change, ValueError> {
+        let field = if is_deleted { "before" } else { "after" };
+        let row = event.field(field).filter(|row| row.kind == Kind::Object);
+        let row = row.ok_or_else(|| ValueError::Rejected(format!("the field {field} is not an object")))?;
+        let mut added: Vec<(&str, &[u8])> = Vec::new();
+        for (name, path) in &self.added {
+            added.push((name, path.find(event).map_or(b"null", |value| value.text)));
+        }
+        if self.deletes == Deletes::Rewrite {
+            added.push(("__deleted", if is_deleted { b"\"true\"" } else { b"\"false\"" }));
+        }
+        Ok(Change::Value(if added.is_empty() {
+            row.text.to_vec()
+        } else {
+            Reader::new(row.text)?.with_fields(&added)?
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use toolkit::testing::{Tested, objects};
+
+    #[test]
+    fn the_examples_of_the_readme_are_true() {
+        Tested(unwrap).check_readme(include_str!("../README.md"));
+    }
+
+    #[test]
+    fn awkward_values_are_no_events() {
+        Tested(unwrap).check_awkward("{}", |result| result.starts_with("rejected: the value is not a change event"));
+    }
+
+    #[test]
+    fn awkward_rows_do_not_change() {
+        // The event around a row is one more level.
+        for (name, row) in objects().into_iter().filter(|(name, _)| !name.starts_with("deep")) {
+            let row = String::from_utf8(row).unwrap();
+            assert!(Tested(unwrap).run("{}", &format!(r#"{{"after":{row},"op":"c"}}"#)) == row.trim(), "{name}");
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! The components of the first-party plugins in the runtime of the broker: with awkward values, and beside the transforms of Kafka Connect.
+
+#[path = "../../plugins/awkward.rs"]
+mod awkward;
+
+use crate::guests::plugin;
+use crate::new_plugin::results;
+use millrace_tests::tools;
+use serde_json::{Value, json};
+
+/// Returns the results of a plugin with the default limit on memory.
+fn run(name: &str, config: &str, records: &[Value]) -> Vec<Value> {
+    let stage = if name == "route-by-field" { "\"follow\"\noutputs = [\"o\"]" } else { "\"produce\"" };
+    results(&plugin(name), &format!("stage = {stage}\nconfig = {config}\nlimits.time = \"5s\""), records)
+}
+
+#[test]
+fn no_awkward_value_makes_a_plugin_fail() {
+    let keys = format!(r#"{{ fields = ["a", "b"], keys = [{{ id = "1", key = "{}=" }}] }}"#, "A".repeat(43));
+    let (objects, invalid) = (awkward::objects(), awkward::invalid());
+    let record = |(_, value): &(_, Vec<u8>)| match str::from_utf8(value) {
+        Ok(text) => json!({"value": text}),
+        Err(_) => json!({"value": {"hex": value.iter().map(|byte| format!("{byte:02x}")).collect::<String>()}}),
+    };
+    let records: Vec<_> = invalid.iter().chain(&objects).map(record).collect();
+    for (name, config) in [
+        ("add-headers", r#"{ fields = { b = "b" } }"#),
+        ("cast-fields", r#"{ fields = { b = "string" } }"#),
+        ("encrypt-fields", &keys),
+        ("filter-fields", r#"{ where = "b == 1" }"#),
+        ("flatten", "{}"),
+        ("hash-fields", r#"{ fields = ["a", "b"], algorithm = "sha256" }"#),
+        ("mask-fields", r#"{ fields = ["a", "b"] }"#),
+        ("project-fields", r#"{ remove = ["a", "b.c"] }"#),
+        ("rename-fields", r#"{ fields = { "b.b" = "c" } }"#),
+        ("route-by-field", r#"{ field = "b", routes = { 0 = "o" } }"#),
+        ("sample", r#"{ fraction = 0.5, by = "b" }"#),
+        ("set-key", r#"{ fields = ["a", "b"] }"#),
+        ("timestamp", r#"{ field = "b", from = "unix-s", to = "rfc3339" }"#),
+        ("unwrap-debezium", "{}"),
+    ] {
+        for (at, (result, (value, _))) in
+            run(name, config, &records).iter().zip(invalid.iter().chain(&objects)).enumerate()
+        {
+            assert_eq!(result["fault"], Value::Null, "{name} with {value}");
+            let reason = result["rejected"].as_str().unwrap_or_default();
+            assert_eq!(reason.starts_with("invalid JSON"), at < invalid.len(), "{name} with {value}: {reason}");
+            assert!(!reason.contains(awkward::CONTENT), "{name} with {value}: {reason}");
+        }
+    }
+}
+
+#[test]
+fn plugins_give_the_results_of_the_transforms_of_connect() {
+    let Some(java) = tools::java() else { return };
+    let values = [
+        r#"{"id":7,"name":"Ada","n":"12","x":2,"ok":"TRUE","t":1709208000123,"user":{"address":{"city":"Ulm"},"tags":[{"a":1}]}}"#,
+        r#"{"id":1,"id":9007199254740993,"n\u0061me":"\"\ud83d\ude00\n","n":-2.9,"x":"1e3","ok":0,"t":-1,"user":{"empty":{}}}"#,
+        r#"{ "id" : true, "name" : "", "n" : null, "x" : false, "ok" : true, "t" : null, "user" : null }"#,
+    ];
+    let time = "yyyy-MM-dd'T'HH:mm:ss.SSSX";
+    let pairs = [
+        (
+            json!({"type": "Cast$Value", "spec": "id:string,n:int64,x:float64,ok:boolean"}),
+            "cast-fields",
+            r#"{ fields = { id = "string", n = "integer", x = "float", ok = "boolean" } }"#,
+        ),
+        (json!({"type": "DropHeaders", "headers": "source"}), "add-headers", r#"{ remove = ["source"] }"#),
+        (
+            json!({"type": "InsertHeader", "header": "source", "value.literal": "shop"}),
+            "add-headers",
+            r#"{ texts.source = "shop" }"#,
+        ),
+        (
+            json!({"type": "HeaderFrom$Value", "fields": "id,name", "headers": "a,b", "operation": "copy"}),
+            "add-headers",
+            r#"{ fields = { a = "id", b = "name" } }"#,
+        ),
+        (json!({"type": "Flatten$Value"}), "flatten", "{}"),
+        (
+            json!({"type": "MaskField$Value", "fields": "name", "replacement": "***"}),
+            "mask-fields",
+            r#"{ fields = ["name"] }"#,
+        ),
+        (
+            json!({"type": "ReplaceField$Value", "include": "name,user"}),
+            "project-fields",
+            r#"{ keep = ["name", "user"] }"#,
+        ),
+        (
+            json!({"type": "ReplaceField$Value", "exclude": "id,name"}),
+            "project-fields",
+            r#"{ remove = ["id", "name"] }"#,
+        ),
+        (
+            json!({"type": "ReplaceField$Value", "renames": "id:name,name:id"}),
+            "rename-fields",
+            r#"{ fields = { id = "name", name = "id" } }"#,
+        ),
+        (
+            json!({"type": "InsertField$Value", "timestamp.field": "t"}),
+            "timestamp",
+            r#"{ field = "t", from = "record", to = "unix-ms" }"#,
+        ),
+        (
+            json!({"type": "TimestampConverter$Value", "field": "t", "target.type": "string", "format": time}),
+            "timestamp",
+            r#"{ field = "t", from = "unix-ms", to = "rfc3339" }"#,
+        ),
+        (json!({"type": "ValueToKey", "fields": "id,name"}), "set-key", r#"{ fields = ["id", "name"] }"#),
+    ];
+    let mut connect = java.tool("Transform");
+    connect.arg(json!(values).to_string()).args(pairs.iter().map(|(transform, ..)| transform.to_string()));
+    let printed = tools::stdout(&mut connect);
+    let parse = |text: Option<&str>| serde_json::from_str::<Value>(text.unwrap_or("null")).expect("JSON");
+    let mut expected = printed.lines();
+    let headers = json!([{"key": "source", "value": "web"}, {"key": "trace", "value": "x"}]);
+    let records = values.map(|value| json!({"value": value, "headers": headers, "timestamp": 1_700_000_000_000_i64}));
+    for (transform, name, config) in pairs {
+        for result in run(name, config, &records) {
+            let (key, value) = (parse(result["key"].as_str()), parse(result["value"].as_str()));
+            let found = json!({"key": key, "value": value, "headers": result["headers"]});
+            assert_eq!(found, parse(expected.next()), "{transform}: {result}");
+        }
+    }
+    assert_eq!(expected.next(), None);
+}
