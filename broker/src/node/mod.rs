@@ -19,7 +19,7 @@ pub use error::StartError;
 pub use running::Running;
 pub use seams::{Seams, new_runtime};
 
-use crate::cluster::{ClusterHandle, NodePlugins, NodeRequests};
+use crate::cluster::{ClusterHandle, NodePlugins, NodeRequests, ProposeError};
 use crate::config::kafka_keys::{BrokerKeys, BrokerSettings, TopicSettings};
 use crate::config::plan::Defaults;
 use crate::config::{HostPort, NodeOptions};
@@ -484,9 +484,13 @@ async fn open_plugins(
     let (disk, clock) = (Arc::clone(&seams.disk), Arc::clone(&seams.clock));
     let plugins = Plugins::open(plugin_options, disk, clock, runtime, Arc::clone(&seams.guests), metrics.clone())
         .map_err(|error| failed(&error))?;
-    let missing = plugins.missing_builtins(&cluster.image()).map_err(|error| failed(&error))?;
-    if !missing.is_empty() {
-        cluster.propose_at_start(Command::All(missing.into_iter().map(Command::RegisterPlugin).collect())).await?;
+    let commands = plugins.register_builtins(&cluster.image());
+    if !commands.is_empty() {
+        match cluster.propose_at_start(Command::All(commands)).await {
+            // Another node has changed the registry, or attached one of the plugins, in the meantime.
+            Err(ProposeError::Refused(error)) => tracing::warn!(%error, "the first-party plugins were not registered"),
+            outcome => drop(outcome?),
+        }
     }
     Ok(plugins)
 }

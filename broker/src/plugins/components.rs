@@ -191,7 +191,12 @@ impl Components {
         let loaded = async move {
             Arc::clone(&components).obtain(hash).await?;
             let threads = Arc::clone(&components.threads);
-            let load = move |cancel: &_| Ok(components.runtime.load_for(&components.bytes(hash)?, cancel)?);
+            let load = move |cancel: &_| {
+                let component = components.bytes(hash)?;
+                // A first-party plugin becomes a file, too, because a later build of the broker may not contain it.
+                components.keep(hash, &component)?;
+                Ok(components.runtime.load_for(&component, cancel)?)
+            };
             job::run(&*threads, &Lane::control(), load).await.unwrap_or(Err(ComponentError::Interrupted))
         };
         let loaded = loaded.boxed().shared();

@@ -40,7 +40,9 @@ use bytes::Bytes;
 use components::Components;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
-use millrace_metadata::{Attachment, ContentHash, FaultPolicy, Grants, Image, Plugin as Registration, Stage, Topic};
+use millrace_metadata::{
+    Attachment, Command, ContentHash, FaultPolicy, Grants, Image, Plugin as Registration, Stage, Topic,
+};
 use millrace_model::{Clock, TopicId};
 use millrace_plugin_host::{Attachment as Attached, AttachmentOptions, GuestThreads, Kind, Lane, Limits, Runtime};
 use millrace_plugins::builtins;
@@ -126,24 +128,23 @@ impl Plugins {
         })))
     }
 
-    /// Returns the first-party plugins that are missing in the cluster's registry. Their components are stored as files, because a later
-    /// version of the broker may contain other versions of them.
+    /// Returns the commands that put the first-party plugins of this binary into the cluster's registry.
     ///
-    /// # Errors
-    /// Fails if a file cannot be written.
-    pub fn missing_builtins(&self, image: &Image) -> Result<Vec<Registration>, ComponentError> {
-        let missing = builtins().iter().filter(|builtin| image.plugin(builtin.name, builtin.version).is_none());
-        missing
-            .map(|builtin| {
-                self.0.components.keep(builtin.hash, builtin.component)?;
-                Ok(Registration {
-                    name: builtin.name.to_owned(),
-                    version: builtin.version.to_owned(),
-                    hash: builtin.hash,
-                    size: builtin.component.len() as u64,
-                })
-            })
-            .collect()
+    /// Their components become files only when they are used. So the registry may name one that was only in another build of the broker.
+    /// Such an entry is replaced, unless a topic uses it.
+    pub fn register_builtins(&self, image: &Image) -> Vec<Command> {
+        let mut commands = Vec::new();
+        for builtin in builtins() {
+            let (name, version) = (builtin.name.to_owned(), builtin.version.to_owned());
+            match image.plugin(&name, &version) {
+                Some(known) if self.has(known.hash) || attached(image).any(|hash| hash == known.hash) => continue,
+                Some(_) => commands.push(Command::RemovePlugin { name: name.clone(), version: version.clone() }),
+                None => {}
+            }
+            let (hash, size) = (builtin.hash, builtin.component.len() as u64);
+            commands.push(Command::RegisterPlugin(Registration { name, version, hash, size }));
+        }
+        commands
     }
 
     /// Returns true if this node has the component.
@@ -179,7 +180,7 @@ impl Plugins {
     pub async fn fetch_missing(self, mut images: watch::Receiver<Arc<Image>>) {
         let mut complete = Vec::new();
         loop {
-            let registry: Vec<_> = images.borrow_and_update().plugins().map(|plugin| plugin.hash).collect();
+            let registry = components_to_fetch(&images.borrow_and_update());
             let mut is_complete = true;
             if registry != complete {
                 for hash in registry.iter().filter(|hash| !self.has(**hash)) {
@@ -258,8 +259,21 @@ impl Plugins {
 
 /// Returns the components of the registry and of all attachments.
 fn used_components(image: &Image) -> BTreeSet<ContentHash> {
-    let attached = image.topics().flat_map(|topic| topic.attachments.iter().map(|attachment| attachment.plugin.hash));
-    image.plugins().map(|plugin| plugin.hash).chain(attached).collect()
+    image.plugins().map(|plugin| plugin.hash).chain(attached(image)).collect()
+}
+
+/// Returns the components of all attachments.
+fn attached(image: &Image) -> impl Iterator<Item = ContentHash> {
+    image.topics().flat_map(|topic| topic.attachments.iter().map(|attachment| attachment.plugin.hash))
+}
+
+/// Returns the components of the registry that every node must have as files. Unused first-party plugins of other builds may be on no node.
+fn components_to_fetch(image: &Image) -> Vec<ContentHash> {
+    let is_needed = |name: &str, hash| match builtins().iter().find(|builtin| builtin.name == name) {
+        Some(builtin) => builtin.hash != hash && attached(image).any(|attached| attached == hash),
+        None => true,
+    };
+    image.plugins().filter(|plugin| is_needed(&plugin.name, plugin.hash)).map(|plugin| plugin.hash).collect()
 }
 
 /// Refuses attachments with options that are not implemented.

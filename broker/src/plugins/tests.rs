@@ -304,8 +304,34 @@ fn components_are_kept_by_their_hash_and_only_plugins_are() {
     store(builtin.hash, builtin.component).unwrap();
     assert!(plugins.has(builtin.hash));
     assert_eq!(plugins.component(builtin.hash).unwrap(), builtin.component);
-    let missing = plugins.missing_builtins(&Image::default()).unwrap();
-    assert_eq!(missing.len(), builtins().len());
+}
+
+#[test]
+fn a_first_party_plugin_becomes_a_file_only_when_it_is_used() {
+    let room = Room::new(Arc::new(OsThreads::new(1)));
+    let files = || std::fs::read_dir(room.dir.path().join("plugins")).unwrap().count();
+    assert_eq!((room.plugins.register_builtins(&Image::default()).len(), files()), (builtins().len(), 0));
+    futures::executor::block_on(room.plugins.check("orders", &attachment("flatten", "{}", FaultPolicy::Reject)))
+        .unwrap();
+    assert_eq!(files(), 1);
+}
+
+#[test]
+fn first_party_plugins_of_another_build_are_replaced_if_they_left_no_file() {
+    let plugins = &room().plugins;
+    let (version, stored, gone) =
+        (builtins()[0].version, dynamic(FaultPolicy::Drop).plugin.hash, ContentHash::of(b"gone"));
+    let earlier = [("flatten", version, gone), ("flatten", "0.9.0", gone), ("sample", version, stored)].map(
+        |(name, version, hash)| {
+            Command::RegisterPlugin(Registration { name: name.to_owned(), version: version.to_owned(), hash, size: 1 })
+        },
+    );
+    let (image, _) = Image::default().apply(1, &Command::All(earlier.into()));
+    let (image, _) = image.apply(2, &Command::All(plugins.register_builtins(&image)));
+    assert!(plugins.has(image.plugin("flatten", version).unwrap().hash));
+    assert_eq!(image.plugin("sample", version).unwrap().hash, stored);
+    assert!(plugins.register_builtins(&image).is_empty());
+    assert!(components_to_fetch(&image).is_empty());
 }
 
 /// A clock that a test advances.
