@@ -1,11 +1,11 @@
-// The SDK for Millrace plugins in JavaScript. It translates between records and the interface in wit/.
+// The SDK for Millrace plugins in JavaScript. It translates between records and the interface in wit/. millrace.d.ts documents it.
 //
 // A plugin can also write to the broker's log:
 //
 //     import logging from "millrace:plugin/logging@0.1.0";
 //     logging.log("info", "a text");
 
-// The numbers of types.wit and transform.wit.
+// The numbers of types.wit, transform.wit and route.wit.
 const WORDS = 8;
 const NULL = 0xffffffff;
 const UNCHANGED = 0xfffffffe;
@@ -13,25 +13,18 @@ const KEEP = 0;
 const DROP = 1;
 const REJECT = 2;
 const CHANGE = 4;
+const BY_KEY = 0xffffffff;
+const SAME_PARTITION = 0xfffffffe;
 
-/**
- * Makes the exports of a plugin from its functions.
- *
- * @template Config
- * @param {object} functions
- * @param {(config: any) => Config} [functions.configure] Checks the `config` of the topic file, and returns what the other
- *   function gets. An exception refuses the topic file.
- * @param {(record: Record, config: Config) => boolean} [functions.filter] Returns true if the record is kept.
- * @param {(record: Record, config: Config) => void} [functions.transform] Changes the record, or drops it with
- *   `record.drop()`.
- *
- * An exception in `filter` or `transform` rejects the record. The producer gets its message as the reason.
- */
-export function plugin({ configure = (config) => config, filter, transform }) {
+/** The topics in the `outputs` of the attachment. */
+let topics = [];
+
+export function plugin({ configure = (config) => config, filter, transform, route }) {
   let config;
   return {
     lifecycle: {
       configure(setup) {
+        topics = new Map(setup.context).get("outputs")?.split(",") ?? [];
         try {
           config = configure(JSON.parse(setup.config));
         } catch (error) {
@@ -41,10 +34,39 @@ export function plugin({ configure = (config) => config, filter, transform }) {
     },
     filter: { filter: (batch) => filterBatch(batch, (record) => filter(record, config)) },
     transform: { transform: (batch) => transformBatch(batch, (record) => transform(record, config)) },
+    route: { route: (batch) => routeBatch(batch, (record) => route(record, config)) },
   };
 }
 
-/** A record. What a transform assigns to `key`, `value`, `headers` or `timestamp` is stored. */
+export class Output {
+  #topic;
+  #partition;
+
+  constructor(topic, partition) {
+    this.#topic = topic;
+    this.#partition = partition;
+  }
+
+  static named(topic) {
+    if (!topics.includes(topic)) throw new Error(`\`outputs\` does not contain the topic ${topic}`);
+    return new Output(topics.indexOf(topic), BY_KEY);
+  }
+
+  partition(number) {
+    return new Output(this.#topic, number & 0x7fffffff);
+  }
+
+  samePartition() {
+    return new Output(this.#topic, SAME_PARTITION);
+  }
+
+  /** Returns the words for a copy of the record with this index. */
+  static answer(output, index) {
+    if (!(output instanceof Output)) throw new TypeError("the router returned neither an Output nor an array of them");
+    return [index, output.#topic, output.#partition | 0];
+  }
+}
+
 export class Record {
   #data;
   #words;
@@ -56,7 +78,6 @@ export class Record {
     this.#words = words;
   }
 
-  /** The key, or null. A text may be assigned, too. @type {Uint8Array | null} */
   get key() {
     return this.#part("key", 0);
   }
@@ -65,7 +86,6 @@ export class Record {
     this.#changes.key = bytes(key);
   }
 
-  /** The value, or null: then the record is a tombstone. A text may be assigned, too. @type {Uint8Array | null} */
   get value() {
     return this.#part("value", 2);
   }
@@ -74,12 +94,10 @@ export class Record {
     this.#changes.value = bytes(value);
   }
 
-  /** The value as text, or null if the value is null or not UTF-8. @type {string | null} */
   get text() {
     return text(this.value);
   }
 
-  /** The headers. To change them, assign a new array. @type {{ name: string, value: Uint8Array | null }[]} */
   get headers() {
     return readHeaders(this.#part("headers", 4));
   }
@@ -88,16 +106,15 @@ export class Record {
     this.#changes.headers = writeHeaders(headers);
   }
 
-  /** The timestamp in milliseconds since 1970, or -1 if there is none. @type {number} */
   get timestamp() {
     return this.#changes.timestamp ?? (this.#words[7] | 0) * 2 ** 32 + (this.#words[6] >>> 0);
   }
 
   set timestamp(timestamp) {
+    if (!Number.isInteger(timestamp)) throw new TypeError("a timestamp must be an integer");
     this.#changes.timestamp = timestamp;
   }
 
-  /** Does not store the record. */
   drop() {
     this.#isDropped = true;
   }
@@ -105,7 +122,8 @@ export class Record {
   #part(name, word) {
     if (name in this.#changes) return this.#changes[name];
     // QuickJS receives the words as signed integers.
-    const [offset, length] = [this.#words[word] >>> 0, this.#words[word + 1] >>> 0];
+    const offset = this.#words[word] >>> 0;
+    const length = this.#words[word + 1] >>> 0;
     return length === NULL ? null : this.#data.subarray(offset, offset + length);
   }
 
@@ -136,7 +154,7 @@ function filterBatch({ data, index }, filter) {
 }
 
 function transformBatch({ data, index }, transform) {
-  const [changed, spans] = [new Output(), []];
+  const [changed, spans] = [new Writer(), []];
   const verdicts = new Uint8Array(index.length / WORDS).fill(REJECT);
   const rejected = forEachRecord(data, index, (record, i) => {
     transform(record);
@@ -144,6 +162,14 @@ function transformBatch({ data, index }, transform) {
   });
   // QuickJS passes the words as signed integers.
   return { verdicts, data: changed.bytes(), spans: spans.map((word) => word | 0), rejected };
+}
+
+function routeBatch({ data, index }, route) {
+  const copies = [];
+  const rejected = forEachRecord(data, index, (record, i) => {
+    copies.push(...[route(record)].flat().flatMap((output) => Output.answer(output, i)));
+  });
+  return { copies, rejected };
 }
 
 /** Calls a function for each record. Returns the records for which it threw an exception, with the reasons. */
@@ -160,7 +186,7 @@ function forEachRecord(data, index, call) {
 }
 
 /** Bytes that are written one after the other. */
-class Output {
+class Writer {
   #chunks = [];
   #length = 0;
 
@@ -188,8 +214,12 @@ function reason(error) {
 
 // QuickJS has neither TextEncoder nor TextDecoder.
 function bytes(content) {
-  if (typeof content !== "string") return content;
-  return Uint8Array.from(unescape(encodeURIComponent(content)), (character) => character.charCodeAt(0));
+  if (content === null || content instanceof Uint8Array) return content;
+  if (typeof content !== "string") throw new TypeError("expected a Uint8Array, a text or null");
+  const characters = unescape(encodeURIComponent(content));
+  const encoded = new Uint8Array(characters.length);
+  for (let at = 0, end = characters.length; at < end; at++) encoded[at] = characters.charCodeAt(at);
+  return encoded;
 }
 
 function text(content) {
@@ -221,12 +251,12 @@ function readHeaders(data) {
     at += number >>> 1;
     return data.subarray(start, at);
   };
-  while (at < data.length) headers.push({ name: text(next()), value: next() });
+  while (at < data.length) headers.push({ name: text(next()) ?? "", value: next() });
   return headers;
 }
 
 function writeHeaders(headers) {
-  const data = new Output();
+  const data = new Writer();
   for (const part of headers.flatMap(({ name, value }) => [bytes(name), bytes(value)])) {
     const varint = [];
     let number = part === null ? 1 : part.length * 2;

@@ -7,42 +7,67 @@ A plugin can also write to the broker's log:
 """
 
 import json
-from typing import Any, Callable, Iterator, Optional
+from dataclasses import dataclass
+from typing import Any, Callable, Iterator, Optional, Union
 
 from componentize_py_types import Err
 from wit_world.imports.types import Batch, Rejection
 
-# The numbers of types.wit and transform.wit.
+# The numbers of types.wit, transform.wit and route.wit.
 _WORDS = 8
 _NULL = 0xFFFFFFFF
 _UNCHANGED = 0xFFFFFFFE
 _KEEP, _DROP, _REJECT, _CHANGE = 0, 1, 2, 4
+_BY_KEY, _SAME_PARTITION = 0xFFFFFFFF, 0xFFFFFFFE
 
 Headers = list[tuple[str, Optional[bytes]]]
 Configure = Callable[[dict], Any]
 
 #: What `configure` returned.
 _config: Any = None
+#: The topics in the `outputs` of the attachment.
+_topics: list[str] = []
+
+
+@dataclass(frozen=True)
+class Output:
+    """A topic in the `outputs` of the attachment. By default, the key of the record chooses the partition."""
+
+    _topic: int
+    _partition: int
+
+    @staticmethod
+    def named(topic: str) -> "Output":
+        """Returns the output with this topic. Raises ValueError if the attachment has none."""
+        if topic not in _topics:
+            raise ValueError(f"`outputs` does not contain the topic {topic}")
+        return Output(_topics.index(topic), _BY_KEY)
+
+    def partition(self, number: int) -> "Output":
+        """Chooses the partition with this number, modulo the number of partitions."""
+        return Output(self._topic, number & 0x7FFFFFFF)
+
+    def same_partition(self) -> "Output":
+        """Chooses the partition with the number of the one from which the record was read."""
+        return Output(self._topic, _SAME_PARTITION)
 
 
 class Record:
     """A record. What a transform assigns to `key`, `value`, `headers` or `timestamp` is stored."""
 
-    def __init__(self, data: bytes, words: list[int]):
-        def part(word: int) -> Optional[bytes]:
-            offset, length = words[word : word + 2]
-            return None if length == _NULL else data[offset : offset + length]
+    __slots__ = ("key", "value", "timestamp", "_headers", "_is_dropped")
 
-        self.key: Optional[bytes] = part(0)
+    def __init__(self, data: bytes, words: tuple[int, ...]):
+        key, key_length, value, value_length, headers, headers_length, low, high = words
+        self.key: Optional[bytes] = None if key_length == _NULL else data[key : key + key_length]
         #: None if the record is a tombstone.
-        self.value: Optional[bytes] = part(2)
+        self.value: Optional[bytes] = None if value_length == _NULL else data[value : value + value_length]
         #: In milliseconds since 1970, or -1 if there is none.
-        self.timestamp: int = words[6] | words[7] << 32
-        if words[7] >> 31:
+        self.timestamp: int = low | high << 32
+        if high >> 31:
             self.timestamp -= 1 << 64
-        self._headers = part(4) or b""
+        self._headers = data[headers : headers + headers_length] if headers_length else b""
         self._is_dropped = False
-        self._original = self._parts()
 
     @property
     def headers(self) -> Headers:
@@ -60,21 +85,24 @@ class Record:
     def _parts(self) -> tuple:
         return self.key, self.value, self._headers, self.timestamp
 
-    def _answer(self, data: bytearray, spans: list[int]) -> int:
+    def _answer(self, originals: tuple, data: bytearray, spans: list[int]) -> int:
         """Returns the verdict for the record, and appends its changes to the answer for the batch."""
         if self._is_dropped:
             return _DROP
-        if self._parts() == self._original:
+        parts = self._parts()
+        if parts == originals:
             return _KEEP
-        for part, original in zip(self._parts()[:3], self._original):
+        # A part of a wrong type raises an exception, after which `spans` must be as it was.
+        words: list[int] = []
+        for part, original in zip(parts[:3], originals):
             if part == original:
-                spans += (0, _UNCHANGED)
+                words += (0, _UNCHANGED)
             elif part is None:
-                spans += (0, _NULL)
+                words += (0, _NULL)
             else:
-                spans += (len(data), len(part))
+                words += (len(data), len(part))
                 data += part
-        spans += (self.timestamp & 0xFFFFFFFF, self.timestamp >> 32 & 0xFFFFFFFF)
+        spans += (*words, self.timestamp & 0xFFFFFFFF, self.timestamp >> 32 & 0xFFFFFFFF)
         return _CHANGE
 
 
@@ -117,8 +145,9 @@ def transform_plugin(change: Callable[[Record, Any], None], configure: Configure
             data, spans = bytearray(), []
 
             def call(index: int, record: Record) -> None:
+                originals = record._parts()
                 change(record, _config)
-                verdicts[index] = record._answer(data, spans)
+                verdicts[index] = record._answer(originals, data, spans)
 
             rejected = _for_each_record(batch, call)
             return Changes(bytes(verdicts), bytes(data), spans, rejected)
@@ -126,10 +155,39 @@ def transform_plugin(change: Callable[[Record, Any], None], configure: Configure
     return _lifecycle(configure), Transform
 
 
+def router_plugin(
+    choose: Callable[[Record, Any], Union[Output, list[Output]]], configure: Configure = lambda config: config
+) -> tuple:
+    """Makes the exports `Lifecycle, Route` of a plugin.
+
+    `configure` checks the `config` of the topic file and returns what `choose` gets. An exception refuses the topic file.
+    `choose` returns the outputs to which the record is written. An empty list drops the record, and an exception rejects it.
+    """
+    from wit_world.exports.route import Routes
+
+    class Route:
+        def route(self, batch: Batch) -> Routes:
+            copies: list[int] = []
+
+            def call(index: int, record: Record) -> None:
+                chosen = choose(record, _config)
+                outputs = chosen if isinstance(chosen, list) else [chosen]
+                if not all(isinstance(output, Output) for output in outputs):
+                    raise TypeError("the router returned neither an Output nor a list of them")
+                for output in outputs:
+                    copies.extend((index, output._topic, output._partition))
+
+            rejected = _for_each_record(batch, call)
+            return Routes(copies, rejected)
+
+    return _lifecycle(configure), Route
+
+
 def _lifecycle(configure: Configure) -> type:
     class Lifecycle:
         def configure(self, setup: Any) -> None:
-            global _config
+            global _config, _topics
+            _topics = dict(setup.context).get("outputs", "").replace(",", " ").split()
             try:
                 _config = configure(json.loads(setup.config))
             except Exception as error:
@@ -141,9 +199,9 @@ def _lifecycle(configure: Configure) -> type:
 def _for_each_record(batch: Batch, call: Callable[[int, Record], None]) -> list[Rejection]:
     """Calls a function for each record. Returns the records for which it raised an exception, with the reasons."""
     rejected = []
-    for index in range(len(batch.index) // _WORDS):
+    for index, words in enumerate(zip(*[iter(batch.index)] * _WORDS)):
         try:
-            call(index, Record(batch.data, batch.index[index * _WORDS : (index + 1) * _WORDS]))
+            call(index, Record(batch.data, words))
         except Exception as error:
             rejected.append(Rejection(index, _reason(error)))
     return rejected

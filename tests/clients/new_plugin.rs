@@ -1,72 +1,172 @@
 //! The commands for authors of plugins, as README.md and the READMEs of new projects show them.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Instant;
 
 use crate::guests::guest;
 use millrace_tests::broker::{Broker, millrace, skipped_on_kafka, skipped_on_several_nodes};
 use millrace_tests::shared::at_once;
 use millrace_tests::{paths, tools};
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
 /// The commands in a text, which are indented by four spaces.
 fn commands(text: &str) -> impl Iterator<Item = &str> {
     text.lines().filter_map(|line| line.strip_prefix("    ")).filter(|line| line.starts_with("millrace "))
 }
 
-/// Runs a line in a shell that finds `millrace`. Returns its stdout.
-fn type_line(line: &str, dir: &Path, bin: &Path, broker: &Broker) -> String {
-    let path = std::env::var("PATH").expect("PATH");
-    let mut shell = Command::new("sh");
-    shell.args(["-c", line]).current_dir(dir);
-    shell
-        .env("PATH", format!("{}:{path}", bin.display()))
-        .env("MILLRACE_BROKER", format!("127.0.0.1:{}", broker.http()));
-    // Packages are installed and compiled only once.
-    shell.env("XDG_CACHE_HOME", paths::cache()).env("CARGO_TARGET_DIR", paths::cache().join("new-plugins"));
-    tools::stdout(&mut shell)
+/// The languages with the programs that they need.
+pub const LANGUAGES: [(&str, &[&str]); 5] = [
+    ("rust", &["cargo"]),
+    ("c", &["clang", "wasm-ld", "npx"]),
+    ("go", &["go", "npx"]),
+    ("js", &["npx"]),
+    ("python", &["python3"]),
+];
+
+/// Returns true if the tools of a language are installed. Otherwise its tests are skipped.
+pub fn has_tools(language: &str) -> bool {
+    let (_, programs) = LANGUAGES.iter().find(|(name, _)| *name == language).expect("a language");
+    programs.iter().all(|program| tools::found(program).map_err(|why| tools::missing(program, &why)).is_ok())
+}
+
+/// A broker, and a directory for projects.
+pub struct Author {
+    pub broker: Broker,
+    dir: TempDir,
+}
+
+impl Author {
+    /// Returns `None` if the test is skipped.
+    pub fn new() -> Option<Self> {
+        if skipped_on_kafka("Kafka has no plugins") || skipped_on_several_nodes("each node compiles for itself") {
+            return None;
+        }
+        let dir = tempfile::tempdir().expect("a directory");
+        std::os::unix::fs::symlink(millrace(), dir.path().join("millrace")).expect("a link");
+        Some(Self { broker: Broker::start(), dir })
+    }
+
+    /// Returns a shell that runs a line and finds `millrace`.
+    pub fn shell(&self, line: &str, dir: &Path) -> Command {
+        let path = std::env::var("PATH").expect("PATH");
+        let mut shell = Command::new("sh");
+        shell.args(["-c", line]).current_dir(dir);
+        shell
+            .env("PATH", format!("{}:{path}", self.dir.path().display()))
+            .env("MILLRACE_BROKER", format!("127.0.0.1:{}", self.broker.http()));
+        // Packages are installed and compiled only once.
+        shell.env("XDG_CACHE_HOME", paths::cache()).env("CARGO_TARGET_DIR", paths::cache().join("new-plugins"));
+        shell
+    }
+
+    /// Runs a line and returns its stdout.
+    pub fn types(&self, line: &str, dir: &Path) -> String {
+        tools::stdout(&mut self.shell(line, dir))
+    }
+
+    /// Creates a project and returns its directory.
+    pub fn creates(&self, name: &str, language: &str, kind: &str) -> PathBuf {
+        self.types(&format!("millrace plugin new {name} --lang {language} --kind {kind}"), self.dir.path());
+        self.dir.path().join(name)
+    }
+
+    fn follows_the_readme(&self, language: &str, kind: &str) -> PathBuf {
+        let (name, began) = (format!("{kind}-in-{language}"), Instant::now());
+        let project = self.creates(&name, language, kind);
+        let readme = std::fs::read_to_string(project.join("README.md")).expect("a README");
+        let mut shown = String::new();
+        for line in commands(&readme) {
+            shown = self.types(line, &project);
+        }
+        assert!(shown.ends_with(if kind == "transform" { "\tan error!\n" } else { "\tan error\n" }), "{name}: {shown}");
+        eprintln!("{name}: {:.0?} from new to the first record", began.elapsed());
+        project
+    }
 }
 
 #[test]
 fn a_new_plugin_processes_records_after_the_commands_of_its_readme_in_every_language() {
-    if skipped_on_kafka("Kafka has no plugins") || skipped_on_several_nodes("each node compiles for itself") {
-        return;
-    }
-    let (broker, dir) = (Broker::start(), tempfile::tempdir().expect("a directory"));
-    let bin = dir.path().join("bin");
-    std::fs::create_dir(&bin).expect("a directory");
-    std::os::unix::fs::symlink(millrace(), bin.join("millrace")).expect("a link");
+    let Some(author) = Author::new() else { return };
     let readme = std::fs::read_to_string(paths::root().join("README.md")).expect("README.md");
     let new = "millrace plugin new my-plugin --lang rust --kind transform";
     assert!(commands(&readme).any(|line| line == new), "README.md shows another command than this test types");
-
-    // A component in Python takes long to build and to compile.
-    let kinds = ["transform", "filter"];
-    let languages = [("rust", "cargo", &kinds[1..]), ("js", "npx", &kinds[..]), ("python", "python3", &kinds[..1])];
-    at_once(&languages, |(language, tool, kinds)| {
-        if let Err(why) = tools::found(tool) {
-            return tools::missing(tool, &why);
-        }
-        for kind in *kinds {
-            let name = format!("{kind}-in-{language}");
-            let new = format!("millrace plugin new {name} --lang {language} --kind {kind}");
-            type_line(&new, dir.path(), &bin, &broker);
-            let project = dir.path().join(&name);
-            let readme = std::fs::read_to_string(project.join("README.md")).expect("a README");
-            let mut shown = String::new();
-            for line in commands(&readme) {
-                shown = type_line(line, &project, &bin, &broker);
+    // Two processes of npx must not install jco at the same time, so C and Go follow each other.
+    at_once(
+        &[
+            &[("rust", "filter"), ("js", "route")][..],
+            &[("c", "route"), ("go", "validate")],
+            &[("python", "transform")],
+        ],
+        |projects| {
+            for (language, kind) in projects.iter().filter(|(language, _)| has_tools(language)) {
+                author.follows_the_readme(language, kind);
             }
-            let expected = if *kind == "transform" { "\tan error!\n" } else { "\tan error\n" };
-            assert!(shown.ends_with(expected), "{name}: {shown}");
+        },
+    );
+    at_once(&["c", "go", "js"], |language| check_sdk(language));
+}
+
+#[test]
+#[ignore = "takes minutes: .ci/campaign languages"]
+fn every_kind_of_new_plugin_works_in_every_language() {
+    for (language, _) in LANGUAGES {
+        let Some(author) = Author::new() else { return };
+        for kind in ["filter", "transform", "validate", "route"] {
+            let project = author.follows_the_readme(language, kind);
+            match language {
+                "js" => author.types("npx --yes --package typescript@5.9.3 tsc", &project),
+                "go" => author.types("go vet ./...", &project),
+                _ => continue,
+            };
         }
-    });
+    }
+    check_sdk("python");
+}
+
+/// Runs records with all parts, and enough of them for many garbage collections, through a plugin in `tests/guests/languages`.
+fn check_sdk(language: &str) {
+    let Some(author) = Author::new().filter(|_| has_tools(language)) else { return };
+    let project = author.creates("swap", language, "transform");
+    let source = format!("plugin.{}", language.replace("python", "py"));
+    std::fs::copy(paths::root().join("tests/guests/languages").join(&source), project.join(&source))
+        .expect("the source");
+    author.types("millrace plugin build", &project);
+
+    let suffix = json!("é\"\\\n\u{1}}");
+    let added = json!({"key": "suffix", "value": suffix});
+    let [absent, empty, long] =
+        [json!(null), json!(""), json!("x".repeat(300))].map(|value| json!({"key": "ü", "value": value}));
+    let mut pairs = vec![
+        (json!({"value": "v", "timestamp": 1}), json!({"value": "v", "timestamp": 1})),
+        (json!({"key": "k", "headers": [absent], "timestamp": 2}), json!({"key": "k", "timestamp": 2})),
+        (json!({"timestamp": 3}), json!({"dropped": true})),
+        (json!({"timestamp": 4}), json!({"rejected": suffix})),
+        (json!({"value": "", "timestamp": -1}), json!({"key": "", "headers": [added]})),
+        (
+            json!({"key": {"hex": "00ff"}, "headers": [absent, empty, long], "timestamp": (400_i64 << 32) - 1}),
+            json!({"value": {"hex": "00ff"}, "headers": [long, empty, absent, added], "timestamp": 400_i64 << 32}),
+        ),
+    ];
+    for (at, length) in [1_000_000].into_iter().chain([20_000; 1000]).enumerate() {
+        let text = format!("{at:05}").repeat(length / 5);
+        pairs.push((json!({"value": text}), json!({"key": text, "headers": [added], "timestamp": 1})));
+    }
+    let (records, expected): (Vec<_>, Vec<_>) = pairs.into_iter().unzip();
+    let attachment = format!(
+        "stage = 'produce'\nconfig = {{ nested.suffix = '}}', suffix = {suffix} }}\nlimits = {{ memory = '64MiB', time = '5s' }}"
+    );
+    let component = std::fs::read(project.join("swap.wasm")).expect("the component");
+    for (at, (result, expected)) in results(&component, &attachment, &records).iter().zip(&expected).enumerate() {
+        assert!(result == expected, "{language}, record {at}: {:.600}", result.to_string());
+    }
 }
 
 /// Runs a command that needs no broker. Returns its exit code and everything that it prints.
 fn run(arguments: &[&str], dir: &Path) -> (Option<i32>, String) {
     let mut command = Command::new(millrace());
-    let output = command.args(arguments).current_dir(dir).env("XDG_CACHE_HOME", paths::cache()).output();
+    let output = command.args(arguments).current_dir(dir).env("XDG_CACHE_HOME", dir).output();
     let output = output.expect("millrace starts");
     (output.status.code(), tools::everything(&output))
 }

@@ -131,7 +131,8 @@ Examples:
     /// Compile a plugin with the tools of its language.
     #[command(after_help = "\
 The result is the component that topic.toml names.
-Rust needs cargo with the target wasm32-wasip2, JavaScript needs npx, and Python needs python3 with venv.")]
+Rust needs cargo with the target wasm32-wasip2, JavaScript needs npx, and Python needs python3 with venv.
+Go needs go and npx. C needs npx, and either the WASI SDK in WASI_SDK_PATH, or clang with lld and wasi-libc.")]
     Build(ProjectOptions),
     /// Run a plugin without a broker, and compare its results with the expected ones.
     #[command(after_help = "\
@@ -403,7 +404,7 @@ pub struct NewPluginOptions {
     /// The language
     #[arg(long, value_enum, default_value = "rust")]
     pub lang: Language,
-    /// What the plugin does: a filter keeps or drops records, a transform also changes them
+    /// What the plugin does
     #[arg(long, value_enum, default_value = "filter")]
     pub kind: Kind,
 }
@@ -417,6 +418,10 @@ pub enum Language {
     Js,
     /// Python.
     Python,
+    /// Go.
+    Go,
+    /// C.
+    C,
 }
 
 /// The kinds of plugins.
@@ -426,6 +431,10 @@ pub enum Kind {
     Filter,
     /// Changes, drops or rejects records.
     Transform,
+    /// Rejects records with a reason for the producer.
+    Validate,
+    /// Writes each record to the topics that it chooses.
+    Route,
 }
 
 /// `millrace plugin build`

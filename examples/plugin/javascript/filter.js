@@ -11,6 +11,6 @@ export const { lifecycle, filter } = plugin({
 
   // Runs for each record.
   filter(record, contains) {
-    return record.text !== null && record.text.includes(contains);
+    return record.text?.includes(contains) ?? false;
   },
 });

@@ -13,8 +13,10 @@ export const { lifecycle, transform } = plugin({
   transform(record, suffix) {
     // A record without a value is a tombstone: on a compacted topic it deletes the key.
     if (record.value === null) return;
+    const { text } = record;
     // The producer gets the reason.
-    if (record.text.endsWith(suffix)) throw new Error("the value already has the suffix");
-    record.value = record.text + suffix;
+    if (text === null) throw new Error("the value is not UTF-8");
+    if (text.endsWith(suffix)) throw new Error("the value already has the suffix");
+    record.value = text + suffix;
   },
 });

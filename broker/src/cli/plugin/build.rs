@@ -12,6 +12,11 @@ use std::process::{Command, Stdio};
 
 const COMPONENTIZE_QJS: &str = "componentize-qjs@0.4.5";
 const COMPONENTIZE_PY: &str = "componentize-py==0.25.1";
+/// `jco embed` of version 1.35 fails on Node.js 20.
+const JCO: &str = "@bytecodealliance/jco@1.17.0";
+const INSTALL_NODE: &str = "install Node.js 18 or later with npm: https://nodejs.org";
+const INSTALL_C: &str = "run `apt install clang lld wasi-libc libclang-rt-dev-wasm32`, or set WASI_SDK_PATH to the directory of \
+                         https://github.com/WebAssembly/wasi-sdk";
 const INSTALL_PYTHON: &str =
     "install Python 3.10 or later with venv: https://www.python.org, or `apt install python3-venv`";
 
@@ -22,6 +27,8 @@ pub fn build(options: &ProjectOptions, output: &mut Output) -> Result<(), CliErr
         Language::Rust => rust(&project),
         Language::Js => javascript(&project),
         Language::Python => python(&project),
+        Language::Go => go(&project),
+        Language::C => c(&project),
     }?;
     let component = project.component_path();
     let built = std::fs::metadata(&component);
@@ -66,7 +73,7 @@ fn javascript(project: &Project) -> Result<(), CliError> {
         "--output",
         &project.component,
     ]);
-    run(npx.stdout(io::stderr()), "install Node.js 18 or later with npm: https://nodejs.org").map(drop)
+    run(npx.stdout(io::stderr()), INSTALL_NODE).map(drop)
 }
 
 fn python(project: &Project) -> Result<(), CliError> {
@@ -74,6 +81,49 @@ fn python(project: &Project) -> Result<(), CliError> {
     let mut command = project.command(tool);
     command.args(["--wit-path", "wit", "componentize", "plugin", "--output", &project.component]);
     run(command.stdout(io::stderr()), INSTALL_PYTHON).map(drop)
+}
+
+fn go(project: &Project) -> Result<(), CliError> {
+    let mut go = project.command("go");
+    go.env("GOOS", "wasip1").env("GOARCH", "wasm");
+    // The SDK calls a function of Go's runtime by its link name.
+    go.args(["build", "-buildmode=c-shared", "-buildvcs=false", "-trimpath", "-ldflags=-checklinkname=0 -s -w"]);
+    run(go.args(["-o", &project.module()]), "install Go 1.24 or later: https://go.dev/dl")?;
+    componentize(project)
+}
+
+fn c(project: &Project) -> Result<(), CliError> {
+    let (program, target) = match std::env::var_os("WASI_SDK_PATH") {
+        Some(sdk) => (Path::new(&sdk).join("bin/clang"), "--target=wasm32-wasip1"),
+        None => ("clang".into(), "--target=wasm32-wasi"),
+    };
+    let files = std::fs::read_dir(&project.dir)
+        .map_err(|error| CliError::new(format!("{}: {error}", project.dir.display())))?;
+    let mut sources: Vec<_> = files.flatten().map(|file| Path::new(".").join(file.file_name())).collect();
+    sources.retain(|file| file.extension().is_some_and(|extension| extension == "c"));
+    sources.sort();
+    let mut clang = project.command(program);
+    clang.args([target, "-O2", "-Wall", "-msimd128", "-mbulk-memory", "-mexec-model=reactor"]);
+    // With the stack at the lowest addresses, its overflow traps instead of overwriting data.
+    clang.args(["-Wl,--strip-all,--stack-first", "-o", &project.module()]).args(sources);
+    run(&mut clang, INSTALL_C).map_err(|error| match error.next {
+        Some(_) => error,
+        None => error.next(format!("if the linker or the C library is missing, {INSTALL_C}")),
+    })?;
+    componentize(project)
+}
+
+/// Makes the component from a core module for WASI 0.1, and removes the module.
+fn componentize(project: &Project) -> Result<(), CliError> {
+    let jco = |arguments: &[&str]| {
+        let mut npx = project.command("npx");
+        npx.args(["--yes", "--ignore-scripts", "--prefer-offline", JCO]).args(arguments);
+        run(npx.stdout(io::stderr()), INSTALL_NODE)
+    };
+    let module = project.module();
+    jco(&["embed", &module, "--wit", "wit", "--output", &module])?;
+    jco(&["new", &module, "--wasi-reactor", "--output", &project.component])?;
+    std::fs::remove_file(project.path(&module)).map_err(|error| CliError::new(format!("{module}: {error}")))
 }
 
 /// Returns the path of componentize-py. The first call installs it in a virtual environment, which all projects share.
@@ -91,6 +141,11 @@ fn componentize_py() -> Result<PathBuf, CliError> {
 }
 
 impl Project {
+    /// Returns the path, from the directory, of the core module from which the component is made.
+    fn module(&self) -> String {
+        format!("{}.core.wasm", self.component)
+    }
+
     /// Returns a command that runs in the directory of the project.
     fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = Command::new(program);

@@ -22,7 +22,7 @@ pub use test::test;
 
 impl Language {
     /// All languages.
-    const ALL: [Self; 3] = [Self::Rust, Self::Js, Self::Python];
+    const ALL: [Self; 5] = [Self::Rust, Self::Js, Self::Python, Self::Go, Self::C];
 
     /// Returns the source file of a plugin in a project.
     const fn source(self) -> &'static str {
@@ -30,6 +30,8 @@ impl Language {
             Self::Rust => "src/lib.rs",
             Self::Js => "plugin.js",
             Self::Python => "plugin.py",
+            Self::Go => "plugin.go",
+            Self::C => "plugin.c",
         }
     }
 
@@ -39,16 +41,20 @@ impl Language {
             Self::Rust => "rust",
             Self::Js => "javascript",
             Self::Python => "python",
+            Self::Go => "go",
+            Self::C => "c",
         }
     }
 }
 
 impl Kind {
-    /// Returns the name of the interface that such a plugin exports.
+    /// Returns the name of the kind's folder and sources in `examples/plugin/`.
     const fn name(self) -> &'static str {
         match self {
             Self::Filter => "filter",
             Self::Transform => "transform",
+            Self::Validate => "validate",
+            Self::Route => "route",
         }
     }
 }

@@ -42,14 +42,17 @@ fn files(language: Language, kind: Kind, name: &str) -> BTreeMap<PathBuf, String
     for (source, text) in sources() {
         let Some(path) = place(Path::new(source), language, kind) else { continue };
         let text = if source.starts_with("examples/") {
-            text.replace(NAME, name).replace("SOURCE", language.source()).replace("../../../plugin-sdk", "sdk")
+            text.replace(NAME, name)
+                .replace("`SOURCE`", &format!("`{}`", language.source()))
+                .replace("../../../plugin-sdk", "sdk")
         } else {
             (*text).to_owned()
         };
+        // The README of a kind comes after PROJECT.md, and replaces it.
         files.insert(path, text);
     }
-    if language == Language::Python {
-        // The interpreter alone takes 13 MiB.
+    if matches!(language, Language::Js | Language::Python | Language::Go) {
+        // The defaults are too low for an interpreter or a garbage collector.
         let topic = files.entry("topic.toml".into()).or_default();
         topic.push_str("limits = { memory = \"64MiB\", time = \"1s\" }\n");
     }
@@ -69,7 +72,7 @@ fn place(source: &Path, language: Language, kind: Kind) -> Option<PathBuf> {
                 let is_of_rust = ["Cargo.toml", "src", "macros"].iter().any(|part| path.starts_with(part));
                 is_of_rust.then(|| Path::new("sdk").join(path))
             }
-            Language::Js | Language::Python => path.strip_prefix(language.folder()).ok().map(Path::to_owned),
+            _ => path.strip_prefix(language.folder()).ok().map(Path::to_owned),
         };
     }
     let path = below("examples/plugin")?;
@@ -86,7 +89,7 @@ fn place(source: &Path, language: Language, kind: Kind) -> Option<PathBuf> {
     match path.file_stem()?.to_str()? {
         stem if stem == kind.name() => Some(language.source().into()),
         // The source of another kind, or that of the package which contains all kinds.
-        "filter" | "transform" | "lib" => None,
+        "filter" | "transform" | "validate" | "route" | "lib" => None,
         _ => Some(path.to_owned()),
     }
 }

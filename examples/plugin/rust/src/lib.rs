@@ -1,7 +1,9 @@
-//! Compiles the templates of both kinds for their unit tests. A new project gets one of them as its `src/lib.rs`.
+//! Compiles the templates of all kinds for their unit tests. A new project gets one of them as its `src/lib.rs`.
 
 mod filter;
+mod route;
 mod transform;
+mod validate;
 
 #[test]
 fn the_readme_of_the_repository_shows_the_transform() {

@@ -1,0 +1,19 @@
+// Keeps the records whose value contains the text `contains` of the config.
+
+#define _GNU_SOURCE
+#include <string.h>
+
+#include "millrace.h"
+
+static const char *contains;
+
+// Runs when a topic file is applied. A reason refuses the file.
+const char *plugin_configure(const char *config) {
+    contains = millrace_config_text(config, "contains");
+    return contains ? NULL : "`contains`: expected a text";
+}
+
+// Runs for each record.
+bool plugin_filter(const millrace_record *record) {
+    return record->value.data && memmem(record->value.data, record->value.length, contains, strlen(contains));
+}

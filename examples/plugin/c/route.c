@@ -1,0 +1,24 @@
+// Writes the records whose value contains the text `contains` of the config to the topic `then`, and the others to `otherwise`.
+
+#define _GNU_SOURCE
+#include <string.h>
+
+#include "millrace.h"
+
+static const char *contains;
+static int then, otherwise;
+
+// Runs when a topic file is applied. A reason refuses the file.
+const char *plugin_configure(const char *config) {
+    contains = millrace_config_text(config, "contains");
+    then = millrace_output(millrace_config_text(config, "then"));
+    otherwise = millrace_output(millrace_config_text(config, "otherwise"));
+    if (then < 0 || otherwise < 0) return "`then` and `otherwise` must be topics in `outputs`";
+    return contains ? NULL : "`contains`: expected a text";
+}
+
+// Runs for each record.
+void plugin_route(const millrace_record *record) {
+    bool is_found = record->value.data && memmem(record->value.data, record->value.length, contains, strlen(contains));
+    millrace_write(is_found ? then : otherwise, MILLRACE_BY_KEY);
+}

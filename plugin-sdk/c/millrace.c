@@ -1,0 +1,269 @@
+// The exports of wit/ in the canonical ABI of the component model: a list or a string is an address and a length, the callee frees the
+// arguments, and a function returns the address of its result. The module has the functions of all kinds; the component exports those of its world.
+
+#include "millrace.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+#define EXPORT(interface, function) __attribute__((export_name("millrace:plugin/" interface "@0.1.0#" function)))
+
+// The numbers of types.wit and transform.wit.
+enum { KEY = 0, VALUE = 2, HEADERS = 4, TIMESTAMP = 6, WORDS = 8 };
+enum { KEEP, DROP, REJECT, CHANGE = 4 };
+#define NULL_LENGTH UINT32_MAX
+#define UNCHANGED (UINT32_MAX - 1)
+
+typedef struct {
+    char *data;
+    size_t length, capacity;
+} buffer;
+
+typedef struct {
+    void *items;
+    size_t count;
+} list;
+
+typedef struct {
+    uint32_t index;
+    list reason;
+} rejection;
+
+// The answer, which the broker reads after a call. The next call reuses the buffers.
+static buffer verdicts, data, words, rejected;
+static list result[4];
+
+// The record that the plugin is processing, and its changes.
+static struct {
+    uint32_t index;
+    millrace_record record;
+    bool is_rejected, is_dropped, has_new_headers;
+    uint32_t spans[WORDS];
+    buffer headers;
+} current;
+
+// The topics of the attachment, separated by commas.
+static millrace_bytes outputs;
+
+__attribute__((import_module("millrace:plugin/logging@0.1.0"), import_name("log"))) void millrace_log(int, const char *, size_t);
+
+static _Noreturn void fail(const char *reason) {
+    enum { LEVEL_ERROR = 4 };
+    millrace_log(LEVEL_ERROR, reason, strlen(reason));
+    abort();
+}
+
+__attribute__((weak)) bool plugin_filter(const millrace_record *record) { fail("plugin_filter is not defined"); }
+__attribute__((weak)) void plugin_transform(const millrace_record *record) { fail("plugin_transform is not defined"); }
+__attribute__((weak)) void plugin_route(const millrace_record *record) { fail("plugin_route is not defined"); }
+
+static void *checked(void *memory) {
+    if (!memory) abort();
+    return memory;
+}
+
+__attribute__((export_name("cabi_realloc"))) void *cabi_realloc(void *old, size_t old_size, size_t alignment, size_t size) {
+    return checked(realloc(old, size ? size : 1));
+}
+
+static inline void append(buffer *to, const void *bytes, size_t length) {
+    if (length > to->capacity - to->length) {
+        to->capacity += length > to->capacity ? length : to->capacity;
+        to->data = checked(realloc(to->data, to->capacity));
+    }
+    if (length) memcpy(to->data + to->length, bytes, length);
+    to->length += length;
+}
+
+EXPORT("lifecycle", "configure") void *millrace_configure(char *config, size_t length, millrace_bytes (*context)[2], size_t count) {
+    static struct {
+        bool is_error;
+        millrace_bytes reason;
+    } configured;
+    for (size_t i = 0; i < count; i++) {
+        if (context[i][0].length == 7 && !memcmp(context[i][0].data, "outputs", 7)) outputs = context[i][1];
+    }
+    const char *reason = plugin_configure(checked(strndup(config, length)));
+    configured.is_error = reason;
+    configured.reason = (millrace_bytes){reason, reason ? strlen(reason) : 0};
+    return &configured;
+}
+
+static void begin(void) {
+    for (size_t at = 0; at < rejected.length; at += sizeof(rejection)) free(((rejection *)(rejected.data + at))->reason.items);
+    verdicts.length = data.length = words.length = rejected.length = 0;
+}
+
+// Frees the arguments, and completes the result, whose last list has the rejections.
+static list *end(char *batch, uint32_t *index, int last) {
+    free(batch);
+    free(index);
+    result[last] = (list){rejected.data, rejected.length / sizeof(rejection)};
+    return result;
+}
+
+static millrace_bytes part(const char *batch, const uint32_t *span) {
+    return span[1] == NULL_LENGTH ? (millrace_bytes){0} : (millrace_bytes){batch + span[0], span[1]};
+}
+
+static inline const millrace_record *read_record(const char *batch, const uint32_t *index, uint32_t i) {
+    index += i * WORDS;
+    current.index = i;
+    current.is_rejected = false;
+    current.record = (millrace_record){part(batch, index + KEY), part(batch, index + VALUE), part(batch, index + HEADERS)};
+    memcpy(&current.record.timestamp, index + TIMESTAMP, sizeof(int64_t));
+    return &current.record;
+}
+
+static void set_part(int word, millrace_bytes bytes) {
+    current.spans[word] = data.length;
+    current.spans[word + 1] = bytes.data ? bytes.length : NULL_LENGTH;
+    if (bytes.data) append(&data, bytes.data, bytes.length);
+}
+
+EXPORT("filter", "filter") list *millrace_filter(char *batch, size_t length, uint32_t *index, size_t count) {
+    begin();
+    for (uint32_t i = 0; i < count / WORDS; i++) {
+        if (i % 8 == 0) append(&verdicts, "", 1);
+        if (plugin_filter(read_record(batch, index, i))) verdicts.data[i / 8] |= 1 << i % 8;
+    }
+    result[0] = (list){verdicts.data, verdicts.length};
+    return end(batch, index, 1);
+}
+
+EXPORT("transform", "transform") list *millrace_transform(char *batch, size_t length, uint32_t *index, size_t count) {
+    static const uint32_t unchanged[WORDS] = {0, UNCHANGED, 0, UNCHANGED, 0, UNCHANGED, 0, 1u << 31};
+    begin();
+    for (uint32_t i = 0; i < count / WORDS; i++) {
+        current.is_dropped = current.has_new_headers = false;
+        memcpy(current.spans, unchanged, sizeof unchanged);
+        plugin_transform(read_record(batch, index, i));
+        if (current.has_new_headers) {
+            set_part(HEADERS, (millrace_bytes){current.headers.length ? current.headers.data : "", current.headers.length});
+        }
+        char verdict = memcmp(current.spans, unchanged, sizeof unchanged) ? CHANGE : KEEP;
+        if (current.is_dropped) verdict = DROP;
+        if (current.is_rejected) verdict = REJECT;
+        if (verdict == CHANGE) append(&words, current.spans, sizeof current.spans);
+        append(&verdicts, &verdict, 1);
+    }
+    result[0] = (list){verdicts.data, verdicts.length};
+    result[1] = (list){data.data, data.length};
+    result[2] = (list){words.data, words.length / sizeof(uint32_t)};
+    return end(batch, index, 3);
+}
+
+EXPORT("route", "route") list *millrace_route(char *batch, size_t length, uint32_t *index, size_t count) {
+    begin();
+    for (uint32_t i = 0; i < count / WORDS; i++) {
+        size_t before = words.length;
+        plugin_route(read_record(batch, index, i));
+        if (current.is_rejected) words.length = before;
+    }
+    result[0] = (list){words.data, words.length / sizeof(uint32_t)};
+    return end(batch, index, 1);
+}
+
+void millrace_reject(const char *reason) {
+    if (current.is_rejected) return;
+    current.is_rejected = true;
+    append(&rejected, &(rejection){current.index, {checked(strdup(reason)), strlen(reason)}}, sizeof(rejection));
+}
+
+void millrace_drop(void) { current.is_dropped = true; }
+void millrace_set_key(millrace_bytes key) { set_part(KEY, key); }
+void millrace_set_value(millrace_bytes value) { set_part(VALUE, value); }
+void millrace_set_timestamp(int64_t timestamp) { memcpy(current.spans + TIMESTAMP, &timestamp, sizeof timestamp); }
+
+void millrace_remove_headers(void) {
+    current.has_new_headers = true;
+    current.headers.length = 0;
+}
+
+// The name and the value of a header each follow their length, which is a zigzag varint, and -1 for null.
+static void write_header_part(millrace_bytes bytes) {
+    uint32_t number = bytes.data ? bytes.length * 2 : 1;
+    for (; number >= 0x80; number >>= 7) append(&current.headers, &(uint8_t){number | 0x80}, 1);
+    append(&current.headers, &(uint8_t){number}, 1);
+    if (bytes.data) append(&current.headers, bytes.data, bytes.length);
+}
+
+static millrace_bytes read_header_part(millrace_bytes *rest) {
+    uint32_t number = 0;
+    for (uint32_t shift = 0, byte = 0x80; byte & 0x80; shift += 7, rest->length--) {
+        byte = (uint8_t)*rest->data++;
+        number |= (byte & 0x7f) << shift;
+    }
+    if (number & 1) return (millrace_bytes){0};
+    millrace_bytes bytes = {rest->data, number / 2};
+    *rest = (millrace_bytes){rest->data + bytes.length, rest->length - bytes.length};
+    return bytes;
+}
+
+void millrace_add_header(millrace_bytes name, millrace_bytes value) {
+    if (!current.has_new_headers) {
+        millrace_remove_headers();
+        append(&current.headers, current.record.headers.data, current.record.headers.length);
+    }
+    write_header_part(name);
+    write_header_part(value);
+}
+
+bool millrace_next_header(millrace_bytes *rest, millrace_bytes *name, millrace_bytes *value) {
+    if (!rest->length) return false;
+    *name = read_header_part(rest);
+    *value = read_header_part(rest);
+    return true;
+}
+
+int millrace_output(const char *topic) {
+    for (size_t start = 0, stop, position = 0; topic && start < outputs.length; start = stop + 1, position++) {
+        for (stop = start; stop < outputs.length && outputs.data[stop] != ',';) stop++;
+        if (stop - start == strlen(topic) && !memcmp(outputs.data + start, topic, stop - start)) return position;
+    }
+    return -1;
+}
+
+void millrace_write(int output, uint32_t partition) {
+    uint32_t copy[] = {current.index, output, partition};
+    append(&words, copy, sizeof copy);
+}
+
+// Returns the beginning of the value of a key at the top level, or "". The broker writes valid JSON without white space.
+static const char *config_value(const char *json, const char *key) {
+    for (int depth = 0; *json; json++) {
+        if (*json == '{') depth++;
+        if (*json == '}') depth--;
+        if (*json != '"') continue;
+        const char *name = ++json;
+        while (*json != '"') json += *json == '\\' ? 2 : 1;
+        size_t length = json - name;
+        if (depth == 1 && json[1] == ':' && length == strlen(key) && !memcmp(name, key, length)) return json + 2;
+    }
+    return "";
+}
+
+char *millrace_config_text(const char *config, const char *key) {
+    static const char escapes[] = "bfnrt\"\\/", meanings[] = "\b\f\n\r\t\"\\/";
+    const char *json = config_value(config, key);
+    if (*json++ != '"') return NULL;
+    buffer text = {0};
+    for (char byte; (byte = *json++) != '"'; append(&text, &byte, 1)) {
+        if (byte == '\\' && *json == 'u') {
+            // The broker writes only control characters in this way.
+            byte = strtol((char[]){json[3], json[4], 0}, NULL, 16);
+            json += 5;
+        } else if (byte == '\\') {
+            byte = meanings[strchr(escapes, *json++) - escapes];
+        }
+    }
+    append(&text, "", 1);
+    return text.data;
+}
+
+bool millrace_config_number(const char *config, const char *key, double *number) {
+    const char *json = config_value(config, key);
+    if (*json != '-' && (*json < '0' || *json > '9')) return false;
+    *number = strtod(json, NULL);
+    return true;
+}

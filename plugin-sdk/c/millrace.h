@@ -1,0 +1,67 @@
+// The SDK for Millrace plugins in C. A plugin defines plugin_configure, and the one of plugin_filter, plugin_transform and plugin_route that
+// the world in wit/world.wit demands. Output to stderr goes to the broker's log.
+
+#ifndef MILLRACE_H
+#define MILLRACE_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+// Bytes without a terminating zero. `data` is NULL for a null key or value.
+typedef struct {
+    const char *data;
+    size_t length;
+} millrace_bytes;
+
+// A record. Its bytes are valid until the plugin's function returns.
+typedef struct {
+    millrace_bytes key;
+    // Null if the record is a tombstone.
+    millrace_bytes value;
+    // The encoded headers, for millrace_next_header.
+    millrace_bytes headers;
+    // Milliseconds since 1970, or -1 if there is none.
+    int64_t timestamp;
+} millrace_record;
+
+// Gets the config of the topic file as JSON. Returns NULL, or the reason why the file is refused.
+const char *plugin_configure(const char *config);
+// Returns true if the record is kept.
+bool plugin_filter(const millrace_record *record);
+// Changes or drops the record with the functions below.
+void plugin_transform(const millrace_record *record);
+// Calls millrace_write for each copy of the record. A record without a copy is dropped.
+void plugin_route(const millrace_record *record);
+
+// Returns a text at the top level of the config, which the caller may keep or free, or NULL if there is no such text. For lists and tables,
+// add a JSON library to the project.
+char *millrace_config_text(const char *config, const char *key);
+// Reads a number at the top level of the config. Returns false if there is no such number.
+bool millrace_config_number(const char *config, const char *key, double *number);
+
+// Reads the first header in `rest`, which begins as a copy of a record's `headers`, and removes it. Returns false if none is left.
+bool millrace_next_header(millrace_bytes *rest, millrace_bytes *name, millrace_bytes *value);
+
+// The following functions apply to the record that the plugin is processing. They copy their arguments.
+
+// Rejects the record, whatever else the plugin does with it. The reason must be UTF-8.
+void millrace_reject(const char *reason);
+
+// For transforms.
+void millrace_drop(void);
+void millrace_set_key(millrace_bytes key);
+void millrace_set_value(millrace_bytes value);
+void millrace_set_timestamp(int64_t timestamp);
+void millrace_remove_headers(void);
+void millrace_add_header(millrace_bytes name, millrace_bytes value);
+
+// For routers: the partition that Kafka's producers choose for the key, and the one with the number of the record's source.
+#define MILLRACE_BY_KEY UINT32_MAX
+#define MILLRACE_SAME_PARTITION (UINT32_MAX - 1)
+// Returns the position of a topic in the `outputs` of the attachment, or -1 if it is not there or NULL.
+int millrace_output(const char *topic);
+// Writes the record to an output. Other partitions than the two above are taken modulo the number of partitions.
+void millrace_write(int output, uint32_t partition);
+
+#endif

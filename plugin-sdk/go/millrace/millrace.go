@@ -1,0 +1,100 @@
+// Package millrace is the SDK for Millrace plugins in Go. A plugin calls [Filter], [Transform] or [Route] from its init function, as the
+// world in wit/world.wit demands.
+//
+// The config of the topic file is decoded with encoding/json, and unknown keys are refused. If the config has a method Validate() error, its
+// error refuses the topic file, too. An error for a record rejects the record with this reason. A panic fails the whole call.
+//
+// Output of fmt and log goes to the broker's log. Goroutines must not outlast a call, and nothing may sleep.
+//
+// The package also compiles for the host, so go test can call the plugin's function with a [Record].
+package millrace
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"slices"
+)
+
+// plugin has the functions that the plugin has registered.
+var plugin struct {
+	configure func(config []byte) error
+	filter    func(*Record) (bool, error)
+	transform func(*Record) error
+	route     func(*Record) ([]Output, error)
+}
+
+// Filter registers a function that returns true if a record is kept.
+func Filter[Config any](keep func(*Record, *Config) (bool, error)) {
+	config := configured[Config]()
+	plugin.filter = func(record *Record) (bool, error) { return keep(record, config) }
+}
+
+// Transform registers a function that changes a record with its Set methods, or drops it.
+func Transform[Config any](change func(*Record, *Config) error) {
+	config := configured[Config]()
+	plugin.transform = func(record *Record) error { return change(record, config) }
+}
+
+// Route registers a function that returns the outputs to which a record is written. A record without outputs is dropped.
+func Route[Config any](choose func(*Record, *Config) ([]Output, error)) {
+	config := configured[Config]()
+	plugin.route = func(record *Record) ([]Output, error) { return choose(record, config) }
+}
+
+// configured returns a config that is filled when the broker configures the plugin.
+func configured[Config any]() *Config {
+	config := new(Config)
+	plugin.configure = func(text []byte) error {
+		decoder := json.NewDecoder(bytes.NewReader(text))
+		decoder.DisallowUnknownFields()
+		if err := decoder.Decode(config); err != nil {
+			return err
+		}
+		if config, ok := any(config).(interface{ Validate() error }); ok {
+			return config.Validate()
+		}
+		return nil
+	}
+	return config
+}
+
+// Outputs has the topics in the outputs of the attachment. A unit test may set it.
+var Outputs []string
+
+// An Output is a topic in [Outputs], and a choice of the partition. By default, the key of the record chooses it. A config may have fields of
+// this type, which are decoded from the names of topics. The zero value is no output.
+type Output struct {
+	// number is the position of the topic, from 1.
+	number, partition uint32
+}
+
+// The partitions of route.wit that are no numbers.
+const (
+	byKey         = 0xffffffff
+	samePartition = 0xfffffffe
+)
+
+// OutputNamed returns the output with this topic.
+func OutputNamed(topic string) (Output, error) {
+	position := slices.Index(Outputs, topic)
+	if position < 0 {
+		return Output{}, fmt.Errorf("`outputs` does not contain the topic %s", topic)
+	}
+	return Output{uint32(position + 1), byKey}, nil
+}
+
+// UnmarshalText decodes the name of a topic.
+func (o *Output) UnmarshalText(topic []byte) (err error) {
+	*o, err = OutputNamed(string(topic))
+	return err
+}
+
+// IsZero returns true if the config did not name this output.
+func (o Output) IsZero() bool { return o.number == 0 }
+
+// Partition chooses the partition with this number, modulo the number of partitions. The highest bit is ignored.
+func (o Output) Partition(number uint32) Output { return Output{o.number, number & 0x7fffffff} }
+
+// SamePartition chooses the partition with the number of the one from which the record was read.
+func (o Output) SamePartition() Output { return Output{o.number, samePartition} }

@@ -1,0 +1,52 @@
+// The types of millrace.js, for editors and for TypeScript.
+
+/** Bytes, a text that is stored as UTF-8, or null. */
+export type Content = Uint8Array | string | null;
+
+/** A record. What a transform assigns to `key`, `value`, `headers` or `timestamp` is stored. */
+export class Record {
+  private constructor();
+  /** The key, or null. */
+  get key(): Uint8Array | null;
+  set key(key: Content);
+  /** The value, or null: then the record is a tombstone. */
+  get value(): Uint8Array | null;
+  set value(value: Content);
+  /** The value as text, or null if the value is null or not UTF-8. Each access decodes it again. */
+  get text(): string | null;
+  /** The headers. To change them, assign a new array. A name that is not UTF-8 is empty. */
+  get headers(): readonly { name: string; value: Uint8Array | null }[];
+  set headers(headers: readonly { name: string; value: Content }[]);
+  /** The timestamp in milliseconds since 1970, or -1 if there is none. */
+  timestamp: number;
+  /** Does not store the record. */
+  drop(): void;
+}
+
+/** A topic in the `outputs` of the attachment. By default, the key of the record chooses the partition. */
+export class Output {
+  private constructor();
+  /** Returns the output with this topic. Throws if the attachment has none. */
+  static named(topic: string): Output;
+  /** Chooses the partition with this number, modulo the number of partitions. */
+  partition(number: number): Output;
+  /** Chooses the partition with the number of the one from which the record was read. */
+  samePartition(): Output;
+}
+
+/** The functions of a plugin. An exception for a record rejects it, and its message is the reason. */
+export interface Functions<Config> {
+  /** Checks the `config` of the topic file, and returns what the other function gets. An exception refuses the topic file. */
+  configure?(config: { [key: string]: any }): Config;
+  /** Returns true if the record is kept. */
+  filter?(record: Record, config: Config): boolean;
+  /** Changes the record, or drops it with `record.drop()`. */
+  transform?(record: Record, config: Config): void;
+  /** Returns the outputs to which the record is written. An empty array drops it. */
+  route?(record: Record, config: Config): Output | Output[];
+}
+
+/** Makes the exports of a plugin from its functions. A plugin exports `lifecycle`, and the one that wit/world.wit demands. */
+export function plugin<Config = any>(
+  functions: Functions<Config>,
+): { lifecycle: object; filter: object; transform: object; route: object };
