@@ -143,6 +143,16 @@ Examples:
   millrace plugin test
   millrace consume orders --from -10 --json > test/input.jsonl; millrace plugin test --update")]
     Test(TestPluginOptions),
+    /// Build a plugin and apply its topic file after each change, and show records before and after the plugin.
+    #[command(after_help = "\
+The command applies topic.toml and outputs/*.toml. If a build fails, the previous one stays attached.
+It shows the first records of test/input.jsonl after each build, and then the new records that the plugin reads. At the stage produce, the
+broker has only the results, so these are shown. The topic of --input is only read: the plugin processes its records in this command.
+
+Examples:
+  millrace plugin dev
+  millrace plugin dev --input orders")]
+    Dev(DevPluginOptions),
     /// Show the world, the imports, the size and the hash of a component, and why a broker refuses it.
     Inspect(InspectPluginOptions),
     /// Delete a plugin from the registry. No topic may use it.
@@ -227,6 +237,7 @@ impl Command {
             Self::Plugin(
                 PluginCommand::New(_) | PluginCommand::Build(_) | PluginCommand::Test(_) | PluginCommand::Inspect(_),
             ) => return false,
+            Self::Plugin(PluginCommand::Dev(options)) => &options.connection.http,
             Self::Plan(options) => &options.connection,
             Self::Apply(options) => &options.connection,
             Self::Push(options) => &options.connection,
@@ -443,6 +454,20 @@ pub struct ProjectOptions {
     /// The directory of the plugin
     #[arg(default_value = ".")]
     pub dir: PathBuf,
+}
+
+/// `millrace plugin dev`
+#[derive(Clone, Debug, Args)]
+pub struct DevPluginOptions {
+    /// The plugin.
+    #[command(flatten)]
+    pub project: ProjectOptions,
+    /// Show what the plugin would do to the new records of this topic
+    #[arg(long, value_name = "TOPIC")]
+    pub input: Option<String>,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: KafkaConnection,
 }
 
 /// `millrace plugin test`

@@ -57,6 +57,7 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
         Command::Plugin(PluginCommand::New(options)) => plugin::new(&options, output),
         Command::Plugin(PluginCommand::Build(options)) => plugin::build(&options, output),
         Command::Plugin(PluginCommand::Test(options)) => plugin::test(&options, output),
+        Command::Plugin(PluginCommand::Dev(options)) => plugin::dev(&options, output),
         Command::Plugin(PluginCommand::Inspect(options)) => plugin::inspect(&options, output),
         Command::Plugin(PluginCommand::Delete(options)) => remote::delete_plugin(&options, output),
         Command::Plugin(PluginCommand::Refusals(options)) => remote::refusals(&options, output),

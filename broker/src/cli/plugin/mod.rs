@@ -1,6 +1,7 @@
-//! The commands for authors of plugins: `millrace plugin new`, `build`, `test` and `inspect`. They need no broker.
+//! The commands for authors of plugins: `millrace plugin new`, `build`, `test`, `inspect` and `dev`. Only `dev` needs a broker.
 
 mod build;
+mod dev;
 mod inspect;
 mod new;
 mod project;
@@ -11,6 +12,7 @@ use super::arguments::{Kind, Language};
 use super::error::CliError;
 use super::remote::progress;
 pub use build::build;
+pub use dev::dev;
 pub use inspect::inspect;
 use millrace_model::{ContentHash, SystemClock, SystemRandom};
 use millrace_plugin_host::{Compiler, LoadError, Plugin, Runtime, RuntimeOptions};

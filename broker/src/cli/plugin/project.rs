@@ -13,6 +13,8 @@ pub struct Project {
     pub dir: PathBuf,
     /// The name of the topic in the topic file.
     pub topic: String,
+    /// The topic whose stored records the plugin reads. There is none at the stage produce.
+    pub input: Option<String>,
     /// The plugin in the topic file.
     pub plugin: PluginUse,
     /// The path of the component from the directory.
@@ -40,7 +42,9 @@ impl Project {
         let mut plugins = topic.plugins.into_iter().filter_map(of_file);
         match (plugins.next(), plugins.next()) {
             (Some((component, plugin)), None) => {
-                Ok(Self { dir: dir.to_owned(), topic: topic.name.value, plugin, component })
+                let followed = plugin.follow.is_some().then(|| topic.name.value.clone());
+                let input = topic.view_of.map(|source| source.value).or(followed);
+                Ok(Self { dir: dir.to_owned(), topic: topic.name.value, input, plugin, component })
             }
             _ => Err(Problems::from(place.problem("the file must have one [[plugin]] with a path")).into()),
         }

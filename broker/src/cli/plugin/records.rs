@@ -1,6 +1,7 @@
 //! Records in the JSON that `millrace consume --json` prints.
 
 use crate::cli::consume::as_json;
+use crate::cli::kafka::Record;
 use millrace_model::record::RecordView;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -77,6 +78,19 @@ impl From<&RecordView<'_>> for JsonRecord {
             value: bytes(record.value()),
             headers: headers.collect(),
             timestamp: record.timestamp_delta(),
+            ..Self::default()
+        }
+    }
+}
+
+impl From<Record> for JsonRecord {
+    fn from(record: Record) -> Self {
+        let headers = record.headers.into_iter().map(|(key, value)| JsonHeader { key, value: value.map(Bytes) });
+        Self {
+            key: record.key.map(Bytes),
+            value: record.value.map(Bytes),
+            headers: headers.collect(),
+            timestamp: record.timestamp.get(),
             ..Self::default()
         }
     }

@@ -59,7 +59,7 @@ pub fn test(options: &TestPluginOptions, output: &mut Output) -> Result<(), CliE
 }
 
 /// Reads a file with JSON in each line.
-fn read<T>(path: &Path, parse: impl Fn(&str) -> serde_json::Result<T>) -> Result<Vec<T>, CliError> {
+pub(super) fn read<T>(path: &Path, parse: impl Fn(&str) -> serde_json::Result<T>) -> Result<Vec<T>, CliError> {
     let path_shown = path.display();
     let text = fs::read_to_string(path).map_err(|error| CliError::new(format!("{path_shown}: {error}")))?;
     let lines = text.lines().enumerate();
@@ -76,7 +76,7 @@ fn result(line: &str) -> serde_json::Result<Value> {
 }
 
 /// Starts the plugin with the config and the limits of the topic file.
-fn attach(project: &Project) -> Result<Attachment, CliError> {
+pub(super) fn attach(project: &Project) -> Result<Attachment, CliError> {
     let (path, use_of) = (project.component_path(), &project.plugin);
     let bytes = read_component(&path)
         .map_err(|reason| CliError::new(reason).next("build the plugin with `millrace plugin build`"))?;
@@ -95,7 +95,7 @@ fn attach(project: &Project) -> Result<Attachment, CliError> {
 }
 
 /// Calls the plugin with all records, in batches as the broker does. If a call fails, each of its records gets a call of its own.
-fn run(attached: &Attachment, input: &[JsonRecord]) -> Result<(Vec<Value>, Duration), CliError> {
+pub(super) fn run(attached: &Attachment, input: &[JsonRecord]) -> Result<(Vec<Value>, Duration), CliError> {
     let (records, outputs) = (encode(input)?, &attached.options().outputs);
     let mut results = vec![json!({"dropped": true}); input.len()];
     let mut set = |at: usize, result: Value| {

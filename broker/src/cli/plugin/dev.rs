@@ -1,0 +1,180 @@
+//! `millrace plugin dev`: builds a plugin and applies its topic file after each change of a file, and shows what it does to records.
+//!
+//! The broker does not keep records as they were before a plugin. So this command runs its own instance of the plugin, as `test` does.
+
+use super::records::JsonRecord;
+use super::test::{attach, read, run};
+use super::{Project, build};
+use crate::cli::arguments::{ApplyOptions, DevPluginOptions};
+use crate::cli::client::Client;
+use crate::cli::error::CliError;
+use crate::cli::kafka::{Kafka, LATEST};
+use crate::cli::output::{Output, Paint, printable};
+use crate::cli::remote::apply;
+use crate::cli::run::start_log;
+use crate::http::PluginInfo;
+use millrace_model::Offset;
+use millrace_plugin_host::Attachment;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+/// The time between two checks for changed files and new records.
+const PAUSE: Duration = Duration::from_millis(200);
+/// The most records that are shown at a time.
+const SHOWN: usize = 10;
+/// The most characters of a record that are shown.
+const WIDTH: usize = 500;
+
+/// `millrace plugin dev`. Runs until it is interrupted.
+pub fn dev(options: &DevPluginOptions, output: &mut Output) -> Result<(), CliError> {
+    if options.connection.http.json {
+        return Err(CliError::new("plugin dev prints no JSON").next("leave out --json"));
+    }
+    start_log("info");
+    Project::open(&options.project.dir)?.language()?;
+    options.connection.run(async |mut kafka| {
+        if let Some(input) = &options.input {
+            kafka.partition_count(input, None).await?;
+        }
+        let mut session = Session { options, kafka, live: None, positions: BTreeMap::new(), is_failing: false };
+        let mut built = BTreeMap::new();
+        loop {
+            let files = sources(&options.project.dir);
+            if files != built {
+                built = files;
+                if let Err(error) = session.deploy(output) {
+                    output.error(&error);
+                }
+                session.poll(output).await;
+                output.line("waiting for changes and records; Ctrl-C ends this command, and the plugin stays attached");
+            }
+            tokio::time::sleep(PAUSE).await;
+            session.poll(output).await;
+        }
+    })
+}
+
+struct Session<'a> {
+    options: &'a DevPluginOptions,
+    kafka: Kafka,
+    /// The last build that was applied.
+    live: Option<Live>,
+    /// The next offset in each partition of the topic that is shown.
+    positions: BTreeMap<i32, Offset>,
+    /// True if the last attempt to read that topic failed.
+    is_failing: bool,
+}
+
+struct Live {
+    /// The topic that is shown.
+    topic: String,
+    /// The plugin, unless the records of that topic have already passed through it.
+    plugin: Option<Attachment>,
+    /// The HTTP path of the build in the registry.
+    registered: Option<String>,
+}
+
+impl Session<'_> {
+    fn deploy(&mut self, output: &mut Output) -> Result<(), CliError> {
+        let (options, http) = (self.options, &self.options.connection.http);
+        build(&options.project, output)?;
+        let project = Project::open(&options.project.dir)?;
+        let (plugin, examples) = (attach(&project)?, project.path("test/input.jsonl"));
+        if examples.exists() {
+            let mut records = read(&examples, |line| serde_json::from_str(line))?;
+            records.truncate(SHOWN);
+            show(&records, Some(&plugin), output)?;
+        }
+        let mut paths = vec![project.path("topic.toml")];
+        paths.extend(
+            sources(&project.path("outputs")).into_keys().filter(|file| file.extension() == Some("toml".as_ref())),
+        );
+        apply(&ApplyOptions { paths, connection: http.clone() }, output)?;
+
+        let client = Client::new(http)?;
+        let mut plugins = client.get::<Vec<PluginInfo>>("/v1/plugins")?.into_iter();
+        let registered =
+            plugins.find(|plugin| plugin.version.starts_with("0.0.0+") && plugin.topics.contains(&project.topic));
+        let registered = registered.map(|plugin| format!("/v1/plugins/{}/{}", plugin.name, plugin.version));
+        let live = match options.input.clone().or(project.input) {
+            Some(topic) => Live { topic, plugin: Some(plugin), registered },
+            None => Live { topic: project.topic, plugin: None, registered },
+        };
+        if let Some(earlier) = self.live.take() {
+            if earlier.topic != live.topic {
+                self.positions.clear();
+            }
+            // Otherwise each change would leave a build in the registry. The broker refuses this while a topic uses the build.
+            drop(earlier.registered.map(|path| client.delete(&path)));
+        }
+        self.live = Some(live);
+        Ok(())
+    }
+
+    /// Shows new records. Of several errors in a row, only the first one is shown.
+    async fn poll(&mut self, output: &mut Output) {
+        let outcome = self.show_new_records(output).await;
+        if let Err(error) = &outcome {
+            if !self.is_failing {
+                output.error(error);
+            }
+            drop(self.kafka.reconnect().await);
+        }
+        self.is_failing = outcome.is_err();
+    }
+
+    async fn show_new_records(&mut self, output: &mut Output) -> Result<(), CliError> {
+        let Some(Live { topic, plugin, .. }) = &self.live else { return Ok(()) };
+        let partitions: Vec<_> = (0..self.kafka.partition_count(topic, None).await?).collect();
+        let ends = self.kafka.offsets_at(topic, &partitions, LATEST).await?;
+        // The next attempt begins at the ends, so that the output never falls behind a busy topic.
+        let mut reading = std::mem::replace(&mut self.positions, ends);
+        reading.retain(|partition, position| self.positions.get(partition) > Some(&*position));
+        if reading.is_empty() {
+            return Ok(());
+        }
+        let mut records = self.kafka.fetch(topic, &mut reading).await?;
+        records.retain(|record| self.positions.get(&record.partition) > Some(&record.offset));
+        let is_partial = records.len() > SHOWN;
+        show(&records.into_iter().take(SHOWN).map(JsonRecord::from).collect::<Vec<_>>(), plugin.as_ref(), output)?;
+        if is_partial {
+            output.line(output.paint(Paint::Dim, "more records are not shown"));
+        }
+        Ok(())
+    }
+}
+
+/// Prints records, each with the result of the plugin if there is one.
+fn show(records: &[JsonRecord], plugin: Option<&Attachment>, output: &mut Output) -> Result<(), CliError> {
+    let line = |label: &str, record: &Value| format!("{label:<7}{:.WIDTH$}", printable(&record.to_string()));
+    let Some(plugin) = plugin.filter(|_| !records.is_empty()) else {
+        records.iter().for_each(|record| output.line(line("stored", &json!(record))));
+        return Ok(());
+    };
+    for (record, result) in records.iter().zip(run(plugin, records)?.0) {
+        output.line(output.paint(Paint::Dim, line("before", &json!(record))));
+        output.line(line("after", &result));
+    }
+    Ok(())
+}
+
+/// Returns the files below a directory with the times of their last changes, except for those that builds, editors and brokers write.
+fn sources(dir: &Path) -> BTreeMap<PathBuf, Option<SystemTime>> {
+    const EXTENSIONS: [&str; 12] = ["rs", "js", "mjs", "py", "go", "mod", "c", "h", "wit", "toml", "json", "jsonl"];
+    let mut files = BTreeMap::new();
+    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
+        let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
+        if name.starts_with('.') || ["target", "node_modules", "millrace-data"].contains(&name.as_str()) {
+            continue;
+        }
+        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            files.append(&mut sources(&path));
+        } else if name.rsplit_once('.').is_some_and(|(_, extension)| EXTENSIONS.contains(&extension)) {
+            let modified = path.metadata().and_then(|file| file.modified()).ok();
+            files.insert(path, modified);
+        }
+    }
+    files
+}

@@ -1,0 +1,48 @@
+//! `millrace plugin dev` while an author edits a plugin.
+
+use crate::new_plugin::Author;
+use millrace_tests::application::Application;
+use std::time::Duration;
+
+#[test]
+fn each_change_goes_live_and_a_mistake_leaves_the_last_build_attached() {
+    let Some(mut author) = Author::new() else { return };
+    let project = author.creates("edited", "rust", "transform");
+    let edit = |old: &str, new: &str| {
+        let (source, part) = (project.join("src/lib.rs"), project.join("part"));
+        std::fs::write(&part, std::fs::read_to_string(&source).expect("the source").replace(old, new)).expect("a file");
+        std::fs::rename(part, source).expect("a rename");
+    };
+    let printed = |dev: &mut Application, text: &str, count: usize| {
+        let log = || std::fs::read_to_string(project.join("dev.log")).unwrap_or_default();
+        dev.wait(text, Duration::from_secs(400), || (log().matches(text).count() >= count).then_some(()));
+    };
+    let mut dev = Application::start("dev", &project, author.shell("exec millrace plugin dev", &project));
+    printed(&mut dev, "waiting for changes", 1);
+    let example =
+        "before {\"key\":\"2\",\"value\":\"hey!\"}\nafter  {\"rejected\":\"the value already has the suffix\"}\n";
+    assert!(dev.log().contains(example), "{}", dev.log());
+
+    edit("[value, config", "[value, mistake, config");
+    printed(&mut dev, "error: cargo failed", 1);
+    author.types("millrace produce try-edited one", &project);
+    printed(&mut dev, "\"one!\"", 1);
+
+    author.broker.stop();
+    author.broker.restart();
+    edit("mistake", "value");
+    printed(&mut dev, "waiting for changes", 3);
+    author.types("millrace produce try-edited two", &project);
+    printed(&mut dev, "\"twotwo!\"", 1);
+    assert_eq!(dev.log().matches("built edited.wasm").count(), 2, "a build does not cause the next one");
+    assert_eq!(author.types("millrace plugins", &project).matches("0.0.0+").count(), 1, "the first build is deleted");
+
+    dev.kill();
+    author.types("millrace topic create orders --partitions 2", &project);
+    let mut dev =
+        Application::start("dev", &project, author.shell("exec millrace plugin dev --input orders", &project));
+    printed(&mut dev, "waiting for changes", 4);
+    author.types("millrace produce orders six", &project);
+    printed(&mut dev, "\"sixsix!\"", 1);
+    assert!(dev.log().contains("\"value\":\"six\"}\nafter "), "{}", dev.log());
+}
