@@ -4,8 +4,8 @@
 mod awkward;
 
 use crate::guests::plugin;
-use crate::new_plugin::results;
-use millrace_tests::tools;
+use crate::new_plugin::{Author, results};
+use millrace_tests::{paths, tools};
 use serde_json::{Value, json};
 
 /// Returns the results of a plugin with the default limit on memory.
@@ -124,4 +124,25 @@ fn plugins_give_the_results_of_the_transforms_of_connect() {
         }
     }
     assert_eq!(expected.next(), None);
+}
+
+#[test]
+#[ignore = "compiles for minutes: .ci/campaign optional-plugins"]
+fn the_optional_plugins_are_built_pushed_and_attached_as_their_pages_say() {
+    let Some(author) = Author::new() else { return };
+    let page = |path: &str| std::fs::read_to_string(paths::root().join("plugins").join(path)).expect("a page");
+    for line in page("README.md").lines().filter(|line| line.starts_with("    ") && line.contains("optional")) {
+        tools::stdout(author.shell(line, &paths::root()).env_remove("CARGO_TARGET_DIR"));
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    let order = r#"{"id":7,"paid":true,"items":[{"price":2},{"price":3}]}"#;
+    for (name, value, stored) in [("jq", order, r#"{"id":7,"total":5}"#), ("validate-schema", "\n\x01a", "\n\x01a")] {
+        let page = page(&format!("optional/{name}/README.md"));
+        let plugin = page.split("```").nth(1).and_then(|block| block.strip_prefix("toml")).expect("a topic file");
+        std::fs::write(dir.path().join("topic.toml"), format!("[topic]\nname = '{name}'{plugin}")).expect("a file");
+        let line =
+            format!("millrace apply topic.toml && millrace produce {name} '{value}' && ! millrace produce {name} 17");
+        author.types(&line, dir.path());
+        assert_eq!(author.types(&format!("millrace consume {name} --values"), dir.path()), format!("{stored}\n"));
+    }
 }

@@ -17,7 +17,11 @@ pub struct Tested<C>(pub fn(&Record, &C) -> Change);
 impl<C: DeserializeOwned> Tested<C> {
     /// Returns the result for a value, as the tables of examples show it. `config` is an inline table of TOML.
     pub fn run(&self, config: &str, value: &str) -> String {
-        self.result(table(config), (value != "(tombstone)").then_some(value.as_bytes()))
+        let bytes = match value.strip_prefix("hex: ") {
+            Some(digits) => digits.split(' ').map(|byte| u8::from_str_radix(byte, 16).unwrap()).collect(),
+            None => value.as_bytes().to_vec(),
+        };
+        self.result(table(config), (value != "(tombstone)").then_some(&bytes))
     }
 
     fn result(&self, config: Value, value: Option<&[u8]>) -> String {

@@ -3,11 +3,12 @@
 #[cfg(test)]
 #[path = "../../readme.rs"]
 mod readme;
+mod reason;
 
 use json_scan::action::{self, Action, TOMBSTONE};
-use jsonschema::error::ValidationErrorKind;
-use jsonschema::{ReferencingError, ValidationError, Validator};
+use jsonschema::Validator;
 use millrace::Record;
+use reason::{mistake, violation};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -53,41 +54,6 @@ impl TryFrom<Config> for Schema {
         let validator = jsonschema::options().should_validate_formats(config.formats).build(&schema);
         let validator = validator.map_err(|error| mistake(&error))?;
         Ok(Self { validator, invalid: config.invalid, tombstones: config.tombstones })
-    }
-}
-
-/// Describes a mistake in the schema.
-fn mistake(error: &ValidationError) -> String {
-    let path = error.instance_path().as_str();
-    let reason = match error.kind() {
-        ValidationErrorKind::Referencing(ReferencingError::Unretrievable { uri, .. }) => {
-            format!("`$ref` to {uri}: other documents are not fetched; copy it into `$defs`")
-        }
-        ValidationErrorKind::AnyOf { .. } if path.ends_with("/type") => {
-            let types = "array, boolean, integer, null, number, object and string";
-            format!("{} is not a type; the types are {types}", error.instance())
-        }
-        _ => error.to_string(),
-    };
-    if path.is_empty() { format!("`schema`: {reason}") } else { format!("`schema` at {path:?}: {reason}") }
-}
-
-/// The most bytes of a path that a reason shows. The broker cuts long reasons, and the rule comes after the path.
-const PATH: usize = 200;
-
-/// Returns the place in a value that violates the schema, and the rule. The reason is logged, so it does not contain the value: a plugin
-/// after this one may have to mask it.
-fn violation(error: &ValidationError) -> String {
-    let rule = match error.kind() {
-        // `masked` would show the name.
-        ValidationErrorKind::PropertyNames { error } => error.masked_with("the name of a property").to_string(),
-        _ => error.masked_with("the value").to_string(),
-    };
-    let path = error.instance_path().as_str();
-    match path.len() {
-        0 => rule,
-        1..=PATH => format!("at {path}: {rule}"),
-        length => format!("at …{}: {rule}", &path[path.ceil_char_boundary(length - PATH)..]),
     }
 }
 

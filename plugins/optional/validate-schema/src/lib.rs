@@ -1,0 +1,128 @@
+//! The plugin `validate-schema`: rejects records whose value does not match a schema of Avro, Protobuf or JSON Schema. `README.md` is its
+//! reference.
+
+mod avro;
+mod protobuf;
+#[path = "../../../validate-json/src/reason.rs"]
+mod reason;
+
+use millrace::{Change, Record, serde_json};
+use std::collections::BTreeMap;
+use toolkit::{Fallbacks, Table, ValueError, is_kept};
+
+#[derive(serde::Deserialize)]
+#[serde(try_from = "Table")]
+struct Config {
+    schemas: Schemas,
+    fallbacks: Fallbacks,
+}
+
+enum Schemas {
+    One(Schema),
+    /// Values begin with the id of their schema, as in Confluent's wire format.
+    ById(BTreeMap<u32, Schema>),
+}
+
+enum Schema {
+    Avro(avro::Avro),
+    Protobuf(protobuf::Protobuf),
+    Json(jsonschema::Validator),
+}
+
+impl TryFrom<Table> for Config {
+    type Error = String;
+
+    fn try_from(mut table: Table) -> Result<Self, String> {
+        let schemas = if let Some(schemas) = table.take("schemas") {
+            table.allow(&["schemas", "invalid", "tombstones"])?;
+            let mut by_id = BTreeMap::new();
+            for (id, schema) in schemas.entries()? {
+                let id = id.parse().map_err(|_| schema.error("expected the number of the schema in its registry"))?;
+                let mut schema = schema.table()?;
+                schema.allow(&["avro", "protobuf", "message", "json"])?;
+                by_id.insert(id, Schema::take(&mut schema)?);
+            }
+            Schemas::ById(by_id)
+        } else {
+            table.allow(&["avro", "protobuf", "message", "json", "schemas", "invalid", "tombstones"])?;
+            Schemas::One(Schema::take(&mut table)?)
+        };
+        Ok(Self { schemas, fallbacks: Fallbacks::take(&mut table)? })
+    }
+}
+
+impl Schema {
+    fn take(table: &mut Table) -> Result<Self, String> {
+        let (schema, setting) = match ["avro", "protobuf", "message", "json"].map(|key| table.take(key)) {
+            [Some(avro), None, None, None] => (avro::Avro::parse(avro.text()?).map(Self::Avro), avro),
+            [None, Some(file), message, None] => {
+                let message = message.as_ref().map(|message| message.text()).transpose()?;
+                (protobuf::Protobuf::parse(file.text()?, message).map(Self::Protobuf), file)
+            }
+            [None, None, None, Some(json)] => {
+                let schema = serde_json::from_str(json.text()?).map_err(|error| json.error(&error.to_string()))?;
+                let validator = jsonschema::options().should_validate_formats(false).build(&schema);
+                (validator.map(Self::Json).map_err(|error| reason::mistake(&error)), json)
+            }
+            _ => return Err("a schema has one of `avro`, `json`, and `protobuf` with an optional `message`".to_owned()),
+        };
+        schema.map_err(|reason| setting.error(&reason))
+    }
+
+    fn check(&self, value: &[u8], has_prefix: bool) -> Result<(), String> {
+        match self {
+            Self::Avro(schema) => schema.check(value),
+            Self::Protobuf(schema) => schema.check(value, has_prefix),
+            Self::Json(schema) => {
+                let value = serde_json::from_slice(value).map_err(|error| format!("invalid JSON: {error}"))?;
+                schema.validate(&value).map_err(|error| reason::violation(&error))
+            }
+        }
+    }
+}
+
+impl Schemas {
+    fn check(&self, value: &[u8]) -> Result<(), String> {
+        match (self, value.split_first_chunk::<5>()) {
+            (Self::One(schema), _) => schema.check(value, false),
+            (Self::ById(schemas), Some(([0, id @ ..], rest))) => {
+                let id = u32::from_be_bytes(*id);
+                schemas.get(&id).ok_or_else(|| format!("the topic does not accept the schema {id}"))?.check(rest, true)
+            }
+            _ => Err("the value does not begin with a zero and the id of a schema".to_owned()),
+        }
+    }
+}
+
+#[millrace::filter]
+fn keep(record: &Record, config: &Config) -> Result<bool, String> {
+    is_kept(validate(record, config))
+}
+
+fn validate(record: &Record, config: &Config) -> Change {
+    config
+        .fallbacks
+        .with_value(record, &|value| config.schemas.check(value).map(|()| Change::Keep).map_err(ValueError::Invalid))
+}
+
+/// Reads a zigzag varint.
+fn long(rest: &mut &[u8]) -> Result<i64, &'static str> {
+    let raw = protox::prost::encoding::decode_varint(rest).or(Err("expected an integer"))?;
+    Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use toolkit::testing::Tested;
+
+    #[test]
+    fn the_examples_of_the_readme_are_true() {
+        Tested(validate).check_readme(include_str!("../README.md"));
+    }
+
+    #[test]
+    fn awkward_values_that_are_not_json_match_no_json_schema() {
+        Tested(validate).check_invalid("{ json = 'true' }");
+    }
+}
