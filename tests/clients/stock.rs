@@ -94,7 +94,7 @@ const fn records(load: &Load) -> u64 {
 }
 
 /// Returns the user and system seconds that a process has used.
-fn cpu_seconds(pid: u32) -> f64 {
+pub fn cpu_seconds(pid: u32) -> f64 {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("the broker runs");
     let (_, fields) = stat.rsplit_once(')').expect("a name in brackets");
     let fields: Vec<&str> = fields.split_whitespace().collect();
