@@ -32,14 +32,14 @@ limits = { time = "1s" }
 "#;
 
 /// Runs a `millrace` command with a node of the cluster. Returns its output.
-fn run(cluster: &Cluster, node: usize, arguments: &[&str]) -> String {
+pub fn run(cluster: &Cluster, node: usize, arguments: &[&str]) -> String {
     let mut command = Command::new(millrace());
     command.env("MILLRACE_BROKER", format!("127.0.0.1:{}", cluster.http(node))).args(arguments);
     tools::stdout(&mut command)
 }
 
 /// Runs one of Kafka's tools with the whole cluster. Returns its output, or `None` without Java.
-fn tool(cluster: &Cluster, class: &str, arguments: &[&str]) -> Option<String> {
+pub fn tool(cluster: &Cluster, class: &str, arguments: &[&str]) -> Option<String> {
     let mut command = tools::java()?.tool(&format!("org.apache.kafka.tools.{class}"));
     Some(tools::stdout(command.args(["--bootstrap-server", &cluster.bootstrap()]).args(arguments)))
 }

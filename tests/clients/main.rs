@@ -45,6 +45,7 @@ mod new_plugin;
 mod plugin_cost;
 mod plugin_dev;
 mod probe;
+mod racks;
 mod restart;
 mod spring;
 mod stock;

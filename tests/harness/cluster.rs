@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -36,11 +36,19 @@ pub struct Layout {
     pub network: Network,
     /// True if each node has a file system of its own.
     pub has_volumes: bool,
+    /// A further line in the table `[cluster]` of each of the first nodes.
+    pub lines: Vec<&'static str>,
 }
 
 impl Default for Layout {
     fn default() -> Self {
-        Self { kind: Kind::Millrace, roles: vec![BOTH; 3], network: Network::Loopback, has_volumes: false }
+        Self {
+            kind: Kind::Millrace,
+            roles: vec![BOTH; 3],
+            network: Network::Loopback,
+            has_volumes: false,
+            lines: Vec::new(),
+        }
     }
 }
 
@@ -78,6 +86,11 @@ impl Cluster {
         Self::launch(options, Layout { network, ..Layout::default() })
     }
 
+    /// Starts three nodes that each have a further line in the table `[cluster]`.
+    pub fn with_lines(options: &Options, lines: [&'static str; 3]) -> Self {
+        Self::launch(options, Layout { lines: lines.to_vec(), ..Layout::default() })
+    }
+
     /// Starts nodes with these roles, and waits until each broker lists all brokers.
     pub fn start_as(roles: [Roles; 3]) -> Self {
         Self::launch(&Options::default(), Layout { roles: roles.to_vec(), ..Layout::default() })
@@ -85,7 +98,7 @@ impl Cluster {
 
     /// Starts any cluster, and waits until each broker lists all brokers.
     pub fn launch(options: &Options, layout: Layout) -> Self {
-        let Layout { kind, roles, network, has_volumes } = layout;
+        let Layout { kind, roles, network, has_volumes, lines } = layout;
         let dir = tempfile::Builder::new().prefix("millrace-cluster-").tempdir().expect("a temporary directory");
         let ids = 1..=roles.len();
         let listeners: Vec<_> = ids.clone().map(|id| format!("{}:{}", network.host(id), ports::free())).collect();
@@ -98,6 +111,7 @@ impl Cluster {
             cluster.volumes = ids.clone().map(|id| Volume::mount(cluster.data_dir(id))).collect();
         }
         listeners.iter().zip(&roles).for_each(|(listener, roles)| cluster.configure(listener, roles, options));
+        (1..).zip(lines).for_each(|(id, line)| cluster.edit(id, "[cluster]\n", &format!("[cluster]\n{line}\n")));
         cluster.spawn_missing();
         let brokers: Vec<usize> = ids.filter(|id| roles[id - 1].contains(&"broker")).collect();
         brokers.iter().for_each(|id| cluster.wait_for_brokers(*id, brokers.len()));
@@ -164,6 +178,18 @@ impl Cluster {
     /// Returns the address of a node for clients.
     pub fn address(&self, id: usize) -> &str {
         &self.nodes[id - 1].address
+    }
+
+    /// Returns the configuration file of a node.
+    pub fn file(&self, id: usize) -> &Path {
+        &self.nodes[id - 1].file
+    }
+
+    /// Replaces a text in the file of a node, for its next start.
+    pub fn edit(&self, id: usize, old: &str, new: &str) {
+        let text = std::fs::read_to_string(self.file(id)).expect("the node's file");
+        assert!(text.contains(old), "{old:?} is not in {text}");
+        std::fs::write(self.file(id), text.replace(old, new)).expect("the configuration can be written");
     }
 
     /// Returns the network.

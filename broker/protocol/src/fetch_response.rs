@@ -37,6 +37,8 @@ pub struct PartitionHead {
     pub diverging: Option<(LeaderEpoch, Offset)>,
     /// The current leader and its epoch, if another broker leads the partition (KIP-951).
     pub current_leader: Option<(NodeId, LeaderEpoch)>,
+    /// The follower from which the consumer should fetch instead (KIP-392).
+    pub preferred_replica: Option<NodeId>,
 }
 
 impl PartitionHead {
@@ -51,6 +53,7 @@ impl PartitionHead {
             log_start: UNKNOWN,
             diverging: None,
             current_leader: None,
+            preferred_replica: None,
         }
     }
 }
@@ -133,7 +136,7 @@ impl<F> FetchResponse<F> {
         }
         self.aborted(aborted);
         if self.version >= 11 {
-            self.out.put_i32(-1); // preferred read replica
+            self.out.put_i32(head.preferred_replica.map_or(-1, NodeId::get));
         }
         self.records(records);
         if self.flexible {

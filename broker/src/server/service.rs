@@ -5,9 +5,10 @@ use super::fetch_session::Session;
 use crate::cluster::NodeConnection;
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
-use millrace_model::NodeId;
+use millrace_model::{NodeId, Offset, TopicPartition};
 use millrace_protocol::{ApiKey, RequestHeader};
 use millrace_storage::FileSlice;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -24,6 +25,8 @@ pub struct ConnectionInfo {
     node: OnceLock<NodeId>,
     /// The fetch session of the connection; `None` while a request uses it.
     pub(super) session: Mutex<Option<Session>>,
+    /// The offsets at which the client was last sent to a follower.
+    pub(super) redirects: Mutex<BTreeMap<TopicPartition, Offset>>,
     /// The requests of the other node, on a connection to the node listener. Its drop tells the cluster that the connection is closed.
     pub(super) other_node: OnceLock<NodeConnection>,
 }
@@ -31,7 +34,14 @@ pub struct ConnectionInfo {
 impl ConnectionInfo {
     /// Describes a connection that was just accepted.
     pub fn new(id: u64, peer: SocketAddr) -> Self {
-        Self { id, peer, node: OnceLock::new(), session: Mutex::default(), other_node: OnceLock::new() }
+        Self {
+            id,
+            peer,
+            node: OnceLock::new(),
+            session: Mutex::default(),
+            redirects: Mutex::default(),
+            other_node: OnceLock::new(),
+        }
     }
 
     /// Returns the node at the other end; `None` if it is a client.

@@ -262,7 +262,7 @@ pub(super) static BROKER: &[Key] = &[
     key("replica.fetch.wait.max.ms", Int, Some("500"), Any, High, Acts, false, "The time that a follower's fetch waits for new records."),
     key("replica.high.watermark.checkpoint.interval.ms", Long, Some("5000"), Any, High, Ignored, false, "How often the high watermarks are written to their checkpoint."),
     key("replica.lag.time.max.ms", Long, Some("30000"), Any, High, Acts, false, "The time after which a follower that lacks records leaves the in-sync set."),
-    key("replica.selector.class", Str, None, Any, Medium, Ignored, false, ""),
+    key("replica.selector.class", Str, None, OneOf(&["org.apache.kafka.common.replica.RackAwareReplicaSelector"]), Medium, Acts, false, "If it is set, consumers with a client.rack fetch from an in-sync replica in their rack."),
     key("replica.socket.receive.buffer.bytes", Int, Some("65536"), Any, High, Ignored, false, ""),
     key("replica.socket.timeout.ms", Int, Some("30000"), Any, High, Ignored, false, ""),
     key("replication.quota.window.num", Int, Some("11"), AtLeast(1), Low, Ignored, false, ""),

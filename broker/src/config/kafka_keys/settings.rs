@@ -403,6 +403,8 @@ pub struct BrokerSettings {
     pub replica_fetch_bytes: u32,
     /// `replica.fetch.response.max.bytes`.
     pub replica_fetch_response_bytes: u32,
+    /// Whether consumers fetch from a replica in their rack (`replica.selector.class`).
+    pub selects_replicas: bool,
     /// `log.cleaner.enable`.
     pub cleaner_enabled: bool,
     /// `log.cleaner.backoff.ms`.
@@ -504,6 +506,7 @@ impl BrokerSettings {
             replica_fetch_backoff: keys.unit("replica.fetch.backoff.ms", 1)?,
             replica_fetch_bytes: keys.u32("replica.fetch.max.bytes")?,
             replica_fetch_response_bytes: keys.u32("replica.fetch.response.max.bytes")?,
+            selects_replicas: keys.get("replica.selector.class").is_some(),
             cleaner_enabled: as_flag("log.cleaner.enable", keys.required("log.cleaner.enable")?)?,
             cleaner_backoff: keys.unit("log.cleaner.backoff.ms", 1)?,
             cleaner_table_bytes: u64::try_from(keys.integer("log.cleaner.dedupe.buffer.size")?).unwrap_or(0),

@@ -8,10 +8,12 @@
 //!   of them changes, until `max_wait_ms` has passed. For consumers, batches without records do not count (`log_read.rs`).
 //! * Followers copy the log with the same request, on the connections between nodes. They also get records that are not
 //!   committed, and the offset of their request shows what they have.
+//! * From version 11 on, a consumer can be sent to a follower in its rack (`replicas`).
 //! * `max_bytes` limits the whole response, but the first batch is always returned as a whole (KIP-74).
 //! * The records of a view are read from its source, and then pass the view's plugins (`view`). Everything else in the response is that of the
 //!   source.
 
+mod replicas;
 mod views;
 
 use super::leaders::CurrentLeaders;
@@ -29,6 +31,7 @@ use millrace_protocol::messages::TopicName;
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest};
 use millrace_protocol::{ErrorCode, StrBytes, decode};
 use millrace_storage::{FileSlice, ReadError};
+use replicas::ServedBy;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -55,6 +58,7 @@ struct FetchOperation {
     committed: bool,
     /// The broker that sent the request, if it is a follower.
     follower: Option<BrokerEpoch>,
+    served_by: ServedBy,
     max_bytes: u32,
     min_bytes: u64,
     session: Session,
@@ -84,6 +88,11 @@ impl PartitionResult {
         if self.emptied.is_none() { u64::from(self.slice.len()) + self.shown.len() as u64 } else { 0 }
     }
 
+    /// Returns true if the client must not repeat the same fetch here.
+    fn is_urgent(&self) -> bool {
+        !self.head.error.is_none() || self.head.diverging.is_some() || self.head.preferred_replica.is_some()
+    }
+
     fn has_records(&self) -> bool {
         !self.slice.is_empty() || !self.shown.is_empty()
     }
@@ -95,7 +104,7 @@ struct FetchResults {
     bytes: u64,
     /// The bytes that count towards `min_bytes`.
     useful_bytes: u64,
-    /// There is an error or a diverging epoch, which the client must get without waiting.
+    /// The client must get the results without waiting.
     urgent: bool,
     /// Reads that would have had to wait for the disk. If there are any, the results are incomplete and must not be sent.
     cold: Vec<LogRead>,
@@ -141,6 +150,7 @@ pub(super) fn handle(context: &Arc<Context>, call: Call) -> Answer {
         correlation: header.correlation_id,
         committed: request.isolation_level == 1 && follower.is_none(),
         follower,
+        served_by: if follower.is_some() { ServedBy::Leader } else { ServedBy::of(context, &request) },
         max_bytes: u32::try_from(request.max_bytes).unwrap_or(0).min(limit),
         min_bytes: u64::try_from(request.min_bytes).unwrap_or(0),
         session,
@@ -226,13 +236,6 @@ fn identity(by_id: bool, id: uuid::Uuid, name: &TopicName) -> (TopicId, TopicNam
     if by_id { (TopicId::new(id), TopicName::default()) } else { (TopicId::NIL, owned(name)) }
 }
 
-/// The partition that an entry reads, if this node leads it.
-fn handle_of(partitions: &Partitions, by_id: bool, entry: &Entry) -> Option<PartitionHandle> {
-    let topic = topic_of(partitions, by_id, entry)?;
-    let found = topic.get(entry.partition).cloned();
-    found.or_else(|| ViewPartition::find(partitions, &topic, entry.partition).map(|partition| partition.source))
-}
-
 /// The partitions of an entry's topic that this node has. A name is looked up by each request, because a topic may have
 /// been deleted and created again since the session began.
 fn topic_of(partitions: &Partitions, by_id: bool, entry: &Entry) -> Option<Arc<TopicPartitions>> {
@@ -282,6 +285,14 @@ impl FetchOperation {
         results.urgent || results.useful_bytes >= self.min_bytes || self.session.entries.is_empty()
     }
 
+    /// Returns the partition that an entry reads, if this node serves it.
+    fn handle_of(&self, entry: &Entry) -> Option<PartitionHandle> {
+        let partitions = &self.context.partitions;
+        let topic = topic_of(partitions, self.session.by_id, entry)?;
+        let found = self.replica(&topic, entry.partition).cloned();
+        found.or_else(|| ViewPartition::find(partitions, &topic, entry.partition).map(|partition| partition.source))
+    }
+
     /// Reads all partitions once. A read that would have to wait for the disk does so if it may block, and otherwise is
     /// returned in `cold`.
     fn read(&self, may_block: bool) -> FetchResults {
@@ -305,17 +316,18 @@ impl FetchOperation {
             }
             let (committed, follower, is_first) = (self.committed, self.follower, results.bytes == 0);
             let limits = ReadLimits { committed, follower, left, is_first, may_block };
-            let mut read = |handle: &PartitionHandle, limits| {
-                read_partition(handle, entry, limits).unwrap_or_else(|cold| {
+            let mut or_cold = |read: Result<PartitionResult, LogRead>| {
+                read.unwrap_or_else(|cold| {
                     results.cold.push(cold);
                     PartitionResult::empty(PartitionHead::error(entry.partition, ErrorCode::None))
                 })
             };
-            let result = match topic.as_ref().and_then(|topic| topic.get(entry.partition)) {
-                Some(handle) => read(handle, limits),
+            let result = match topic.as_ref().and_then(|topic| self.replica(topic, entry.partition)) {
+                Some(handle) => or_cold(self.read_replica(handle, entry, limits)),
                 None => match topic.as_ref().and_then(|it| ViewPartition::find(partitions, it, entry.partition)) {
                     Some(found) => {
-                        let result = read(&found.source, ReadLimits { left: left.min(MAX_VIEW_BYTES), ..limits });
+                        let limits = ReadLimits { left: left.min(MAX_VIEW_BYTES), ..limits };
+                        let result = or_cold(read_partition(&found.source, entry, limits));
                         if !result.slice.is_empty() {
                             results.views.push((results.partitions.len(), found));
                         }
@@ -330,7 +342,8 @@ impl FetchOperation {
             left = left.saturating_sub(result.slice.len());
             results.bytes += u64::from(result.slice.len());
             results.useful_bytes += result.useful_bytes();
-            results.urgent |= !result.head.error.is_none() || result.head.diverging.is_some();
+            let has_commits = entry.last_sent.is_some_and(|(sent, _)| sent < result.head.high_watermark);
+            results.urgent |= result.is_urgent() || (has_commits && self.announces_commits());
             results.partitions.push(result);
         }
         results
@@ -353,12 +366,11 @@ impl FetchOperation {
     async fn wait(mut self, until: Instant) -> Outcome {
         let results = {
             let waiter = Waiter::new();
-            let (by_id, partitions) = (self.session.by_id, &self.context.partitions);
-            let handles = self.session.entries.iter();
-            let handles = handles.filter_map(|entry| handle_of(partitions, by_id, entry));
-            let wait = |handle: PartitionHandle| match self.follower {
-                Some(_) => handle.wait_as_follower(&waiter),
-                None => handle.wait(&waiter),
+            let handles = self.session.entries.iter().filter_map(|entry| self.handle_of(entry));
+            let wait = |handle: PartitionHandle| {
+                let appends = self.follower.map(|_| handle.wait_as_follower(&waiter));
+                let commits = (self.follower.is_none() || self.announces_commits()).then(|| handle.wait(&waiter));
+                (appends, commits)
             };
             let _waiting: Vec<_> = handles.map(wait).collect();
             loop {
@@ -435,6 +447,7 @@ impl FetchOperation {
             answer.end_topic();
         }
         let pieces = answer.finish(&leaders.endpoints());
+        self.keep_redirects(&results);
         self.keep_session(&results);
         Outcome::Reply(Reply { bytes: pieces.bytes, regions: pieces.regions })
     }
@@ -445,8 +458,7 @@ impl FetchOperation {
         let included = entries.filter(|(_, (entry, result))| {
             !self.incremental
                 || result.has_records()
-                || !result.head.error.is_none()
-                || result.head.diverging.is_some()
+                || result.is_urgent()
                 || entry.last_sent != Some((result.head.high_watermark, result.head.log_start))
         });
         included.map(|(at, _)| at).collect()
@@ -497,7 +509,7 @@ fn records<'a>(slice: &FileSlice, scratch: &'a mut Vec<u8>) -> FetchedRecords<'a
     }
 }
 
-/// Reads a partition that this node leads. Returns the read as an error if it would have to wait for the disk and must not.
+/// Reads a replica on this node. Returns the read as an error if it would have to wait for the disk and must not.
 fn read_partition(handle: &PartitionHandle, entry: &Entry, limits: ReadLimits) -> Result<PartitionResult, LogRead> {
     let failed = |error: ErrorCode| Ok(PartitionResult::empty(PartitionHead::error(entry.partition, error)));
     if let Err(error) = check_epoch(handle, entry.leader_epoch) {
