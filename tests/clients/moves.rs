@@ -1,12 +1,15 @@
 //! Kafka's tool moves partitions to other brokers while a producer writes to them.
 
 use crate::cluster::create_with;
+use crate::cluster_admin::run;
+use millrace_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use millrace_protocol::messages::metadata_request::MetadataRequestTopic;
-use millrace_protocol::messages::{MetadataRequest, TopicName};
+use millrace_protocol::messages::{AlterPartitionReassignmentsRequest, BrokerId, MetadataRequest, TopicName};
 use millrace_protocol::{ErrorCode, StrBytes};
-use millrace_tests::broker::skipped_on_kafka;
+use millrace_tests::broker::{Options, skipped_on_kafka};
 use millrace_tests::client::{Client, Commands as _, Library};
 use millrace_tests::cluster::Cluster;
+use millrace_tests::network::Network;
 use millrace_tests::record::Record;
 use millrace_tests::wire::ask;
 use millrace_tests::{session, tools};
@@ -29,7 +32,7 @@ fn replicas(cluster: &Cluster, node: usize) -> Vec<[Vec<i32>; 2]> {
     let request = MetadataRequest::default().with_topics(Some(vec![topic]));
     let mut partitions = ask(cluster.address(node), &request).expect("the node answers").topics.remove(0).partitions;
     partitions.sort_by_key(|partition| partition.partition_index);
-    let ids = |ids: &[millrace_protocol::messages::BrokerId]| ids.iter().map(|id| id.0).collect();
+    let ids = |ids: &[BrokerId]| ids.iter().map(|id| id.0).collect();
     partitions.iter().map(|partition| [ids(&partition.replica_nodes), ids(&partition.isr_nodes)]).collect()
 }
 
@@ -98,5 +101,35 @@ fn kafkas_tool_moves_partitions_without_an_error_for_their_producer() {
         let left =
             cluster.data_dir(usize::try_from(replicas[0]).expect("a node id")).join(format!("{TOPIC}-{partition}"));
         assert!(!left.exists(), "{}", left.display());
+    }
+}
+
+/// Checks that two new replicas of a partition with 4.5 MB take at least three seconds if this broker config limits them.
+fn check_throttle(key: &str, bytes_per_second: u32) {
+    let config = vec![(key.to_owned(), bytes_per_second.to_string())];
+    let cluster = Cluster::with(&Options { config, ..Options::default() }, Network::Loopback);
+    let throttled = "leader.replication.throttled.replicas=*";
+    run(&cluster, 1, &["topic", "create", TOPIC, "--replication-factor", "1", "--config", throttled]);
+    let mut client = session::open(Library::Librdkafka, cluster.address(1)).expect("always there");
+    let records = vec![Record::new(None, Some(&vec![0; 900_000]), 1); 5];
+    assert!(client.produce(TOPIC, "none", &records).iter().all(Result::is_ok));
+
+    let partition = ReassignablePartition::default().with_replicas(Some([1, 2, 3].map(BrokerId).to_vec()));
+    let topic = ReassignableTopic::default().with_name(TopicName(StrBytes::from_static_str(TOPIC)));
+    let request =
+        AlterPartitionReassignmentsRequest::default().with_topics(vec![topic.with_partitions(vec![partition])]);
+    let began = Instant::now();
+    ask(cluster.address(1), &request).expect("the node answers");
+    while replicas(&cluster, 1)[0][1].len() < 3 {
+        assert!(began.elapsed() < Duration::from_secs(60), "the replicas do not catch up");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    assert!(began.elapsed() > Duration::from_secs(3), "{key}: {:?}", began.elapsed());
+}
+
+#[test]
+fn a_leader_limits_what_it_sends_to_all_new_replicas_together() {
+    if !skipped_on_kafka("a cluster of three Kafka brokers is started otherwise") {
+        check_throttle("leader.replication.throttled.rate", 2_000_000);
     }
 }

@@ -4,10 +4,9 @@
 //! the leader waits for records, the fetcher connects again, so that a partition with a new leader does not wait.
 
 use super::session::Session;
-use super::throttle::Throttle;
 use super::{Followed, ReplicationOptions};
 use crate::cluster::ClusterHandle;
-use crate::partition::{LeaderState, NextFetch, PartitionHandle, Partitions, ReplicaError};
+use crate::partition::{LeaderState, NextFetch, PartitionHandle, Partitions, ReplicaError, Throttle};
 use crate::peer::{Peer, PeerError};
 use futures::future::join_all;
 use millrace_model::{LeaderEpoch, NodeId, Offset, TopicId, TopicPartition};
@@ -153,11 +152,16 @@ impl Fetcher {
     /// Returns a partition and from where it is fetched, or `None` if it cannot be fetched now.
     async fn next_fetch(&self, at: TopicPartition) -> (TopicPartition, Option<NextFetch>) {
         let Some(handle) = self.partitions.replica(at) else { return (at, None) };
-        if self.throttle.holds_back(&handle, self.cluster.node_id()) {
+        if self.exceeds_rate(&handle, 0) {
             return (at, None);
         }
         let is_flushed = handle.flush_before_fetch().await.is_ok();
         (at, handle.next_fetch().filter(|next| is_flushed && next.leader == self.leader))
+    }
+
+    /// Counts bytes that were copied. Returns true if the partition must not be fetched now.
+    fn exceeds_rate(&self, handle: &PartitionHandle, bytes: usize) -> bool {
+        handle.follower_rate(self.cluster.node_id()).is_some_and(|rate| self.throttle.exceeds(bytes, rate))
     }
 
     /// Applies a response to its partitions. Returns for each how long it must not be fetched.
@@ -180,7 +184,7 @@ impl Fetcher {
                 let start = Offset::new(data.log_start_offset);
                 let pause = match apply(&self.partitions, &handle, &asked, data).await {
                     Next::Fetch => {
-                        self.throttle.copied(&handle, self.cluster.node_id(), bytes);
+                        self.exceeds_rate(&handle, bytes);
                         Duration::ZERO
                     }
                     Next::Restart => {

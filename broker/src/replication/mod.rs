@@ -16,19 +16,17 @@ mod failed_disk;
 mod fetcher;
 mod in_sync;
 mod session;
-mod throttle;
 
 use crate::cluster::ClusterHandle;
 use crate::config::kafka_keys::BrokerSettings;
 use crate::metrics::InSyncMetrics;
-use crate::partition::Partitions;
+use crate::partition::{Partitions, Throttle};
 use fetcher::Fetcher;
 use millrace_metadata::{Change, Delta, Image, Partition, Topic};
 use millrace_model::{NodeId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use throttle::Throttle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 

@@ -4,6 +4,7 @@ use crate::config::kafka_keys::{BrokerKeys, BrokerSettings};
 use crate::coordinator::NodeContext;
 use crate::coordinator::groups::GroupCoordinator;
 use crate::coordinator::transactions::TxnCoordinator;
+use crate::partition::Throttle;
 use crate::server::fetch_session::Sessions;
 use crate::view::Views;
 use millrace_metadata::{Image, Topic};
@@ -46,6 +47,8 @@ pub struct Context {
     parts: Parts,
     /// Counts the fetch sessions.
     pub(super) sessions: Arc<Sessions>,
+    /// Limits what followers that are not in sync fetch from this node.
+    pub(super) throttle: Throttle,
     /// Runs the plugins of views.
     pub(super) views: Views,
     /// The names of topics that are being created because a client asked for their metadata.
@@ -113,6 +116,7 @@ impl Context {
             views: Views::new(Arc::clone(&parts.clock)),
             parts,
             sessions: Arc::default(),
+            throttle: Throttle::default(),
             creating: Mutex::default(),
             guarded_reported: Mutex::default(),
         })

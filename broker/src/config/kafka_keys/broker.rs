@@ -27,7 +27,7 @@ const fn key(
 #[rustfmt::skip]
 pub(super) static DYNAMIC_ONLY: &[Key] = &[
     key("follower.replication.throttled.rate", Long, None, AtLeast(0), Medium, Acts, true, "The most bytes per second that the broker copies for replicas that are listed in follower.replication.throttled.replicas and not in sync."),
-    key("leader.replication.throttled.rate", Long, None, AtLeast(0), Medium, Ignored, true, "Without effect: follower.replication.throttled.rate limits the same copies."),
+    key("leader.replication.throttled.rate", Long, None, AtLeast(0), Medium, Acts, true, "The most bytes per second that the broker sends to followers that are not in sync, from replicas that are listed in leader.replication.throttled.replicas."),
     key("replica.alter.log.dirs.io.max.bytes.per.second", Long, None, AtLeast(0), Medium, Ignored, true, ""),
 ];
 

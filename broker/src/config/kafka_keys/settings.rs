@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const BALANCE: &str = "auto.leader.rebalance.enable";
-const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 
 /// The clock that determines the timestamps of records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,6 +91,10 @@ pub struct TopicSettings {
     pub throttled_followers: ThrottledReplicas,
     /// `follower.replication.throttled.rate` in bytes per second, a broker config that can change while the broker runs.
     pub follower_rate: Option<u64>,
+    /// `leader.replication.throttled.replicas`.
+    pub throttled_leaders: ThrottledReplicas,
+    /// `leader.replication.throttled.rate` in bytes per second, a broker config that can change while the broker runs.
+    pub leader_rate: Option<u64>,
     /// `index.interval.bytes`.
     pub index_interval_bytes: u32,
     /// `max.compaction.lag.ms`.
@@ -150,10 +153,9 @@ impl TopicSettings {
             flush_messages: limit(values.integer("flush.messages")?),
             flush_interval: limit(values.integer("flush.ms")?.max(0)).map(Duration::from_millis),
             throttled_followers: ThrottledReplicas::read(&values.list("follower.replication.throttled.replicas")?),
-            follower_rate: match broker_key(FOLLOWER_RATE).map(|key| broker.set_value(key)).transpose()?.flatten() {
-                Some(rate) => limit(as_integer(FOLLOWER_RATE, rate)?),
-                None => None,
-            },
+            follower_rate: rate(broker, "follower.replication.throttled.rate")?,
+            throttled_leaders: ThrottledReplicas::read(&values.list("leader.replication.throttled.replicas")?),
+            leader_rate: rate(broker, "leader.replication.throttled.rate")?,
             index_interval_bytes: values.u32("index.interval.bytes")?,
             max_compaction_lag: limit(values.integer("max.compaction.lag.ms")?).map(Duration::from_millis),
             max_message_bytes: values.u32("max.message.bytes")?,
@@ -245,6 +247,12 @@ fn millis(duration: Duration) -> i64 {
 /// Kafka's value for "never" is `Long.MAX_VALUE`.
 fn limit(value: i64) -> Option<u64> {
     if value == i64::MAX { None } else { u64::try_from(value).ok() }
+}
+
+/// Returns the bytes per second of a broker config that need not have a value.
+fn rate(broker: &BrokerKeys, name: &str) -> Result<Option<u64>, KeyError> {
+    let value = broker_key(name).map(|key| broker.value(key)).transpose()?.flatten();
+    Ok(value.map(|value| as_integer(name, value)).transpose()?.and_then(limit))
 }
 
 struct TopicValues<'a> {

@@ -49,7 +49,7 @@ pub(super) static TOPIC: &[Key] = &[
         "Followers whose replication is throttled, as partition:broker, or * for all."),
     key("index.interval.bytes", Int, "4096", AtLeast(0), Acts, &[("log.index.interval.bytes", 1)],
         "An index entry is written after about this many bytes of records."),
-    key("leader.replication.throttled.replicas", List, "", ThrottledReplicas, Ignored, &[],
+    key("leader.replication.throttled.replicas", List, "", ThrottledReplicas, Acts, &[],
         "Leaders whose replication is throttled, as partition:broker, or * for all."),
     key("local.retention.bytes", Long, "-2", AtLeast(-2), Ignored, &[("log.local.retention.bytes", 1)],
         "Known from Kafka's tiered storage; without effect in this broker."),

@@ -76,11 +76,13 @@ struct PartitionResult {
     aborted: Vec<AbortedTransaction>,
     /// The offset of the slice's last batch, if no batch has records and none follows.
     emptied: Option<Offset>,
+    /// The rate in bytes per second towards which the slice counts when it is sent.
+    rate: Option<u64>,
 }
 
 impl PartitionResult {
     fn empty(head: PartitionHead) -> Self {
-        Self { head, slice: FileSlice::empty(), shown: Bytes::new(), aborted: Vec::new(), emptied: None }
+        Self { head, slice: FileSlice::empty(), shown: Bytes::new(), aborted: Vec::new(), emptied: None, rate: None }
     }
 
     /// Returns the number of bytes that count towards `min_bytes`.
@@ -430,6 +432,9 @@ impl FetchOperation {
             answer.topic(id, &name, count);
             for at in included.by_ref().take(count) {
                 let Some(result) = results.partitions.get(at) else { continue };
+                if let Some(rate) = result.rate {
+                    context.throttle.exceeds(result.slice.len() as usize, rate);
+                }
                 let mut head = result.head;
                 if self.version >= 16 {
                     head.current_leader = leaders.for_error(head.error, (id, name.as_str()), head.partition);
@@ -566,7 +571,7 @@ fn read_partition(handle: &PartitionHandle, entry: &Entry, limits: ReadLimits) -
         Ok(Batches { slice, .. }) if slice.len() > most && !is_first => Ok(PartitionResult::empty(head)),
         Ok(Batches { slice, aborted, emptied }) => {
             let aborted = aborted.iter().map(to_wire).collect();
-            Ok(PartitionResult { head, slice, shown: Bytes::new(), aborted, emptied })
+            Ok(PartitionResult { head, slice, shown: Bytes::new(), aborted, emptied, rate: None })
         }
         Err(ReadError::Cold) => Err(log_read),
         Err(error) => {

@@ -1,4 +1,4 @@
-//! Consumers that fetch from a follower in their rack (KIP-392).
+//! Fetches that concern followers: those of throttled followers (KIP-73), and those of consumers with a follower in their rack (KIP-392).
 //!
 //! The leader answers such a consumer with the id of the follower instead of records. Invariants:
 //! - Only the leader tells a consumer that its position is wrong. A follower that cannot serve the position sends the consumer back.
@@ -70,6 +70,14 @@ impl FetchOperation {
         limits: ReadLimits,
     ) -> Result<PartitionResult, LogRead> {
         let result = read_partition(handle, entry, limits)?;
+        if let Some(rate) = self.follower.and_then(|follower| handle.leader_rate(self.context.node, follower.id)) {
+            let is_held_back = self.context.throttle.exceeds(0, rate);
+            return Ok(if is_held_back {
+                PartitionResult::empty(result.head)
+            } else {
+                PartitionResult { rate: Some(rate), ..result }
+            });
+        }
         let ServedBy::Rack(brokers) = &self.served_by else { return Ok(result) };
         let is_served = result.head.error.is_none() && result.head.diverging.is_none();
         let head = match (handle.is_leader(), is_served) {

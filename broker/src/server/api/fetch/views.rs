@@ -87,7 +87,8 @@ impl FetchOperation {
             };
             let is_last = emptied.is_none() || end >= upto || Instant::now() >= until;
             let emptied = emptied.filter(|_| end >= upto);
-            let result = PartitionResult { head, slice: FileSlice::empty(), shown: bytes, aborted, emptied };
+            let result =
+                PartitionResult { head, slice: FileSlice::empty(), shown: bytes, aborted, emptied, rate: None };
             if is_last {
                 return Some(result);
             }

@@ -1,51 +1,49 @@
-//! Limits the rate at which this node copies partitions that move to it, so that its clients still get their share of network and disk (KIP-73).
+//! Limits the rate at which partitions are copied to or from this node, so that its clients still get their share of network and disk (KIP-73).
+//!
+//! Replicas that are in sync copy new records only. They are never limited, because that would hold back producers.
 
-use crate::config::kafka_keys::TopicSettings;
-use crate::partition::PartitionHandle;
+use super::PartitionHandle;
 use millrace_model::NodeId;
 use std::sync::{Mutex, PoisonError};
 use tokio::time::Instant;
 
-/// The rate of all fetchers together.
+/// The rate of all copies in one direction.
 #[derive(Debug, Default)]
-pub(super) struct Throttle {
-    /// By how many bytes the copies exceeded the rate, and when.
+pub struct Throttle {
+    /// By how many bytes the copies exceeded the rate, and when. Up to a second of unused time is saved, because a copy that was held back is not
+    /// tried again at once.
     excess: Mutex<Option<(f64, Instant)>>,
 }
 
 impl Throttle {
-    /// Counts bytes of a partition that were copied.
-    pub(super) fn copied(&self, handle: &PartitionHandle, node: NodeId, bytes: usize) {
-        if let Some(rate) = limit(handle, node) {
-            self.exceeds(bytes, rate);
-        }
-    }
-
-    /// Returns true if a partition must not be fetched now.
-    pub(super) fn holds_back(&self, handle: &PartitionHandle, node: NodeId) -> bool {
-        limit(handle, node).is_some_and(|rate| self.exceeds(0, rate))
-    }
-
     /// Counts bytes. Returns true if the copies exceed the rate. A change of the rate applies at once to the bytes that were copied before.
-    fn exceeds(&self, bytes: usize, bytes_per_second: u64) -> bool {
+    pub fn exceeds(&self, bytes: usize, bytes_per_second: u64) -> bool {
         let now = Instant::now();
         let mut excess = self.excess.lock().unwrap_or_else(PoisonError::into_inner);
         let (before, at) = excess.unwrap_or((0.0, now));
         // Without a rate of at least one byte per second the partition would never be copied.
         #[expect(clippy::cast_precision_loss, reason = "the number of bytes need not be exact")]
         let (bytes, rate) = (bytes as f64, bytes_per_second.max(1) as f64);
-        let left = (before - (now - at).as_secs_f64() * rate).max(0.0) + bytes;
+        let left = (before - (now - at).as_secs_f64() * rate).max(-rate) + bytes;
         *excess = Some((left, now));
         left > 0.0
     }
 }
 
-/// Returns the rate for copies of this partition, in bytes per second.
-fn limit(handle: &PartitionHandle, node: NodeId) -> Option<u64> {
-    let TopicSettings { follower_rate, throttled_followers, .. } = &*handle.settings();
-    // Replicas that are in sync copy new records only. A limit would hold back producers.
-    follower_rate
-        .filter(|_| throttled_followers.contains(handle.index(), node) && !handle.assignment().isr.contains(&node))
+impl PartitionHandle {
+    /// Returns the bytes per second that the follower on this node may fetch.
+    pub fn follower_rate(&self, node: NodeId) -> Option<u64> {
+        let settings = self.settings();
+        let rate = settings.follower_rate.filter(|_| settings.throttled_followers.contains(self.index(), node));
+        rate.filter(|_| !self.assignment().isr.contains(&node))
+    }
+
+    /// Returns the bytes per second that the leader on this node may send to a follower.
+    pub fn leader_rate(&self, node: NodeId, follower: NodeId) -> Option<u64> {
+        let settings = self.settings();
+        let rate = settings.leader_rate.filter(|_| settings.throttled_leaders.contains(self.index(), node));
+        rate.filter(|_| !self.assignment().isr.contains(&follower))
+    }
 }
 
 #[cfg(test)]
@@ -64,7 +62,8 @@ mod tests {
         tokio::time::advance(Duration::from_millis(100)).await;
         assert!(!throttle.exceeds(0, 1000));
         tokio::time::advance(Duration::from_secs(3)).await;
-        assert!(throttle.exceeds(500, 1000), "unused time is not saved");
+        assert!(!throttle.exceeds(900, 1000));
+        assert!(throttle.exceeds(200, 1000), "only a second of unused time is saved");
     }
 
     #[tokio::test(start_paused = true)]
