@@ -52,5 +52,6 @@ mod stock;
 mod streams;
 mod times;
 mod transactions;
+mod upgrade;
 mod verifiable;
 mod views;

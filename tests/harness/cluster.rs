@@ -63,6 +63,9 @@ pub struct Cluster {
     dir: tempfile::TempDir,
     /// The node that [`Self::kill_next`] has killed last.
     victim: usize,
+    /// The nodes that have left for good.
+    retired: Vec<usize>,
+    options: Options,
 }
 
 /// One of its nodes.
@@ -106,7 +109,17 @@ impl Cluster {
         let controllers = listeners.iter().zip(&roles).filter(|(_, roles)| roles.contains(&"controller"));
         let seeds = controllers.map(|(address, _)| address.clone()).collect();
         let (nodes, volumes) = (Vec::new(), Vec::new());
-        let mut cluster = Self { kind, nodes, seeds, network, volumes, dir, victim: 0 };
+        let mut cluster = Self {
+            kind,
+            nodes,
+            seeds,
+            network,
+            volumes,
+            dir,
+            victim: 0,
+            retired: Vec::new(),
+            options: options.clone(),
+        };
         if has_volumes {
             cluster.volumes = ids.clone().map(|id| Volume::mount(cluster.data_dir(id))).collect();
         }
@@ -204,7 +217,7 @@ impl Cluster {
 
     /// Returns the addresses of all nodes for clients.
     pub fn bootstrap(&self) -> String {
-        self.nodes.iter().map(|node| node.address.as_str()).collect::<Vec<_>>().join(",")
+        self.members().into_iter().map(|id| self.address(id)).collect::<Vec<_>>().join(",")
     }
 
     /// Returns the directory of the partitions of a node.
@@ -247,9 +260,38 @@ impl Cluster {
         command
     }
 
+    /// Writes the file of a further node on loopback. Returns its id. The caller must start it.
+    pub fn add_node(&mut self) -> usize {
+        self.configure(&format!("127.0.0.1:{}", ports::free()), BOTH, &self.options.clone());
+        self.nodes.len()
+    }
+
+    /// Kills a node, and does not expect it to return.
+    pub fn retire(&mut self, id: usize) {
+        self.kill(id);
+        self.retired.push(id);
+    }
+
+    /// Returns the ids of the nodes that are not retired.
+    pub fn members(&self) -> Vec<usize> {
+        self.ids().filter(|id| !self.retired.contains(id)).collect()
+    }
+
+    /// Starts a node that must refuse to run. Returns what it has logged.
+    pub fn refused_start(&mut self, id: usize) -> String {
+        let (before, deadline) = (self.log(id).len(), Instant::now() + PATIENCE);
+        self.spawn(id);
+        while self.node(id).process.as_mut().is_some_and(Leashed::is_running) {
+            assert!(Instant::now() < deadline, "node {id} still runs after {PATIENCE:?}");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        self.kill(id);
+        self.log(id).split_off(before)
+    }
+
     /// Starts all nodes without a process.
     pub fn spawn_missing(&mut self) {
-        let missing: Vec<usize> = self.ids().filter(|id| self.node(*id).process.is_none()).collect();
+        let missing: Vec<usize> = self.members().into_iter().filter(|id| self.node(*id).process.is_none()).collect();
         missing.into_iter().for_each(|id| self.spawn(id));
     }
 
@@ -310,13 +352,13 @@ impl Cluster {
 
     /// Waits until all nodes run and every replica is in sync.
     pub fn wait_until_in_sync(&mut self) {
-        let nodes = self.nodes.len();
+        let nodes = self.members().len();
         let is_whole = |response: &MetadataResponse| {
             let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
             response.brokers.len() == nodes
                 && partitions.all(|it| it.leader_id.0 >= 0 && it.isr_nodes.len() == it.replica_nodes.len())
         };
-        self.ids().for_each(|id| self.wait(id, "all replicas in sync", is_whole));
+        self.members().into_iter().for_each(|id| self.wait(id, "all replicas in sync", is_whole));
     }
 
     /// Waits until the Metadata response of a node meets a condition.

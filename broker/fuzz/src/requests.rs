@@ -92,6 +92,7 @@ served!(
     DescribeQuorumRequest,
     ElectLeadersRequest,
     UnregisterBrokerRequest,
+    UpdateFeaturesRequest,
     AlterPartitionReassignmentsRequest,
     ListPartitionReassignmentsRequest,
     AddRaftVoterRequest,

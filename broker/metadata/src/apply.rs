@@ -25,6 +25,7 @@ impl Image {
     fn change(&mut self, command: &Command, depth: usize) -> Result<Response, ApplyError> {
         match command {
             Command::FormCluster { cluster_id } => self.form(cluster_id),
+            Command::Upgrade(version) => self.upgrade(*version),
             Command::CreateTopics { topics } => self.create_topics(topics),
             Command::DeleteTopics { topics } => {
                 let views = self.views(topics);

@@ -3,7 +3,7 @@
 //! Both are serialized with serde (as JSON in the Raft log). A field that is added later must have
 //! a default. The name and the meaning of a variant never change.
 
-use crate::{ApplyError, Attachment, BrokerEpoch, BrokerRegistration, ContentHash, Partition, Plugin};
+use crate::{ApplyError, Attachment, BrokerEpoch, BrokerRegistration, ContentHash, MetadataVersion, Partition, Plugin};
 use millrace_model::{LeaderEpoch, NodeId, PartitionId, ProducerId, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -18,6 +18,8 @@ pub enum Command {
         /// The id in Kafka's format: 16 bytes in base64url without padding.
         cluster_id: String,
     },
+    /// Raises the metadata version. The proposer has checked that all nodes know it.
+    Upgrade(MetadataVersion),
     /// Creates topics. Each topic succeeds or fails independently of the others.
     CreateTopics {
         /// The topics to create.

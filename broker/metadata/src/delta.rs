@@ -1,6 +1,6 @@
 //! The difference between two images, from which the rest of the broker updates itself.
 
-use crate::{Broker, Image, Partition, Plugin, Topic};
+use crate::{Broker, Image, MetadataVersion, Partition, Plugin, Topic};
 use millrace_model::{NodeId, PartitionId, ProducerId, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -73,6 +73,8 @@ impl Change<Arc<Topic>> {
 pub struct Delta {
     /// The index of the newer image.
     pub index: u64,
+    /// The metadata version, if it changed.
+    pub version: Option<MetadataVersion>,
     /// The cluster id, if it was set.
     pub cluster_id: Option<Arc<str>>,
     /// Topics that were added, removed or changed.
@@ -111,6 +113,7 @@ impl Delta {
         topics.sort_by_key(|change| !matches!(change, Change::Removed(_)));
         Self {
             index: new.index,
+            version: (old.version != new.version).then_some(new.version),
             cluster_id: new.cluster_id.clone().filter(|id| old.cluster_id.as_ref() != Some(id)),
             topics,
             brokers: maps(&old.brokers, &new.brokers),
@@ -133,7 +136,7 @@ impl Delta {
     /// Applies the delta to the older image. Returns the newer image.
     #[must_use]
     pub fn applied_to(&self, old: &Image) -> Image {
-        let mut image = Image { index: self.index, ..old.clone() };
+        let mut image = Image { index: self.index, version: self.version.unwrap_or(old.version), ..old.clone() };
         if let Some(id) = &self.cluster_id {
             image.cluster_id = Some(Arc::clone(id));
         }

@@ -2,7 +2,7 @@
 
 use crate::names::compare_loosely;
 use crate::sorted::{Order, Sorted};
-use crate::{Broker, Plugin, Topic};
+use crate::{Broker, MetadataVersion, Plugin, Topic};
 use millrace_model::{NodeId, PartitionId, ProducerId, TopicId, TopicPartition};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -48,6 +48,7 @@ impl Order<Arc<Topic>> for ById {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Image {
     pub(crate) index: u64,
+    pub(crate) version: MetadataVersion,
     pub(crate) cluster_id: Option<Arc<str>>,
     pub(crate) topics: Sorted<Arc<Topic>, ByName>,
     pub(crate) by_id: Sorted<Arc<Topic>, ById>,

@@ -15,7 +15,7 @@
 //!   that a command is cheap even with many thousand topics.
 //! - A command that fails changes only the index.
 //! - Persistent formats (commands in the Raft log, images in snapshots) change only by new fields
-//!   with defaults and by new variants. `fixtures/` holds data that must stay readable.
+//!   with defaults and by new variants, with a new [`MetadataVersion`]. `fixtures/` holds data that must stay readable.
 
 mod apply;
 mod assign;
@@ -36,6 +36,7 @@ mod replicas;
 mod sorted;
 mod stored;
 mod topic;
+mod version;
 
 pub use assign::assign_replicas;
 pub use assignment::{Assignment, Role};
@@ -56,6 +57,7 @@ pub use names::{
 };
 pub use sorted::{Order, Sorted};
 pub use topic::{NO_LEADER, Partition, Topic};
+pub use version::MetadataVersion;
 
 /// The largest number of partitions that one command can create, as in Kafka's controller.
 pub const MAX_PARTITIONS_PER_COMMAND: usize = 10_000;

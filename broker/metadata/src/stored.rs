@@ -1,27 +1,25 @@
 //! The format of images in snapshots.
 //!
-//! Version 1 is a map with these fields, in any serde format with named fields (on disk it is JSON):
+//! It is a map with these fields, in any serde format with named fields (on disk it is JSON):
 //! `version`, `index`, `cluster-id`, `topics` (sorted by name), `brokers`, `plugins`, `config`, `broker-configs`,
 //! `group-configs`, `next-producer-id`, `deleted` (the ids of the last deleted topics, oldest first), `directories`
 //! (data directories whose topics were adopted) and `guarded` (the names of deleted topics that had plugins).
 //! `broker-configs`, `group-configs`, `deleted`, `directories` and `guarded` are omitted if they are empty.
 //!
-//! Fields that are added later have defaults, so that older snapshots stay readable. A snapshot with another version is
+//! Fields that are added later have defaults, so that older snapshots stay readable. A snapshot with an unknown metadata version is
 //! rejected, because it may contain metadata that would be lost.
 
-use crate::{Broker, Image, Plugin, Topic};
+use crate::{Broker, Image, MetadataVersion, Plugin, Topic};
 use millrace_model::{NodeId, TopicId};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use uuid::Uuid;
 
-const VERSION: u32 = 1;
-
 #[derive(Serialize)]
 #[serde(rename_all = "kebab-case")]
 struct Written<'a> {
-    version: u32,
+    version: MetadataVersion,
     index: u64,
     cluster_id: Option<&'a str>,
     topics: Vec<&'a Topic>,
@@ -44,7 +42,7 @@ struct Written<'a> {
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct Read {
-    version: u32,
+    version: MetadataVersion,
     index: u64,
     cluster_id: Option<String>,
     #[serde(default)]
@@ -72,7 +70,7 @@ struct Read {
 impl Serialize for Image {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         Written {
-            version: VERSION,
+            version: self.version,
             index: self.index,
             cluster_id: self.cluster_id(),
             topics: self.topics().map(AsRef::as_ref).collect(),
@@ -93,14 +91,9 @@ impl Serialize for Image {
 impl<'de> Deserialize<'de> for Image {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let read = Read::deserialize(deserializer)?;
-        if read.version != VERSION {
-            return Err(D::Error::custom(format!(
-                "metadata image has version {}, but this broker reads only version {VERSION}",
-                read.version
-            )));
-        }
         let mut image = Self {
             index: read.index,
+            version: read.version,
             cluster_id: read.cluster_id.map(Arc::from),
             brokers: Arc::new(read.brokers.into_iter().map(|broker| (broker.id(), Arc::new(broker))).collect()),
             plugins: Arc::new(read.plugins.into_iter().map(keyed).collect()),

@@ -414,7 +414,7 @@ fn the_last_ten_thousand_deleted_topics_are_remembered() {
 #[test]
 fn a_snapshot_of_a_later_version_or_with_a_topic_twice_is_refused() {
     let mut frozen: serde_json::Value = serde_json::from_str(include_str!("../fixtures/image-1.json")).unwrap();
-    frozen["version"] = 2.into();
+    frozen["version"] = (MetadataVersion::NEWEST.level() + 1).into();
     assert!(serde_json::from_value::<Image>(frozen.clone()).is_err());
     frozen["version"] = 1.into();
     let first = frozen["topics"][0].clone();

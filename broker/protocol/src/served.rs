@@ -108,6 +108,7 @@ served! {
     DescribeClusterRequest = DescribeCluster,
     DescribeQuorumRequest = DescribeQuorum,
     ElectLeadersRequest = ElectLeaders,
+    UpdateFeaturesRequest = UpdateFeatures,
     UnregisterBrokerRequest = UnregisterBroker,
     AlterPartitionReassignmentsRequest = AlterPartitionReassignments,
     ListPartitionReassignmentsRequest = ListPartitionReassignments,

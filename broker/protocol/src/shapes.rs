@@ -60,6 +60,7 @@ pub const fn shape_of(key: ApiKey) -> Option<Shape> {
         ApiKey::DescribeCluster => DESCRIBE_CLUSTER,
         ApiKey::DescribeQuorum => DESCRIBE_QUORUM,
         ApiKey::ElectLeaders => ELECT_LEADERS,
+        ApiKey::UpdateFeatures => UPDATE_FEATURES,
         ApiKey::UnregisterBroker => UNREGISTER_BROKER,
         ApiKey::AlterPartitionReassignments => ALTER_PARTITION_REASSIGNMENTS,
         ApiKey::ListPartitionReassignments => LIST_PARTITION_REASSIGNMENTS,
@@ -132,6 +133,8 @@ const ELECT_LEADERS: Fields = fields(&[from(1, Fixed(1)), NAMED_PARTITIONS, I32]
 
 const ALTER_PARTITION_REASSIGNMENTS: Fields =
     fields(&[I32, from(1, Fixed(1)), all(Structs(&fields(&[TEXT, all(Structs(&fields(&[I32, I32S])))])))]);
+
+const UPDATE_FEATURES: Fields = fields(&[I32, all(Structs(&fields(&[TEXT, I16, I8]))), from(1, Fixed(1))]);
 
 const UNREGISTER_BROKER: Fields = fields(&[I32]);
 

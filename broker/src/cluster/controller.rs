@@ -103,7 +103,7 @@ impl Quorum {
     fn next_command(&self, dead: &BTreeSet<BrokerEpoch>) -> Option<Command> {
         let image = self.image();
         if image.cluster_id().is_none() {
-            return Some(Command::FormCluster { cluster_id: self.cluster.clone() });
+            return Some(self.form_cluster());
         }
         // This node sends no heartbeats to itself.
         let can_lead = self.can_lead.load(Ordering::Relaxed);

@@ -1,7 +1,7 @@
 //! The errors of a start and of proposals.
 
 use super::joining::JoinError;
-use millrace_metadata::ApplyError;
+use millrace_metadata::{ApplyError, MetadataVersion};
 use millrace_model::NodeId;
 use std::io;
 use std::path::PathBuf;
@@ -29,6 +29,24 @@ pub enum ClusterError {
         offset: u64,
         /// A description of the damage.
         reason: String,
+    },
+    /// A file is intact, but has content that this release does not know.
+    #[error("{} was written by a newer release of Millrace; start this node with that release: {reason}", path.display())]
+    NewerFormat {
+        /// The file.
+        path: PathBuf,
+        /// The error of the decoder.
+        reason: String,
+    },
+    /// This node does not accept the metadata version of its cluster.
+    #[error(
+        "the cluster has metadata version {level}, and this node accepts versions up to {max}; upgrade it, or raise its max-metadata-version"
+    )]
+    MetadataVersion {
+        /// The version of the cluster.
+        level: i16,
+        /// The newest version that this node accepts.
+        max: MetadataVersion,
     },
     /// The directory belongs to another node.
     #[error("{} belongs to node {found}, but this is node {asked}", path.display())]

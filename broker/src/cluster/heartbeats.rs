@@ -5,6 +5,7 @@
 use super::messages::{Heartbeat, HeartbeatResponse, NodeRequest};
 use super::network::{CallError, decode};
 use super::quorum::Quorum;
+use super::versions::max_level;
 use crate::peer::{PeerError, SharedConnection};
 use millrace_metadata::BrokerEpoch;
 use millrace_model::NodeId;
@@ -124,6 +125,11 @@ impl Quorum {
             HeartbeatResponse::NotController(controller) => {
                 self.known().controller = controller.filter(|(node, _)| *node != self.me);
             }
+            HeartbeatResponse::MetadataVersion(level) => {
+                if self.required_version.send_replace(level) != level {
+                    tracing::error!(level, "this node does not accept the metadata version of its cluster");
+                }
+            }
             HeartbeatResponse::OtherDirectory => tracing::error!(
                 node = %self.me,
                 controller = target.address,
@@ -142,6 +148,9 @@ impl Quorum {
             return HeartbeatResponse::OtherDirectory;
         }
         let image = self.image();
+        if max_level(heartbeat.member.max_version) < image.version().level() {
+            return HeartbeatResponse::MetadataVersion(image.version().level());
+        }
         let is_caught_up = heartbeat.applied >= image.index();
         // A broker that shuts down is fenced, too. Only a heartbeat that arrives after the fencing shows that the broker is running.
         let is_fenced = |broker: &BrokerEpoch| image.broker(broker.id).is_some_and(|known| known.fenced);

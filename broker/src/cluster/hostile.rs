@@ -105,8 +105,12 @@ pub fn requests(data: &[u8]) {
 pub fn request_seeds() -> Vec<Vec<u8>> {
     let (vote, id) = (Vote::new_committed(3, 1), |index| LogId::new(CommittedLeaderId::new(3, 1), index));
     let entry = |index| Entry { log_id: id(index), payload: EntryPayload::Blank };
-    let member =
-        Member { addr: "127.0.0.1:9192".into(), directory: Some(uuid::Uuid::from_u128(1)), only_controller: true };
+    let member = Member {
+        addr: "127.0.0.1:9192".into(),
+        directory: Some(uuid::Uuid::from_u128(1)),
+        only_controller: true,
+        max_version: Some(2),
+    };
     let status = NodeStatus {
         node: NodeId::new(1),
         directory: uuid::Uuid::from_u128(1),
@@ -114,6 +118,7 @@ pub fn request_seeds() -> Vec<Vec<u8>> {
         cluster: Some("MkU3OEVBNTcwNTJENDM2Qk".into()),
         former_cluster: None,
         only_controller: true,
+        max_version: Some(2),
         members: [(1, member.clone())].into(),
     };
     let append = AppendEntriesRequest {

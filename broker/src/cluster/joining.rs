@@ -269,8 +269,8 @@ fn form(me: &NodeStatus, address: &str, known: &[(&String, &NodeStatus)]) -> Res
         return Err(JoinError::OtherCluster { first, one, second, other });
     }
     let member = |(id, (seed, status)): (&NodeId, &(&String, &NodeStatus))| {
-        let NodeStatus { directory, only_controller, .. } = **status;
-        let member = Member { addr: (*seed).clone(), directory: Some(directory), only_controller };
+        let NodeStatus { directory, only_controller, max_version, .. } = **status;
+        let member = Member { addr: (*seed).clone(), directory: Some(directory), only_controller, max_version };
         Some((u64::try_from(id.get()).ok()?, member))
     };
     let cluster = former.first().map(|(cluster, _)| (*cluster).to_owned());
@@ -292,6 +292,7 @@ mod tests {
             cluster: None,
             former_cluster: None,
             only_controller: false,
+            max_version: None,
             members: BTreeMap::new(),
         }
     }
@@ -328,7 +329,12 @@ mod tests {
             panic!()
         };
         assert_eq!(voters.keys().copied().collect::<Vec<_>>(), [1, 2, 3]);
-        let second = Member { addr: "b:1".into(), directory: Some(Uuid::from_u128(2)), only_controller: true };
+        let second = Member {
+            addr: "b:1".into(),
+            directory: Some(Uuid::from_u128(2)),
+            only_controller: true,
+            max_version: None,
+        };
         assert_eq!((&voters[&2], voters[&3].only_controller), (&second, false));
         let Ok(Decision::Wait { reason }) = with(&status(2), [Ok(status(1)), Ok(status(3))]) else { panic!() };
         assert_eq!(reason, "node 1 at b:1 forms the cluster");

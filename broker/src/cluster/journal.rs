@@ -233,7 +233,7 @@ fn read(path: &Path, bytes: &[u8]) -> Result<Option<(State, usize)>, ClusterErro
             return Ok((offset > 0).then_some((state, offset)));
         };
         let record: Record = serde_json::from_slice(payload)
-            .map_err(|error| corrupt(offset, format!("the record cannot be decoded: {error}")))?;
+            .map_err(|error| ClusterError::NewerFormat { path: path.to_owned(), reason: error.to_string() })?;
         if matches!(record, Record::Header { .. }) != (offset == 0) {
             return Err(corrupt(offset, "the first record must be a header, and the others must not".to_owned()));
         }

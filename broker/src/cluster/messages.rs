@@ -135,6 +135,9 @@ pub(super) struct NodeStatus {
     /// Whether the node is no broker.
     #[serde(default)]
     pub(super) only_controller: bool,
+    /// The newest metadata version that the node accepts.
+    #[serde(default)]
+    pub(super) max_version: Option<i16>,
     /// The members of the Raft group, as far as the node knows them.
     #[serde(default)]
     pub(super) members: BTreeMap<u64, Member>,
@@ -213,4 +216,6 @@ pub(super) enum HeartbeatResponse {
     Leaving,
     /// The node with this id is a member of the cluster with another data directory.
     OtherDirectory,
+    /// The cluster has this metadata version, which the sender of the heartbeat does not accept.
+    MetadataVersion(i16),
 }

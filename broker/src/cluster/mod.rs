@@ -48,6 +48,7 @@ mod sessions;
 mod snapshot;
 mod start;
 mod types;
+mod versions;
 mod voters;
 
 #[cfg(test)]
@@ -65,4 +66,5 @@ pub use progress::StartProgress;
 pub use quorum_status::{QuorumStatus, ReplicaStatus};
 pub use requests::{NodeConnection, NodeRequests};
 pub use start::{Cluster, ClusterOptions, OtherNodes, Seams};
+pub use versions::UpgradeError;
 pub use voters::{VoterChange, VoterError};

@@ -58,6 +58,8 @@ pub(super) struct Quorum {
     pub(super) behind: AtomicBool,
     pub(super) metrics: watch::Receiver<ServerMetrics>,
     pub(super) known: Mutex<Known>,
+    /// The metadata version of the cluster at the start, or the one for which another node has refused this one.
+    pub(super) required_version: watch::Sender<i16>,
 }
 
 /// What the node has learned since its start.
@@ -86,6 +88,7 @@ impl Quorum {
         queue: mpsc::Sender<PendingProposal>,
         random: Arc<dyn Random>,
     ) -> Self {
+        let version = group.published.current.load().version().level();
         let client = |peers| NodeClient { peers, published: Arc::clone(&group.published) };
         Self {
             me,
@@ -93,6 +96,7 @@ impl Quorum {
                 addr: others.address.clone(),
                 directory: Some(others.directory),
                 only_controller: others.only_controller,
+                max_version: Some(others.max_version.level()),
             },
             seeds: others.sorted_seeds(),
             cluster,
@@ -110,6 +114,7 @@ impl Quorum {
             behind: AtomicBool::new(false),
             metrics: group.raft.server_metrics(),
             known: Mutex::default(),
+            required_version: watch::Sender::new(version),
             group,
         }
     }

@@ -110,6 +110,7 @@ impl Machine {
             session_timeout: SESSION,
             balance_interval: Some(BALANCE),
             only_controller: false,
+            max_version: millrace_metadata::MetadataVersion::NEWEST,
             progress: StartProgress::default(),
         };
         let options = ClusterOptions {

@@ -234,6 +234,7 @@ impl Quorum {
             cluster: Some(self.cluster.clone()),
             former_cluster: None,
             only_controller: self.member.only_controller,
+            max_version: self.member.max_version,
             members: self.members(),
         }
     }

@@ -65,7 +65,7 @@ impl SnapshotFile {
         let (payload, rest) =
             frame::decode(&bytes).ok_or_else(|| corrupt("the record is incomplete or damaged".to_owned()))?;
         let record: SnapshotRecord = serde_json::from_slice(payload)
-            .map_err(|error| corrupt(format!("the snapshot cannot be decoded: {error}")))?;
+            .map_err(|error| ClusterError::NewerFormat { path: self.path.clone(), reason: error.to_string() })?;
         if record.version != VERSION || !rest.is_empty() {
             return Err(corrupt(format!(
                 "unsupported version {}, or {} bytes after the record",

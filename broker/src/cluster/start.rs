@@ -20,7 +20,7 @@ use super::runtime::with_random;
 use super::snapshot::SnapshotFile;
 use super::types::{Entry, LogId, Member, Proposal, Raft, Vote};
 use crate::peer::{Introduction, NoDial, Peers};
-use millrace_metadata::{BrokerEpoch, BrokerRegistration, Command, Response};
+use millrace_metadata::{BrokerEpoch, BrokerRegistration, Command, MetadataVersion, Response};
 use millrace_model::{NodeId, Offload, Random};
 use millrace_storage::io::Disk;
 use openraft::{CommittedLeaderId, Config, EntryPayload, Membership, SnapshotPolicy};
@@ -86,6 +86,8 @@ pub struct OtherNodes {
     pub balance_interval: Option<Duration>,
     /// Whether this node is no broker.
     pub only_controller: bool,
+    /// The newest metadata version that this node accepts.
+    pub max_version: MetadataVersion,
     /// Shows what the start waits for.
     pub progress: StartProgress,
 }
@@ -197,7 +199,11 @@ impl Cluster {
             // With one voter all entries of the journal are committed.
             handle.catch_up(last).await?;
         }
-        handle.settle(options, is_founder).await?;
+        tokio::select! {
+            biased;
+            error = handle.refused_version() => return Err(error),
+            settled = handle.settle(options, is_founder) => settled?,
+        }
         Ok(handle)
     }
 }
@@ -287,6 +293,10 @@ impl ClusterHandle {
                  nodes that join later get no vote, so form a cluster with three seeds",
             );
         }
+        let (version, max) = (self.image().version(), self.max_version());
+        if version > max {
+            return Err(ClusterError::MetadataVersion { level: version.level(), max });
+        }
         let found = self.cluster_id();
         match options.cluster_id.filter(|asked| *asked != found) {
             Some(asked) => Err(ClusterError::OtherCluster { path: options.dir, found, asked }),
@@ -356,7 +366,8 @@ async fn open_journal(
 fn founded(options: &ClusterOptions, seams: &Seams, node: u64) -> State {
     let cluster_id = options.cluster_id.clone().unwrap_or_else(|| new_cluster_id(&*seams.random));
     let register = options.broker.clone().map(Command::RegisterBroker);
-    let commands = std::iter::once(Command::FormCluster { cluster_id }).chain(register).collect();
+    let form = [Command::FormCluster { cluster_id }, Command::Upgrade(MetadataVersion::NEWEST)];
+    let commands = form.into_iter().chain(register).collect();
     let members = BTreeMap::from([(node, Member::default())]);
     let membership = Membership::new(vec![BTreeSet::from([node])], members);
     let entry = |index, payload| Entry { log_id: LogId::new(CommittedLeaderId::new(1, node), index), payload };
@@ -381,6 +392,7 @@ async fn joined(
         cluster: None,
         former_cluster: options.cluster_id.clone(),
         only_controller: others.only_controller,
+        max_version: Some(others.max_version.level()),
         members: BTreeMap::new(),
     };
     let OtherNodes { address, was_member, forms, .. } = others;

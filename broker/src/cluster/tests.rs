@@ -447,3 +447,20 @@ async fn openraft_accepts_the_log_store_and_the_state_machine() {
     );
     OpenraftSuite::transfer_snapshot(&Stores).await.unwrap();
 }
+
+#[test]
+fn a_journal_with_an_unknown_metadata_version_or_command_is_refused() {
+    let open = |command: &str| {
+        let entry = r#"{"log_id":{"leader_id":{"term":1,"node_id":1},"index":0},"payload":{"Normal":[COMMAND]}}"#;
+        let header =
+            format!(r#"{{"header":{{"version":1,"node":1,"entries":[{entry}]}}}}"#).replace("COMMAND", command);
+        let (disk, path) = (sim(), Path::new("/data/journal"));
+        disk.replace(path, &super::frame::encode(header.as_bytes()).unwrap()).unwrap();
+        super::journal::Journal::open(Arc::new(disk), path).map(drop).map_err(|error| error.to_string())
+    };
+    assert_eq!(open(r#"{"upgrade":2}"#), Ok(()));
+    for (command, reason) in [(r#"{"upgrade":999}"#, "metadata version 999"), (r#"{"later":1}"#, "`later`")] {
+        let error = open(command).unwrap_err();
+        assert!(error.contains("a newer release") && error.contains(reason), "{error}");
+    }
+}

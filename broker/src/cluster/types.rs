@@ -61,6 +61,9 @@ pub(super) struct Member {
     /// Whether it is no broker, so that it gets no replicas.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) only_controller: bool,
+    /// The newest metadata version that it accepted when it became a member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) max_version: Option<i16>,
 }
 
 openraft::declare_raft_types!(

@@ -7,10 +7,12 @@
 //! seeds = ["node-1.example:9192", "node-2.example:9192", "node-3.example:9192"]   # the same list on every node
 //! rack = "a"
 //! roles = ["broker", "controller"]     # the default: the node has partitions, and a vote in elections of the controller
+//! max-metadata-version = 1             # keeps the cluster readable for an older release; the default is the newest version
 //! ```
 
 use super::document::Section;
 use super::node::HostPort;
+use millrace_metadata::MetadataVersion;
 
 /// The default address for the other nodes.
 pub const DEFAULT_NODE_LISTEN: &str = "127.0.0.1:9192";
@@ -78,6 +80,8 @@ pub struct ClusterTable {
     pub rack: Option<String>,
     /// The roles of this node.
     pub roles: Roles,
+    /// The newest metadata version that this node accepts.
+    pub max_metadata_version: MetadataVersion,
 }
 
 impl ClusterTable {
@@ -97,8 +101,11 @@ impl ClusterTable {
         if let (Some(advertised), Some(seeds)) = (&advertised, &seeds) {
             roles.check(seeds.contains(advertised), &section);
         }
+        let level = section.integer("max-metadata-version", 1, MetadataVersion::NEWEST.level().into());
+        let version = level.and_then(|level| i16::try_from(level.value).ok()?.try_into().ok());
+        let max_metadata_version = version.unwrap_or(MetadataVersion::NEWEST);
         section.finish();
-        Some(Self { listen: listen?, advertised: advertised?, seeds: seeds?, rack, roles })
+        Some(Self { listen: listen?, advertised: advertised?, seeds: seeds?, rack, roles, max_metadata_version })
     }
 
     fn seeds(section: &Section<'_, '_>) -> Option<Vec<HostPort>> {

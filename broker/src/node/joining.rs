@@ -66,6 +66,7 @@ pub(super) async fn join(
         session_timeout: options.settings.broker_session_timeout,
         balance_interval: options.settings.leader_balance_interval,
         only_controller: !options.roles().broker,
+        max_version: table.max_metadata_version,
         progress: seams.progress.clone(),
     };
     let cluster_options = ClusterOptions {

@@ -17,8 +17,11 @@ use std::sync::Arc;
 /// The features with their lowest and highest levels, as Kafka 4.3 has them. The highest level is in force: 1 for groups of
 /// the new protocol (KIP-848), 2 for transactions with an epoch each (KIP-890). Features of requests that are not served yet
 /// are left out.
-const FEATURES: &[(&str, i16, i16)] =
+pub(super) const FEATURES: &[(&str, i16, i16)] =
     &[("group.version", 0, 1), ("metadata.version", 7, 30), ("transaction.version", 0, 2)];
+
+/// The feature whose level is the version of Millrace's metadata. The levels of `metadata.version` stand for releases of Kafka.
+pub(super) const METADATA_VERSION: &str = "millrace.metadata.version";
 
 pub(super) fn handle(asked: Asked, request: ApiVersionsRequest) -> ApiVersionsResponse {
     if asked.version >= 3 {
@@ -47,11 +50,13 @@ pub(super) fn handle(asked: Asked, request: ApiVersionsRequest) -> ApiVersionsRe
             .with_min_version_level(*max)
             .with_max_version_level(*max)
     };
-    let epoch = i64::try_from(asked.context.cluster.image().index()).unwrap_or(0);
+    let (cluster, image) = (&asked.context.cluster, asked.context.cluster.image());
+    let [known, in_force] = [cluster.max_version(), image.version()].map(|it| (METADATA_VERSION, 1, it.level()));
+    let epoch = i64::try_from(image.index()).unwrap_or(0);
     response
-        .with_supported_features(FEATURES.iter().filter(may_be_told).map(supported).collect())
+        .with_supported_features(FEATURES.iter().chain([&known]).filter(may_be_told).map(supported).collect())
         .with_finalized_features_epoch(epoch)
-        .with_finalized_features(FEATURES.iter().map(finalized).collect())
+        .with_finalized_features(FEATURES.iter().chain([&in_force]).map(finalized).collect())
 }
 
 /// Responds to a request in an unsupported version.

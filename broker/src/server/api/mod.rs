@@ -65,6 +65,7 @@ mod table;
 mod txn_offset_commit;
 mod txn_wire;
 mod unregister_broker;
+mod update_features;
 mod write_txn_markers;
 
 pub use super::context::Context;

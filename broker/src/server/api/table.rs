@@ -9,7 +9,7 @@ use super::{
     heartbeat, incremental_alter_configs, init_producer_id, join_group, leave_group, list_config_resources,
     list_groups, list_offsets, list_partition_reassignments, list_transactions, metadata, offset_commit, offset_delete,
     offset_fetch, offset_for_leader_epoch, produce, remove_raft_voter, sync_group, txn_offset_commit,
-    unregister_broker, write_txn_markers,
+    unregister_broker, update_features, write_txn_markers,
 };
 use crate::server::service::Answer;
 use millrace_protocol::ApiKey;
@@ -186,6 +186,7 @@ pub const TABLE: &[Api] = &[
     api(ApiKey::ListPartitionReassignments, Authenticated, Needs(Operation::Describe, Resource::Cluster), Quota::Request, prompt!(list_partition_reassignments)),
     api(ApiKey::OffsetDelete, Authenticated, Needs(Operation::Delete, Resource::Group), Quota::Request, typed!(offset_delete)),
     api(ApiKey::DescribeQuorum, Authenticated, Needs(Operation::Describe, Resource::Cluster), Quota::Request, typed!(describe_quorum)),
+    api(ApiKey::UpdateFeatures, Authenticated, Needs(Operation::Alter, Resource::Cluster), Quota::Request, typed!(update_features)),
     api(ApiKey::DescribeCluster, Authenticated, Needs(Operation::Describe, Resource::Cluster), Quota::Request, typed!(describe_cluster)),
     api(ApiKey::UnregisterBroker, Authenticated, Needs(Operation::Alter, Resource::Cluster), Quota::Request, typed!(unregister_broker)),
     api(ApiKey::ConsumerGroupHeartbeat, Authenticated, Needs(Operation::Read, Resource::Group), Quota::Request, typed!(consumer_group_heartbeat)),

@@ -1,0 +1,70 @@
+//! Versions of the metadata. The version of a cluster determines which commands it uses and what they do, so that nodes of different releases
+//! compute the same image during an upgrade.
+//!
+//! A release that adds a command, or changes the effect of one, adds a version. It must not propose the command before the cluster has that version.
+
+use crate::{ApplyError, Image, Response};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// A version of the metadata that this release knows. Others cannot be decoded, so a node never applies what follows them in the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "i16", into = "i16")]
+#[repr(i16)]
+pub enum MetadataVersion {
+    /// The version of clusters that never set one.
+    #[default]
+    V1 = 1,
+    /// The version is in the log.
+    V2 = 2,
+}
+
+impl MetadataVersion {
+    /// The newest version that this release knows.
+    pub const NEWEST: Self = Self::V2;
+
+    /// Returns its number, which Kafka's tools call the level of a feature.
+    pub const fn level(self) -> i16 {
+        self as i16
+    }
+}
+
+impl From<MetadataVersion> for i16 {
+    fn from(version: MetadataVersion) -> Self {
+        version.level()
+    }
+}
+
+impl TryFrom<i16> for MetadataVersion {
+    type Error = String;
+
+    fn try_from(level: i16) -> Result<Self, String> {
+        match level {
+            1 => Ok(Self::V1),
+            2 => Ok(Self::V2),
+            _ => Err(format!("metadata version {level} is not among the known versions 1 to {}", Self::NEWEST)),
+        }
+    }
+}
+
+impl fmt::Display for MetadataVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.level().fmt(f)
+    }
+}
+
+impl Image {
+    /// Returns the metadata version of the cluster.
+    pub const fn version(&self) -> MetadataVersion {
+        self.version
+    }
+
+    pub(crate) fn upgrade(&mut self, version: MetadataVersion) -> Result<Response, ApplyError> {
+        if version < self.version {
+            let reason = format!("the cluster has metadata version {}, and cannot return to {version}", self.version);
+            return Err(ApplyError::Request { reason });
+        }
+        self.version = version;
+        Ok(Response::Done)
+    }
+}

@@ -1,0 +1,88 @@
+//! Keeps nodes that do not know the metadata version out of the cluster.
+//!
+//! A new cluster gets the newest version that all its voters know. An upgrade needs the answers of all nodes. A node that comes later with an older
+//! release learns the version from the response to its first heartbeat, and ends its start.
+
+use super::error::ClusterError;
+use super::handle::ClusterHandle;
+use super::messages::{NodeRequest, NodeStatus};
+use super::quorum::Quorum;
+use futures::future::join_all;
+use millrace_metadata::{Command, MetadataVersion};
+use millrace_model::NodeId;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use thiserror::Error;
+
+/// The time in which a node must say which versions it knows.
+const LIMIT: Duration = Duration::from_secs(3);
+
+/// Why the metadata version cannot be raised.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum UpgradeError {
+    /// A node does not know the version.
+    #[error("node {0} accepts metadata versions up to {1}; upgrade it, or raise its max-metadata-version")]
+    TooOld(NodeId, i16),
+    /// A node may not know the version.
+    #[error("node {0} does not say which metadata versions it knows; start it, or remove it from the cluster")]
+    NoAnswer(NodeId),
+}
+
+/// Returns the newest version that a node accepts. The releases that know only the first one do not state it.
+pub(super) fn max_level(stated: Option<i16>) -> i16 {
+    stated.unwrap_or(MetadataVersion::V1.level())
+}
+
+impl ClusterHandle {
+    /// Returns the newest metadata version that this node accepts.
+    pub fn max_version(&self) -> MetadataVersion {
+        let level = self.quorum().and_then(|quorum| quorum.member.max_version);
+        level.and_then(|level| level.try_into().ok()).unwrap_or(MetadataVersion::NEWEST)
+    }
+
+    /// Asks all voters and brokers whether they accept a metadata version.
+    ///
+    /// # Errors
+    /// Fails with the first node that does not, or that does not answer.
+    pub async fn check_upgrade(&self, version: MetadataVersion) -> Result<(), UpgradeError> {
+        let Some(quorum) = self.quorum() else { return Ok(()) };
+        let nodes: BTreeSet<_> = self.image().brokers().map(|broker| broker.id()).chain(self.voters()).collect();
+        let checks: Vec<_> = nodes.into_iter().map(|node| quorum.check_version(node, version)).collect();
+        join_all(checks).await.into_iter().collect()
+    }
+
+    /// Returns when this node learns that it does not accept the version of its cluster.
+    pub(super) async fn refused_version(&self) -> ClusterError {
+        let max = self.max_version();
+        if let Some(quorum) = self.quorum()
+            && let Ok(level) = quorum.required_version.subscribe().wait_for(|level| *level > max.level()).await
+        {
+            return ClusterError::MetadataVersion { level: *level, max };
+        }
+        std::future::pending().await
+    }
+}
+
+impl Quorum {
+    async fn check_version(&self, node: NodeId, version: MetadataVersion) -> Result<(), UpgradeError> {
+        let stated = if node == self.me {
+            self.member.max_version
+        } else {
+            let address = self.address(node).ok_or(UpgradeError::NoAnswer(node))?;
+            let status = self.proposals.ask::<NodeStatus>((node, &address), &NodeRequest::Status, LIMIT).await;
+            status.map_err(|_| UpgradeError::NoAnswer(node))?.max_version
+        };
+        let level = max_level(stated);
+        if level < version.level() { Err(UpgradeError::TooOld(node, level)) } else { Ok(()) }
+    }
+
+    /// Returns the first command of a new cluster.
+    pub(super) fn form_cluster(&self) -> Command {
+        let form = Command::FormCluster { cluster_id: self.cluster.clone() };
+        let common = self.members().values().map(|member| max_level(member.max_version)).min();
+        match common.and_then(|level| MetadataVersion::try_from(level).ok()) {
+            None | Some(MetadataVersion::V1) => form,
+            Some(version) => Command::All(vec![form, Command::Upgrade(version)]),
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! UpdateFeatures (57), versions 0 to 2: raises the metadata version of the cluster (KIP-584).
+//!
+//! Kafka's own features always have their highest levels. If one update is refused, none takes effect. Version 1 adds `validate_only`, and version 2
+//! has no results for single features.
+
+use super::api_versions::{FEATURES, METADATA_VERSION};
+use super::{Asked, errors, text};
+use millrace_metadata::{Command, MetadataVersion};
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::update_features_request::FeatureUpdateKey;
+use millrace_protocol::messages::update_features_response::UpdatableFeatureResult;
+use millrace_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+
+/// The `upgrade_type` of an upgrade. The others are downgrades.
+const UPGRADE: i8 = 1;
+
+pub(super) async fn handle(asked: Asked, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
+    let response = UpdateFeaturesResponse::default().with_error_message(None);
+    if let Err((error, reason)) = update(&asked, &request).await {
+        return response.with_error_code(error.code()).with_error_message(Some(text(reason)));
+    }
+    let result = |update: FeatureUpdateKey| UpdatableFeatureResult::default().with_feature(update.feature);
+    response.with_results(request.feature_updates.into_iter().map(result).collect())
+}
+
+async fn update(asked: &Asked, request: &UpdateFeaturesRequest) -> Result<(), (ErrorCode, String)> {
+    let cluster = &asked.context.cluster;
+    let invalid = |reason| (ErrorCode::InvalidUpdateVersion, reason);
+    let current = cluster.image().version();
+    let wanted = request.feature_updates.iter().try_fold(current, updated).map_err(invalid)?;
+    if wanted == current {
+        return Ok(());
+    }
+    cluster.check_upgrade(wanted).await.map_err(|error| invalid(error.to_string()))?;
+    if !request.validate_only {
+        cluster
+            .propose(Command::Upgrade(wanted))
+            .await
+            .map_err(|error| (errors::propose(&error), error.to_string()))?;
+        tracing::info!(version = %wanted, "the cluster has a new metadata version");
+    }
+    Ok(())
+}
+
+/// Returns the metadata version after an update, or the reason why the update is refused.
+fn updated(current: MetadataVersion, update: &FeatureUpdateKey) -> Result<MetadataVersion, String> {
+    let (name, level) = (update.feature.as_str(), update.max_version_level);
+    match FEATURES.iter().find(|(known, ..)| *known == name) {
+        Some((_, _, only)) if level == *only => Ok(current),
+        Some((_, _, only)) => Err(format!("{name} always has level {only}; only {METADATA_VERSION} can change")),
+        None if name != METADATA_VERSION => {
+            Err(format!("there is no feature {name:.100}; only {METADATA_VERSION} can change"))
+        }
+        None if level < current.level() || update.upgrade_type != UPGRADE || update.allow_downgrade => {
+            Err(format!("the cluster has metadata version {current}, which cannot be downgraded"))
+        }
+        None => MetadataVersion::try_from(level),
+    }
+}
