@@ -31,6 +31,7 @@ mod image;
 mod leadership;
 mod names;
 mod reassign;
+mod recover;
 mod registration;
 mod replicas;
 mod sorted;
@@ -55,6 +56,7 @@ pub use names::{
     CONSUMER_OFFSETS, MAX_TOPIC_NAME, NameFault, SHARE_GROUP_STATE, TRANSACTION_STATE, check_topic_name,
     is_internal_topic,
 };
+pub use recover::RecoveryCost;
 pub use sorted::{Order, Sorted};
 pub use topic::{NO_LEADER, Partition, Topic};
 pub use version::MetadataVersion;

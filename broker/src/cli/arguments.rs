@@ -1,5 +1,6 @@
 //! The commands of `millrace` with their arguments and help texts.
 
+use super::cluster::RecoverOptions;
 use crate::config::node::{DEFAULT_DATA_DIR, DEFAULT_HTTP, DEFAULT_LISTEN};
 use crate::config::topic::check_plugin_version;
 use crate::config::{Overrides, units};
@@ -227,6 +228,14 @@ Examples:
     Drain(DrainOptions),
     /// Spread replicas and leaders evenly over all running brokers, for example after one was added.
     Rebalance(MoveOptions),
+    /// Continue a cluster that has lost a majority of its voters for good. This can lose data.
+    #[command(after_help = "\
+Stop all nodes first. The command changes the files of one node, which becomes the only voter.
+
+Examples:
+  millrace cluster recover --config node.toml --lost 2,3                       # shows what it costs
+  millrace cluster recover --config node.toml --lost 2,3 --accept-data-loss")]
+    Recover(RecoverOptions),
 }
 
 impl Command {
@@ -253,6 +262,7 @@ impl Command {
             Self::Group(GroupCommand::List(connection)) => &connection.http,
             Self::Group(GroupCommand::Describe(options)) => &options.connection.http,
             Self::Cluster(ClusterCommand::Status(options)) => &options.connection.http,
+            Self::Cluster(ClusterCommand::Recover(options)) => return options.json,
             Self::Cluster(ClusterCommand::Metadata(connection)) => connection,
             Self::Cluster(
                 ClusterCommand::AddVoter(options)

@@ -169,6 +169,13 @@ impl Quorum {
         metrics.membership_config.nodes().map(|(id, member)| (*id, member.clone())).collect()
     }
 
+    /// Returns true if the cluster was recovered without this node.
+    pub(super) fn is_lost(&self, node: NodeId) -> bool {
+        let metrics = self.metrics.borrow();
+        u64::try_from(node.get())
+            .is_ok_and(|id| metrics.membership_config.membership().get_node(&id) == Some(&Member::lost()))
+    }
+
     /// Returns the current address of a node.
     pub(super) fn address(&self, node: NodeId) -> Option<String> {
         let id = u64::try_from(node.get()).ok()?;

@@ -154,6 +154,10 @@ impl NodeRequests {
                 "the connection was opened before the node belonged to the cluster",
             )));
         }
+        // The response to a heartbeat makes the node log why it is refused.
+        if quorum.is_lost(from.node) && !matches!(request, NodeRequest::Heartbeat(_)) {
+            return encode::<()>(Err(RequestError::invalid("the cluster was recovered without this node")));
+        }
         match request {
             NodeRequest::Status => encode(Ok(quorum.status())),
             NodeRequest::Append(request) => encode(quorum.append(from.node, request).await),

@@ -290,7 +290,7 @@ impl ClusterHandle {
             tracing::warn!(
                 %voter,
                 "only one node of this cluster votes: while it is down, no metadata can change, and without its disk they are lost; \
-                 nodes that join later get no vote, so form a cluster with three seeds",
+                 give two more nodes a vote with `millrace cluster add-voter`",
             );
         }
         let (version, max) = (self.image().version(), self.max_version());

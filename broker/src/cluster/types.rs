@@ -66,6 +66,13 @@ pub(super) struct Member {
     pub(super) max_version: Option<i16>,
 }
 
+impl Member {
+    /// Returns what remains of a node that a recovery has given up. It has no address, and no data directory is its own.
+    pub(super) const fn lost() -> Self {
+        Self { addr: String::new(), directory: Some(Uuid::nil()), only_controller: true, max_version: None }
+    }
+}
+
 openraft::declare_raft_types!(
     /// The types of the metadata group.
     pub(super) Types:

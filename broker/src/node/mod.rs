@@ -54,7 +54,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 /// The subdirectory of the data directory for the cluster metadata.
-const CLUSTER_DIR: &str = "cluster";
+pub const CLUSTER_DIR: &str = "cluster";
 
 /// The subdirectory of the data directory for the components of plugins.
 const PLUGINS_DIR: &str = "plugins";

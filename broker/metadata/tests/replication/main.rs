@@ -318,3 +318,22 @@ fn new_partitions_are_led_by_brokers_that_are_not_fenced() {
         "{refused}"
     );
 }
+
+#[test]
+fn after_a_recovery_every_partition_has_a_leader_and_those_that_lose_records_are_named() {
+    let mut cluster = Cluster::new(3, &[&[2, 1], &[3, 1], &[3, 2]], BTreeMap::new());
+    cluster.alter_isr(&[2]).unwrap();
+    let (image, cost) = cluster.image.recovered(&nodes(&[2, 3]).into_iter().collect());
+    assert_eq!(
+        cost,
+        RecoveryCost { complete: 1, truncated: vec!["orders/0".into()], emptied: vec!["orders/2".into()] }
+    );
+    assert!(image.next_producer_id() > cluster.image.next_producer_id());
+    cluster.image = image;
+    cluster.register(1);
+    for (index, replicas) in (0..).zip([&[2, 1], &[3, 1], &[1, 2]]) {
+        let partition = cluster.partition(index);
+        assert_eq!((partition.leader.get(), &partition.replicas), (1, &nodes(replicas)));
+        assert!(partition.leader_epoch.get() > 10_000);
+    }
+}

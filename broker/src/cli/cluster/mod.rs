@@ -1,6 +1,9 @@
 //! `millrace cluster`: the state of a cluster, its voters, and where its replicas are.
 
 mod placement;
+mod recover;
+
+pub use recover::RecoverOptions;
 
 use super::arguments::{ClusterCommand, ClusterNodeOptions, MoveOptions, StatusOptions};
 use super::client::Client;
@@ -93,6 +96,7 @@ pub fn run(command: &ClusterCommand, output: &mut Output) -> Result<ExitCode, Cl
         ClusterCommand::Metadata(connection) => {
             Client::new(connection)?.get::<Value>("/v1/metadata").and_then(|metadata| output.json(&metadata))
         }
+        ClusterCommand::Recover(options) => recover::run(options, output),
         ClusterCommand::Unregister(options) => unregister(options, output),
         ClusterCommand::Drain(options) => drain(options.node, &options.moves, output),
         ClusterCommand::Rebalance(options) => rebalance(options, output),

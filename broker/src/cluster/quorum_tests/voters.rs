@@ -61,3 +61,35 @@ async fn a_dead_voter_is_replaced_by_a_node_with_another_id() {
     let voters: Vec<_> = nodes[0].cluster.voters().iter().map(|id| id.get()).collect();
     assert_eq!(voters, [1, 2, 4]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn survivors_take_the_metadata_of_the_recovered_node_and_lost_nodes_cannot_take_it_back() {
+    let (mut machines, mut nodes) = form(&MemoryNetwork::default(), 5, seed()).await;
+    nodes[0].cluster.propose(topic("before")).await.unwrap();
+    machines[0].kill(nodes.remove(0)).await;
+    wait_for_controller(&nodes).await;
+    nodes[0].cluster.propose(topic("unknown-to-1")).await.unwrap();
+    for (machine, node) in machines[1..].iter_mut().zip(nodes) {
+        machine.kill(node).await;
+    }
+    let without = |lost: &[i32]| {
+        let lost = lost.iter().copied().map(NodeId::new).collect();
+        recover(Arc::new(machines[0].disk.clone()), Path::new("/data/cluster"), &lost, false)
+    };
+    assert!(matches!(without(&[4, 5]), Err(RecoveryError::HasMajority(_))));
+    assert!(matches!(without(&[1, 4, 5]), Err(RecoveryError::ThisNode(_))));
+    assert!(matches!(without(&[4, 5, 6]), Err(RecoveryError::UnknownNode(_))));
+    assert_eq!(without(&[3, 4, 5]).unwrap().survivors, [NodeId::new(2)].into());
+    let nodes = [machines[0].start().await.unwrap(), machines[1].start().await.unwrap()];
+
+    // The lost nodes are a majority of the former voters.
+    let returned = join_all(machines[2..].iter().map(Machine::start));
+    let _returned = tokio::time::timeout(SESSION, returned).await;
+    tokio::time::sleep(SESSION).await;
+    nodes[1].cluster.propose(topic("after")).await.unwrap();
+    for node in &nodes {
+        let image = node.cluster.image();
+        assert_eq!(image.topics().map(|topic| topic.name.as_str()).collect::<Vec<_>>(), ["after", "before"]);
+        assert_eq!((image.brokers().len(), node.cluster.voters()), (2, vec![NodeId::new(1)]));
+    }
+}

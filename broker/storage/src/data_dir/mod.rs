@@ -89,9 +89,7 @@ impl DataDir {
     /// [`StorageError::InUse`] if another process uses the directory. [`StorageError::Io`] if the disk fails.
     pub fn open(disk: Arc<dyn Disk>, path: PathBuf) -> Result<Self, StorageError> {
         disk.create_dir_all(&path).map_err(StorageError::io("create", &path))?;
-        let lock_path = path.join(LOCK);
-        let lock = disk.lock(&lock_path).map_err(StorageError::io("lock", lock_path))?;
-        let Some(lock) = lock else { return Err(StorageError::InUse { path }) };
+        let lock = Self::lock(&*disk, &path)?;
         let clean_path = path.join(CLEAN);
         let clean = disk.stat(&clean_path).is_ok();
         if clean {
@@ -120,6 +118,16 @@ impl DataDir {
             disk,
             path,
         })
+    }
+
+    /// Locks a data directory without opening it.
+    ///
+    /// # Errors
+    /// Fails with [`StorageError::InUse`] if another process has the lock.
+    pub fn lock(disk: &dyn Disk, path: &Path) -> Result<Box<dyn Lock>, StorageError> {
+        let lock_path = path.join(LOCK);
+        let lock = disk.lock(&lock_path).map_err(StorageError::io("lock", lock_path))?;
+        lock.ok_or_else(|| StorageError::InUse { path: path.to_owned() })
     }
 
     /// Where it is.

@@ -1,0 +1,66 @@
+//! The metadata with which a cluster continues after the loss of a majority of its voters.
+//!
+//! The lost voters may have committed changes that no other node has. Clients and logs can know epochs and producer ids from those changes, so the
+//! recovered metadata continues far above the last known ones.
+
+use crate::{Image, Partition, Topic};
+use millrace_model::{LeaderEpoch, NodeId};
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+const SKIPPED_EPOCHS: i32 = 10_000;
+const SKIPPED_PRODUCER_IDS: i64 = 1_000_000_000;
+
+/// What happens to the partitions in a recovery. They are named `topic/partition`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct RecoveryCost {
+    /// The number of partitions that keep a replica with all committed records.
+    pub complete: usize,
+    /// The partitions that continue with a replica that was not in sync. They can lose their last records.
+    pub truncated: Vec<String>,
+    /// The partitions that have no replica left. They begin again without records.
+    pub emptied: Vec<String>,
+}
+
+impl Image {
+    /// Returns the metadata without the lost brokers, in which all others are fenced. The lost brokers remain in the lists of replicas, so that
+    /// `min.insync.replicas` and the replication factors still hold.
+    pub fn recovered(&self, lost: &BTreeSet<NodeId>) -> (Self, RecoveryCost) {
+        let (mut image, mut cost) = (self.clone(), RecoveryCost::default());
+        image.next_producer_id = self.next_producer_id.saturating_add(SKIPPED_PRODUCER_IDS);
+        image.fence_brokers(&self.brokers().map(|broker| broker.broker_epoch()).collect::<Vec<_>>());
+        // This fails for a node that is only a controller.
+        lost.iter().for_each(|id| drop(image.unregister_broker(*id)));
+        let brokers: Vec<_> = image.brokers.keys().copied().collect();
+        let mut spare = brokers.iter().copied().cycle();
+        for mut topic in image.topics().map(|topic| Topic::clone(topic)).collect::<Vec<_>>() {
+            for (index, partition) in topic.partitions.iter_mut().enumerate() {
+                partition.leader_epoch = LeaderEpoch::new(partition.leader_epoch.get().saturating_add(SKIPPED_EPOCHS));
+                partition.partition_epoch = partition.partition_epoch.saturating_add(SKIPPED_EPOCHS);
+                if !partition.isr.is_empty() || !partition.elr.is_empty() {
+                    cost.complete += 1;
+                } else if let Some(stale) = partition.replicas.iter().find(|id| brokers.contains(id)) {
+                    partition.isr = vec![*stale];
+                    cost.truncated.push(format!("{}/{index}", topic.name));
+                } else {
+                    if let Some(broker) = spare.next() {
+                        partition.begin_again_on(broker);
+                    }
+                    cost.emptied.push(format!("{}/{index}", topic.name));
+                }
+            }
+            image.put_topic(Arc::new(topic));
+        }
+        (image, cost)
+    }
+}
+
+impl Partition {
+    /// Replaces the first replica by an empty one, which counts as in sync.
+    fn begin_again_on(&mut self, broker: NodeId) {
+        let others = self.replicas.iter().copied().filter(|id| !self.removing.contains(id)).skip(1);
+        self.replicas = std::iter::once(broker).chain(others).collect();
+        (self.isr, self.adding, self.removing) = (vec![broker], Vec::new(), Vec::new());
+    }
+}
