@@ -64,6 +64,7 @@ const NONDETERMINISM: [(&str, &[&str], &[&str]); 8] = [
             "plugin-host/src/ticker.rs",
             "plugin-host/src/compiler.rs",
             "plugin-host/src/shortage.rs",
+            "src/cli/cluster/moves.rs",
         ],
     ),
     (

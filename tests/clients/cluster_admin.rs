@@ -287,6 +287,7 @@ fn a_broker_is_drained_and_loses_its_vote_and_gets_both_back() {
     let id = node.to_string();
 
     run(&cluster, controller, &["cluster", "drain", &id]);
+    assert_eq!(nodes(&cluster, controller)[node - 1]["state"], "drained");
     run(&cluster, node, &["cluster", "remove-voter", &id]);
     assert_eq!(state_of(&cluster, controller, node), ("observer".to_owned(), 0));
     if let Some(status) = tool(&cluster, "MetadataQuorumCommand", &["describe", "--replication"]) {

@@ -46,6 +46,7 @@ mod plugin_cost;
 mod plugin_dev;
 mod probe;
 mod racks;
+mod recovery;
 mod restart;
 mod spring;
 mod stock;

@@ -133,3 +133,10 @@ fn a_leader_limits_what_it_sends_to_all_new_replicas_together() {
         check_throttle("leader.replication.throttled.rate", 2_000_000);
     }
 }
+
+#[test]
+fn a_move_without_a_throttle_of_its_own_is_limited_by_the_broker() {
+    if !skipped_on_kafka("Kafka does not have this config") {
+        check_throttle("reassignment.throttled.rate", 1_000_000);
+    }
+}

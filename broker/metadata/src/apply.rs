@@ -2,7 +2,7 @@
 
 use crate::command::{DeletedTopic, ProducerIds};
 use crate::replicas::{MIN_INSYNC_REPLICAS, UNCLEAN_ELECTION};
-use crate::{ApplyError, Attachment, Command, ConfigOf, Image, Plugin, Response, Topic};
+use crate::{ApplyError, Attachment, Command, ConfigOf, Image, MetadataVersion, Plugin, Response, Topic};
 use millrace_model::{ProducerId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -51,6 +51,18 @@ impl Image {
             Command::UnfenceBroker(broker) => self.unfence_broker(*broker),
             Command::AlterPartitions { broker, partitions } => self.alter_partitions(*broker, partitions),
             Command::ReassignPartitions { partitions } => Ok(self.reassign_partitions(partitions)),
+            Command::MoveReplicas { .. } | Command::UnpinPartitions | Command::SetDrained { .. }
+                if self.version < MetadataVersion::V2 =>
+            {
+                Err(ApplyError::Request { reason: "the command needs metadata version 2".to_owned() })
+            }
+            Command::MoveReplicas { moves } => Ok(self.move_replicas(moves)),
+            Command::UnpinPartitions => Ok(self.pin_all(false)),
+            Command::SetDrained { id, drained } => self.set_drained(*id, *drained),
+            Command::EndSpreading { since } => {
+                self.spreading_since.take_if(|last| last == since);
+                Ok(Response::Done)
+            }
             Command::ElectLeaders { partitions, kind } => Ok(self.elect_leaders(partitions.as_deref(), *kind)),
             Command::AdoptDirectory { directory } => {
                 Arc::make_mut(&mut self.directories).insert(*directory);

@@ -125,7 +125,7 @@ mod tests {
             node_address: None,
             lost_unsynced: false,
         };
-        Broker { registration, epoch: 1, fenced }
+        Broker { registration, epoch: 1, fenced, drained: false }
     }
 
     /// Returns the number of replicas of each broker that `select` returns.

@@ -47,6 +47,9 @@ pub struct Broker {
     /// from it. Its replicas can neither lead nor enter an in-sync set, and it gets new replicas only if there are too few other brokers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fenced: bool,
+    /// Whether an administrator has drained it. No replicas move to it, and it gets those of new partitions only if there are too few other brokers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drained: bool,
 }
 
 impl Broker {
@@ -58,6 +61,11 @@ impl Broker {
     /// Returns the node id and the epoch.
     pub const fn broker_epoch(&self) -> BrokerEpoch {
         BrokerEpoch { id: self.registration.id, epoch: self.epoch }
+    }
+
+    /// Returns true if replicas can move to it.
+    pub(crate) const fn takes_replicas(&self) -> bool {
+        !self.fenced && !self.drained
     }
 
     /// Returns the rack, if it has one.

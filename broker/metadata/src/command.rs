@@ -130,10 +130,29 @@ pub enum Command {
         partitions: Vec<AlterPartition>,
     },
     /// Moves the replicas of partitions to other brokers. Each partition succeeds or fails independently of the others. A move ends when the new
-    /// replicas are in sync.
+    /// replicas are in sync. From metadata version 2 on, the partitions are pinned.
     ReassignPartitions {
         /// The partitions and their new replicas.
         partitions: Vec<Reassignment>,
+    },
+    /// Moves replicas as planned, without pinning their partitions. A move whose plan is out of date is skipped. Needs metadata version 2.
+    MoveReplicas {
+        /// The moves.
+        moves: Vec<Move>,
+    },
+    /// Lets all partitions move for the sake of balance. Needs metadata version 2.
+    UnpinPartitions,
+    /// Sets whether a broker is drained. Needs metadata version 2.
+    SetDrained {
+        /// Its node id.
+        id: NodeId,
+        /// Whether it gets no new replicas.
+        drained: bool,
+    },
+    /// Records that the controller has spread the replicas, unless another broker has joined or left meanwhile. Needs metadata version 2.
+    EndSpreading {
+        /// The index of the last change of the brokers that the controller has seen.
+        since: u64,
     },
     /// Elects leaders on request. Each partition succeeds or fails independently of the others.
     ElectLeaders {
@@ -276,6 +295,17 @@ pub struct Reassignment {
     /// Whether the partition must keep its number of replicas.
     #[serde(default)]
     pub keeps_factor: bool,
+}
+
+/// A planned move of a partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Move {
+    /// The partition.
+    pub at: TopicPartition,
+    /// Its [`Partition::target`] when the move was planned.
+    pub before: Vec<NodeId>,
+    /// The new replicas, the preferred leader first.
+    pub after: Vec<NodeId>,
 }
 
 /// The kind of an election on request.

@@ -2,8 +2,8 @@
 
 use crate::command::{CreatedTopic, NewPartitions, NewTopic, Placement};
 use crate::{
-    ApplyError, Image, MAX_PARTITIONS_PER_COMMAND, NO_LEADER, Partition, Response, Topic, apply::check_keys,
-    assign_replicas, check_topic_name, is_internal_topic,
+    ApplyError, Image, MAX_PARTITIONS_PER_COMMAND, MetadataVersion, NO_LEADER, Partition, Response, Topic,
+    apply::check_keys, assign_replicas, check_topic_name, is_internal_topic,
 };
 use millrace_model::{LeaderEpoch, NodeId, PartitionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,6 +61,7 @@ impl Image {
             id: wanted.id,
             name: name.clone(),
             partitions: self.place(&wanted.placement)?,
+            pinned: BTreeSet::new(),
             view_of: match wanted.placement {
                 Placement::View { of } => Some(of),
                 _ => None,
@@ -71,8 +72,18 @@ impl Image {
             followed_since: BTreeMap::new(),
             internal: is_internal_topic(name),
         };
+        if !matches!(wanted.placement, Placement::Spread { .. }) {
+            self.pin_from(&mut topic, 0);
+        }
         topic.set_attachments(&wanted.attachments, self.index);
         Ok(topic)
+    }
+
+    /// Pins the partitions of a topic from this one on.
+    fn pin_from(&self, topic: &mut Topic, first: usize) {
+        if self.version >= MetadataVersion::V2 {
+            topic.pinned.extend((0..).map(PartitionId::new).take(topic.partitions.len()).skip(first));
+        }
     }
 
     fn place(&self, placement: &Placement) -> Result<Vec<Partition>, ApplyError> {
@@ -127,7 +138,11 @@ impl Image {
         if count > MAX_PARTITIONS_PER_COMMAND {
             return Err(ApplyError::TooManyPartitions { limit: MAX_PARTITIONS_PER_COMMAND });
         }
-        let assigned = assign_replicas(self.brokers().map(AsRef::as_ref), existing, count, copies, seed);
+        let undrained = self.brokers().filter(|broker| !broker.drained);
+        let mut assigned = assign_replicas(undrained.map(AsRef::as_ref), existing, count, copies, seed);
+        if assigned.is_empty() {
+            assigned = assign_replicas(self.brokers().map(AsRef::as_ref), existing, count, copies, seed);
+        }
         Ok(assigned.into_iter().map(|replicas| self.new_partition(replicas, LeaderEpoch::new(0))).collect())
     }
 
@@ -203,7 +218,10 @@ impl Image {
         if total <= existing {
             return Err(ApplyError::PartitionsNotMore { name: topic.name.clone(), existing, asked: wanted.total });
         }
-        let factor = topic.replication_factor();
+        let factor = match topic.partitions.first() {
+            Some(first) if self.version == MetadataVersion::V1 => first.replicas.len(),
+            _ => topic.replication_factor(),
+        };
         let added = match &wanted.assignment {
             None => {
                 let factor = i16::try_from(factor).unwrap_or(i16::MAX);
@@ -223,6 +241,9 @@ impl Image {
         };
         let mut topic = Topic::clone(topic);
         topic.partitions.extend(added);
+        if wanted.assignment.is_some() {
+            self.pin_from(&mut topic, existing);
+        }
         Ok(topic)
     }
 

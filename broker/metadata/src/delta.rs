@@ -97,6 +97,8 @@ pub struct Delta {
     pub directories: Option<Arc<BTreeSet<Uuid>>>,
     /// The names of deleted topics that had plugins, if they changed.
     pub guarded: Option<Arc<BTreeSet<String>>>,
+    /// The index since which the replicas have to be spread, if it changed.
+    pub spreading_since: Option<Change<u64>>,
 }
 
 impl Delta {
@@ -125,6 +127,7 @@ impl Delta {
             deleted: (old.deleted != new.deleted).then(|| Arc::clone(&new.deleted)),
             directories: (old.directories != new.directories).then(|| Arc::clone(&new.directories)),
             guarded: (old.guarded != new.guarded).then(|| Arc::clone(&new.guarded)),
+            spreading_since: Change::of(old.spreading_since.as_ref(), new.spreading_since.as_ref()),
         }
     }
 
@@ -166,6 +169,9 @@ impl Delta {
         }
         if let Some(directories) = &self.directories {
             image.directories = Arc::clone(directories);
+        }
+        if let Some(since) = &self.spreading_since {
+            image.spreading_since = since.after().copied();
         }
         if let Some(guarded) = &self.guarded {
             image.guarded = Arc::clone(guarded);

@@ -62,6 +62,8 @@ pub struct Image {
     pub(crate) deleted: Arc<VecDeque<TopicId>>,
     pub(crate) directories: Arc<BTreeSet<Uuid>>,
     pub(crate) guarded: Arc<BTreeSet<String>>,
+    /// The index at which a broker last joined or left, until the controller has spread the replicas.
+    pub(crate) spreading_since: Option<u64>,
 }
 
 impl Image {

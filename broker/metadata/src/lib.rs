@@ -27,6 +27,7 @@ mod create;
 mod delta;
 mod election;
 mod error;
+mod goal;
 mod image;
 mod leadership;
 mod names;
@@ -35,6 +36,7 @@ mod recover;
 mod registration;
 mod replicas;
 mod sorted;
+mod spread;
 mod stored;
 mod topic;
 mod version;
@@ -44,11 +46,12 @@ pub use assignment::{Assignment, Role};
 pub use attachment::{Attachment, FaultPolicy, Follow, Grants, Limits, Plugin, PluginReference, Stage, StartAt};
 pub use broker::{Broker, BrokerEpoch, BrokerRegistration};
 pub use command::{
-    AlterPartition, Command, ConfigOf, CreatedTopic, DeletedTopic, ElectionKind, NewPartitions, NewTopic, Placement,
-    ProducerIds, Reassignment, Response,
+    AlterPartition, Command, ConfigOf, CreatedTopic, DeletedTopic, ElectionKind, Move, NewPartitions, NewTopic,
+    Placement, ProducerIds, Reassignment, Response,
 };
 pub use delta::{Change, Delta};
 pub use error::ApplyError;
+pub use goal::{Goal, MovePlan};
 pub use image::Image;
 pub use leadership::{FollowerFetch, Leadership, Progress};
 pub use millrace_model::{ContentHash, ContentHashError};

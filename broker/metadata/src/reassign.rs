@@ -16,13 +16,19 @@
 
 use crate::election::ElectionRules;
 use crate::replicas::Drafts;
-use crate::{ApplyError, Image, Partition, Reassignment, Response};
+use crate::{ApplyError, Image, MetadataVersion, Move, Partition, Reassignment, Response, Topic};
 use millrace_model::{LeaderEpoch, NodeId};
+use std::sync::Arc;
 
 impl Partition {
     /// Returns true if its replicas are being moved.
     pub const fn is_reassigned(&self) -> bool {
         !self.adding.is_empty() || !self.removing.is_empty()
+    }
+
+    /// Returns the replicas that it has when its move has ended.
+    pub fn target(&self) -> Vec<NodeId> {
+        without(&self.replicas, &self.removing)
     }
 
     /// Returns how many replicas must be in sync for a commit: `min.insync.replicas`, but at most the number of replicas without those that are
@@ -50,7 +56,7 @@ impl Partition {
     /// Returns the partition after its move, or `None` if the move cannot end yet. As in Kafka, all new replicas must be in sync, and if the
     /// partition loses more replicas than it gets, all that stay.
     fn moved(&self) -> Option<Self> {
-        let target = without(&self.replicas, &self.removing);
+        let target = self.target();
         let in_sync = |ids: &[NodeId]| ids.iter().all(|id| self.isr.contains(id));
         let is_due = self.is_reassigned()
             && self.isr.iter().any(|id| target.contains(id))
@@ -73,6 +79,14 @@ impl ElectionRules<'_> {
         }
     }
 
+    /// Returns a partition whose replicas were changed, with its leader and its epoch.
+    fn changed(&self, old: &Partition, next: Partition) -> Partition {
+        let next = self.settle(self.led(next));
+        // As in Kafka, a request that changes nothing does not increase the epoch.
+        let changes = i32::from(next != *old);
+        Partition { partition_epoch: old.partition_epoch.saturating_add(changes), ..next }
+    }
+
     /// Elects another leader if the former one has no replica any more.
     fn led(&self, partition: Partition) -> Partition {
         self.after_change(&partition, None).unwrap_or(partition)
@@ -86,11 +100,39 @@ impl Image {
         let results = wanted.iter().map(|wanted| {
             let moved = self.reassigned(&drafts, wanted)?;
             drafts.replace(self, wanted.at, moved);
+            if self.version >= MetadataVersion::V2 {
+                drafts.pin(wanted.at);
+            }
             Ok(())
         });
         let results = results.collect();
         self.put_drafts(drafts);
         Response::Reassigned(results)
+    }
+
+    /// Begins planned moves. Unlike in a reassignment, a replica on an unregistered broker can stay until there is a broker for it.
+    pub(crate) fn move_replicas(&mut self, moves: &[Move]) -> Response {
+        let mut drafts = Drafts::default();
+        for Move { at, before, after } in moves {
+            let Ok((topic, partition)) = drafts.partition(self, *at) else { continue };
+            let can_have = |id: &NodeId| before.contains(id) || self.broker(*id).is_some_and(|it| it.takes_replicas());
+            let is_valid = |id: &NodeId| can_have(id) && after.iter().filter(|other| *other == id).count() == 1;
+            if partition.target() == *before && !after.is_empty() && after.iter().all(is_valid) {
+                let moved = self.election_rules(topic).changed(partition, partition.moving_to(after));
+                drafts.replace(self, *at, moved);
+            }
+        }
+        self.put_drafts(drafts);
+        Response::Done
+    }
+
+    /// Pins or unpins all partitions.
+    pub(crate) fn pin_all(&mut self, is_pinned: bool) -> Response {
+        for topic in self.clone().topics() {
+            let pinned = topic.numbered().map(|(id, _)| id).filter(|_| is_pinned).collect();
+            self.put_topic(Arc::new(Topic { pinned, ..Topic::clone(topic) }));
+        }
+        Response::Done
     }
 
     fn reassigned(&self, drafts: &Drafts, wanted: &Reassignment) -> Result<Partition, ApplyError> {
@@ -118,9 +160,6 @@ impl Image {
                 partition.with_replicas(former, Vec::new(), Vec::new())
             }
         };
-        let next = rules.settle(rules.led(next));
-        // As in Kafka, a request that changes nothing does not increase the epoch.
-        let changes = i32::from(next != *partition);
-        Ok(Partition { partition_epoch: partition.partition_epoch.saturating_add(changes), ..next })
+        Ok(rules.changed(partition, next))
     }
 }

@@ -1,7 +1,7 @@
 //! Registers, fences and unregisters brokers.
 
 use crate::election::Restart;
-use crate::{ApplyError, Broker, BrokerEpoch, BrokerRegistration, Image, Response};
+use crate::{ApplyError, Broker, BrokerEpoch, BrokerRegistration, Image, MetadataVersion, Response};
 use millrace_model::NodeId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,7 +28,11 @@ impl Image {
         }
         // The replicas of a broker that was unregistered are lost, because it may return with another data directory.
         let lost_records = registration.lost_unsynced || known.is_none();
-        let broker = Broker { registration: registration.clone(), epoch: self.index, fenced };
+        let drained = known.is_some_and(|known| known.drained);
+        if known.is_none() && self.partitions > 0 {
+            self.begin_spreading();
+        }
+        let broker = Broker { registration: registration.clone(), epoch: self.index, fenced, drained };
         Arc::make_mut(&mut self.brokers).insert(id, Arc::new(broker));
         let restart = Restart { broker: id, lost_records };
         self.update_partitions(|partition| partition.replicas.contains(&id), Some(restart));
@@ -40,6 +44,19 @@ impl Image {
             return Err(ApplyError::UnknownBroker { id });
         }
         self.update_partitions(|partition| partition.isr.contains(&id) || partition.elr.contains(&id), None);
+        if self.placed().any(|one| one.partition.replicas.contains(&id)) {
+            self.begin_spreading();
+        }
+        Ok(Response::Done)
+    }
+
+    fn begin_spreading(&mut self) {
+        self.spreading_since = (self.version >= MetadataVersion::V2).then_some(self.index);
+    }
+
+    pub(crate) fn set_drained(&mut self, id: NodeId, drained: bool) -> Result<Response, ApplyError> {
+        let broker = Arc::make_mut(&mut self.brokers).get_mut(&id).ok_or(ApplyError::UnknownBroker { id })?;
+        Arc::make_mut(broker).drained = drained;
         Ok(Response::Done)
     }
 

@@ -28,6 +28,13 @@ impl Drafts {
         Ok((topic, topic.partition(at.partition).ok_or_else(unknown)?))
     }
 
+    /// Pins a partition that the command has replaced.
+    pub(crate) fn pin(&mut self, at: TopicPartition) {
+        if let Some(topic) = self.0.get_mut(&at.topic) {
+            topic.pinned.insert(at.partition);
+        }
+    }
+
     pub(crate) fn replace(&mut self, image: &Image, at: TopicPartition, partition: Partition) {
         if !self.0.contains_key(&at.topic)
             && let Some(topic) = image.topic_by_id(at.topic)

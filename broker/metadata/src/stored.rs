@@ -5,6 +5,7 @@
 //! `group-configs`, `next-producer-id`, `deleted` (the ids of the last deleted topics, oldest first), `directories`
 //! (data directories whose topics were adopted) and `guarded` (the names of deleted topics that had plugins).
 //! `broker-configs`, `group-configs`, `deleted`, `directories` and `guarded` are omitted if they are empty.
+//! Version 2 adds `spreading-since`, which is present while the controller has to spread the replicas.
 //!
 //! Fields that are added later have defaults, so that older snapshots stay readable. A snapshot with an unknown metadata version is
 //! rejected, because it may contain metadata that would be lost.
@@ -37,6 +38,8 @@ struct Written<'a> {
     directories: &'a BTreeSet<Uuid>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     guarded: &'a BTreeSet<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    spreading_since: Option<u64>,
 }
 
 #[derive(Deserialize)]
@@ -65,6 +68,7 @@ struct Read {
     directories: BTreeSet<Uuid>,
     #[serde(default)]
     guarded: BTreeSet<String>,
+    spreading_since: Option<u64>,
 }
 
 impl Serialize for Image {
@@ -83,6 +87,7 @@ impl Serialize for Image {
             deleted: &self.deleted,
             directories: &self.directories,
             guarded: &self.guarded,
+            spreading_since: self.spreading_since,
         }
         .serialize(serializer)
     }
@@ -104,6 +109,7 @@ impl<'de> Deserialize<'de> for Image {
             deleted: Arc::new(read.deleted),
             directories: Arc::new(read.directories),
             guarded: Arc::new(read.guarded),
+            spreading_since: read.spreading_since,
             ..Self::default()
         };
         for topic in read.topics {

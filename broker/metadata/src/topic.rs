@@ -3,7 +3,7 @@
 use crate::{Attachment, Follow};
 use millrace_model::{LeaderEpoch, NodeId, PartitionId, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The leader of a partition that has none.
 pub const NO_LEADER: NodeId = NodeId::new(-1);
@@ -42,6 +42,9 @@ pub struct Topic {
     /// Its partitions by partition id. There is at least one, and their number never decreases. A view has none of its own: see
     /// [`Image::source`](crate::Image::source).
     pub partitions: Vec<Partition>,
+    /// The partitions whose replicas a person has chosen. They do not move for the sake of balance.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub pinned: BTreeSet<PartitionId>,
     /// The topic whose records consumers of this one get, if it is a view.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub view_of: Option<TopicId>,
@@ -93,8 +96,8 @@ impl Topic {
         TopicPartition { topic: self.id, partition }
     }
 
-    /// Returns the number of replicas of the first partition, which Kafka reports as the topic's replication factor.
+    /// Returns the number of replicas of the first partition, without those that a move removes.
     pub fn replication_factor(&self) -> usize {
-        self.partitions.first().map_or(0, |partition| partition.replicas.len())
+        self.partitions.first().map_or(0, |partition| partition.target().len())
     }
 }

@@ -15,7 +15,7 @@ pub enum MetadataVersion {
     /// The version of clusters that never set one.
     #[default]
     V1 = 1,
-    /// The version is in the log.
+    /// Brokers can be drained, partitions are pinned, and the controller spreads replicas when brokers join or leave.
     V2 = 2,
 }
 
@@ -63,6 +63,10 @@ impl Image {
         if version < self.version {
             let reason = format!("the cluster has metadata version {}, and cannot return to {version}", self.version);
             return Err(ApplyError::Request { reason });
+        }
+        if self.version == MetadataVersion::V1 && version > self.version {
+            // It is not known which of their replicas a person has chosen.
+            self.pin_all(true);
         }
         self.version = version;
         Ok(Response::Done)

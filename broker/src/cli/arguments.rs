@@ -1,6 +1,6 @@
 //! The commands of `millrace` with their arguments and help texts.
 
-use super::cluster::RecoverOptions;
+use super::cluster::{DrainOptions, ReassignOptions, RebalanceOptions, RecoverOptions};
 use crate::config::node::{DEFAULT_DATA_DIR, DEFAULT_HTTP, DEFAULT_LISTEN};
 use crate::config::topic::check_plugin_version;
 use crate::config::{Overrides, units};
@@ -224,10 +224,17 @@ The broker can be stopped for good when the command has ended. Clients continue 
 
 Examples:
   millrace cluster drain 3 --dry-run
-  millrace cluster drain 3")]
+  millrace cluster drain 3
+  millrace cluster drain 3 --undo")]
     Drain(DrainOptions),
-    /// Spread replicas and leaders evenly over all running brokers, for example after one was added.
-    Rebalance(MoveOptions),
+    /// Spread replicas and leaders evenly over all running brokers that are not drained.
+    Rebalance(RebalanceOptions),
+    /// Change the replication factor of a topic, or choose the replicas of a partition.
+    #[command(after_help = "\
+Examples:
+  millrace cluster reassign orders --replication-factor 3
+  millrace cluster reassign orders --partition 0 --replicas 4,1,2")]
+    Reassign(ReassignOptions),
     /// Continue a cluster that has lost a majority of its voters for good. This can lose data.
     #[command(after_help = "\
 Stop all nodes first. The command changes the files of one node, which becomes the only voter.
@@ -269,9 +276,9 @@ impl Command {
                 | ClusterCommand::RemoveVoter(options)
                 | ClusterCommand::Unregister(options),
             ) => &options.connection.http,
-            Self::Cluster(ClusterCommand::Drain(DrainOptions { moves, .. }) | ClusterCommand::Rebalance(moves)) => {
-                &moves.connection.http
-            }
+            Self::Cluster(ClusterCommand::Drain(options)) => &options.moves.connection,
+            Self::Cluster(ClusterCommand::Rebalance(options)) => &options.moves.connection,
+            Self::Cluster(ClusterCommand::Reassign(options)) => &options.moves.connection,
             Self::Produce(options) => &options.connection.http,
             Self::Consume(options) => &options.connection.http,
         };
@@ -585,27 +592,6 @@ pub struct StatusOptions {
 pub struct ClusterNodeOptions {
     /// The id of the node
     pub node: i32,
-    /// How to reach the cluster.
-    #[command(flatten)]
-    pub connection: KafkaConnection,
-}
-
-/// `millrace cluster drain`
-#[derive(Clone, Debug, Args)]
-pub struct DrainOptions {
-    /// The id of the broker
-    pub node: i32,
-    /// How partitions move.
-    #[command(flatten)]
-    pub moves: MoveOptions,
-}
-
-/// `millrace cluster rebalance`
-#[derive(Clone, Debug, Args)]
-pub struct MoveOptions {
-    /// Show what would move, and change nothing
-    #[arg(long)]
-    pub dry_run: bool,
     /// How to reach the cluster.
     #[command(flatten)]
     pub connection: KafkaConnection,

@@ -8,7 +8,7 @@ use super::heartbeats::INTERVAL;
 use super::proposer::PendingProposal;
 use super::quorum::Quorum;
 use futures::future::join_all;
-use millrace_metadata::{Broker, BrokerEpoch, Command, ElectionKind, Response};
+use millrace_metadata::{Broker, BrokerEpoch, Command, Response};
 use millrace_model::NodeId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,9 +22,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 const RAFT_HEARTBEAT: Duration = Duration::from_secs(1);
 /// The timeout of the controller's own proposals. It then looks again what is to be done.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The most leaders that are elected at a time, so that clients do not have to find all leaders anew at once. Kafka has the same limit.
-const MAX_ELECTIONS: usize = 1000;
 
 /// Does the duties whenever this node is the controller.
 pub(super) async fn run(quorum: Arc<Quorum>) {
@@ -76,12 +73,8 @@ impl Quorum {
 
     /// Elects the preferred leaders of partitions that another replica leads since a broker was down.
     async fn balance_leaders(&self) {
-        let partitions: Vec<_> = self.image().without_preferred_leader().take(MAX_ELECTIONS).collect();
-        if partitions.is_empty() {
-            return;
-        }
-        tracing::info!(partitions = partitions.len(), "electing the preferred leaders");
-        let command = Command::ElectLeaders { partitions: Some(partitions), kind: ElectionKind::Preferred };
+        let Some(command) = self.image().preferred_elections() else { return };
+        tracing::info!("electing the preferred leaders");
         if let Err(error) = self.propose(command).await {
             tracing::warn!(%error, "the preferred leaders were not elected");
         }

@@ -210,6 +210,9 @@ pub struct BrokerInfo {
     /// True if the broker is fenced: it leads no partitions, because it is down or still starts.
     #[serde(default)]
     pub fenced: bool,
+    /// True if the broker is drained: no replicas move to it.
+    #[serde(default)]
+    pub drained: bool,
 }
 
 /// The state of the node and its cluster.

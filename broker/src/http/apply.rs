@@ -114,7 +114,7 @@ impl AtStart {
 /// Plans and applies changes of topics and plugins, one at a time.
 #[derive(Debug)]
 pub struct Applier {
-    metadata: Arc<dyn ClusterMetadata>,
+    pub(super) metadata: Arc<dyn ClusterMetadata>,
     store: Arc<dyn PluginStore>,
     random: Arc<dyn Random>,
     defaults: Defaults,

@@ -9,6 +9,7 @@
 //! GET  /v1/topics                    topics with configs and plugins
 //! GET  /v1/topics/NAME/refusals      the last records that the topic's plugins refused on all brokers
 //! POST /v1/plan  /v1/apply           compares or applies topic files (`ApplyRequest`, `PlanAnswer`)
+//! POST /v1/moves                     plans or begins moves of replicas (`MovesRequest`, `MovesAnswer`)
 //! GET  /v1/plugins                   the registry
 //! PUT  /v1/plugins/NAME/VERSION      adds a plugin to the registry
 //! DELETE /v1/plugins/NAME/VERSION    removes a plugin that no topic uses
@@ -19,7 +20,7 @@
 //! - Without a token, only this machine is served. The Host header is checked, too, because a web page can use a name
 //!   of its own that resolves to 127.0.0.1.
 //! - The size of bodies is limited, and silent connections are closed.
-//! - [`Applier`] makes all changes, one at a time.
+//! - [`Applier`] makes all changes; those of topics and plugins one at a time.
 //!
 //! This module uses no log, no Raft and no wasmtime. [`apply`] defines the traits through which it accesses them.
 
@@ -28,6 +29,7 @@ pub mod apply;
 mod connections;
 mod error;
 mod guard;
+mod moves;
 mod routes;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -40,6 +42,7 @@ pub use answer::{
 pub use apply::{Applier, AtStart, ClusterMetadata, PluginStore};
 pub use connections::{HttpPort, serve};
 pub use error::{ControlError, ErrorAnswer, ErrorKind};
+pub use moves::{MoveInfo, MovesAnswer, MovesRequest};
 
 use futures::future::BoxFuture;
 use millrace_model::TopicId;

@@ -2,7 +2,7 @@
 
 use super::answer::{BrokerInfo, PlanAnswer, PluginInfo, RefusalsAnswer, StatusAnswer, TopicInfo};
 use super::error::{ErrorAnswer, ErrorKind};
-use super::{HttpContext, MAX_REQUEST, connections, guard, uploads};
+use super::{HttpContext, MAX_REQUEST, MovesAnswer, MovesRequest, connections, guard, uploads};
 use crate::cluster::StartProgress;
 use crate::config::ApplyRequest;
 use crate::config::bundle::MAX_COMPONENT;
@@ -45,6 +45,7 @@ pub(super) fn router(context: HttpContext) -> Router {
         .route("/v1/plugins", get(plugins))
         .route("/v1/plan", post(plan))
         .route("/v1/apply", post(apply))
+        .route("/v1/moves", post(moves))
         .layer(DefaultBodyLimit::max(MAX_REQUEST))
         .merge(components)
         .fallback(nothing_here)
@@ -106,6 +107,7 @@ async fn status(State(context): State<HttpContext>) -> Json<StatusAnswer> {
         id: broker.id().get(),
         address: format!("{}:{}", broker.host(), broker.port()),
         fenced: broker.fenced,
+        drained: broker.drained,
     };
     Json(StatusAnswer {
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -169,6 +171,10 @@ async fn apply(State(context): State<HttpContext>, request: JsonBody<ApplyReques
     let plan = within_limit(context.applier.apply(&request?.0)).await?;
     tracing::info!(differences = plan.differences.len(), "topic files applied");
     Ok(Json(PlanAnswer::new(plan, true)))
+}
+
+async fn moves(State(context): State<HttpContext>, request: JsonBody<MovesRequest>) -> Answer<MovesAnswer> {
+    Ok(Json(context.applier.move_replicas(&request?.0).await?))
 }
 
 async fn push(

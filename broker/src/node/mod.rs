@@ -19,7 +19,7 @@ pub use error::StartError;
 pub use running::Running;
 pub use seams::{Seams, new_runtime};
 
-use crate::cluster::{ClusterHandle, NodePlugins, NodeRequests, ProposeError};
+use crate::cluster::{ClusterHandle, NodePlugins, NodeRequests, ProposeError, spread_replicas};
 use crate::config::kafka_keys::{BrokerKeys, BrokerSettings, TopicSettings};
 use crate::config::plan::Defaults;
 use crate::config::{HostPort, NodeOptions};
@@ -143,7 +143,7 @@ impl Node {
         data_dir.mark_recovered()?;
         let limits = limits(&options.settings).await.map_err(|error| StartError::Config(error.to_string()))?;
         let limits = Arc::new(limits);
-        let tasks = background_tasks(options, &cluster, &partitions, &limits, &plugins, &metrics);
+        let tasks = background_tasks(options, &cluster, &partitions, &limits, &plugins, &metrics, &seams);
 
         let node_context = NodeContext {
             node: options.node_id,
@@ -285,6 +285,7 @@ fn background_tasks(
     limits: &Arc<Limits>,
     plugins: &Plugins,
     metrics: &Metrics,
+    seams: &Seams,
 ) -> Vec<JoinHandle<()>> {
     let (cleaner, cleaner_follows) = watch::channel(cleaner_options(&options.settings));
     let intervals = Intervals {
@@ -331,6 +332,9 @@ fn background_tasks(
     ];
     if options.cluster.is_some() {
         tasks.push(keep_running("replication", replication));
+        let (cluster, keys, offload) = (cluster.clone(), options.keys.clone(), Arc::clone(&seams.offload));
+        let spreading = move || spread_replicas(cluster.clone(), keys.clone(), Arc::clone(&offload));
+        tasks.push(keep_running("spreading of replicas", spreading));
     }
     if options.cluster.is_some() && options.roles().broker {
         tasks.push(keep_running("missing plugins", missing_plugins));

@@ -104,6 +104,7 @@ fn topic(attachments: Vec<Attachment>) -> Topic {
         config: BTreeMap::new(),
         attachments,
         generation: 1,
+        pinned: std::collections::BTreeSet::new(),
         followed_since: BTreeMap::new(),
         internal: false,
     }

@@ -37,9 +37,18 @@ const EARLIEST: i64 = -2;
 pub(super) struct Fetcher {
     pub(super) cluster: ClusterHandle,
     pub(super) partitions: Partitions,
-    pub(super) throttle: Arc<Throttle>,
+    pub(super) throttles: Arc<Throttles>,
     pub(super) options: ReplicationOptions,
     pub(super) leader: NodeId,
+}
+
+/// The rates of all fetchers together.
+#[derive(Debug, Default)]
+pub(super) struct Throttles {
+    /// For the replicas in `follower.replication.throttled.replicas`.
+    listed: Throttle,
+    /// For the other replicas that move to this node.
+    added: Throttle,
 }
 
 /// Why a connection to the leader ended.
@@ -161,7 +170,13 @@ impl Fetcher {
 
     /// Counts bytes that were copied. Returns true if the partition must not be fetched now.
     fn exceeds_rate(&self, handle: &PartitionHandle, bytes: usize) -> bool {
-        handle.follower_rate(self.cluster.node_id()).is_some_and(|rate| self.throttle.exceeds(bytes, rate))
+        let node = self.cluster.node_id();
+        if let Some(rate) = handle.follower_rate(node) {
+            return self.throttles.listed.exceeds(bytes, rate);
+        }
+        let is_added = !handle.assignment().isr.contains(&node)
+            && self.cluster.image().partition(handle.id()).is_some_and(|(_, it)| it.adding.contains(&node));
+        is_added && handle.settings().reassignment_rate.is_some_and(|rate| self.throttles.added.exceeds(bytes, rate))
     }
 
     /// Applies a response to its partitions. Returns for each how long it must not be fetched.

@@ -20,8 +20,8 @@ mod session;
 use crate::cluster::ClusterHandle;
 use crate::config::kafka_keys::BrokerSettings;
 use crate::metrics::InSyncMetrics;
-use crate::partition::{Partitions, Throttle};
-use fetcher::Fetcher;
+use crate::partition::Partitions;
+use fetcher::{Fetcher, Throttles};
 use millrace_metadata::{Change, Delta, Image, Partition, Topic};
 use millrace_model::{NodeId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,7 +71,7 @@ pub async fn run(cluster: ClusterHandle, partitions: Partitions, options: Replic
 /// Keeps one fetcher for each leader of a partition with a replica on this node.
 async fn follow(cluster: ClusterHandle, partitions: Partitions, options: ReplicationOptions) {
     let mut images = cluster.watch();
-    let throttle = Arc::<Throttle>::default();
+    let throttles = Arc::<Throttles>::default();
     let mut fetchers = BTreeMap::<NodeId, Running>::new();
     let (mut known, mut sources) = (Arc::<Image>::default(), Sources::new(cluster.node_id()));
     loop {
@@ -90,7 +90,7 @@ async fn follow(cluster: ClusterHandle, partitions: Partitions, options: Replica
             let fetcher = Fetcher {
                 cluster: cluster.clone(),
                 partitions: partitions.clone(),
-                throttle: Arc::clone(&throttle),
+                throttles: Arc::clone(&throttles),
                 options,
                 leader,
             };

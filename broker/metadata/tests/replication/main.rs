@@ -8,6 +8,7 @@
 )]
 
 mod cluster;
+mod goals;
 mod histories;
 mod moves;
 mod records;

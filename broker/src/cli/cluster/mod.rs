@@ -1,26 +1,25 @@
 //! `millrace cluster`: the state of a cluster, its voters, and where its replicas are.
 
-mod placement;
+mod moves;
 mod recover;
 
+pub use moves::{DrainOptions, ReassignOptions, RebalanceOptions};
 pub use recover::RecoverOptions;
 
-use super::arguments::{ClusterCommand, ClusterNodeOptions, MoveOptions, StatusOptions};
+use super::arguments::{ClusterCommand, ClusterNodeOptions, StatusOptions};
 use super::client::Client;
 use super::error::CliError;
 use super::kafka::{Kafka, KafkaError, TIMEOUT_MS, check, name};
 use super::output::{Output, Paint};
-use super::remote::{DIFFERS, progress};
+use super::remote::DIFFERS;
+use crate::http::StatusAnswer;
 use millrace_protocol::ErrorCode;
-use millrace_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use millrace_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use millrace_protocol::messages::describe_quorum_response::ReplicaState;
 use millrace_protocol::messages::{
-    AddRaftVoterRequest, AlterPartitionReassignmentsRequest, BrokerId, DescribeClusterRequest, DescribeQuorumRequest,
-    ElectLeadersRequest, ListPartitionReassignmentsRequest, MetadataRequest, RemoveRaftVoterRequest,
-    UnregisterBrokerRequest,
+    AddRaftVoterRequest, BrokerId, DescribeClusterRequest, DescribeQuorumRequest, ListPartitionReassignmentsRequest,
+    MetadataRequest, RemoveRaftVoterRequest, UnregisterBrokerRequest,
 };
-use placement::{Brokers, Placed};
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -33,9 +32,7 @@ const DESCRIBE_QUORUM: i16 = 2;
 const ADD_RAFT_VOTER: i16 = 0;
 const REMOVE_RAFT_VOTER: i16 = 0;
 const UNREGISTER_BROKER: i16 = 0;
-const ALTER_PARTITION_REASSIGNMENTS: i16 = 0;
 const LIST_PARTITION_REASSIGNMENTS: i16 = 0;
-const ELECT_LEADERS: i16 = 1;
 /// The topic of the metadata log.
 const METADATA_LOG: &str = "__cluster_metadata";
 /// The partitions that `status` lists.
@@ -44,8 +41,6 @@ const MOST_LISTED: usize = 20;
 const PAUSE: Duration = Duration::from_millis(500);
 /// How long commands wait for the election of a controller.
 const ELECTION: Duration = Duration::from_secs(5);
-/// The partitions that move at the same time.
-const MOVED_TOGETHER: usize = 100;
 
 /// A node, and what it does in the cluster.
 #[derive(Debug, Serialize)]
@@ -53,7 +48,7 @@ struct Node {
     id: i32,
     address: Option<String>,
     rack: Option<String>,
-    /// `running`, `fenced` (it is down or starting), or `controller only`.
+    /// `running`, `drained`, `fenced` (it is down or starting), or `controller only`.
     state: &'static str,
     /// `controller`, `voter` or `observer`.
     metadata: &'static str,
@@ -98,16 +93,24 @@ pub fn run(command: &ClusterCommand, output: &mut Output) -> Result<ExitCode, Cl
         }
         ClusterCommand::Recover(options) => recover::run(options, output),
         ClusterCommand::Unregister(options) => unregister(options, output),
-        ClusterCommand::Drain(options) => drain(options.node, &options.moves, output),
-        ClusterCommand::Rebalance(options) => rebalance(options, output),
+        ClusterCommand::Drain(options) => moves::drain(options, output),
+        ClusterCommand::Rebalance(options) => moves::rebalance(options, output),
+        ClusterCommand::Reassign(options) => moves::reassign(options, output),
     }
     .map(|()| ExitCode::SUCCESS)
 }
 
 fn status(options: &StatusOptions, output: &mut Output) -> Result<ExitCode, CliError> {
     let mut is_degraded = false;
+    // Kafka's protocol does not say which brokers are drained. With `--kafka`, the HTTP port is not needed.
+    let brokers = match options.connection.kafka {
+        Some(_) => Vec::new(),
+        None => Client::new(&options.connection.http)?.get::<StatusAnswer>("/v1/status")?.brokers,
+    };
     options.connection.run(async |mut kafka| {
-        let status = read_status(&mut kafka).await?;
+        let mut status = read_status(&mut kafka).await?;
+        let is_drained = |id| brokers.iter().any(|broker| broker.id == id && broker.drained && !broker.fenced);
+        status.nodes.iter_mut().filter(|node| is_drained(node.id)).for_each(|node| node.state = "drained");
         is_degraded = !status.degraded.is_empty();
         if options.connection.http.json { output.json(&status) } else { show(&status, output) }
     })?;
@@ -299,121 +302,6 @@ fn unregister(options: &ClusterNodeOptions, output: &mut Output) -> Result<(), C
         output.line(format!("node {node} is not in the cluster any more"));
         Ok(())
     })
-}
-
-fn drain(node: i32, options: &MoveOptions, output: &mut Output) -> Result<(), CliError> {
-    options.connection.run(async |mut kafka| {
-        let (brokers, partitions) = placed(&mut kafka).await?;
-        let moves = placement::drain(node, &brokers, &partitions).map_err(|one| {
-            let (name, needed) = (format!("{}/{}", one.topic, one.partition), one.replicas.len());
-            CliError::new(format!("{name} needs {needed} brokers, and not as many run without node {node}"))
-                .next("start another broker first, or reduce the replication factor of the topic")
-        })?;
-        carry_out(kafka, &partitions, moves, options, output).await
-    })
-}
-
-fn rebalance(options: &MoveOptions, output: &mut Output) -> Result<(), CliError> {
-    options.connection.run(async |mut kafka| {
-        let (brokers, partitions) = placed(&mut kafka).await?;
-        let moves = placement::rebalance(&brokers, &partitions);
-        carry_out(kafka, &partitions, moves, options, output).await
-    })
-}
-
-/// Returns the running brokers and all partitions.
-async fn placed(kafka: &mut Kafka) -> Result<(Brokers, Vec<Placed>), KafkaError> {
-    let metadata = kafka.ask(METADATA, &MetadataRequest::default().with_topics(None)).await?;
-    let rack = |rack: Option<millrace_protocol::StrBytes>| rack.map(|rack| rack.to_string());
-    let brokers = metadata.brokers.into_iter().map(|broker| (broker.node_id.0, rack(broker.rack))).collect();
-    let partitions = metadata.topics.into_iter().flat_map(|topic| {
-        let name = topic.name.map(|name| name.to_string()).unwrap_or_default();
-        topic.partitions.into_iter().map(move |one| Placed {
-            topic: name.clone(),
-            partition: one.partition_index,
-            replicas: one.replica_nodes.iter().map(|id| id.0).collect(),
-        })
-    });
-    Ok((brokers, partitions.collect()))
-}
-
-/// Prints the moves, and carries them out unless this is a dry run. Returns when they have ended.
-async fn carry_out(
-    mut kafka: Kafka,
-    before: &[Placed],
-    moves: Vec<Placed>,
-    options: &MoveOptions,
-    output: &mut Output,
-) -> Result<(), CliError> {
-    let before: BTreeMap<_, _> = before.iter().map(|one| ((&*one.topic, one.partition), &one.replicas[..])).collect();
-    let former = |one: &Placed| before.get(&(&*one.topic, one.partition)).copied().unwrap_or_default();
-    let is_json = options.connection.http.json;
-    if !is_json {
-        let row =
-            |one: &Placed| vec![format!("{}/{}", one.topic, one.partition), joined(former(one)), joined(&one.replicas)];
-        if moves.is_empty() {
-            output.line("nothing to move");
-        } else {
-            output.table(&["partition", "replicas", "new replicas"], moves.iter().map(row));
-        }
-    }
-    if !options.dry_run {
-        let working = progress(String::new());
-        for (done, together) in (0..).step_by(MOVED_TOGETHER).zip(moves.chunks(MOVED_TOGETHER)) {
-            move_together(&mut kafka, together, |left| {
-                working.set_message(format!("moved {} of {} partitions", done + together.len() - left, moves.len()));
-            })
-            .await?;
-        }
-        working.finish_and_clear();
-    }
-    if is_json {
-        let moved = |one: &Placed| serde_json::json!({"topic": one.topic, "partition": one.partition, "before": former(one), "after": one.replicas});
-        let moves: Vec<_> = moves.iter().map(moved).collect();
-        return output.json(&serde_json::json!({"dry_run": options.dry_run, "moves": moves}));
-    }
-    if !moves.is_empty() {
-        let count = moves.len();
-        output.line(if options.dry_run {
-            format!("\n{count} partitions would move; move them by the same command without --dry-run")
-        } else {
-            format!("\n{}: {count} partitions moved", output.paint(Paint::Green, "done"))
-        });
-    }
-    Ok(())
-}
-
-/// Moves partitions, and waits until they have moved. Calls `report` with the number of those that are left.
-async fn move_together(kafka: &mut Kafka, moves: &[Placed], report: impl Fn(usize)) -> Result<(), KafkaError> {
-    let mut topics = BTreeMap::<&str, Vec<ReassignablePartition>>::new();
-    for one in moves {
-        let replicas = one.replicas.iter().map(|id| BrokerId(*id)).collect();
-        let partition = ReassignablePartition::default().with_partition_index(one.partition);
-        topics.entry(&one.topic).or_default().push(partition.with_replicas(Some(replicas)));
-    }
-    let topics = topics
-        .into_iter()
-        .map(|(topic, partitions)| ReassignableTopic::default().with_name(name(topic)).with_partitions(partitions));
-    let request = AlterPartitionReassignmentsRequest::default().with_timeout_ms(TIMEOUT_MS);
-    let request = request.with_topics(topics.collect());
-    let answer = kafka.ask(ALTER_PARTITION_REASSIGNMENTS, &request).await?;
-    check(answer.error_code, answer.error_message.as_ref())?;
-    for partition in answer.responses.iter().flat_map(|topic| &topic.partitions) {
-        check(partition.error_code, partition.error_message.as_ref())?;
-    }
-    loop {
-        let moving = moving(kafka).await?;
-        let left = moves.iter().filter(|one| moving.contains(&(one.topic.clone(), one.partition))).count();
-        report(left);
-        if left == 0 {
-            break;
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
-    // The preferred leaders may have changed. Partitions that need no election are left out of the response.
-    let elect = ElectLeadersRequest::default().with_topic_partitions(None).with_timeout_ms(TIMEOUT_MS);
-    let elected = kafka.ask(ELECT_LEADERS, &elect).await?;
-    check(elected.error_code, None)
 }
 
 /// Returns the partitions that are moving.

@@ -23,11 +23,13 @@ const fn key(
     Key { name, kind, default, rule, importance, effect, dynamic, doc, synonyms: &[] }
 }
 
-/// Kafka's dynamic configs without a static one. DescribeConfigs returns those that are set.
+/// Kafka's dynamic configs without a static one, and those that only Millrace has. DescribeConfigs returns those that are set.
 #[rustfmt::skip]
 pub(super) static DYNAMIC_ONLY: &[Key] = &[
+    key("auto.replica.rebalance.enable", Bool, Some("true"), Any, High, Acts, true, "Whether the controller spreads replicas and leaders when a broker joins or is unregistered."),
     key("follower.replication.throttled.rate", Long, None, AtLeast(0), Medium, Acts, true, "The most bytes per second that the broker copies for replicas that are listed in follower.replication.throttled.replicas and not in sync."),
     key("leader.replication.throttled.rate", Long, None, AtLeast(0), Medium, Acts, true, "The most bytes per second that the broker sends to followers that are not in sync, from replicas that are listed in leader.replication.throttled.replicas."),
+    key("reassignment.throttled.rate", Long, Some("104857600"), AtLeast(1), Medium, Acts, true, "The most bytes per second that the broker copies for replicas that move to it, unless follower.replication.throttled.rate applies to them."),
     key("replica.alter.log.dirs.io.max.bytes.per.second", Long, None, AtLeast(0), Medium, Ignored, true, ""),
 ];
 

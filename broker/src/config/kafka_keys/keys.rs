@@ -62,6 +62,11 @@ impl BrokerKeys {
         layers.into_iter().find_map(|layer| layer.get(name)).map(String::as_str)
     }
 
+    /// Returns `auto.replica.rebalance.enable`.
+    pub fn spreads_replicas(&self) -> bool {
+        matches!(self.required("auto.replica.rebalance.enable"), Ok(Value::Bool(true)))
+    }
+
     /// Returns the layers in the order of precedence.
     pub(super) fn layers(&self) -> [(Source, &BTreeMap<String, String>); 3] {
         [

@@ -1,0 +1,183 @@
+//! Turns a goal for the replicas, such as an empty broker, into the next commands.
+//!
+//! A plan depends only on the image. The caller proposes its commands and plans again until nothing is left, so an administrator and the controller
+//! can work at the same time, and either can be interrupted.
+
+use crate::spread::{Layout, Placed};
+use crate::{ApplyError, Command, ElectionKind, Image, MetadataVersion, Move, Reassignment};
+use millrace_model::{NodeId, PartitionId};
+use serde::{Deserialize, Serialize};
+
+/// The most leaders that are elected at a time, so that clients do not have to find all leaders anew at once. Kafka has the same limit.
+const MAX_ELECTIONS: usize = 1000;
+
+/// Where the replicas should be.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Goal {
+    /// Replicas on unregistered brokers are replaced, and the running brokers have equal shares of replicas and leaders.
+    Rebalance {
+        /// Whether pinned partitions may move from now on.
+        unpin: bool,
+    },
+    /// The same on behalf of the controller. It does not balance while a broker is down, because that one would be left out.
+    Spread,
+    /// The broker has no replicas, and gets none.
+    Drain(NodeId),
+    /// A drained broker has its share again.
+    Undrain(NodeId),
+    /// All partitions of the topic with this name have this many replicas.
+    Factor(String, usize),
+    /// A partition of the topic with this name has these replicas, the preferred leader first. It is pinned.
+    Replicas(String, PartitionId, Vec<NodeId>),
+}
+
+impl Goal {
+    fn concerns(&self, one: &Placed<'_>) -> bool {
+        match self {
+            Self::Rebalance { .. } | Self::Spread | Self::Undrain(_) => true,
+            Self::Drain(broker) => one.partition.replicas.contains(broker),
+            Self::Factor(topic, _) => one.topic.name == *topic,
+            Self::Replicas(topic, partition, _) => one.topic.name == *topic && one.at.partition == *partition,
+        }
+    }
+}
+
+/// The next step towards a goal. The goal is reached if there are no commands and nothing is moving.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MovePlan {
+    /// The commands to propose, in this order.
+    pub commands: Vec<Command>,
+    /// The moves that they begin.
+    pub moves: Vec<Move>,
+    /// The number of moves under way that the goal waits for.
+    pub moving: usize,
+    /// The number of those that wait for a broker that is down.
+    pub stalled: usize,
+}
+
+impl Image {
+    /// Returns true if a broker has joined or left since the controller last spread the replicas.
+    pub const fn needs_spreading(&self) -> bool {
+        self.spreading_since.is_some()
+    }
+
+    /// Plans the next `batch` of moves, which begins when the one before has ended. With `None`, plans all moves.
+    ///
+    /// # Errors
+    /// Fails if the goal names something that does not exist, or cannot be reached with the running brokers.
+    pub fn plan_moves(&self, goal: &Goal, batch: Option<usize>) -> Result<MovePlan, ApplyError> {
+        self.check_goal(goal)?;
+        let mut plan = MovePlan { commands: self.preparation(goal).into_iter().collect(), ..MovePlan::default() };
+        let image = plan.commands.iter().fold(self.clone(), |image, command| image.apply(self.index, command).0);
+        for one in image.placed().filter(|one| one.partition.is_reassigned() && goal.concerns(one)) {
+            let awaited = if one.partition.adding.is_empty() { &one.partition.replicas } else { &one.partition.adding };
+            plan.moving += 1;
+            plan.stalled += usize::from(!one.has_leader() || !awaited.iter().all(|id| image.is_live(*id)));
+        }
+        if batch.is_some() && plan.moving > plan.stalled {
+            return Ok(plan);
+        }
+        let waits = *goal == Goal::Spread && image.brokers().any(|broker| broker.fenced && !broker.drained);
+        let mut layout = Layout::new(&image, batch.unwrap_or(usize::MAX));
+        image.placed().filter(|one| goal.concerns(one)).try_for_each(|one| image.place_for(goal, one, &mut layout))?;
+        if !waits && matches!(goal, Goal::Rebalance { .. } | Goal::Spread | Goal::Undrain(_)) {
+            layout.balance();
+        }
+        plan.moves = layout.into_moves();
+        if !plan.moves.is_empty() {
+            plan.commands.push(image.move_command(goal, plan.moves.clone()));
+        } else if plan.moving == 0 && !waits {
+            let end =
+                image.spreading_since.filter(|_| *goal == Goal::Spread).map(|since| Command::EndSpreading { since });
+            plan.commands.extend(image.preferred_elections().or(end));
+        }
+        Ok(plan)
+    }
+
+    /// Returns the command that elects the next preferred leaders, if any of them could lead and does not.
+    pub fn preferred_elections(&self) -> Option<Command> {
+        let partitions: Vec<_> = self.without_preferred_leader().take(MAX_ELECTIONS).collect();
+        (!partitions.is_empty())
+            .then_some(Command::ElectLeaders { partitions: Some(partitions), kind: ElectionKind::Preferred })
+    }
+
+    fn check_goal(&self, goal: &Goal) -> Result<(), ApplyError> {
+        let exists = self.placed().any(|one| goal.concerns(&one));
+        let refuse = |reason| Err(ApplyError::Request { reason });
+        match goal {
+            Goal::Drain(_) if exists => Ok(()),
+            Goal::Drain(id) | Goal::Undrain(id) => {
+                self.broker(*id).map(drop).ok_or(ApplyError::UnknownBroker { id: *id })
+            }
+            Goal::Factor(_, 0) => refuse("a partition needs at least one replica".to_owned()),
+            Goal::Factor(topic, _) if !exists => {
+                refuse(format!("there is no topic {topic:.250} with partitions of its own"))
+            }
+            Goal::Replicas(topic, partition, _) if !exists => {
+                refuse(format!("there is no partition {topic:.250}/{partition}"))
+            }
+            Goal::Replicas(.., replicas) => self.check_replicas(replicas),
+            Goal::Factor(..) | Goal::Rebalance { .. } | Goal::Spread => Ok(()),
+        }
+    }
+
+    /// Returns the command that must precede the moves, unless it is in force.
+    fn preparation(&self, goal: &Goal) -> Option<Command> {
+        let set = |id, drained| (self.broker(id)?.drained != drained).then_some(Command::SetDrained { id, drained });
+        match goal {
+            _ if self.version < MetadataVersion::V2 => None,
+            Goal::Drain(id) => set(*id, true),
+            Goal::Undrain(id) => set(*id, false),
+            Goal::Rebalance { unpin: true } if self.placed().any(|one| one.is_pinned()) => {
+                Some(Command::UnpinPartitions)
+            }
+            // A partition that has these replicas already does not move, and is pinned all the same.
+            Goal::Replicas(.., replicas) => {
+                let one = self.placed().find(|one| goal.concerns(one))?;
+                let stay = Move { at: one.at, before: one.partition.target(), after: replicas.clone() };
+                (stay.before == stay.after && !one.is_pinned()).then(|| self.move_command(goal, vec![stay]))
+            }
+            _ => None,
+        }
+    }
+
+    /// Chooses the moves that the goal demands of one partition.
+    fn place_for(&self, goal: &Goal, one: Placed<'_>, layout: &mut Layout<'_>) -> Result<(), ApplyError> {
+        let target = one.partition.target();
+        let refuse = |reason: &str| {
+            Err(ApplyError::Request { reason: format!("{}/{} {reason}", one.topic.name, one.at.partition) })
+        };
+        let has_brokers = match goal {
+            Goal::Rebalance { .. } | Goal::Spread | Goal::Undrain(_) => {
+                let must_leave = |id: &NodeId| self.broker(*id).is_none_or(|it| it.drained && !one.is_pinned());
+                for from in target.into_iter().filter(|id| one.has_leader() && must_leave(id)) {
+                    // Without another broker, the replica is replaced when one joins.
+                    layout.replace(one, from);
+                }
+                true
+            }
+            Goal::Replicas(.., replicas) => {
+                layout.set(one, replicas.clone());
+                true
+            }
+            _ if !one.has_leader() => return refuse("has no leader to copy from; start one of its in-sync replicas"),
+            Goal::Drain(from) => !target.contains(from) || layout.replace(one, *from),
+            Goal::Factor(_, factor) => layout.resize(one, *factor),
+        };
+        if has_brokers {
+            Ok(())
+        } else {
+            refuse("needs more running brokers that are not drained; start one, or choose a lower replication factor")
+        }
+    }
+
+    fn move_command(&self, goal: &Goal, moves: Vec<Move>) -> Command {
+        if self.version >= MetadataVersion::V2 && !matches!(goal, Goal::Replicas(..)) {
+            return Command::MoveReplicas { moves };
+        }
+        let reassign = |it: Move| Reassignment { at: it.at, replicas: Some(it.after), keeps_factor: false };
+        // Within `All`, the error of a partition fails the command.
+        Command::All(vec![Command::ReassignPartitions { partitions: moves.into_iter().map(reassign).collect() }])
+    }
+}

@@ -1,0 +1,141 @@
+//! Drains, changes of the replication factor, and the spreading of replicas.
+
+use super::*;
+use millrace_model::PartitionId;
+use proptest::prelude::*;
+
+/// Returns a cluster at the newest version with a broker in each of these racks, and a topic that the controller has placed.
+fn cluster(racks: &[u8], partitions: i32, factor: i16) -> Cluster {
+    let mut cluster = Cluster { image: Image::default() };
+    cluster.run(Command::Upgrade(MetadataVersion::NEWEST));
+    (1..).zip(racks).for_each(|(id, rack)| cluster.join(id, *rack));
+    cluster.create(1, partitions, factor);
+    cluster
+}
+
+impl Cluster {
+    fn join(&mut self, id: i32, rack: u8) {
+        self.run(Command::RegisterBroker(BrokerRegistration { rack: Some(rack.to_string()), ..registration(id) }));
+    }
+
+    fn create(&mut self, number: u128, partitions: i32, factor: i16) {
+        let (id, placement) =
+            (TopicId::new(Uuid::from_u128(number)), Placement::Spread { partitions, factor, seed: 0 });
+        let topic = NewTopic { id, name: format!("t{number}"), placement, ..new_topic(&[], BTreeMap::new()) };
+        self.run(Command::CreateTopics { topics: vec![topic] });
+    }
+
+    /// Takes steps of three moves until nothing is left. New replicas catch up after each step.
+    fn reach(&mut self, goal: &Goal) {
+        for _ in 0..200 {
+            let plan = self.image.plan_moves(goal, Some(3)).unwrap();
+            assert!(plan.moves.len() <= 3);
+            if plan.commands.is_empty() {
+                return;
+            }
+            plan.commands.into_iter().for_each(|command| drop(self.run(command)));
+            for Move { at, .. } in plan.moves {
+                let Partition { leader, leader_epoch, partition_epoch, isr, adding, .. } =
+                    self.image.partition(at).unwrap().1.clone();
+                let change = AlterPartition { at, leader_epoch, partition_epoch, isr: [isr, adding].concat() };
+                self.alter(self.epoch(leader.get()), change).unwrap();
+            }
+        }
+        panic!("{goal:?} is never reached");
+    }
+
+    /// Returns the numbers of replicas and of leaders that a broker has of a topic.
+    fn share(&self, topic: &str, broker: i32) -> (usize, usize) {
+        let (all, id) = (self.image.topic(topic).unwrap().partitions.iter(), NodeId::new(broker));
+        (all.clone().filter(|it| it.replicas.contains(&id)).count(), all.filter(|it| it.leader == id).count())
+    }
+}
+
+#[test]
+fn a_new_broker_gets_its_share_of_each_topic_when_no_broker_is_down() {
+    let mut cluster = cluster(&[0; 3], 12, 3);
+    cluster.create(2, 12, 1);
+    cluster.fence(&[2]);
+    assert!(!cluster.image.needs_spreading());
+    cluster.join(4, 0);
+    cluster.reach(&Goal::Spread);
+    assert_eq!(cluster.share("t1", 4), (0, 0));
+    cluster.unfence(2);
+    cluster.reach(&Goal::Spread);
+    assert_eq!((cluster.share("t1", 4).0, cluster.share("t2", 4)), (9, (3, 3)));
+    assert!(cluster.share("t1", 4).1 >= 3 && !cluster.image.needs_spreading());
+}
+
+#[test]
+fn a_drained_broker_stays_empty_until_the_drain_is_undone() {
+    let mut cluster = cluster(&[0; 3], 12, 2);
+    cluster.reach(&Goal::Drain(NodeId::new(3)));
+    assert!(cluster.image.plan_moves(&Goal::Drain(NodeId::new(2)), None).is_err(), "one broker would remain");
+    cluster.join(3, 0);
+    cluster.join(4, 0);
+    cluster.create(2, 12, 2);
+    cluster.reach(&Goal::Spread);
+    assert_eq!([cluster.share("t1", 3), cluster.share("t2", 3)], [(0, 0); 2]);
+    cluster.reach(&Goal::Undrain(NodeId::new(3)));
+    assert_eq!(cluster.share("t1", 3).0, 6);
+}
+
+#[test]
+fn replicas_that_a_person_chose_stay_even_against_an_earlier_plan() {
+    let mut cluster = cluster(&[0; 2], 6, 1);
+    cluster.join(3, 0);
+    let earlier = cluster.image.plan_moves(&Goal::Spread, None).unwrap();
+    cluster.reach(&Goal::Replicas("t1".into(), PartitionId::new(0), cluster.partition(0).target()));
+    assert_eq!(cluster.image.topic("t1").unwrap().pinned.len(), 1, "also without a move");
+    for index in 0..6 {
+        cluster.reach(&Goal::Replicas("t1".into(), PartitionId::new(index), nodes(&[1, 2])));
+    }
+    earlier.commands.into_iter().for_each(|command| drop(cluster.run(command)));
+    let assigned = NewTopic { id: TopicId::new(Uuid::from_u128(2)), ..new_topic(&[&[1], &[1], &[1]], BTreeMap::new()) };
+    cluster.run(Command::CreateTopics { topics: vec![assigned] });
+    cluster.reach(&Goal::Spread);
+    assert_eq!([cluster.share("t1", 1), cluster.share("t1", 3), cluster.share("orders", 1)], [(6, 6), (0, 0), (3, 3)]);
+    cluster.reach(&Goal::Rebalance { unpin: true });
+    assert_eq!(cluster.share("t1", 3).0 + cluster.share("orders", 3).0, 5);
+}
+
+#[test]
+fn replicas_of_unregistered_brokers_are_replaced_as_brokers_join() {
+    let mut cluster = cluster(&[0; 3], 6, 3);
+    nodes(&[2, 3]).into_iter().for_each(|id| drop(cluster.run(Command::UnregisterBroker { id })));
+    for id in [4, 5] {
+        cluster.join(id, 0);
+        cluster.reach(&Goal::Spread);
+        assert_eq!(cluster.share("t1", id).0, 6);
+    }
+    assert_eq!([1, 2, 3].map(|id| cluster.share("t1", id)), [(6, 2), (0, 0), (0, 0)]);
+}
+
+#[test]
+fn a_cluster_at_the_first_version_is_drained_with_the_old_commands_and_its_upgrade_moves_nothing() {
+    let mut cluster = Cluster::new(2, &[&[1], &[2], &[2]], BTreeMap::new());
+    cluster.reach(&Goal::Drain(NodeId::new(2)));
+    cluster.register(3);
+    assert!(!cluster.image.needs_spreading() && cluster.image.topic("orders").unwrap().pinned.is_empty());
+    cluster.run(Command::Upgrade(MetadataVersion::V2));
+    cluster.reach(&Goal::Spread);
+    assert_eq!(cluster.share("orders", 1), (3, 3));
+}
+
+proptest! {
+    #[test]
+    fn goals_are_reached_with_the_right_number_of_replicas_in_as_many_racks(
+        racks in prop::collection::vec(0_u8..3, 3..7), partitions in 1..20, before in 1_i16..4, after in 1_usize..4, rack in 0_u8..3,
+    ) {
+        let mut cluster = cluster(&racks, partitions, before);
+        cluster.reach(&Goal::Factor("t1".into(), after));
+        cluster.join(9, rack);
+        cluster.reach(&Goal::Spread);
+        let all = racks.iter().collect::<std::collections::BTreeSet<_>>().len();
+        for partition in &cluster.image.topic("t1").unwrap().partitions {
+            let used = partition.replicas.iter().map(|id| cluster.image.broker(*id).unwrap().rack());
+            prop_assert_eq!((partition.replicas.len(), partition.isr.len()), (after, after));
+            prop_assert!(used.collect::<std::collections::BTreeSet<_>>().len() >= after.min(all));
+        }
+    }
+}

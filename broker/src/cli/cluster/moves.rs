@@ -1,0 +1,130 @@
+//! `millrace cluster drain`, `rebalance` and `reassign`. The broker plans the moves; these commands show them and wait for them.
+
+use super::{PAUSE, joined};
+use crate::cli::arguments::Connection;
+use crate::cli::client::Client;
+use crate::cli::error::CliError;
+use crate::cli::output::{Output, Paint};
+use crate::cli::remote::progress;
+use crate::http::{MoveInfo, MovesAnswer, MovesRequest};
+use clap::Args;
+use millrace_metadata::Goal;
+use millrace_model::{NodeId, PartitionId};
+
+/// The options of all commands that move partitions.
+#[derive(Clone, Debug, Args)]
+pub struct MoveOptions {
+    /// Show what would move, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// How to reach the cluster.
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
+/// `millrace cluster drain`
+#[derive(Clone, Debug, Args)]
+pub struct DrainOptions {
+    /// The id of the broker
+    node: i32,
+    /// Give a drained broker its share of the partitions again
+    #[arg(long)]
+    undo: bool,
+    /// How partitions move.
+    #[command(flatten)]
+    pub moves: MoveOptions,
+}
+
+/// `millrace cluster rebalance`
+#[derive(Clone, Debug, Args)]
+pub struct RebalanceOptions {
+    /// Also move partitions whose replicas were chosen by hand, now and later
+    #[arg(long)]
+    unpin: bool,
+    /// How partitions move.
+    #[command(flatten)]
+    pub moves: MoveOptions,
+}
+
+/// `millrace cluster reassign`
+#[derive(Clone, Debug, Args)]
+pub struct ReassignOptions {
+    /// The topic
+    topic: String,
+    /// The new number of replicas of each partition
+    #[arg(long, value_name = "N", required_unless_present = "partition", conflicts_with_all = ["partition", "replicas"])]
+    replication_factor: Option<usize>,
+    /// The partition that gets --replicas
+    #[arg(long, value_name = "N", requires = "replicas")]
+    partition: Option<i32>,
+    /// The ids of its brokers, with commas, the preferred leader first
+    #[arg(long, value_name = "IDS", value_delimiter = ',')]
+    replicas: Vec<i32>,
+    /// How partitions move.
+    #[command(flatten)]
+    pub moves: MoveOptions,
+}
+
+pub(super) fn drain(options: &DrainOptions, output: &mut Output) -> Result<(), CliError> {
+    let node = NodeId::new(options.node);
+    pursue(if options.undo { Goal::Undrain(node) } else { Goal::Drain(node) }, &options.moves, output)
+}
+
+pub(super) fn rebalance(options: &RebalanceOptions, output: &mut Output) -> Result<(), CliError> {
+    pursue(Goal::Rebalance { unpin: options.unpin }, &options.moves, output)
+}
+
+pub(super) fn reassign(options: &ReassignOptions, output: &mut Output) -> Result<(), CliError> {
+    let (topic, replicas) = (options.topic.clone(), options.replicas.iter().copied().map(NodeId::new).collect());
+    let goal = match options.partition {
+        Some(partition) => Goal::Replicas(topic, PartitionId::new(partition), replicas),
+        None => Goal::Factor(topic, options.replication_factor.unwrap_or(0)),
+    };
+    pursue(goal, &options.moves, output)
+}
+
+/// Prints the moves, and carries them out unless this is a dry run. Returns when they have ended.
+fn pursue(goal: Goal, options: &MoveOptions, output: &mut Output) -> Result<(), CliError> {
+    let client = Client::new(&options.connection)?;
+    let plan: MovesAnswer = client.post("/v1/moves", &MovesRequest { goal: goal.clone(), dry_run: true })?;
+    if plan.pinned > 0 && matches!(goal, Goal::Rebalance { unpin: false } | Goal::Undrain(_)) {
+        output.note(format!(
+            "{} partitions are pinned; `millrace cluster rebalance --unpin` lets them move",
+            plan.pinned
+        ));
+    }
+    if !options.connection.json && !plan.moves.is_empty() {
+        let row = |it: &MoveInfo| vec![format!("{}/{}", it.topic, it.partition), joined(&it.before), joined(&it.after)];
+        output.table(&["partition", "replicas", "new replicas"], plan.moves.iter().map(row));
+        output.line("");
+    }
+    let moves = if options.dry_run { plan.moves } else { carry_out(&client, goal, plan.moves.len())? };
+    if options.connection.json {
+        return output.json(&serde_json::json!({"dry_run": options.dry_run, "moves": moves}));
+    }
+    output.line(match moves.len() {
+        0 => "nothing left to move".to_owned(),
+        count if options.dry_run => {
+            format!("{count} partitions would move; move them by the same command without --dry-run")
+        }
+        count => format!("{}: {count} moves", output.paint(Paint::Green, "done")),
+    });
+    Ok(())
+}
+
+/// Takes steps until the goal is reached. Returns the moves that they began.
+fn carry_out(client: &Client, goal: Goal, planned: usize) -> Result<Vec<MoveInfo>, CliError> {
+    let (request, working, mut begun) = (MovesRequest { goal, dry_run: false }, progress(String::new()), Vec::new());
+    loop {
+        let MovesAnswer { moves, moving, stalled, done, .. } = client.post("/v1/moves", &request)?;
+        if done {
+            working.finish_and_clear();
+            return Ok(begun);
+        }
+        let moved = begun.len().saturating_sub(moving).min(planned);
+        let stalled = if stalled > 0 { format!("; {stalled} wait for a broker that is down") } else { String::new() };
+        working.set_message(format!("moved {moved} of {planned} partitions{stalled}"));
+        begun.extend(moves);
+        std::thread::sleep(PAUSE);
+    }
+}

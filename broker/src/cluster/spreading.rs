@@ -1,0 +1,41 @@
+//! The controller spreads replicas and leaders after a broker has joined, or was unregistered while it had replicas.
+//!
+//! The image says that this is due, so the next controller continues the work.
+
+use super::handle::ClusterHandle;
+use crate::config::kafka_keys::BrokerKeys;
+use millrace_metadata::Goal;
+use millrace_model::Offload;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The partitions that move at the same time.
+const BATCH: usize = 50;
+/// The time between two plans.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Runs until the node shuts down. `keys` are the configs in the node's file.
+pub async fn spread_replicas(cluster: ClusterHandle, keys: BrokerKeys, offload: Arc<dyn Offload>) {
+    let mut images = cluster.watch();
+    // The last image for which there was nothing to do. The election of a controller also makes a new image.
+    let mut idle = 0;
+    while images.wait_for(|image| image.needs_spreading() && image.index() > idle).await.is_ok() {
+        tokio::time::sleep(PAUSE).await;
+        let image = cluster.image();
+        idle = image.index();
+        let keys = keys.with_dynamic(image.cluster_config(), image.broker_config(cluster.node_id()));
+        if !cluster.is_controller() || !image.needs_spreading() || !keys.spreads_replicas() {
+            continue;
+        }
+        let Some(Ok(plan)) = offload.call(move || image.plan_moves(&Goal::Spread, Some(BATCH))).await else { continue };
+        if !plan.moves.is_empty() {
+            tracing::info!(partitions = plan.moves.len(), "moving replicas, because a broker has joined or left");
+        }
+        for command in plan.commands {
+            if let Err(error) = cluster.propose(command).await {
+                tracing::warn!(%error, "the replicas were not spread; trying again");
+                idle = 0;
+            }
+        }
+    }
+}
