@@ -166,6 +166,8 @@ impl Quorum {
         }
         if known.is_none() {
             self.add_learner(from, heartbeat.member);
+        } else {
+            self.update_address(from, &heartbeat.member.addr);
         }
         if self.has_authority() { HeartbeatResponse::Controller } else { HeartbeatResponse::NotController(None) }
     }

@@ -59,6 +59,8 @@ struct Machine {
     node: i32,
     seeds: Vec<String>,
     directory: u128,
+    address: String,
+    only_controller: bool,
     disk: SimDisk,
     seed: u64,
 }
@@ -75,7 +77,16 @@ impl Machine {
         disk.create_dir_all(Path::new("/data")).unwrap();
         disk.sync_dir(Path::new("/")).unwrap();
         let seeds = seeds.iter().map(|seed| address(*seed)).collect();
-        Self { network: network.clone(), node, seeds, directory: u128::from(node.unsigned_abs()), disk, seed }
+        Self {
+            network: network.clone(),
+            node,
+            address: address(node),
+            only_controller: false,
+            seeds,
+            directory: u128::from(node.unsigned_abs()),
+            disk,
+            seed,
+        }
     }
 
     async fn start(&self) -> Result<Running, ClusterError> {
@@ -86,7 +97,7 @@ impl Machine {
 
     /// Starts the node. Its broker is fenced.
     async fn register(&self) -> Result<Running, ClusterError> {
-        let (id, address) = (NodeId::new(self.node), address(self.node));
+        let (id, address) = (NodeId::new(self.node), self.address.clone());
         let requests = NodeRequests::new(id);
         let server = tokio::spawn(serve(self.network.listen(&address), requests.clone()));
         let directory = Uuid::from_u128(self.directory);
@@ -109,12 +120,12 @@ impl Machine {
             requests,
             session_timeout: SESSION,
             balance_interval: Some(BALANCE),
-            only_controller: false,
+            only_controller: self.only_controller,
             max_version: millrace_metadata::MetadataVersion::NEWEST,
             progress: StartProgress::default(),
         };
         let options = ClusterOptions {
-            broker: Some(broker),
+            broker: (!self.only_controller).then_some(broker),
             others: Some(others),
             snapshot_every: 50,
             ..ClusterOptions::new(id, "/data/cluster".into())

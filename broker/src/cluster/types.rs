@@ -52,8 +52,8 @@ pub(super) type Outcome = Vec<Result<Response, ApplyError>>;
 /// A member of the Raft group, as the membership in the log describes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Member {
-    /// The address for the other nodes when it became a member; empty for the only node of a cluster without a `[cluster]` table. The current
-    /// address is in its broker registration.
+    /// The address for the other nodes; empty for the only node of a cluster without a `[cluster]` table. The current address of a broker
+    /// is in its registration.
     pub(super) addr: String,
     /// The id of its data directory. A node with the same node id and another directory is not this member.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -13,6 +13,7 @@ use millrace_model::NodeId;
 use openraft::ChangeMembers;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
 use uuid::Uuid;
@@ -151,6 +152,22 @@ impl Quorum {
             return Err(VoterError::NoMajority { running, all: voters.len() });
         }
         Ok(id)
+    }
+
+    /// Records the new address of a member, for which Kafka's controllers send UpdateRaftVoter. A node that is only a controller has no registration
+    /// that would tell it. If this fails, the next heartbeat tries again.
+    pub(super) fn update_address(self: &Arc<Self>, node: NodeId, address: &str) {
+        let Ok(id) = u64::try_from(node.get()) else { return };
+        let known = self.metrics.borrow().membership_config.membership().get_node(&id).cloned();
+        let Some(known) = known.filter(|known| known.only_controller && known.addr != address) else { return };
+        let (quorum, member) = (Arc::clone(self), Member { addr: address.to_owned(), ..known });
+        tokio::spawn(async move {
+            let Ok(_turn) = quorum.membership.try_lock() else { return };
+            tracing::info!(%node, address = member.addr, "a node has a new address");
+            if let Err(error) = quorum.change_members(ChangeMembers::SetNodes([(id, member)].into())).await {
+                tracing::warn!(%node, %error, "the new address was not stored; trying again");
+            }
+        });
     }
 
     /// Ends a change of the voters that a former controller began.

@@ -93,3 +93,18 @@ async fn survivors_take_the_metadata_of_the_recovered_node_and_lost_nodes_cannot
         assert_eq!((image.brokers().len(), node.cluster.voters()), (2, vec![NodeId::new(1)]));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_is_no_broker_returns_at_another_address() {
+    let network = MemoryNetwork::default();
+    let mut machines = [1, 2, 3].map(|node| Machine::new(&network, node, &[1, 2, 3], seed()));
+    machines[2].only_controller = true;
+    let mut nodes: Vec<_> =
+        join_all(machines.iter().map(Machine::start)).await.into_iter().map(Result::unwrap).collect();
+    machines[2].kill(nodes.pop().unwrap()).await;
+    wait_for_controller(&nodes).await;
+    nodes[0].cluster.propose(topic("meanwhile")).await.unwrap();
+    machines[2].address = address(33);
+    let moved = tokio::time::timeout(SESSION, machines[2].start()).await.unwrap().unwrap();
+    eventually("it gets the metadata", || moved.cluster.image().topic("meanwhile").is_some()).await;
+}
