@@ -23,7 +23,7 @@ use millrace_tests::broker::{Options, skipped_on_kafka};
 use millrace_tests::client::{Client, Commands as _, Library, acks, seen};
 use millrace_tests::cluster::{BOTH, Cluster, Layout};
 use millrace_tests::librdkafka::config;
-use millrace_tests::load::{Account, Ledger, Load, scan};
+use millrace_tests::load::{Account, Ledger, scan};
 use millrace_tests::network::Network;
 use millrace_tests::patience::{self, Closing};
 use millrace_tests::record::Record;
@@ -39,14 +39,16 @@ use serde_json::{Value, json};
 use super::streams::{self, Counting, FLIGHTS};
 use super::verifiable::{self, Verifiable};
 
-const PARTITIONS: i32 = 6;
-const INPUT: &str = "input";
+pub const PARTITIONS: i32 = 6;
+pub const INPUT: &str = "input";
 /// The time for the jobs to catch up after the last fault.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// The protocols of the groups, which are also the names of the jobs.
 const JOBS: [&str; 2] = ["classic", "consumer"];
 /// The libraries of the members. librdkafka can wait forever for a group coordinator that was killed (issues 5456 and 5511).
 const LIBRARIES: [Library; 2] = [Library::Java, Library::Go];
+/// How franz-go and the Java client report that a transaction must be repeated because the group has rebalanced.
+const REBALANCED: [&str; 2] = ["the session aborted", "consumer group metadata mismatch"];
 
 /// A member of a group that copies records in transactions.
 struct Copier {
@@ -57,9 +59,10 @@ struct Copier {
 }
 
 impl Copier {
-    /// Copies records until `stop` is set. After an error, a new member and a new producer continue.
-    fn run(mut self, stop: &AtomicBool) {
-        let (began, mut errors) = (Instant::now(), 0);
+    /// Copies records until `stop` is set. After an error, a new member and a new producer continue. Returns the number of errors
+    /// other than [`REBALANCED`].
+    fn run(mut self, stop: &AtomicBool) -> u32 {
+        let (began, mut errors, mut failures) = (Instant::now(), 0, 0);
         while !stop.load(Ordering::Relaxed) {
             let member = format!("{}-{errors}", self.id);
             let join = json!({
@@ -70,12 +73,14 @@ impl Copier {
             if let Err(error) = self.copy(&member, stop) {
                 eprintln!("faults: {:.1?}: {member}: {error}", began.elapsed());
                 errors += 1;
+                failures += u32::from(!REBALANCED.iter().any(|text| error.contains(text)));
             }
             // The next producer aborts what this one has left.
             drop(self.client.call(&json!({"op": "close", "producer": self.id})));
             drop(self.client.call(&json!({"op": "leave", "member": member})));
         }
         eprintln!("faults: {} committed {} transactions, {errors} errors", self.id, self.transactions);
+        failures
     }
 
     fn copy(&mut self, member: &str, stop: &AtomicBool) -> Result<(), String> {
@@ -195,6 +200,84 @@ fn follow(bootstrap: &str, topic: &str, read: &AtomicU64, stop: &AtomicBool) -> 
     ledger
 }
 
+/// Idempotent producers, the jobs that copy their records, and consumers of the copies.
+pub struct Workload {
+    dir: tempfile::TempDir,
+    producers: Vec<(&'static str, Box<dyn Client>)>,
+    copiers: Vec<JoinHandle<u32>>,
+    followers: Vec<(&'static str, Follower)>,
+    stop: Arc<AtomicBool>,
+}
+
+impl Workload {
+    /// Starts the clients. Each producer has a name, a library, the bytes of a record and the records per second.
+    pub fn start(cluster: &Cluster, producers: &[(&'static str, Library, u32, u32)]) -> Self {
+        let bootstrap = cluster.bootstrap();
+        let mut admin = session::open(Library::Librdkafka, &bootstrap).expect("always there");
+        for topic in [INPUT, JOBS[0], JOBS[1]] {
+            admin.must(json!({"op": "create", "topic": topic, "partitions": PARTITIONS}));
+        }
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let producers = producers.iter().filter_map(|(producer, library, bytes, rate)| {
+            let mut client = session::open(*library, &bootstrap)?;
+            client.must(json!({
+                "op": "load", "topic": INPUT, "partitions": PARTITIONS, "producer": producer, "bytes": bytes,
+                "rate": rate, "codec": "none", "timeout_ms": 600_000, "path": dir.path().join(producer),
+            }));
+            Some((*producer, client))
+        });
+        let producers = producers.collect();
+        let stop = Arc::new(AtomicBool::new(false));
+        let (mut copiers, mut followers) = (Vec::new(), Vec::new());
+        for protocol in JOBS {
+            followers.push((protocol, Follower::start(&bootstrap, protocol)));
+            for library in LIBRARIES {
+                let Some(mut client) = session::open(library, &bootstrap) else { continue };
+                // This also waits until the driver has started.
+                client.await_topic(INPUT, PARTITIONS);
+                let id = format!("{protocol}-{}", library.name());
+                let (copier, stop) = (Copier { client, protocol, id, transactions: 0 }, Arc::clone(&stop));
+                copiers.push(std::thread::spawn(move || copier.run(&stop)));
+            }
+        }
+        Self { dir, producers, copiers, followers, stop }
+    }
+
+    /// Returns the number of records that the slower job has copied.
+    pub fn copied(&self) -> u64 {
+        self.followers.iter().map(|(_, follower)| follower.read.load(Ordering::Relaxed)).min().unwrap_or(0)
+    }
+
+    /// Stops the producers, and checks that they had no error and that each job has copied every record once. Returns the number of records, and
+    /// that of the transactions that failed for another reason than a rebalance.
+    pub fn finish(self, cluster: &Cluster) -> (u64, u32) {
+        let (Self { dir, producers, copiers, followers, stop }, bootstrap) = (self, cluster.bootstrap());
+        let accounts = producers.into_iter().map(|(producer, mut client)| {
+            let (done, acks) = (client.must(json!({"op": "stop"})), dir.path().join(producer));
+            assert!(done["failed"].is_null(), "{producer}: {}", done["failed"]);
+            Account { producer: producer.to_owned(), sent: done["sent"].as_u64().expect("a count"), acks }
+        });
+        let accounts: Vec<_> = accounts.collect();
+        let input = Ledger::read(&bootstrap, INPUT, PARTITIONS);
+        let acked: u64 = accounts.iter().map(|account| input.settle(account)).sum();
+        let followed = followers.into_iter().map(|(topic, follower)| (topic, follower.finish(cluster, topic, acked)));
+        let followed: Vec<_> = followed.collect();
+        stop.store(true, Ordering::Relaxed);
+        let errors = copiers.into_iter().map(|copier| copier.join().expect("a copier ends well")).sum();
+        for (topic, on_the_way) in followed {
+            let afterwards = Follower::start(&bootstrap, topic).finish(cluster, topic, acked);
+            for Account { producer, sent, .. } in &accounts {
+                assert_eq!(
+                    (on_the_way.count(producer), afterwards.count(producer)),
+                    (*sent, *sent),
+                    "{topic}: {producer}"
+                );
+            }
+        }
+        (acked, errors)
+    }
+}
+
 /// Harms the cluster until the time is over. Returns how often each kind of fault occurred.
 fn harm(cluster: &mut Cluster, seed: &mut Seed, kinds: &str, seconds: u64) -> BTreeMap<String, u32> {
     let mut kinds: Vec<&str> = kinds.split(',').collect();
@@ -281,50 +364,15 @@ fn exactly_once_jobs_copy_every_record_though_nodes_are_killed_paused_and_cut_of
     if campaign.is_some() {
         cluster.wait(1, "the topic of the file", |response| !response.topics.is_empty());
     }
-    for topic in [INPUT, JOBS[0], JOBS[1], verifiable::TOPIC] {
-        admin.must(json!({"op": "create", "topic": topic, "partitions": PARTITIONS}));
-    }
+    admin.must(json!({"op": "create", "topic": verifiable::TOPIC, "partitions": PARTITIONS}));
     let counting = campaign.and_then(|_| Counting::start(&bootstrap, dir.path(), &mut seed));
     let verifiable = campaign.and_then(|_| Verifiable::start(&bootstrap, dir.path()));
-    let loads = [("small", 50, 150), ("large", 3_000, 20)].map(|(producer, bytes, rate)| {
-        let path = dir.path().join(producer);
-        let command = json!({
-            "topic": INPUT, "partitions": PARTITIONS, "producer": producer, "bytes": bytes, "rate": rate,
-            "timeout_ms": 600_000, "path": path,
-        });
-        (producer, path, Load::start(&bootstrap, &command))
-    });
-    let stop = Arc::new(AtomicBool::new(false));
-    let (mut copiers, mut followers) = (Vec::new(), Vec::new());
-    for protocol in JOBS {
-        followers.push((protocol, Follower::start(&bootstrap, protocol)));
-        for library in LIBRARIES {
-            let Some(client) = session::open(library, &bootstrap) else { continue };
-            let id = format!("{protocol}-{}", library.name());
-            let (copier, stop) = (Copier { client, protocol, id, transactions: 0 }, Arc::clone(&stop));
-            copiers.push(std::thread::spawn(move || copier.run(&stop)));
-        }
-    }
+    let producers = [("small", Library::Librdkafka, 50, 150), ("large", Library::Librdkafka, 3_000, 20)];
+    let work = Workload::start(&cluster, &producers);
 
     let counts = harm(&mut cluster, &mut seed, &kinds, campaign.unwrap_or(25));
     cluster.wait_until_in_sync();
-    let accounts = loads.map(|(producer, acks, load)| {
-        let done = load.stop();
-        assert!(done["failed"].is_null(), "{producer}: {}", done["failed"]);
-        Account { producer: producer.to_owned(), sent: done["sent"].as_u64().expect("a count"), acks }
-    });
-    let input = Ledger::read(&bootstrap, INPUT, PARTITIONS);
-    let acked: u64 = accounts.iter().map(|account| input.settle(account)).sum();
-    let followed = followers.into_iter().map(|(topic, follower)| (topic, follower.finish(&cluster, topic, acked)));
-    let followed: Vec<_> = followed.collect();
-    stop.store(true, Ordering::Relaxed);
-    copiers.into_iter().for_each(|copier| copier.join().expect("a copier ends well"));
-    for (topic, on_the_way) in followed {
-        let afterwards = Follower::start(&bootstrap, topic).finish(&cluster, topic, acked);
-        for Account { producer, sent, .. } in &accounts {
-            assert_eq!((on_the_way.count(producer), afterwards.count(producer)), (*sent, *sent), "{topic}: {producer}");
-        }
-    }
+    let (acked, _) = work.finish(&cluster);
     eprintln!("faults: {acked} records copied by each job through {counts:?}");
     if let Some((counting, verifiable)) = counting.zip(verifiable) {
         let (counted, verified) = (counting.finish(), verifiable.finish());

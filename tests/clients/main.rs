@@ -42,6 +42,7 @@ mod monitoring;
 mod moves;
 mod neighbours;
 mod new_plugin;
+mod operate;
 mod plugin_cost;
 mod plugin_dev;
 mod probe;

@@ -1,0 +1,177 @@
+//! An operator restarts, grows, shrinks and repairs a cluster while the clients of `faults.rs` work. No producer may fail, and a transaction
+//! only because its group has rebalanced.
+//!
+//! `.ci/campaign operate` runs several rounds.
+
+use crate::cluster_admin::{run, tool};
+use crate::faults::{INPUT, PARTITIONS, Workload};
+use millrace_tests::broker::{Options, skipped_on_kafka};
+use millrace_tests::client::Library;
+use millrace_tests::cluster::Cluster;
+use millrace_tests::leash::Leashed;
+use millrace_tests::network::Network;
+use millrace_tests::tools;
+use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+
+fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while !condition() {
+        assert!(Instant::now() < deadline, "not after two minutes: {what}");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
+/// Runs `millrace cluster …` on node 1.
+fn command(cluster: &Cluster, line: &str) -> Value {
+    let line = format!("cluster {line} --json");
+    serde_json::from_str(&run(cluster, 1, &line.split(' ').collect::<Vec<_>>())).expect("JSON")
+}
+
+fn kafka(cluster: &Cluster, class: &str, line: &str) -> String {
+    tool(cluster, class, &line.split(' ').collect::<Vec<_>>()).expect("found before")
+}
+
+/// Waits until the controller has spread the replicas, and checks that all nodes have their shares.
+fn check_spread(cluster: &mut Cluster) {
+    eventually("the replicas are spread", || command(cluster, "metadata")["spreading-since"].is_null());
+    cluster.wait_until_in_sync();
+    let status = command(cluster, "status");
+    let nodes = status["nodes"].as_array().unwrap().iter().filter(|node| node["state"] == "running");
+    let replicas: Vec<_> = nodes.clone().map(|node| node["replicas"].as_u64().unwrap()).collect();
+    assert!(replicas.iter().max().unwrap() - replicas.iter().min().unwrap() <= 1, "{status}");
+    assert!(nodes.clone().all(|node| node["leaders"] != 0), "{status}");
+}
+
+fn restart_all(cluster: &mut Cluster) {
+    for node in cluster.members() {
+        cluster.stop(node);
+        cluster.spawn(node);
+        cluster.wait_until_in_sync();
+    }
+}
+
+fn add_voter(cluster: &mut Cluster) {
+    let node = cluster.add_node();
+    cluster.spawn(node);
+    cluster.wait_for_brokers(node, cluster.members().len());
+    command(cluster, &format!("add-voter {node}"));
+}
+
+fn grow(cluster: &mut Cluster) {
+    (0..2).for_each(|_| add_voter(cluster));
+    check_spread(cluster);
+}
+
+/// Moves every partition of the input twice with Kafka's tool and a throttle.
+fn reassign(cluster: &mut Cluster) {
+    let (ids, file) = (cluster.members(), tempfile::NamedTempFile::new().unwrap());
+    for shift in [0, 2] {
+        let moved = |index: usize| {
+            let replicas: Vec<_> = ids.iter().cycle().skip(index + shift).take(3).collect();
+            json!({"topic": INPUT, "partition": index, "replicas": replicas})
+        };
+        let partitions: Vec<_> = (0..usize::try_from(PARTITIONS).unwrap()).map(moved).collect();
+        std::fs::write(&file, json!({"version": 1, "partitions": partitions}).to_string()).unwrap();
+        let line = format!("--reassignment-json-file {} --execute --throttle 2000000", file.path().display());
+        kafka(cluster, "reassign.ReassignPartitionsCommand", &line);
+        eventually("the partitions have moved", || command(cluster, "status")["moving"] == 0);
+    }
+}
+
+fn change_factor(cluster: &mut Cluster) {
+    for factor in [4, 3] {
+        let moved = command(cluster, &format!("reassign {INPUT} --replication-factor {factor}"));
+        let factors = moved["moves"].as_array().unwrap().iter().map(|it| it["after"].as_array().unwrap().len());
+        assert!(factors.eq((0..PARTITIONS).map(|_| factor)), "{moved}");
+    }
+}
+
+fn shrink(cluster: &mut Cluster) {
+    let leaving = cluster.members()[1..3].to_vec();
+    leaving.iter().for_each(|node| drop(command(cluster, &format!("drain {node}"))));
+    for node in leaving {
+        command(cluster, &format!("remove-voter {node}"));
+        cluster.stop(node);
+        cluster.retire(node);
+        cluster.wait_until_in_sync();
+        command(cluster, &format!("unregister {node}"));
+    }
+    command(cluster, "rebalance --unpin");
+}
+
+/// Replaces a node that has lost its disk.
+fn replace(cluster: &mut Cluster) {
+    let lost = cluster.members()[1];
+    cluster.retire(lost);
+    cluster.wait_for_brokers(1, 2);
+    command(cluster, &format!("remove-voter {lost}"));
+    add_voter(cluster);
+    command(cluster, &format!("drain {lost}"));
+    command(cluster, &format!("unregister {lost}"));
+    check_spread(cluster);
+}
+
+#[test]
+fn clients_see_no_error_while_the_cluster_is_restarted_grown_shrunk_and_repaired() {
+    if skipped_on_kafka("Kafka does not have the millrace commands") || tools::java().is_none() {
+        return;
+    }
+    let rounds = std::env::var("MILLRACE_ROUNDS").map_or(1, |text| text.parse().expect("a number of rounds"));
+    let internal = ["offsets.topic.num.partitions", "transaction.state.log.num.partitions"];
+    let config = internal.map(|key| (key.to_owned(), "6".to_owned())).to_vec();
+    let mut cluster = Cluster::with(&Options { config, ..Options::default() }, Network::Loopback);
+    let producers = [Library::Librdkafka, Library::Java, Library::Go].map(|library| (library.name(), library, 200, 30));
+    let work = Workload::start(&cluster, &producers);
+    eventually("the jobs run", || work.copied() > 0);
+    let steps = [
+        ("rolling restart", restart_all as fn(&mut Cluster)),
+        ("3 to 5 nodes", grow),
+        ("reassignments", reassign),
+        ("replication factor", change_factor),
+        ("5 to 3 nodes", shrink),
+        ("lost disk", replace),
+    ];
+    for (name, step) in (0..rounds).flat_map(|_| steps) {
+        let began = Instant::now();
+        step(&mut cluster);
+        let copied = work.copied();
+        eventually("the jobs continue", || work.copied() > copied);
+        eprintln!("operate: {name}: {:.1?}", began.elapsed());
+    }
+    let (records, errors) = work.finish(&cluster);
+    assert_eq!(errors, 0, "transactions have failed");
+    eprintln!("operate: {records} records copied by each job");
+}
+
+#[test]
+fn kafkas_tools_compare_replicas_and_list_degraded_partitions() {
+    let Some(java) = tools::java().filter(|_| !skipped_on_kafka("a Kafka cluster is started otherwise")) else {
+        return;
+    };
+    let mut cluster = Cluster::start();
+    for (topic, replicas) in [("three", "1,2,3"), ("two", "1,3"), ("one", "3")] {
+        run(&cluster, 1, &["topic", "create", topic]);
+        command(&cluster, &format!("reassign {topic} --partition 0 --replicas {replicas}"));
+        run(&cluster, 1, &["produce", topic, "a record"]);
+    }
+    let report = tempfile::NamedTempFile::new().unwrap();
+    let mut verify = java.tool("org.apache.kafka.tools.ReplicaVerificationTool");
+    verify.args(["--broker-list", &cluster.bootstrap(), "--time", "-2", "--report-interval-ms", "100"]);
+    let verifying = Leashed::spawn(verify.stdout(report.reopen().unwrap()));
+    let has_compared = |line: &str| line.contains("max lag is 0") && line.contains("at offset 1 among 3 partitions");
+    eventually("the replicas are equal", || std::fs::read_to_string(&report).unwrap().lines().any(has_compared));
+    drop(verifying);
+
+    cluster.stop(3);
+    cluster.retire(3);
+    [1, 2].into_iter().for_each(|node| cluster.wait_for_brokers(node, 2));
+    let listed = |filter: &str| {
+        let described = kafka(&cluster, "TopicCommand", &format!("--describe --{filter}-partitions"));
+        ["three", "two", "one"].map(|topic| described.contains(&format!("Topic: {topic}")))
+    };
+    assert_eq!(listed("under-replicated")[..2], [true, true]);
+    assert_eq!(listed("at-min-isr"), [true, false, false]);
+    assert_eq!(listed("under-min-isr"), [false, true, true]);
+    assert_eq!(listed("unavailable"), [false, false, true]);
+}
