@@ -43,6 +43,8 @@ struct Entries {
     /// The lowest sequence of each producer that was refused with a retriable error, and the time of the last refusal.
     postponed: BTreeMap<ProducerId, (ProducerEpoch, i32, Timestamp)>,
     guards: u64,
+    /// The last guard of the former leaderships.
+    former_guards: u64,
 }
 
 /// The open and the verified transactions of a partition, and the producers that have to send a batch again.
@@ -72,7 +74,8 @@ impl Gate {
             }
         }
         // Guards of the last leadership must not be valid in this one.
-        *entries = Entries { open, postponed, guards: entries.guards, ..Entries::default() };
+        *entries =
+            Entries { open, postponed, guards: entries.guards, former_guards: entries.guards, ..Entries::default() };
     }
 
     /// Removes the producers that have been inactive for `after_ms`.
@@ -151,6 +154,11 @@ impl Gate {
         let agreed =
             || entries.asked.get(&id).is_some_and(|(asked, known, _)| *asked == epoch && Some(*known) == guard);
         entries.open.get(&id) == Some(&epoch) || agreed()
+    }
+
+    /// Returns true if a new leadership has begun since the guard was taken.
+    pub(super) fn is_former(&self, guard: Guard) -> bool {
+        guard.0 <= self.entries().former_guards
     }
 
     /// Records that the transaction is open.

@@ -105,6 +105,11 @@ impl PartitionHandle {
         self.0.gate.admission(id, epoch, self.0.options.clock.now())
     }
 
+    /// Returns true if a new leadership has invalidated the guard. The transaction may still be open, so the producer has to try again.
+    pub fn is_former(&self, guard: Guard) -> bool {
+        self.0.gate.is_former(guard)
+    }
+
     /// Invalidates a guard, because the coordinator did not verify the transaction.
     pub fn abandon(&self, id: ProducerId, guard: Guard) {
         self.0.gate.abandon(id, guard);

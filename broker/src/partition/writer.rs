@@ -448,8 +448,14 @@ fn check_transaction(partition: &PartitionState, candidate: &Candidate) -> Resul
         return Ok(());
     }
     let (id, epoch) = (header.producer_id, header.producer_epoch);
+    let is_former = || candidate.condition.guard.is_some_and(|guard| partition.gate.is_former(guard));
     match partition.gate.admits(id, epoch, candidate.condition.guard) {
         true => Ok(()),
+        // The end of a move raises the leader epoch, also if the leader stays. A coordinator would take this error for the end of its own leadership.
+        false if candidate.origin == Origin::Client && is_former() => {
+            partition.gate.expect_again(id, epoch, header.base_sequence, candidate.now);
+            Err(AppendError::NotLeader)
+        }
         false => Err(AppendError::NotInTransaction { id, epoch }),
     }
 }

@@ -444,3 +444,21 @@ async fn a_truncation_does_not_wait_until_the_log_is_clean() {
     assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
     assert!(!round.await.unwrap());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_that_was_verified_before_a_new_epoch_of_the_same_leader_is_sent_again() {
+    let mut cluster = Cluster::new(2, &[]).await;
+    let (id, epoch) = (ProducerId::new(9), ProducerEpoch::new(0));
+    let mut builder = BatchBuilder::new().producer(id, epoch, 0).transactional();
+    builder.append(Timestamp::new(1000), None, Some(b"t"), HeaderSource::None).unwrap();
+    let (batch, leader) = (builder.build().unwrap(), cluster.replica(1).clone());
+    let verified = || {
+        let Admission::Verify(guard) = leader.admission(id, epoch) else { panic!() };
+        AppendCondition { guard: Some(guard), ..AppendCondition::default() }
+    };
+    let before = verified();
+    cluster.elect(1, &[1, 2]);
+    let refused = leader.append_with(batch.clone(), Origin::Client, before).await;
+    assert!(matches!(refused, Err(AppendError::NotLeader)), "{refused:?}");
+    leader.append_with(batch, Origin::Client, verified()).await.unwrap();
+}

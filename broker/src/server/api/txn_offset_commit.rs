@@ -121,8 +121,19 @@ async fn store(asked: &Asked, request: &TxnOffsetCommitRequest, topics: Vec<Comm
                 codes.add(&topic.name, partitions);
             }
         }
-        Err(error) => refuse(codes, group_wire::code(error)),
+        Err(error) => match group_wire::code(error) {
+            ErrorCode::InvalidTxnState if is_former(asked, request, guard).await => {
+                refuse(codes, ErrorCode::CoordinatorLoadInProgress)
+            }
+            code => refuse(codes, code),
+        },
     }
+}
+
+/// Returns true if the group got a new coordinator while the transaction was verified. That can be this node again.
+async fn is_former(asked: &Asked, request: &TxnOffsetCommitRequest, guard: Option<Guard>) -> bool {
+    let partition = asked.context.groups.partition_for(&request.group_id).await.ok();
+    guard.is_some_and(|guard| partition.is_none_or(|partition| partition.is_former(guard)))
 }
 
 /// Makes sure that the offsets partition of the group is part of the transaction. Returns the guard for the append, or none
