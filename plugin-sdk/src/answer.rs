@@ -146,6 +146,23 @@ impl NewRecord {
         self.headers = Some(Vec::new());
         self
     }
+
+    /// Appends the new bytes to `data`, and the eight words that describe the changes to `spans`.
+    pub(crate) fn encode(&self, data: &mut Vec<u8>, spans: &mut Vec<u32>) {
+        let [key, value] = [&self.key, &self.value].map(|field| field.as_ref().map(Option::as_ref));
+        for field in [key, value, self.headers.as_ref().map(Some)] {
+            match field {
+                None => spans.extend([0, AS_IT_WAS]),
+                Some(None) => spans.extend([0, NULL]),
+                Some(Some(bytes)) => {
+                    spans.extend([data.len() as u32, bytes.len() as u32]);
+                    data.extend_from_slice(bytes);
+                }
+            }
+        }
+        let timestamp = self.timestamp.unwrap_or(i64::MIN).cast_unsigned();
+        spans.extend([timestamp as u32, (timestamp >> 32) as u32]);
+    }
 }
 
 /// Appends the length as a zigzag varint (-1 for null), then the bytes.
@@ -271,25 +288,8 @@ impl Changes {
 
     /// Stores the next record with these changes.
     pub fn record(&mut self, record: &NewRecord) {
-        for field in [&record.key, &record.value] {
-            match field {
-                None => self.spans.extend([0, AS_IT_WAS]),
-                Some(None) => self.spans.extend([0, NULL]),
-                Some(Some(bytes)) => self.span(bytes),
-            }
-        }
-        match &record.headers {
-            None => self.spans.extend([0, AS_IT_WAS]),
-            Some(bytes) => self.span(bytes),
-        }
-        let timestamp = record.timestamp.unwrap_or(i64::MIN).cast_unsigned();
-        self.spans.extend([timestamp as u32, (timestamp >> 32) as u32]);
+        record.encode(&mut self.data, &mut self.spans);
         self.verdict(RECORD);
-    }
-
-    fn span(&mut self, bytes: &[u8]) {
-        self.spans.extend([self.data.len() as u32, bytes.len() as u32]);
-        self.data.extend_from_slice(bytes);
     }
 
     #[inline]

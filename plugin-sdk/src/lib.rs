@@ -28,6 +28,30 @@
 //! time, or the whole batch in the `batch` form ([`Batch`], [`Keep`], [`Changes`], [`Routes`]), which saves some nanoseconds
 //! per record.
 //!
+//! # Aggregates and tables
+//!
+//! [`macro@aggregate`] keeps [`State`] and emits any number of records; [`window`] groups records by time. At the stage follow, a plugin
+//! of any kind can [`look_up`] keys in a compacted topic.
+//!
+//! ```
+//! use millrace::testing::{TestBatch, TestRecord};
+//! use millrace::{NewRecord, Record, State};
+//!
+//! /// Emits a record if its value differs from the last one of its key.
+//! #[millrace::aggregate]
+//! fn changes(record: &Record, state: &mut State) -> Option<NewRecord> {
+//!     let (key, value) = (record.key()?, record.value()?);
+//!     let before = state.get(key);
+//!     state.put(key, value);
+//!     (before.as_deref() != Some(value)).then(NewRecord::new)
+//! }
+//!
+//! # fn main() {
+//! let batch = TestBatch::from(["on", "on"].map(|value| TestRecord::new().key("lamp").value(value)));
+//! assert_eq!(batch.aggregate(changes), [Ok(vec![NewRecord::new()]), Ok(vec![])]);
+//! # }
+//! ```
+//!
 //! # Config
 //!
 //! The broker passes the `config` table of the topic file, and serde deserializes it. To validate it further or to
@@ -50,22 +74,29 @@
 
 #[doc(hidden)]
 pub mod __private;
+mod aggregate;
 mod answer;
 #[doc(hidden)]
 #[allow(missing_docs, reason = "generated")]
 pub mod bindings;
 mod host;
+#[cfg(not(target_arch = "wasm32"))]
+mod native_state;
 mod record;
 mod route;
+mod state;
 pub mod testing;
+pub mod window;
 
+pub use aggregate::IntoEmitted;
 pub use answer::{Change, Changes, IntoChange, IntoKeep, Keep, NewRecord};
 pub use host::{Level, log, now, random};
-pub use millrace_macros::{filter, route, transform};
+pub use millrace_macros::{aggregate, filter, route, transform};
 pub use record::{Batch, Header, Headers, Record};
 pub use route::{IntoRoute, Output, Routes};
 pub use serde;
 pub use serde_json;
+pub use state::{State, look_up};
 
 /// The config of a plugin whose function takes none. A topic file that sets a config for it is refused.
 #[derive(Debug, serde::Deserialize)]

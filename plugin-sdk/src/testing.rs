@@ -33,11 +33,30 @@
 //! ```
 
 use crate::answer::{AS_IT_WAS, DROP, KEEP, NULL, REJECT, VALUE, put_bytes};
-use crate::{Batch, Change, Changes, Keep, NewRecord, Output, Record, Routes};
+use crate::{Batch, Change, Changes, IntoEmitted, Keep, NewRecord, Output, Record, Routes, State};
 
 /// Sets the topics in the `outputs` of the attachment. They are those of this thread, so each test has its own.
 pub fn set_outputs(topics: &[&str]) {
     crate::route::set_outputs(topics.iter().map(|topic| (*topic).to_owned()));
+}
+
+/// Sets the keys and values that [`look_up`](crate::look_up) finds on this thread.
+#[cfg(not(target_arch = "wasm32"))]
+pub fn set_table(entries: &[(&str, &str)]) {
+    crate::native_state::TABLE.set(entries.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect());
+}
+
+/// Returns the state of this thread, as [`TestBatch::aggregate`] has left it.
+pub fn state() -> State {
+    let mut state = State::new();
+    state.begin_record(0);
+    state
+}
+
+/// Deletes the state of this thread, and sets its stream time to 0.
+#[cfg(not(target_arch = "wasm32"))]
+pub fn clear_state() {
+    crate::native_state::clear();
 }
 
 /// A record to build a [`TestBatch`] from. It starts with a null key, a null value, no headers and timestamp 0.
@@ -140,6 +159,17 @@ impl TestBatch {
             results[rejection.index as usize] = Err(rejection.reason);
         }
         results
+    }
+
+    /// Calls an aggregate and returns its answer for each record: the emitted records, or the reason why it is rejected. The state is that of
+    /// this thread, so it remains for the next batch of the test.
+    pub fn aggregate<R: IntoEmitted>(
+        &self,
+        mut aggregate: impl FnMut(&Record<'_>, &mut State) -> R,
+    ) -> Vec<Result<Vec<NewRecord>, String>> {
+        let mut state = State::new();
+        let process = |record| crate::aggregate::process(record, &mut state, |record, state| aggregate(&record, state));
+        self.batch().records().map(process).collect()
     }
 
     /// Calls a router of the `batch` form and returns its answer for each record: the outputs, or the reason why it is rejected.

@@ -11,7 +11,7 @@ const BASICS: [&str; 4] = ["types", "logging", "clock", "random"];
 
 #[test]
 fn the_bindings_match_the_plugin_interface() {
-    for world in ["basics", "filter-plugin", "transform-plugin", "router-plugin"] {
+    for world in ["basics", "grants", "filter-plugin", "transform-plugin", "router-plugin", "aggregate-plugin"] {
         let generated = generate(world);
         let path = package().join("src/bindings").join(module(world)).with_extension("rs");
         if env::var_os("UPDATE_BINDINGS").is_some() {
@@ -48,16 +48,17 @@ fn generate(world: &str) -> String {
 }
 
 fn options(world: &str) -> Opts {
-    if world == "basics" {
+    if world == "basics" || world == "grants" {
         return Opts { format: true, ..Opts::default() };
     }
-    let basics = BASICS.map(|interface| {
+    let granted = (world == "aggregate-plugin").then_some("state");
+    let imports = BASICS.into_iter().chain(granted).map(|interface| {
         let path = format!("crate::bindings::{interface}");
         (format!("millrace:plugin/{interface}@0.1.0"), WithOption::Path(path))
     });
     Opts {
         format: true,
-        with: basics.into(),
+        with: imports.collect(),
         // The crate of a plugin calls `export!`, which the attributes of the SDK generate.
         pub_export_macro: true,
         default_bindings_module: Some(format!("::millrace::bindings::{}", module(world))),

@@ -1,4 +1,4 @@
-//! The attributes `#[millrace::filter]`, `#[millrace::transform]` and `#[millrace::route]`, which make a component of a function.
+//! The attributes `#[millrace::filter]`, `#[millrace::transform]`, `#[millrace::route]` and `#[millrace::aggregate]`, which make a component of a function.
 //!
 //! They leave the function unchanged, so that unit tests can call it, and add the exports of the component to the crate.
 
@@ -48,6 +48,15 @@ pub fn route(arguments: TokenStream, item: TokenStream) -> TokenStream {
     expand(&ROUTE, arguments.into(), item.into()).unwrap_or_else(|error| error.to_compile_error()).into()
 }
 
+/// Exports a function as an aggregate: a plugin that keeps state and emits any number of records.
+///
+/// The signature is `fn(&Record, &mut State) -> Vec<NewRecord>` or `fn(&Record, &mut State, &Config) -> Vec<NewRecord>`. It may also return
+/// `NewRecord`, `Option<NewRecord>`, or a `Result` with one of these: an error rejects the record and undoes its changes of the state.
+#[proc_macro_attribute]
+pub fn aggregate(arguments: TokenStream, item: TokenStream) -> TokenStream {
+    expand(&AGGREGATE, arguments.into(), item.into()).unwrap_or_else(|error| error.to_compile_error()).into()
+}
+
 /// The names that a kind of plugin has in `wit/` and in the SDK.
 struct Kind {
     /// The interface and its function.
@@ -58,8 +67,10 @@ struct Kind {
     answer: &'static str,
     /// The SDK's function that calls the plugin for each record.
     call_each: &'static str,
-    /// The SDK's function that calls the plugin for the whole batch.
-    call_batch: &'static str,
+    /// The SDK's function that calls the plugin for the whole batch, if the kind has this form.
+    call_batch: Option<&'static str>,
+    /// Whether the function gets the state after the record.
+    has_state: bool,
 }
 
 const FILTER: Kind = Kind {
@@ -67,27 +78,45 @@ const FILTER: Kind = Kind {
     world: "filter_plugin",
     answer: "Selection",
     call_each: "filter_each",
-    call_batch: "filter_batch",
+    call_batch: Some("filter_batch"),
+    has_state: false,
 };
 const TRANSFORM: Kind = Kind {
     name: "transform",
     world: "transform_plugin",
     answer: "Changes",
     call_each: "transform_each",
-    call_batch: "transform_batch",
+    call_batch: Some("transform_batch"),
+    has_state: false,
 };
 const ROUTE: Kind = Kind {
     name: "route",
     world: "router_plugin",
     answer: "Routes",
     call_each: "route_each",
-    call_batch: "route_batch",
+    call_batch: Some("route_batch"),
+    has_state: false,
+};
+const AGGREGATE: Kind = Kind {
+    name: "aggregate",
+    world: "aggregate_plugin",
+    answer: "Emitted",
+    call_each: "aggregate_each",
+    call_batch: None,
+    has_state: true,
 };
 
 fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
+    if kind.call_batch.is_none() && !arguments.is_empty() {
+        return Err(syn::Error::new(arguments.span(), "this attribute takes no arguments"));
+    }
     let whole_batch = is_batch_form(arguments)?;
     let function: ItemFn = syn::parse2(item)?;
-    let signature = Signature::of(&function, if whole_batch { 2 } else { 1 })?;
+    let signature = match (whole_batch, kind.has_state) {
+        (true, _) => Signature::of(&function, 2, "`&Batch` and `&mut Keep`, `&mut Changes` or `&mut Routes`"),
+        (false, true) => Signature::of(&function, 2, "`&Record` and `&mut State`"),
+        (false, false) => Signature::of(&function, 1, "`&Record`"),
+    }?;
     let config = &signature.config;
     let call = call(kind, whole_batch, &function.sig.ident, &signature);
     let (name, world, answer) = (ident(kind.name), ident(kind.world), ident(kind.answer));
@@ -128,13 +157,13 @@ fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
 fn call(kind: &Kind, whole_batch: bool, function: &Ident, signature: &Signature) -> Tokens {
     let config = signature.wants_config.then(|| quote!(, config));
     let unused = (!signature.wants_config).then(|| quote!(let _ = config;));
-    if whole_batch {
-        let call_batch = ident(kind.call_batch);
+    if whole_batch && let Some(call_batch) = kind.call_batch.map(ident) {
         return quote! {{ #unused ::millrace::__private::#call_batch(&batch, |batch, answer| #function(batch, answer #config)) }};
     }
     let call_each = ident(kind.call_each);
     let record = if signature.borrows_record { quote!(&record) } else { quote!(record) };
-    quote! {{ #unused ::millrace::__private::#call_each(&batch, |record| #function(#record #config)) }}
+    let state = kind.has_state.then(|| quote!(, state));
+    quote! {{ #unused ::millrace::__private::#call_each(&batch, |record #state| #function(#record #state #config)) }}
 }
 
 fn is_batch_form(arguments: Tokens) -> syn::Result<bool> {
@@ -157,8 +186,8 @@ struct Signature {
 }
 
 impl Signature {
-    /// Reads the signature of a function that has `before` parameters before its config.
-    fn of(function: &ItemFn, before: usize) -> syn::Result<Self> {
+    /// Reads the signature of a function that has `before` parameters before its config. `wanted` describes them.
+    fn of(function: &ItemFn, before: usize, wanted: &str) -> syn::Result<Self> {
         let types: Vec<&Type> = function
             .sig
             .inputs
@@ -181,10 +210,6 @@ impl Signature {
                 return Err(syn::Error::new(other.span(), "the config is passed by reference: write `&Config`"));
             }
             _ => {
-                let wanted = match before {
-                    1 => "`&Record`",
-                    _ => "`&Batch` and `&mut Keep`, `&mut Changes` or `&mut Routes`",
-                };
                 let message = format!("the function takes {wanted}, optionally followed by `&Config`");
                 return Err(syn::Error::new(function.sig.inputs.span(), message));
             }

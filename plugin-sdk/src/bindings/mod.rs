@@ -4,15 +4,21 @@
 //! They are part of the source code because their generator takes ten times longer to compile than the rest of the SDK.
 
 #[rustfmt::skip]
+pub mod aggregate_plugin;
+#[rustfmt::skip]
 mod basics;
 #[rustfmt::skip]
 pub mod filter_plugin;
+#[rustfmt::skip]
+mod grants;
 #[rustfmt::skip]
 pub mod router_plugin;
 #[rustfmt::skip]
 pub mod transform_plugin;
 
+pub use aggregate_plugin::exports::millrace::plugin::aggregate;
 pub use basics::millrace::plugin::{clock, logging, random, types};
 pub use filter_plugin::exports::millrace::plugin::filter;
+pub use grants::millrace::plugin::{state, table};
 pub use router_plugin::exports::millrace::plugin::route;
 pub use transform_plugin::exports::millrace::plugin::transform;

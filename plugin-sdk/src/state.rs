@@ -1,0 +1,84 @@
+//! The state of an aggregate, and the table in which a plugin looks up keys.
+//!
+//! In a component, the broker has both. In unit tests they are maps of the thread, so each test has its own.
+
+use std::time::Duration;
+
+#[cfg(target_arch = "wasm32")]
+use crate::bindings::{state as host, table::get as get_from_table};
+#[cfg(not(target_arch = "wasm32"))]
+use crate::native_state::{self as host, get_from_table};
+
+/// The number of entries that a scan requests at a time.
+const PAGE: u32 = 128;
+
+/// Returns the last value of a key in the compacted topic that the attachment names as its `table`.
+pub fn look_up(key: impl AsRef<[u8]>) -> Option<Vec<u8>> {
+    get_from_table(key.as_ref())
+}
+
+/// The keys and values that an aggregate keeps for one partition, ordered by the bytes of the keys.
+///
+/// Changes are committed together with the emitted records. Those for a record that is rejected, or on which the plugin fails, are undone.
+#[derive(Debug)]
+pub struct State {
+    time: i64,
+    /// The number of windows that were closed in this call.
+    pub(crate) closed_windows: usize,
+}
+
+impl State {
+    pub(crate) const fn new() -> Self {
+        Self { time: 0, closed_windows: 0 }
+    }
+
+    pub(crate) fn begin_record(&mut self, timestamp: i64) {
+        self.time = host::begin_record(timestamp);
+    }
+
+    pub(crate) fn undo_record(&mut self) {
+        host::undo_record();
+    }
+
+    /// Returns the stream time: the largest timestamp of the partition's records so far, including the current one.
+    pub const fn time(&self) -> i64 {
+        self.time
+    }
+
+    /// Returns the value of a key.
+    pub fn get(&self, key: impl AsRef<[u8]>) -> Option<Vec<u8>> {
+        host::get(key.as_ref())
+    }
+
+    /// Sets the value of a key. Together they may have 512 KiB.
+    pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
+        host::put(key.as_ref(), value.as_ref(), None);
+    }
+
+    /// Like [`Self::put`], but the key is deleted when the stream time has advanced by `ttl`.
+    pub fn put_with_ttl(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, ttl: Duration) {
+        let expires = self.time.saturating_add(i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX));
+        self.put_until(key, value, expires);
+    }
+
+    /// Like [`Self::put`], but the key is deleted when the stream time reaches `expires`.
+    pub fn put_until(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, expires: i64) {
+        host::put(key.as_ref(), value.as_ref(), Some(expires));
+    }
+
+    /// Deletes a key if it exists.
+    pub fn delete(&mut self, key: impl AsRef<[u8]>) {
+        host::delete(key.as_ref());
+    }
+
+    /// Returns the keys from `start` on and before `end`, in order and with their values.
+    pub fn scan(&self, start: &[u8], end: Option<&[u8]>) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
+        let mut start = start.to_vec();
+        let pages = std::iter::from_fn(move || {
+            let page = host::scan(&start, end, PAGE);
+            start = [page.last()?.0.as_slice(), &[0]].concat();
+            Some(page)
+        });
+        pages.flatten()
+    }
+}

@@ -1,0 +1,310 @@
+//! Windows by record time, for aggregates.
+//!
+//! ```
+//! use millrace::window::Windows;
+//! use millrace::{NewRecord, Record, State};
+//!
+//! /// In the topic file: `config = { window = { tumbling = "1m", grace = "10s" } }`
+//! #[derive(serde::Deserialize)]
+//! struct Config {
+//!     window: Windows,
+//! }
+//!
+//! #[millrace::aggregate]
+//! fn sum(record: &Record, state: &mut State, config: &Config) -> Result<Vec<NewRecord>, String> {
+//!     let amount: u64 = record.json().map_err(|_| "the value is not a number")?;
+//!     config.window.add(state, record.key().unwrap_or_default(), record.timestamp(), amount, |a, b| a + b)?;
+//!     let closed = config.window.take_closed::<u64>(state)?.into_iter();
+//!     Ok(closed.map(|sum| NewRecord::new().key(Some(sum.key)).value(Some(sum.value.to_string().into()))).collect())
+//! }
+//! # fn main() {}
+//! ```
+//!
+//! A window includes its start and excludes its end. It closes when the [stream time](State::time) reaches its end plus the grace period. A record
+//! is late if all of its windows are closed.
+//!
+//! The windows use these keys of the state, so a plugin can have one [`Windows`]. Times have 19 digits, and values are JSON.
+//!
+//! | key | value |
+//! |---|---|
+//! | `window/END/START/KEY` | the value of a window |
+//! | `sessions/KEY` | start and end of the key's open sessions |
+//! | `times/LENGTH/KEY/TIME` | for sliding windows, the value of the key's records with this timestamp |
+
+use crate::State;
+use serde::de::{DeserializeOwned, Error};
+use serde::{Deserialize, Deserializer, Serialize};
+
+/// The most hopping windows that contain the same record.
+const MOST_OVERLAPPING: i64 = 100;
+/// The most windows that close in one call of the plugin, whose memory and time are limited.
+const MOST_CLOSED: usize = 10_000;
+/// The largest timestamp and period. Sums of a few of them do not overflow.
+const LARGEST: i64 = i64::MAX / 8;
+/// The digits of a time in a key.
+const DIGITS: usize = 19;
+
+/// A length of time. Serde deserializes it from a text such as `500ms`, `10s`, `5m`, `1h` or `7d`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Period(i64);
+
+impl From<Period> for std::time::Duration {
+    fn from(period: Period) -> Self {
+        Self::from_millis(period.0.unsigned_abs())
+    }
+}
+
+impl<'de> Deserialize<'de> for Period {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        let units = [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+        let read = |(unit, ms): (&str, i64)| Some(Self(i64::from(text.strip_suffix(unit)?.parse::<u32>().ok()?) * ms));
+        units
+            .into_iter()
+            .find_map(read)
+            .ok_or_else(|| D::Error::custom("write a time such as 500ms, 10s, 5m, 1h or 7d"))
+    }
+}
+
+/// How records are grouped by time. Serde deserializes it from a table:
+///
+/// | keys | windows |
+/// |---|---|
+/// | `tumbling = "1m"` | of this size, one after the other from the Unix epoch on |
+/// | `hopping = "5m", every = "1m"` | of this size, which begin at this interval |
+/// | `sliding = "1m"` | of this size, one for each timestamp of a key, which is its last millisecond |
+/// | `session = "30m"` | from a key's first record until it has had none for this time |
+///
+/// `grace` is the time for which a window accepts records after its end; the default is 0. `late` is `"drop"`, the default, or `"reject"`.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(try_from = "WindowsConfig")]
+pub struct Windows {
+    shape: Shape,
+    grace: i64,
+    late: Late,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Shape {
+    Hopping { size: i64, every: i64 },
+    Sliding { size: i64 },
+    Session { gap: i64 },
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Late {
+    #[default]
+    Drop,
+    Reject,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct WindowsConfig {
+    tumbling: Option<Period>,
+    hopping: Option<Period>,
+    every: Option<Period>,
+    sliding: Option<Period>,
+    session: Option<Period>,
+    grace: Period,
+    late: Late,
+}
+
+impl TryFrom<WindowsConfig> for Windows {
+    type Error = String;
+
+    fn try_from(config: WindowsConfig) -> Result<Self, String> {
+        let periods = [config.tumbling, config.hopping, config.every, config.sliding, config.session];
+        let shape = match periods.map(|period| period.map(|period| period.0)) {
+            periods if periods.contains(&Some(0)) => return Err("only `grace` can be 0".to_owned()),
+            [Some(size), None, None, None, None] => Shape::Hopping { size, every: size },
+            [None, Some(size), Some(every), None, None] => {
+                if every > size || every.saturating_mul(MOST_OVERLAPPING) < size {
+                    return Err(format!("`hopping` must be 1 to {MOST_OVERLAPPING} times as long as `every`"));
+                }
+                Shape::Hopping { size, every }
+            }
+            [None, None, None, Some(size), None] => Shape::Sliding { size },
+            [None, None, None, None, Some(gap)] => Shape::Session { gap },
+            _ => return Err("set one of `tumbling`, `hopping` with `every`, `sliding` and `session`".to_owned()),
+        };
+        Ok(Self { shape, grace: config.grace.0, late: config.late })
+    }
+}
+
+/// A window of one key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Window<T> {
+    /// The key.
+    pub key: Vec<u8>,
+    /// Its first millisecond.
+    pub start: i64,
+    /// The millisecond after its last one.
+    pub end: i64,
+    /// The merged values of its records.
+    pub value: T,
+}
+
+impl Windows {
+    /// Adds the value of a record to its open windows, and returns them. `merge` combines two values; their order must not matter. Call
+    /// [`Self::take_closed`] afterwards, even if you do not need its result.
+    ///
+    /// With sliding windows, this takes time in proportion to the number of the key's timestamps in a window.
+    ///
+    /// # Errors
+    /// Fails if the time is negative, if the record is late and `late` is `"reject"`, or if the state has values of another type.
+    pub fn add<T: Clone + Serialize + DeserializeOwned>(
+        &self,
+        state: &mut State,
+        key: &[u8],
+        time: i64,
+        value: T,
+        merge: impl Fn(T, T) -> T,
+    ) -> Result<Vec<Window<T>>, String> {
+        if !(0..=LARGEST).contains(&time) {
+            return Err(format!("the timestamp {time} is in no window"));
+        }
+        let closed = state.time() - self.grace;
+        let mut addition = Addition { state, key, time, value, merge, closed, grace: self.grace, changed: Vec::new() };
+        let is_counted = match self.shape {
+            Shape::Hopping { size, every } => addition.hopping(size, every)?,
+            Shape::Sliding { size } => addition.sliding(size)?,
+            Shape::Session { gap } => addition.session(gap)?,
+        };
+        if !is_counted && self.late == Late::Reject {
+            let behind = addition.state.time() - time;
+            return Err(format!(
+                "the record is late: it is {behind} ms behind the stream time, and its windows are closed"
+            ));
+        }
+        Ok(addition.changed)
+    }
+
+    /// Removes the closed windows of all keys from the state, and returns them in the order of their ends. If more than 10,000 close in one call
+    /// of the plugin, the others are returned for later records.
+    ///
+    /// # Errors
+    /// Fails if the state has values of another type.
+    pub fn take_closed<T: DeserializeOwned>(&self, state: &mut State) -> Result<Vec<Window<T>>, String> {
+        let open = format!("window/{:0DIGITS$}", (state.time() - self.grace).saturating_add(1).max(0));
+        let entries = state.scan(b"window/", Some(open.as_bytes()));
+        let entries: Vec<_> = entries.take(MOST_CLOSED - state.closed_windows).collect();
+        state.closed_windows += entries.len();
+        let take = |(name, value): (Vec<u8>, Vec<u8>)| {
+            state.delete(&name);
+            let mut parts = name.splitn(4, |byte| *byte == b'/').skip(1);
+            let (end, start) = (read_time(parts.next())?, read_time(parts.next())?);
+            Ok(Window { key: parts.next().unwrap_or_default().to_vec(), start, end, value: decode(&value)? })
+        };
+        entries.into_iter().map(take).collect()
+    }
+}
+
+/// The addition of one record to its windows. The method for each shape returns false if the record is late.
+struct Addition<'a, T, M> {
+    state: &'a mut State,
+    key: &'a [u8],
+    time: i64,
+    value: T,
+    merge: M,
+    /// Windows that end at this time or before are closed.
+    closed: i64,
+    grace: i64,
+    changed: Vec<Window<T>>,
+}
+
+impl<T: Clone + Serialize + DeserializeOwned, M: Fn(T, T) -> T> Addition<'_, T, M> {
+    fn hopping(&mut self, size: i64, every: i64) -> Result<bool, String> {
+        for number in (self.time - size + every).max(0) / every..=self.time / every {
+            self.update(number * every, number * every + size)?;
+        }
+        Ok(!self.changed.is_empty())
+    }
+
+    fn sliding(&mut self, size: i64) -> Result<bool, String> {
+        let (key, time) = (self.key, self.time);
+        if time + size <= self.closed {
+            return Ok(false);
+        }
+        let prefix = [format!("times/{}/", key.len()).as_bytes(), key, b"/"].concat();
+        let name = |time: i64| [&prefix, format!("{time:0DIGITS$}").as_bytes()].concat();
+        let start = |last: i64| (last + 1 - size).max(0);
+        let neighbours: Vec<_> = self.state.scan(&name(start(time)), Some(&name(time + size))).collect();
+        let (mut value, mut later) = (self.value.clone(), Vec::new());
+        for (other, stored) in neighbours {
+            match read_time(other.get(prefix.len()..))? {
+                other if other <= time => value = (self.merge)(decode(&stored)?, value),
+                other => later.push(other),
+            }
+        }
+        if time >= self.closed {
+            self.store(start(time), time + 1, value)?;
+        }
+        later.into_iter().try_for_each(|last| self.update(start(last), last + 1))?;
+        let at_this_time = self.merged(&name(time), self.value.clone())?;
+        self.state.put_until(name(time), encode(&at_this_time)?, time + size + self.grace);
+        Ok(true)
+    }
+
+    fn session(&mut self, gap: i64) -> Result<bool, String> {
+        let list = [b"sessions/", self.key].concat();
+        let mut sessions: Vec<(i64, i64)> = self.state.get(&list).map_or(Ok(Vec::new()), |list| decode(&list))?;
+        sessions.retain(|(_, end)| *end > self.closed);
+        let (time, mut value) = (self.time, self.value.clone());
+        let (mut start, mut end) = (time, time + gap);
+        for joined in sessions.extract_if(.., |(start, end)| *start < time + gap && time < *end) {
+            let name = self.name(joined.0, joined.1);
+            value = self.merged(&name, value)?;
+            self.state.delete(name);
+            (start, end) = (start.min(joined.0), end.max(joined.1));
+        }
+        if end <= self.closed {
+            return Ok(false);
+        }
+        let last_end = sessions.iter().map(|(_, end)| *end).fold(end, i64::max);
+        sessions.push((start, end));
+        self.state.put_until(list, encode(&sessions)?, last_end + self.grace);
+        self.store(start, end, value).map(|()| true)
+    }
+
+    /// Adds the record to a window unless it is closed.
+    fn update(&mut self, start: i64, end: i64) -> Result<(), String> {
+        if end <= self.closed {
+            return Ok(());
+        }
+        self.store(start, end, self.merged(&self.name(start, end), self.value.clone())?)
+    }
+
+    /// Merges a value with the stored one, if there is one.
+    fn merged(&self, name: &[u8], value: T) -> Result<T, String> {
+        Ok(match self.state.get(name) {
+            Some(stored) => (self.merge)(decode(&stored)?, value),
+            None => value,
+        })
+    }
+
+    fn store(&mut self, start: i64, end: i64, value: T) -> Result<(), String> {
+        self.state.put(self.name(start, end), encode(&value)?);
+        self.changed.push(Window { key: self.key.to_vec(), start, end, value });
+        Ok(())
+    }
+
+    fn name(&self, start: i64, end: i64) -> Vec<u8> {
+        [format!("window/{end:0DIGITS$}/{start:0DIGITS$}/").as_bytes(), self.key].concat()
+    }
+}
+
+const FOREIGN: &str = "the state has an entry that is not of these windows; the plugin must begin anew";
+
+fn read_time(digits: Option<&[u8]>) -> Result<i64, String> {
+    digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok()).ok_or_else(|| FOREIGN.to_owned())
+}
+
+fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
+    serde_json::from_slice(json).map_err(|_| FOREIGN.to_owned())
+}
+
+fn encode(value: &impl Serialize) -> Result<Vec<u8>, String> {
+    serde_json::to_vec(value).map_err(|error| format!("the value of a window cannot be stored: {error}"))
+}
