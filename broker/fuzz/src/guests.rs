@@ -25,9 +25,10 @@ fn rejections(cut: &mut Cut<'_>) -> Vec<Rejection> {
     (0..cut.byte() % 8).map(|_| Rejection { index: cut.byte().into(), reason: "no".to_owned() }).collect()
 }
 
-/// The result of a filter, a transform or a router.
-fn answer(cut: &mut Cut<'_>) -> Answer {
-    let kind = cut.byte() % 3;
+const AGGREGATE: u8 = 3;
+
+/// The result of a filter, a transform, a router or an aggregate.
+fn answer(cut: &mut Cut<'_>, kind: u8) -> Answer {
     if kind == 0 {
         let keep = cut.part().to_vec();
         return Answer::selection(keep, rejections(cut));
@@ -36,6 +37,7 @@ fn answer(cut: &mut Cut<'_>) -> Answer {
     let words = (0..cut.byte() % 64).map(|_| word(cut)).collect();
     match parts {
         Some((verdicts, data)) => Answer::changes(verdicts, data, words, rejections(cut)),
+        None if kind == AGGREGATE => Answer::emitted(cut.part().to_vec(), words, rejections(cut)),
         None => Answer::routes(words, rejections(cut)),
     }
 }
@@ -72,7 +74,8 @@ pub(crate) fn answers(data: &[u8]) {
     let (first, last) = (usize::from(cut.byte()) % records.len(), usize::from(cut.byte()) % records.len());
     let range = first.min(last)..first.max(last) + 1;
     let on_rejection = if cut.byte().is_multiple_of(2) { OnRejection::Drop } else { OnRejection::Pass };
-    let answer = answer(&mut cut);
+    let kind = cut.byte() % 4;
+    let answer = answer(&mut cut, kind);
     let mut out = Applied::with_capacity(64);
     out.outputs = 2;
     records.keep(0..range.start, &mut out);
@@ -85,7 +88,8 @@ pub(crate) fn answers(data: &[u8]) {
         Ok(()) => {
             let is_routed = |route: &Route| range.start <= route.record && route.record < out.count as usize;
             assert!(out.routes.iter().all(|route| route.output < out.outputs && is_routed(route)));
-            assert!(usize::try_from(out.count).unwrap() <= range.end && out.replaced <= out.count);
+            assert!(kind == AGGREGATE || usize::try_from(out.count).unwrap() <= range.end);
+            assert!(out.replaced <= out.count);
             let stored = Bytes::copy_from_slice(out.section());
             Records::default().parse(stored.clone(), out.count, BASE).expect("what is stored is well formed");
             Views::new(&stored, out.count).check().expect("what is stored is well formed");
@@ -132,6 +136,12 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         input.extend([1, 1]);
         all.push(input);
     }
+    let mut input = front([0, 4], 0);
+    input.extend([AGGREGATE, 18]);
+    input.extend([2, 0, 0xfe, 0, 3, 8, 4, 0, 0].repeat(2));
+    put_part(&mut input, b"new data\x02h\x021");
+    input.extend([1, 1]);
+    all.push(input);
     for verdicts in [[0, 1, 3, 4, 0], [3, 3, 3, 3, 3], [4, 0, 4, 0, 1], [2, 0, 0, 0, 3]] {
         let mut input = front([0, 4], 1);
         input.push(1);

@@ -171,6 +171,21 @@ pub struct Follow {
     /// The topic for records on which the plugin fails, if the fault policy is [`FaultPolicy::DeadLetter`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letter_topic: Option<String>,
+    /// The most bytes of state for each partition, if the plugin is an aggregate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state_bytes: Option<u64>,
+    /// The topic in which the plugin looks up keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub table: Option<LookupTable>,
+}
+
+/// A compacted topic whose last values a plugin can read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LookupTable {
+    /// The name of the topic.
+    pub topic: String,
+    /// The most bytes that its keys and values may take on a node.
+    pub memory_bytes: u64,
 }
 
 /// The names of the consumer groups that have the positions of attachments begin with this.
@@ -180,6 +195,11 @@ impl Follow {
     /// Returns the consumer group that has the position of the attachment to this topic. A topic name contains no slash.
     pub fn group(&self, topic: &str) -> String {
         format!("{GROUPS}{topic}/{}", self.name)
+    }
+
+    /// Returns the topic that has the state of the attachment to this topic. The name of an attachment contains no dot.
+    pub fn changelog(&self, topic: &str) -> String {
+        format!("__state.{topic}.{}", self.name)
     }
 }
 

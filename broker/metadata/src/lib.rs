@@ -43,7 +43,9 @@ mod version;
 
 pub use assign::assign_replicas;
 pub use assignment::{Assignment, Role};
-pub use attachment::{Attachment, FaultPolicy, Follow, Grants, Limits, Plugin, PluginReference, Stage, StartAt};
+pub use attachment::{
+    Attachment, FaultPolicy, Follow, Grants, Limits, LookupTable, Plugin, PluginReference, Stage, StartAt,
+};
 pub use broker::{Broker, BrokerEpoch, BrokerRegistration};
 pub use command::{
     AlterPartition, Command, ConfigOf, CreatedTopic, DeletedTopic, ElectionKind, Move, NewPartitions, NewTopic,

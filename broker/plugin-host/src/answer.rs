@@ -40,6 +40,15 @@ pub(crate) struct Routes {
     pub rejected: Vec<Rejection>,
 }
 
+/// The answer of an aggregate; see `wit/aggregate.wit`.
+#[derive(Clone, Debug, PartialEq, Eq, ComponentType, Lift)]
+#[component(record)]
+pub(crate) struct Emitted {
+    pub data: Vec<u8>,
+    pub spans: Vec<u32>,
+    pub rejected: Vec<Rejection>,
+}
+
 /// The answer of a guest for a range of records. [`crate::Records::apply`] checks it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer(pub(crate) AnswerContent);
@@ -50,6 +59,7 @@ pub(crate) enum AnswerContent {
     Selection(Selection),
     Changes(Changes),
     Routes(Routes),
+    Emitted(Emitted),
 }
 
 impl Answer {
@@ -72,6 +82,11 @@ impl Answer {
         Routes { copies, rejected }.into()
     }
 
+    /// Creates the answer of an aggregate: new data, nine words for each emitted record, and the refused records.
+    pub fn emitted(data: Vec<u8>, spans: Vec<u32>, rejected: Vec<Rejection>) -> Self {
+        Emitted { data, spans, rejected }.into()
+    }
+
     /// Returns true if every record is kept unchanged.
     pub const fn is_unchanged(&self) -> bool {
         matches!(self.0, AnswerContent::Unchanged)
@@ -84,6 +99,7 @@ impl Answer {
             AnswerContent::Selection(selection) => &selection.rejected,
             AnswerContent::Changes(changes) => &changes.rejected,
             AnswerContent::Routes(routes) => &routes.rejected,
+            AnswerContent::Emitted(emitted) => &emitted.rejected,
         }
     }
 }
@@ -126,6 +142,13 @@ impl From<Routes> for Answer {
     }
 }
 
+impl From<Emitted> for Answer {
+    fn from(mut emitted: Emitted) -> Self {
+        emitted.rejected.iter_mut().for_each(|rejection| cut(&mut rejection.reason, REASON));
+        Self(AnswerContent::Emitted(emitted))
+    }
+}
+
 /// The reason why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Fault {
@@ -141,6 +164,9 @@ pub enum Fault {
     /// All plugins together have reached the memory limit of the host.
     #[error("the plugins of this broker use all of their {0} bytes of memory")]
     HostMemory(u64),
+    /// The state of a partition has reached its limit. Leaving out records would make the results wrong, so no fault policy applies.
+    #[error("the state of the partition needs more than its limit of {0} bytes; raise `state` in the topic file")]
+    StateFull(u64),
     /// The stack of the guest overflowed.
     #[error("the plugin's stack overflowed")]
     Stack,
@@ -165,8 +191,8 @@ pub enum Fault {
 
 impl Fault {
     /// All values that [`Self::kind`] returns.
-    pub const KINDS: [&str; 9] =
-        ["trap", "time", "memory", "host-memory", "stack", "answer", "large", "instance", "cancelled"];
+    pub const KINDS: [&str; 10] =
+        ["trap", "time", "memory", "host-memory", "state-full", "stack", "answer", "large", "instance", "cancelled"];
 
     /// Returns the fault as the value of a metric's label.
     pub const fn kind(&self) -> &'static str {
@@ -175,6 +201,7 @@ impl Fault {
             Self::Time(_) => "time",
             Self::Memory(_) => "memory",
             Self::HostMemory(_) => "host-memory",
+            Self::StateFull(_) => "state-full",
             Self::Stack => "stack",
             Self::Answer(_) => "answer",
             Self::Large { .. } => "large",
@@ -190,6 +217,6 @@ impl Fault {
 
     /// Returns true if neither the plugin nor its records are at fault, so that the same call may succeed later.
     pub const fn is_of_host(&self) -> bool {
-        matches!(self, Self::HostMemory(_) | Self::Instance(_) | Self::Cancelled)
+        matches!(self, Self::StateFull(_) | Self::HostMemory(_) | Self::Instance(_) | Self::Cancelled)
     }
 }

@@ -1,6 +1,6 @@
 //! Checks an answer and encodes the records that are stored. Every number from a guest is checked before it is used.
 
-use crate::answer::{Answer, AnswerContent, Changes, Fault, Routes, Selection};
+use crate::answer::{Answer, AnswerContent, Changes, Emitted, Fault, Routes, Selection};
 use crate::records::{NULL, Place, Records, WORDS, skip_headers};
 use crate::varint::{Cursor, long_len, put_long};
 use millrace_model::batch::HEADER_LEN;
@@ -133,6 +133,7 @@ impl Records {
             AnswerContent::Selection(selection) => self.select(range, selection, on_rejection, out),
             AnswerContent::Changes(changes) => self.change(range, changes, on_rejection, out),
             AnswerContent::Routes(routes) => self.route(range, routes, out),
+            AnswerContent::Emitted(emitted) => self.emit(range, emitted, out),
         };
         if done.is_err() {
             out.bytes.truncate(before.0);
@@ -217,6 +218,29 @@ impl Records {
             Some([index, ..]) => Err(fault(format!("a copy of record {index} is out of order"))),
             None => Ok(()),
         }
+    }
+
+    /// Appends the records that an aggregate emits. Each has the offset delta of the record that caused it.
+    fn emit(&self, range: Range<usize>, emitted: &Emitted, out: &mut Applied) -> Result<(), Fault> {
+        let (records, rest) = emitted.spans.as_chunks::<{ WORDS + 1 }>();
+        if !rest.is_empty() {
+            return Err(fault(format!("{} words are not nine for each record", emitted.spans.len())));
+        }
+        out.changed = true;
+        let mut least = 0;
+        for [index, new @ ..] in records {
+            let i = *index as usize;
+            let is_rejected = emitted.rejected.binary_search_by_key(index, |rejection| rejection.index).is_ok();
+            let source = self.words.get(range.start + i).zip(self.places.get(range.start + i));
+            let Some((words, place)) = source.filter(|_| (least..range.len()).contains(&i) && !is_rejected) else {
+                return Err(fault(format!(
+                    "it emits for record {i}, which is out of order, rejected or not in the call"
+                )));
+            };
+            self.new_record(i, words, place, &emitted.data, *new, out)?;
+            least = i;
+        }
+        Ok(())
     }
 
     fn change(
@@ -472,6 +496,21 @@ mod tests {
             assert_eq!(refused, Err(Fault::Answer(reason.to_owned())));
             assert_eq!((out.count, out.routes.len()), (3, 4), "a refused answer leaves nothing");
         }
+    }
+
+    #[test]
+    fn an_aggregate_emits_only_for_accepted_records_of_its_call_and_in_their_order() {
+        let (records, mut out) = (empty_records(6), Applied::with_capacity(0));
+        let answer = |sources: &[u32]| {
+            let spans = sources.iter().flat_map(|source| [*source, 0, NULL, 0, 1, 0, AS_IT_WAS, 0, 0]);
+            Answer::emitted(vec![7], spans.collect(), vec![Rejection { index: 1, reason: "no".to_owned() }])
+        };
+        records.apply(1..4, &answer(&[0, 2, 2, 2]), OnRejection::Drop, &mut out).unwrap();
+        for sources in [[2, 0], [0, 1], [0, 3], [0, u32::MAX]] {
+            assert!(records.apply(1..4, &answer(&sources), OnRejection::Drop, &mut out).is_err(), "{sources:?}");
+        }
+        let emitted = millrace_model::record::Records::new(out.section(), out.count);
+        assert_eq!(emitted.map(|record| record.unwrap().offset_delta()).collect::<Vec<_>>(), [1, 3, 3, 3]);
     }
 
     /// An answer of 1 MiB could otherwise result in gigabytes, and the size of the batch was checked only afterwards.

@@ -6,6 +6,7 @@ use crate::cancel::CancelToken;
 use crate::error::AttachError;
 use crate::host::Host;
 use crate::instance::Instance;
+use crate::keyed::Stores;
 use crate::limits::{AttachmentOptions, LimitError};
 use crate::plugin::{Kind, Plugin};
 use crate::records::{Records, WORDS};
@@ -24,6 +25,8 @@ pub struct Attachment {
 
 /// The most bytes of records and index in one call, unless a single record is larger.
 const CALL: usize = 256 << 10;
+/// The same for an aggregate, whose answer may be many times as large as its records.
+const CALL_OF_AGGREGATE: usize = 16 << 10;
 /// The most words of its index buffer that an idle instance keeps.
 const KEPT_WORDS: usize = 64 << 10;
 
@@ -67,7 +70,8 @@ impl Attachment {
     /// is space for the answer, and not more than fits the processor's caches. Small calls also keep the guest's memory small, and make
     /// `limits.time` independent of the size of batches.
     pub fn call_bytes(&self) -> usize {
-        usize::try_from(self.options.limits.memory / 4).map_or(CALL, |bytes| bytes.min(CALL))
+        let most = if self.kind() == Kind::Aggregate { CALL_OF_AGGREGATE } else { CALL };
+        usize::try_from(self.options.limits.memory / 4).map_or(most, |bytes| bytes.min(most))
     }
 
     /// Calls the plugin with a range of records, with the limit `limits.time`. Blocks while the guest runs, so call it on a guest thread.
@@ -89,6 +93,21 @@ impl Attachment {
         records: &Records,
         range: Range<usize>,
     ) -> Result<Answer, Fault> {
+        self.call_with(&Stores::default(), time, cancel, records, range)
+    }
+
+    /// Like [`Self::call_within`], with state or a table. Changes of the state are undone unless the caller accepts them afterwards.
+    ///
+    /// # Errors
+    /// Like [`Self::call_within`].
+    pub fn call_with(
+        &self,
+        stores: &Stores,
+        time: Duration,
+        cancel: &CancelToken,
+        records: &Records,
+        range: Range<usize>,
+    ) -> Result<Answer, Fault> {
         if range.is_empty() {
             return Ok(Answer::UNCHANGED);
         }
@@ -98,7 +117,7 @@ impl Attachment {
         }
         let mut waited = Duration::ZERO;
         loop {
-            match self.try_call(time, cancel, records, range.clone(), &mut waited) {
+            match self.try_call(stores, time, cancel, records, range.clone(), &mut waited) {
                 Err(Fault::HostMemory(_)) if self.runtime.calls.wait(&mut waited, cancel) => {}
                 done => return done,
             }
@@ -107,6 +126,7 @@ impl Attachment {
 
     fn try_call(
         &self,
+        stores: &Stores,
         time: Duration,
         cancel: &CancelToken,
         records: &Records,
@@ -123,7 +143,8 @@ impl Attachment {
         let span = records.span(&range);
         let index = rebased(records, &range, span.start, &mut checked_out.index);
         let (_running, _call) = (self.runtime.running(), self.runtime.calls.begin());
-        let answer = checked_out.instance.call(records.data.get(span).unwrap_or_default(), index, time, cancel)?;
+        let answer =
+            checked_out.instance.call(records.data.get(span).unwrap_or_default(), index, stores, time, cancel)?;
         if !checked_out.instance.is_bloated() {
             self.put_back(checked_out);
         }

@@ -113,11 +113,11 @@ pub enum LoadError {
         /// The name of the interface with its version.
         name: String,
     },
-    /// The component exports neither a filter nor a transform.
-    #[error("it exports neither millrace:plugin/filter nor millrace:plugin/transform")]
+    /// The component does not export the interface of any kind of plugin.
+    #[error("it exports none of millrace:plugin/filter, transform, route and aggregate")]
     NoKind,
-    /// The component exports a filter and a transform.
-    #[error("it exports both millrace:plugin/filter and millrace:plugin/transform; a plugin is of one kind")]
+    /// The component exports the interfaces of several kinds.
+    #[error("it exports several of millrace:plugin/filter, transform, route and aggregate; a plugin is of one kind")]
     SeveralKinds,
     /// The component does not export `lifecycle`.
     #[error("it does not export millrace:plugin/lifecycle")]

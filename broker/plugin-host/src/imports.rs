@@ -1,10 +1,13 @@
 //! The interfaces that a guest may import: `millrace:plugin/*`, which are defined here, and the part of WASI in `wasi.rs`. A plugin with
 //! other imports cannot be loaded.
 
+use crate::answer::Fault;
 use crate::error::LoadError;
+use crate::keyed::{Entries, KeyedStore};
 use crate::state::{Level, State};
 use crate::wasi;
-use wasmtime::component::{Component, Linker};
+use std::sync::MutexGuard;
+use wasmtime::component::{Component, Linker, LinkerInstance};
 use wasmtime::{Engine, Result, StoreContextMut};
 
 /// Returns a linker with all imports of the component.
@@ -35,13 +38,40 @@ fn define(linker: &mut Linker<State>, name: &str) -> Result<(), LoadError> {
             "millrace:plugin/logging" => instance.func_wrap("log", log),
             "millrace:plugin/clock" => instance.func_wrap("now", |store, ()| Ok((now(&store),))),
             "millrace:plugin/random" => instance.func_wrap("next", |store, ()| Ok((random(&store),))),
+            "millrace:plugin/state" => define_state(&mut instance),
+            "millrace:plugin/table" => instance.func_wrap("get", |store, (key,): (Vec<u8>,)| {
+                Ok((granted(store.data().stores.table.as_ref(), "table")?.get(&key),))
+            }),
             _ => wasi::define(interface, &mut instance),
         }
     };
-    if ours.is_some_and(|name| !["types", "logging", "clock", "random"].contains(&name)) {
+    if ours.is_some_and(|name| !["types", "logging", "clock", "random", "state", "table"].contains(&name)) {
         return Err(LoadError::Import { name: name.to_owned() });
     }
     define(linker).map_err(|error| LoadError::Link(error.to_string()))
+}
+
+fn define_state(instance: &mut LinkerInstance<'_, State>) -> Result<()> {
+    fn state(data: &State) -> Result<MutexGuard<'_, Entries>> {
+        granted(data.stores.state.as_ref(), "state")
+    }
+    instance.func_wrap("begin-record", |store, (time,): (i64,)| Ok((state(store.data())?.begin_record(time),)))?;
+    instance.func_wrap("undo-record", |store, ()| state(store.data()).map(|mut state| state.undo_record()))?;
+    instance.func_wrap("get", |store, (key,): (Vec<u8>,)| Ok((state(store.data())?.get(&key),)))?;
+    instance.func_wrap("put", |store, (key, value, expires): (Vec<u8>, Vec<u8>, Option<i64>)| {
+        Ok(state(store.data())?.put(&key, &value, expires)?)
+    })?;
+    instance
+        .func_wrap("delete", |store, (key,): (Vec<u8>,)| state(store.data()).map(|mut state| state.delete(&key)))?;
+    instance.func_wrap("scan", |store, (start, end, limit): (Vec<u8>, Option<Vec<u8>>, u32)| {
+        Ok((state(store.data())?.scan(&start, end.as_deref(), limit),))
+    })
+}
+
+/// Returns the entries of a store, or traps if the call has none.
+fn granted<'a>(store: Option<&'a KeyedStore>, name: &str) -> Result<MutexGuard<'a, Entries>> {
+    let missing = || Fault::Trap(format!("it uses `{name}` while it is configured, or without a grant"));
+    Ok(store.ok_or_else(missing)?.lock())
 }
 
 /// Returns true if this host supports the version of `millrace:plugin`. Within 0.1 the interface is only extended.

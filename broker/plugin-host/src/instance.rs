@@ -1,9 +1,10 @@
 //! An instance of a plugin.
 
-use crate::answer::{Answer, Changes, Fault, Routes, Selection};
+use crate::answer::{Answer, Changes, Emitted, Fault, Routes, Selection};
 use crate::cancel::CancelToken;
 use crate::error::AttachError;
 use crate::host::{Host, Interrupt};
+use crate::keyed::Stores;
 use crate::limits::{AttachmentOptions, Limits};
 use crate::plugin::{Kind, Plugin};
 use crate::state::State;
@@ -32,7 +33,7 @@ type Configured = (core::result::Result<(), String>,);
 pub(crate) struct Instance {
     store: Store<State>,
     kind: Kind,
-    /// The exported function `filter`, `transform` or `route`. Its type was checked when the instance was created.
+    /// The exported function `filter`, `transform`, `route` or `aggregate`. Its type was checked when the instance was created.
     func: Func,
     /// The memory after `configure`, in bytes.
     baseline: u64,
@@ -82,6 +83,7 @@ impl Instance {
             Kind::Filter => func.typed::<(BatchArgument<'_>,), (Selection,)>(&store).map(drop),
             Kind::Transform => func.typed::<(BatchArgument<'_>,), (Changes,)>(&store).map(drop),
             Kind::Router => func.typed::<(BatchArgument<'_>,), (Routes,)>(&store).map(drop),
+            Kind::Aggregate => func.typed::<(BatchArgument<'_>,), (Emitted,)>(&store).map(drop),
         }
         .map_err(|error| signature(name, &error))?;
         let outputs = options.outputs.join(",");
@@ -109,11 +111,15 @@ impl Instance {
         &mut self,
         data: &[u8],
         index: &[u32],
+        stores: &Stores,
         time: Duration,
         cancel: &CancelToken,
     ) -> Result<Answer, Fault> {
         let state = self.store.data_mut();
-        (state.time, state.cancel) = (time, cancel.clone());
+        (state.time, state.cancel, state.stores) = (time, cancel.clone(), stores.clone());
+        if let Some(keyed) = &stores.state {
+            keyed.lock().undo_call();
+        }
         arm(&mut self.store, self.interrupt);
         let argument = (BatchArgument { data, index },);
         // SAFETY: `new` has checked that the function of this kind has exactly these types.
@@ -132,8 +138,12 @@ impl Instance {
                 Kind::Router => TypedFunc::<(BatchArgument<'_>,), (Routes,)>::new_unchecked(self.func)
                     .call(&mut self.store, argument)
                     .map(|(routes,)| routes.into()),
+                Kind::Aggregate => TypedFunc::<(BatchArgument<'_>,), (Emitted,)>::new_unchecked(self.func)
+                    .call(&mut self.store, argument)
+                    .map(|(emitted,)| emitted.into()),
             }
         };
+        self.store.data_mut().stores = Stores::default();
         match answer {
             Ok(answer) => {
                 self.store.data_mut().end_lines();
@@ -193,6 +203,9 @@ fn fault(store: &mut Store<State>, error: &wasmtime::Error) -> Fault {
     let state = store.data_mut();
     state.end_lines();
     let refused = state.memory.refused.take();
+    if let Some(fault) = error.downcast_ref::<Fault>() {
+        return fault.clone();
+    }
     if error.is::<PoolConcurrencyLimitError>() {
         return Fault::Instance(error.root_cause().to_string());
     }

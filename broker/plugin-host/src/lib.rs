@@ -11,7 +11,7 @@
 //! Invariants:
 //! - Guest code runs on [`GuestThreads`], never on a thread that serves sockets. Lanes that used less CPU time are served first.
 //! - CPU time, memory and the size of the answer are limited for every call. An instance that has trapped is never used again.
-//! - Guest memory is not durable: an instance may be replaced between any two batches.
+//! - Guest memory is not durable: an instance may be replaced between any two batches. What must last is in a [`KeyedStore`].
 //! - Precompiled code is loaded only from the cache directory, to which only the host writes.
 //! - A broker compiles in child processes with limits, so no component can exhaust its memory.
 //!
@@ -29,6 +29,7 @@ mod host;
 mod imports;
 mod instance;
 mod interfaces;
+mod keyed;
 mod limits;
 mod plugin;
 mod priority;
@@ -48,6 +49,7 @@ pub use cancel::{CancelOnDrop, CancelToken};
 pub use compiler::{Compiler, run_as_compiler};
 pub use error::{AttachError, CompileLimit, LoadError, RuntimeError};
 pub use interfaces::Interfaces;
+pub use keyed::{KeyChange, KeyedStore, StoredValue, Stores};
 pub use limits::{AttachmentOptions, LimitError, Limits};
 pub use plugin::{Kind, Plugin};
 pub use records::{Records, RecordsError};

@@ -21,10 +21,12 @@ pub enum Kind {
     Transform,
     /// Chooses the topics to which records are written.
     Router,
+    /// Keeps state and emits any number of records.
+    Aggregate,
 }
 
 impl Kind {
-    const ALL: [Self; 3] = [Self::Filter, Self::Transform, Self::Router];
+    const ALL: [Self; 4] = [Self::Filter, Self::Transform, Self::Router, Self::Aggregate];
 
     /// Returns the name of the interface that such a plugin exports. Its function has the same name.
     pub const fn name(self) -> &'static str {
@@ -32,6 +34,7 @@ impl Kind {
             Self::Filter => "filter",
             Self::Transform => "transform",
             Self::Router => "route",
+            Self::Aggregate => "aggregate",
         }
     }
 }
@@ -49,6 +52,7 @@ pub struct Plugin(pub(crate) Arc<Compiled>);
 pub(crate) struct Compiled {
     pub hash: ContentHash,
     pub kind: Kind,
+    pub uses_table: bool,
     pub pre: InstancePre<State>,
     /// The names of the exported interfaces, with versions.
     pub lifecycle: String,
@@ -70,6 +74,11 @@ impl Plugin {
     /// Returns the kind of the plugin.
     pub fn kind(&self) -> Kind {
         self.0.kind
+    }
+
+    /// Returns true if the plugin looks up keys in a table.
+    pub fn uses_table(&self) -> bool {
+        self.0.uses_table
     }
 
     /// Checks that a compiled component is a plugin.
@@ -97,7 +106,8 @@ impl Plugin {
         })?;
         let lifecycle = lifecycle.ok_or(LoadError::NoLifecycle)?;
         let pre = linker.instantiate_pre(component).map_err(|error| LoadError::Link(format!("{error:#}")))?;
-        Ok(Self(Arc::new(Compiled { hash, kind, pre, lifecycle, interface })))
+        let uses_table = ty.imports(engine).any(|(name, _)| name.starts_with("millrace:plugin/table@"));
+        Ok(Self(Arc::new(Compiled { hash, kind, uses_table, pre, lifecycle, interface })))
     }
 }
 

@@ -4,6 +4,7 @@ use crate::answer::{Fault, cut};
 use crate::budget::Budget;
 use crate::cancel::CancelToken;
 use crate::host::Host;
+use crate::keyed::Stores;
 use crate::limits::AttachmentOptions;
 use crate::threads::{ThreadTime, computing};
 use millrace_model::{Clock, Random};
@@ -33,6 +34,8 @@ pub(crate) struct State {
     /// The last errors that the guest logged in this call. They explain a trap.
     pub(crate) last_error: Option<String>,
     pub(crate) memory: Memory,
+    /// The state and the table of the current call.
+    pub(crate) stores: Stores,
     log_second: i64,
     log_lines: u32,
     /// The incomplete last lines that the guest wrote to its standard output and standard error.
@@ -87,6 +90,7 @@ impl State {
             random: Arc::clone(&host.random),
             last_error: None,
             memory: Memory { used: 0, limit: options.limits.memory, budget: Arc::clone(&host.budget), refused: None },
+            stores: Stores::default(),
             log_second: 0,
             log_lines: 0,
             written: Default::default(),

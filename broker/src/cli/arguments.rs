@@ -1,5 +1,6 @@
 //! The commands of `millrace` with their arguments and help texts.
 
+use super::attached::state::StateCommand;
 use super::cluster::{DrainOptions, ReassignOptions, RebalanceOptions, RecoverOptions};
 use crate::config::node::{DEFAULT_DATA_DIR, DEFAULT_HTTP, DEFAULT_LISTEN};
 use crate::config::topic::check_plugin_version;
@@ -74,6 +75,9 @@ Examples:
     /// Write, build and test a plugin, delete one from the registry, or show which records plugins refused.
     #[command(subcommand)]
     Plugin(PluginCommand),
+    /// Read the state of an aggregate.
+    #[command(subcommand)]
+    State(StateCommand),
     /// List topics with their plugins.
     Topics(Connection),
     /// Create, describe and delete topics.
@@ -279,6 +283,7 @@ impl Command {
             Self::Cluster(ClusterCommand::Drain(options)) => &options.moves.connection,
             Self::Cluster(ClusterCommand::Rebalance(options)) => &options.moves.connection,
             Self::Cluster(ClusterCommand::Reassign(options)) => &options.moves.connection,
+            Self::State(StateCommand::Get { of, .. } | StateCommand::Scan { of, .. }) => &of.connection.http,
             Self::Produce(options) => &options.connection.http,
             Self::Consume(options) => &options.connection.http,
         };

@@ -207,13 +207,12 @@ async fn last_offsets(
     range: std::ops::Range<Offset>,
     count: usize,
 ) -> Result<VecDeque<Offset>, KafkaError> {
-    let mut reading = BTreeMap::from([(partition, range.start)]);
     let mut offsets = VecDeque::new();
-    while reading.get(&partition) < Some(&range.end) {
-        let records = kafka.fetch(topic, &mut reading).await?;
-        offsets.extend(records.iter().map(|record| record.offset).filter(|offset| *offset < range.end));
+    let keep = |record: Record| {
+        offsets.push_back(record.offset);
         offsets.drain(..offsets.len().saturating_sub(count));
-    }
+    };
+    kafka.read(topic, partition, range, keep).await?;
     Ok(offsets)
 }
 
@@ -255,7 +254,7 @@ pub(super) fn as_json(bytes: Option<&[u8]>) -> Value {
 
 /// Escapes control characters, which could end the line, separate columns or control the terminal. Bytes that are not
 /// UTF-8 become `\xff`.
-fn on_one_line(bytes: &[u8]) -> String {
+pub(super) fn on_one_line(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for char in chunk.valid().chars() {

@@ -4,6 +4,7 @@
 //! codes: 0 success, 1 failure, 2 invalid arguments, 3 what `plan --exit-code` or `cluster status --exit-code` found.
 
 mod arguments;
+mod attached;
 mod client;
 mod cluster;
 mod consume;
@@ -62,6 +63,7 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
         Command::Plugin(PluginCommand::Delete(options)) => remote::delete_plugin(&options, output),
         Command::Plugin(PluginCommand::Refusals(options)) => remote::refusals(&options, output),
         Command::Topic(command) => return topics::run(&command, output),
+        Command::State(command) => attached::state::run(&command, output),
         Command::Group(command) => groups::run(&command, output),
         Command::Cluster(command) => return cluster::run(&command, output),
         Command::Produce(options) => produce::run(&options, output),

@@ -59,7 +59,7 @@ fn create(options: &CreateTopicOptions, output: &mut Output) -> Result<(), CliEr
 
 /// Deletes topics. Some can fail while others are deleted, so each result is reported.
 fn delete(options: &DeleteTopicOptions, output: &mut Output) -> Result<ExitCode, CliError> {
-    if let Some(internal) = options.names.iter().find(|name| name.starts_with("__")) {
+    if let Some(internal) = options.names.iter().find(|name| millrace_metadata::is_internal_topic(name)) {
         return Err(CliError::new(format!("{internal} is an internal topic, and the broker needs its records")));
     }
     let names = options.names.iter().map(|topic| name(topic)).collect();

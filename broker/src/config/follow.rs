@@ -9,17 +9,22 @@
 //! name = "eu"                          # the default is the name of the plugin
 //! on-fault = "dead-letter"
 //! dead-letter-topic = "orders-faults"  # the default is the topic's name with "-dead-letters"
+//! state = "64MiB"                      # for an aggregate: the limit for each partition
+//! table = { topic = "customers", memory = "64MiB" }
 //! ```
 
 use super::document::{Located, Section};
 use super::plan::Desired;
 use super::problem::{Place, Problem};
 use super::topic::{PluginUse, check_plugin_name, check_topic_name};
-use millrace_metadata::{FaultPolicy, Image, StartAt};
+use super::units;
+use millrace_metadata::{FaultPolicy, Follow, Image, LookupTable, MAX_TOPIC_NAME, StartAt, Topic};
 use std::collections::BTreeSet;
 
 /// The keys that only plugins at the stage follow have.
-const KEYS: [&str; 4] = ["outputs", "from", "name", "dead-letter-topic"];
+const KEYS: [&str; 6] = ["outputs", "from", "name", "dead-letter-topic", "state", "table"];
+/// The memory of a table if the file does not set it.
+const TABLE_MEMORY: u64 = 64 << 20;
 
 /// The options of a plugin at the stage follow in a topic file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +37,10 @@ pub struct FollowOptions {
     pub name: Option<String>,
     /// The topic for records on which it fails, if the file names one.
     pub dead_letter_topic: Option<Located<String>>,
+    /// The limit of its state, in bytes for each partition.
+    pub state: Option<Located<u64>>,
+    /// The topic in which it looks up keys.
+    pub table: Option<Located<LookupTable>>,
 }
 
 /// Adds a problem for each key that has no effect, because the plugin runs at another stage.
@@ -83,7 +92,28 @@ pub(super) fn read(section: &Section<'_, '_>, on_fault: Option<FaultPolicy>) -> 
     if dead_letter_topic.is_some() && on_fault.is_some_and(|policy| policy != FaultPolicy::DeadLetter) {
         section.complain("dead-letter-topic", "this topic gets records only with on-fault = \"dead-letter\"");
     }
-    Some(FollowOptions { outputs: outputs?, from, name, dead_letter_topic })
+    let (state, table) = (size(section, "state"), section.table("table").and_then(read_table));
+    Some(FollowOptions { outputs: outputs?, from, name, dead_letter_topic, state, table })
+}
+
+/// Reads the limit of a state or a table.
+fn size(section: &Section<'_, '_>, key: &'static str) -> Option<Located<u64>> {
+    let Located { value: text, place } = section.text(key)?;
+    match units::bytes(&text) {
+        Ok(value) if (1 << 10..=4 << 30).contains(&value) => return Some(Located { value, place }),
+        Ok(_) => section.complain(key, format!("{text} is not between 1KiB and 4GiB")),
+        Err(reason) => section.complain(key, reason),
+    }
+    None
+}
+
+fn read_table(table: Section<'_, '_>) -> Option<Located<LookupTable>> {
+    if !table.has("topic") {
+        table.complain("topic", "missing: name the compacted topic in which the plugin looks up keys");
+    }
+    let (topic, memory_bytes) = (table.text("topic"), size(&table, "memory").map_or(TABLE_MEMORY, |size| size.value));
+    table.finish();
+    topic.map(|topic| Located { value: LookupTable { topic: topic.value, memory_bytes }, place: topic.place })
 }
 
 /// Checks the outputs of the desired topics in the image that will have them.
@@ -102,6 +132,7 @@ fn check_topic(topic: &Desired, image: &Image) -> Vec<Problem> {
             let reason = format!("two plugins at the stage follow are called {}; give one a name = \"…\"", follow.name);
             problems.push(component.place.problem(reason));
         }
+        problems.extend(check_stores(&topic.file.name.value, options, follow, image).err());
         for output in attachment.targets() {
             let place: &Place =
                 match (&options.dead_letter_topic, attachment.outputs.iter().any(|other| other == output)) {
@@ -122,6 +153,28 @@ fn check_topic(topic: &Desired, image: &Image) -> Vec<Problem> {
         }
     }
     problems
+}
+
+/// Checks the state and the table of a plugin.
+fn check_stores(topic: &str, options: &FollowOptions, follow: &Follow, image: &Image) -> Result<(), Problem> {
+    if let Some(state) = &options.state
+        && follow.changelog(topic).len() > MAX_TOPIC_NAME
+    {
+        let reason = format!("the name of its topic, __state.TOPIC.NAME, would exceed {MAX_TOPIC_NAME} characters");
+        return Err(state.place.problem(reason));
+    }
+    let Some(Located { value: LookupTable { topic, .. }, place }) = &options.table else { return Ok(()) };
+    let reason = match image.topic(topic) {
+        Some(found) if has_policy(found, "compact") == Some(true) => return Ok(()),
+        Some(_) => format!("a table is a compacted topic; set \"cleanup.policy\" = \"compact\" for {topic}"),
+        None => format!("the topic {topic} does not exist; create it, or apply its topic file as well"),
+    };
+    Err(place.problem(reason))
+}
+
+/// Returns whether the `cleanup.policy` of a topic contains this word, or `None` if the topic does not set it.
+fn has_policy(topic: &Topic, policy: &str) -> Option<bool> {
+    Some(topic.config.get("cleanup.policy")?.split(',').any(|word| word.trim() == policy))
 }
 
 /// Returns true if plugins copy records of the topic `from` to `to`, directly or through other topics.
@@ -213,6 +266,15 @@ mod tests {
         assert_eq!(problems(&[("a", &file("")), ("b", &b), ("c", &topic("a-dead-letters", &[]))]), "");
         let returned = problems(&[("a", &file("dead-letter-topic = \"a\"\n")), ("b", &b)]);
         assert!(returned.starts_with("a:9: plugin[0].dead-letter-topic: records would return"), "{returned}");
+    }
+
+    #[test]
+    fn a_table_is_compacted_and_a_changelog_has_a_valid_name() {
+        let (a, b) = (format!("{}table.topic = \"c\"\n", topic("a", &["b"])), topic("b", &[]));
+        assert!(problems(&[("a", &a), ("b", &b)]).starts_with("a:8: plugin[0].table.topic: the topic c does not"));
+        assert!(problems(&[("a", &a), ("b", &b), ("c", &topic("c", &[]))]).contains("a table is a compacted topic"));
+        let long = format!("{}state = \"1MiB\"\n", topic(&"a".repeat(245), &["b"]));
+        assert!(problems(&[("a", &long), ("b", &b)]).contains("would exceed 249 characters"));
     }
 
     #[test]

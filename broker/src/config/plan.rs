@@ -210,6 +210,8 @@ fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference) -> At
             Some(named) => named.value.clone(),
             None => format!("{topic}-dead-letters"),
         }),
+        state_bytes: options.state.as_ref().map(|state| state.value),
+        table: options.table.as_ref().map(|table| table.value.clone()),
     });
     Attachment {
         plugin: reference,
@@ -466,7 +468,7 @@ impl<'a> Differences<'a> {
 type PartOf = fn(&Attachment) -> Option<Value>;
 
 /// The parts of an attachment in the notation of topic files. Empty parts have no value.
-const PARTS: [(&str, PartOf); 9] = [
+const PARTS: [(&str, PartOf); 11] = [
     ("", |one| Some(one.plugin.to_string().into())),
     (".stage", |one| Some(one.stage.name().into())),
     (".on-fault", |one| Some(one.on_fault.name().into())),
@@ -479,10 +481,15 @@ const PARTS: [(&str, PartOf); 9] = [
     (".outputs", |one| one.follow.as_ref().map(|_| one.outputs.clone().into())),
     (".from", |one| one.follow.as_ref().map(|follow| follow.from.name().into())),
     (".dead-letter-topic", |one| one.follow.as_ref()?.dead_letter_topic.as_deref().map(Into::into)),
+    (".state", |one| Some(exact_bytes(one.follow.as_ref()?.state_bytes?).into())),
+    (".table", |one| {
+        let table = one.follow.as_ref()?.table.as_ref()?;
+        Some(json!({"topic": table.topic, "memory": exact_bytes(table.memory_bytes)}))
+    }),
 ];
 
-/// Kafka avoids topic ids whose base64 form begins with a dash, because tools would take them for options.
-fn topic_id(random: &dyn Random) -> TopicId {
+/// Returns the id for a new topic. Kafka avoids ids whose base64 form begins with a dash, because tools would take them for options.
+pub fn topic_id(random: &dyn Random) -> TopicId {
     loop {
         let id = random.uuid();
         if id.as_bytes().first().is_some_and(|byte| byte >> 2 != 62) {

@@ -52,6 +52,8 @@ const MEMORY: (u64, u64, u64) = (1 << 20, 4 << 30, 16 << 20);
 /// The shortest, longest and default time limit of one call.
 const TIME: (Duration, Duration, Duration) =
     (Duration::from_millis(1), Duration::from_secs(60), Duration::from_millis(20));
+/// The default time limit of a plugin with state. One record can close many windows, and no client waits for the call.
+const TIME_WITH_STATE: Duration = Duration::from_secs(1);
 
 /// The component that an attachment runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -344,13 +346,14 @@ fn plugin(section: &Section<'_, '_>, is_view: bool) -> Option<PluginUse> {
         }
         None => Located { value: "{}".to_owned(), place: section.place() },
     };
+    let default_time = if section.has("state") { TIME_WITH_STATE } else { TIME.2 };
     let (memory, time, limits) = match section.table("limits") {
         Some(limits) => {
-            let read = (memory(&limits), time(&limits), limits.place());
+            let read = (memory(&limits), time(&limits, default_time), limits.place());
             limits.finish();
             read
         }
-        None => (MEMORY.2, TIME.2, section.place()),
+        None => (MEMORY.2, default_time, section.place()),
     };
     refuse_what_is_not_there_yet(section);
     let (component, stage, on_fault, follow) = (component?, stage?, on_fault?, follow?);
@@ -474,8 +477,8 @@ fn memory(limits: &Section<'_, '_>) -> u64 {
     })
 }
 
-fn time(limits: &Section<'_, '_>) -> Duration {
-    let Some(text) = limits.text("time") else { return TIME.2 };
+fn time(limits: &Section<'_, '_>, default: Duration) -> Duration {
+    let Some(text) = limits.text("time") else { return default };
     let found = units::duration(&text.value).and_then(|time| {
         let fits = (TIME.0..=TIME.1).contains(&time);
         let bounds = || format!("{} is not between {} and {}", text.value, "1ms", "60s");
@@ -483,13 +486,13 @@ fn time(limits: &Section<'_, '_>) -> Duration {
     });
     found.unwrap_or_else(|reason| {
         limits.complain("time", reason);
-        TIME.2
+        default
     })
 }
 
-/// No stage can grant a plugin access to anything yet, so these keys would have no effect.
+/// These grants are not implemented, so their keys would have no effect.
 fn refuse_what_is_not_there_yet(section: &Section<'_, '_>) {
-    for grant in ["network", "env", "dirs", "state"] {
+    for grant in ["network", "env", "dirs"] {
         if section.has(grant) {
             section.complain(grant, format!("{grant} cannot be granted yet: a plugin has access to its records only"));
         }

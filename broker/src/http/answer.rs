@@ -3,7 +3,7 @@
 use crate::config::plan::{Difference, Plan};
 use crate::config::secrets;
 use crate::plugins::{Effect, Refusal};
-use millrace_metadata::{Attachment, FaultPolicy, Image, Plugin, Stage, Topic};
+use millrace_metadata::{Attachment, FaultPolicy, Follow, Image, Plugin, Stage, Topic};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -41,6 +41,9 @@ pub struct AttachmentInfo {
     pub config: serde_json::Value,
     /// The limits of the plugin.
     pub limits: LimitsInfo,
+    /// The options of the stage follow.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follow: Option<Follow>,
 }
 
 /// The limits of a plugin.
@@ -61,6 +64,7 @@ impl From<&Attachment> for AttachmentInfo {
             on_fault: attachment.on_fault,
             config: secrets::hide(&attachment.config, None),
             limits: LimitsInfo { memory_bytes: attachment.limits.memory_bytes, time_ms: attachment.limits.time_ms },
+            follow: attachment.follow.clone(),
         }
     }
 }

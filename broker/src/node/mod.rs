@@ -175,6 +175,7 @@ impl Node {
             plugins: plugins.clone(),
             keys: options.keys.clone(),
             clock: Arc::clone(&seams.clock),
+            random: Arc::clone(&seams.random),
             brokers: processor::Brokers::new(cluster.clone(), Arc::<KafkaApi>::clone(&service)),
         };
         let positions = Positions::default();

@@ -31,7 +31,7 @@ pub use pipeline::Processed;
 pub use refusals::{Effect, Refusal};
 pub use stage::{Halt, TopicStage};
 
-pub use millrace_plugin_host::{Route, RoutePartition};
+pub use millrace_plugin_host::{KeyChange, KeyedStore, Route, RoutePartition, StoredValue, Stores};
 
 use crate::cluster::ClusterHandle;
 use crate::metrics::Metrics;
@@ -44,7 +44,9 @@ use millrace_metadata::{
     Attachment, Command, ContentHash, FaultPolicy, Grants, Image, Plugin as Registration, Stage, Topic,
 };
 use millrace_model::{Clock, TopicId};
-use millrace_plugin_host::{Attachment as Attached, AttachmentOptions, GuestThreads, Kind, Lane, Limits, Runtime};
+use millrace_plugin_host::{
+    Attachment as Attached, AttachmentOptions, GuestThreads, Kind, Lane, Limits, Plugin, Runtime,
+};
 use millrace_plugins::builtins;
 use millrace_storage::io::Disk;
 use refusals::RecentRefusals;
@@ -293,8 +295,22 @@ fn check_support(attachment: &Attachment) -> Result<(), AttachmentError> {
 }
 
 /// Refuses attachments that a plugin of this kind cannot have.
-fn check_kind(kind: Kind, attachment: &Attachment) -> Result<(), &'static str> {
+fn check_kind(plugin: &Plugin, attachment: &Attachment) -> Result<(), &'static str> {
+    let (kind, follow) = (plugin.kind(), attachment.follow.as_ref());
+    let has_state = follow.is_some_and(|follow| follow.state_bytes.is_some());
+    let has_table = follow.is_some_and(|follow| follow.table.is_some());
     match (kind, attachment.stage) {
+        (Kind::Aggregate, _) if !has_state => {
+            Err("this plugin is an aggregate, which needs stage = \"follow\" and a limit such as state = \"64MiB\"")
+        }
+        (Kind::Aggregate, _) if attachment.on_fault == FaultPolicy::Pass => {
+            Err("an aggregate has no fault policy pass, because its output has other records than its topic")
+        }
+        _ if has_state && kind != Kind::Aggregate => Err("only an aggregate has state"),
+        _ if plugin.uses_table() && !has_table => {
+            Err("this plugin looks up keys, which needs stage = \"follow\" and table = { topic = \"TOPIC\" }")
+        }
+        _ if has_table && !plugin.uses_table() => Err("this plugin does not look up keys in a table"),
         (Kind::Router, Stage::Follow) if attachment.on_fault == FaultPolicy::Pass => {
             Err("a router has no fault policy pass, because only the router knows the output of a record")
         }
@@ -310,8 +326,7 @@ impl PluginsInner {
     async fn attach(&self, topic: Arc<str>, attachment: &Attachment) -> Result<Attached, AttachmentError> {
         let failed = |cause| AttachmentError::new(&attachment.plugin, cause);
         let plugin = self.components.plugin(attachment.plugin.hash).await.map_err(|error| failed(error.into()))?;
-        check_kind(plugin.kind(), attachment)
-            .map_err(|reason| failed(AttachmentFault::Unsupported(reason.to_owned())))?;
+        check_kind(&plugin, attachment).map_err(|reason| failed(AttachmentFault::Unsupported(reason.to_owned())))?;
         let options = AttachmentOptions {
             name: attachment.plugin.to_string().into(),
             topic,

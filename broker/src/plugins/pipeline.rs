@@ -7,6 +7,8 @@
 //! A fault does not show which record caused it. The batch is bisected until the record is found, and only this record counts as faulty.
 //! The search ends after [`SEARCH`] times the attachment's time limit; the records that remain then count as faulty together. If the host
 //! fails, the batch is refused with a retriable error under every policy.
+//!
+//! A call changes the state of an aggregate only if it succeeds and its answer is valid, so the search counts no record twice.
 
 use super::refusals::{Effect, KEPT, Refusal};
 use super::{Halt, PluginsInner};
@@ -18,7 +20,7 @@ use millrace_model::batch::HEADER_LEN;
 use millrace_model::builder::Section;
 use millrace_model::codec::{CodecError, Compression};
 use millrace_model::{Batch, rewrite};
-use millrace_plugin_host::{Applied, Attachment as Attached, CancelToken, Fault, OnRejection, Records, Route};
+use millrace_plugin_host::{Applied, Attachment as Attached, CancelToken, Fault, OnRejection, Records, Route, Stores};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -45,6 +47,7 @@ pub(super) struct AttachmentState {
     /// The plugin as `name@version`.
     plugin: Arc<str>,
     policy: FaultPolicy,
+    has_state: bool,
     metrics: Arc<PluginMetrics>,
     /// Limits the log lines about refused records.
     refused: LogLimiter,
@@ -64,6 +67,7 @@ impl AttachmentState {
             let plugin = attachment.plugin.to_string();
             Arc::new(Self {
                 policy: attachment.on_fault,
+                has_state: attachment.follow.as_ref().is_some_and(|follow| follow.state_bytes.is_some()),
                 metrics: metrics.plugin(&plugin, topic, attachment.stage.name(), before + 1),
                 plugin: plugin.into(),
                 refused: LogLimiter::default(),
@@ -97,6 +101,8 @@ impl AttachmentState {
         let effect = match self.effect() {
             // The output does not accept them, changed or not.
             Effect::StoredUnchanged => Effect::Dropped,
+            // The state already includes the record that was read, so it must not be sent again.
+            Effect::DeadLettered if self.has_state => Effect::Halted,
             effect => effect,
         };
         self.metrics.refused.inc_by(refused.len() as u64);
@@ -188,10 +194,11 @@ impl Pipeline {
         &self,
         batch: &Batch,
         context: &StageContext,
+        stores: &Stores,
         cancel: &CancelToken,
     ) -> Result<Processed, StageOutcome> {
         let mut records = self.buffers().pop().unwrap_or_default();
-        let outcome = self.transform(batch, context, cancel, &mut records);
+        let outcome = self.transform(batch, context, stores, cancel, &mut records);
         records.clear();
         let mut buffers = self.buffers();
         if buffers.len() < BUFFERS {
@@ -204,6 +211,7 @@ impl Pipeline {
         &self,
         batch: &Batch,
         context: &StageContext,
+        stores: &Stores,
         cancel: &CancelToken,
         records: &mut Records,
     ) -> Result<Processed, StageOutcome> {
@@ -220,7 +228,8 @@ impl Pipeline {
         let mut changed: Option<(Bytes, i32, i64)> = None;
         let (mut dead_letters, mut routes) = (Vec::new(), Vec::new());
         for (attached, state) in &self.attachments {
-            let (mut applied, refusals) = AttachmentRun::new(self, attached, state, context, cancel, records).run()?;
+            let (mut applied, refusals) =
+                AttachmentRun::new(self, attached, state, context, stores, cancel, records).run()?;
             if state.effect() == Effect::DeadLettered {
                 dead_letters.extend(refusals);
             }
@@ -257,6 +266,7 @@ struct AttachmentRun<'a> {
     attached: &'a Attached,
     state: &'a AttachmentState,
     context: &'a StageContext,
+    stores: &'a Stores,
     cancel: &'a CancelToken,
     records: &'a Records,
     out: Applied,
@@ -282,6 +292,7 @@ impl<'a> AttachmentRun<'a> {
         attached: &'a Attached,
         state: &'a AttachmentState,
         context: &'a StageContext,
+        stores: &'a Stores,
         cancel: &'a CancelToken,
         records: &'a Records,
     ) -> Self {
@@ -292,6 +303,7 @@ impl<'a> AttachmentRun<'a> {
             attached,
             state,
             context,
+            stores,
             cancel,
             records,
             out,
@@ -324,6 +336,11 @@ impl<'a> AttachmentRun<'a> {
     /// Searches a range on which a call failed for the faulty records. `of` is the length of the range with which the search began.
     fn find(&mut self, range: Range<usize>, of: usize, fault: Fault) {
         self.state.metrics.fault(fault.kind());
+        if let Fault::StateFull(_) = fault {
+            let index = self.records.offset_delta(range.start).unwrap_or_default();
+            let refused = [RecordRejection { index, reason: fault.to_string() }];
+            self.state.report(&self.pipeline.plugins, self.context, &refused, 1, Effect::Halted);
+        }
         if fault.is_of_host() {
             self.unavailable = Some(fault);
             return;
@@ -356,7 +373,7 @@ impl<'a> AttachmentRun<'a> {
     fn call(&mut self, range: Range<usize>, time: Duration) -> Result<(), Fault> {
         let clock = &*self.pipeline.plugins.clock;
         let began = clock.monotonic_ns();
-        let answer = self.attached.call_within(time, self.cancel, self.records, range.clone());
+        let answer = self.attached.call_with(self.stores, time, self.cancel, self.records, range.clone());
         self.guest_ns = self.guest_ns.saturating_add(clock.monotonic_ns().saturating_sub(began));
         self.calls += 1;
         let answer = answer?;
@@ -366,6 +383,9 @@ impl<'a> AttachmentRun<'a> {
         };
         let before = self.out.count;
         self.records.apply(range.clone(), &answer, on_rejection, &mut self.out)?;
+        if let Some(state) = &self.stores.state {
+            state.accept();
+        }
         let missing = range.len().saturating_sub(usize::try_from(self.out.count - before).unwrap_or(0));
         let refused = answer.rejected().len();
         let refused_and_missing = if on_rejection == OnRejection::Drop { refused } else { 0 };

@@ -13,7 +13,7 @@ use millrace_metadata::{Attachment, FaultPolicy, Stage};
 use millrace_model::builder::Section;
 use millrace_model::codec::Compression;
 use millrace_model::{Batch, BatchHeader, PartitionId, Timestamp, rewrite};
-use millrace_plugin_host::Lane;
+use millrace_plugin_host::{Lane, Stores};
 use std::fmt;
 use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -118,12 +118,13 @@ impl TopicStage {
     /// Runs a batch of committed records through the plugins.
     ///
     /// # Errors
-    /// Fails if a record is refused under the fault policy `halt`, or if the plugins cannot run.
-    pub async fn follow(&self, batch: Batch, context: StageContext) -> Result<Processed, Halt> {
+    /// Fails if a record is refused under the fault policy `halt`, or if the plugins cannot run. The state may then have the
+    /// changes of some of the records.
+    pub async fn follow(&self, batch: Batch, context: StageContext, stores: Stores) -> Result<Processed, Halt> {
         self.metrics.batches.inc();
         let halt = |reason| Halt { record: None, reason };
         let pipeline = self.started().await.map_err(|error| halt(error.to_string()))?;
-        self.submit(pipeline, batch, context).await.map_err(|outcome| match outcome {
+        self.submit(pipeline, batch, context, stores).await.map_err(|outcome| match outcome {
             StageOutcome::Rejected { records, message } => {
                 Halt { record: records.first().map(|record| record.index), reason: message }
             }
@@ -154,12 +155,13 @@ impl TopicStage {
         pipeline: Arc<Pipeline>,
         batch: Batch,
         context: StageContext,
+        stores: Stores,
     ) -> impl Future<Output = Result<Processed, StageOutcome>> + Send + use<> {
         let (metrics, clock) = (Arc::clone(&self.metrics), Arc::clone(&self.plugins.clock));
         let submitted = clock.monotonic_ns();
         let outcome = job::run(&*self.plugins.threads, &self.lane, move |cancel| {
             metrics.waited.inc_by(clock.monotonic_ns().saturating_sub(submitted));
-            pipeline.run(&batch, &context, cancel)
+            pipeline.run(&batch, &context, &stores, cancel)
         });
         outcome
             .map(|outcome| outcome.unwrap_or_else(|| Err(unavailable("the broker panicked while it ran the plugins"))))
@@ -282,12 +284,18 @@ impl BatchStage for TopicStage {
         };
         let started = self.started();
         if let Some(Ok(pipeline)) = started.peek() {
-            return self.submit(Arc::clone(pipeline), batch, context).map(stage_outcome).map(count).boxed();
+            return self
+                .submit(Arc::clone(pipeline), batch, context, Stores::default())
+                .map(stage_outcome)
+                .map(count)
+                .boxed();
         }
         let stage = self.weak.upgrade();
         let outcome = async move {
             match (started.await, stage) {
-                (Ok(pipeline), Some(stage)) => stage_outcome(stage.submit(pipeline, batch, context).await),
+                (Ok(pipeline), Some(stage)) => {
+                    stage_outcome(stage.submit(pipeline, batch, context, Stores::default()).await)
+                }
                 (Err(error), _) => unavailable(error),
                 (Ok(_), None) => unavailable("the plugins were detached"),
             }

@@ -14,21 +14,26 @@
 //! - Each task has a transactional id for its attachment and partition. When a task begins, it fences the one before it, on whichever node that
 //!   is. After any error it begins again at the committed position.
 //! - Records of aborted transactions are not processed.
-//! - Records for the dead-letter topic are part of the same transaction.
+//! - Records for the dead-letter topic and the changes of the state are part of the same transaction.
 //! - The fault policy of the attachment applies to records that its plugin refuses, and to those that an output refuses for good.
 //! - A task waits for its own plugin, outputs and coordinators only.
 
 mod brokers;
+mod changelog;
 mod dead_letters;
 mod error;
+mod leaders;
 mod output;
 mod positions;
 mod producer;
 mod source;
+mod table;
 mod task;
 
 pub use brokers::{Brokers, LocalBroker};
+pub use changelog::{ENTRY_PREFIX, EXPIRES_HEADER};
 pub use positions::Positions;
+pub use source::AbortedProducers;
 
 use crate::cluster::ClusterHandle;
 use crate::config::kafka_keys::BrokerKeys;
@@ -38,7 +43,7 @@ use crate::partition::Partitions;
 use crate::plugins::Plugins;
 use error::FollowError;
 use millrace_metadata::{Change, Delta, Image, Topic};
-use millrace_model::{Clock, LeaderEpoch, PartitionId, TopicId, TopicPartition};
+use millrace_model::{Clock, LeaderEpoch, PartitionId, Random, TopicId, TopicPartition};
 use producer::PositionKey;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,6 +67,8 @@ pub struct Parts {
     pub keys: BrokerKeys,
     /// The wall clock.
     pub clock: Arc<dyn Clock>,
+    /// Chooses the ids and the brokers of changelogs.
+    pub random: Arc<dyn Random>,
     /// Sends requests to all brokers.
     pub brokers: Brokers,
 }

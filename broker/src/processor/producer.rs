@@ -251,7 +251,7 @@ fn refusal(topic: &str, partition: PartitionProduceResponse) -> Result<Option<Re
     Ok(Some(Refusal { records: records.collect(), reason: refused(partition.error_message) }))
 }
 
-fn check(request: &str, code: i16) -> Result<(), FollowError> {
+pub(super) fn check(request: &str, code: i16) -> Result<(), FollowError> {
     match ErrorCode::from_code(code) {
         Some(ErrorCode::None) => Ok(()),
         Some(error) => Err(FollowError::new(format!("{request} failed with {error}"))),
@@ -259,6 +259,6 @@ fn check(request: &str, code: i16) -> Result<(), FollowError> {
     }
 }
 
-fn text(text: &str) -> StrBytes {
+pub(super) fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }

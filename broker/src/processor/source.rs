@@ -5,16 +5,17 @@ use super::output::DECOMPRESSED_LIMIT;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::codec::Compression;
 use millrace_model::control::Marker;
-use millrace_model::record::Records;
+use millrace_model::record::{RecordView, Records};
 use millrace_model::{Batch, Offset, ProducerId, rewrite};
-use millrace_storage::{AbortedTransaction, LogReader};
+use millrace_protocol::messages::fetch_response::PartitionData;
+use millrace_storage::LogReader;
 use std::collections::BTreeSet;
 use std::iter::Peekable;
 use std::ops::Range;
 use std::vec::IntoIter;
 
 /// The most bytes that one read takes from the log, unless the first batch is larger.
-const READ: u32 = 1 << 20;
+pub(super) const READ: u32 = 1 << 20;
 /// No batch is added to records that have this many bytes when they are decompressed.
 const ENOUGH: usize = 1 << 20;
 
@@ -31,22 +32,49 @@ pub(super) struct Chunk {
     pub next: Offset,
 }
 
-/// Reads committed records with offsets in `range`, whose end may be within a batch. Blocks.
-pub(super) fn read(reader: &LogReader, range: Range<Offset>, last_stable: Offset) -> Result<Chunk, FollowError> {
-    let from = range.start;
-    let (slice, aborted) = reader.read_committed(from, last_stable, READ, true).map_err(FollowError::new)?;
-    let mut aborted = AbortedProducers::new(aborted);
+impl Chunk {
+    /// Calls `visit` with each record.
+    pub fn for_each(&self, mut visit: impl FnMut(RecordView<'_>)) -> Result<(), FollowError> {
+        let Some(batch) = &self.records else { return Ok(()) };
+        let section = batch.records_section();
+        let mut records = Records::new(&section, batch.header().records_count);
+        records.try_for_each(|record| record.map(&mut visit)).map_err(FollowError::new)
+    }
+}
+
+/// Reads at most `most` committed records with offsets in `range`, whose end may be within a batch. Blocks.
+pub(super) fn read(
+    reader: &LogReader,
+    range: Range<Offset>,
+    last_stable: Offset,
+    most: usize,
+) -> Result<Chunk, FollowError> {
+    let (slice, aborted) = reader.read_committed(range.start, last_stable, READ, true).map_err(FollowError::new)?;
+    let aborted = AbortedProducers::new(aborted.iter().map(|it| (it.first_offset, it.producer_id)).collect());
+    let batches: Result<_, _> = Batch::all(slice.to_bytes().map_err(FollowError::new)?).collect();
+    merge(batches.map_err(FollowError::new)?, aborted, range, most)
+}
+
+/// Returns at most `most` committed records with offsets in `range`, from consecutive batches of a log.
+pub(super) fn merge(
+    batches: Vec<Batch>,
+    mut aborted: AbortedProducers,
+    range: Range<Offset>,
+    most: usize,
+) -> Result<Chunk, FollowError> {
     let (mut records, mut offsets) = (BatchBuilder::new(), Vec::new());
-    let (mut codec, mut next) = (Compression::None, from);
-    for batch in Batch::all(slice.to_bytes().map_err(FollowError::new)?) {
-        let batch = batch.map_err(FollowError::new)?;
+    let (mut codec, mut next) = (Compression::None, range.start);
+    for batch in batches {
         let header = batch.header();
-        if records.len() >= ENOUGH || header.base_offset >= range.end {
+        if records.len() >= ENOUGH || next >= range.end {
             break;
         }
         if aborted.admits(&batch) && !header.attributes.is_control() && header.records_count > 0 {
             codec = Compression::of(header.attributes).map_err(FollowError::new)?;
-            append(&mut records, &mut offsets, &batch, &range)?;
+            if let Some(rest) = append(&mut records, &mut offsets, &batch, &range, most)? {
+                next = rest;
+                break;
+            }
         }
         next = header.next_offset().min(range.end);
     }
@@ -54,13 +82,14 @@ pub(super) fn read(reader: &LogReader, range: Range<Offset>, last_stable: Offset
     Ok(Chunk { records, offsets, codec, next })
 }
 
-/// Appends the records of a batch with offsets in `range`.
+/// Appends the records of a batch with offsets in `range` until there are `most`. Returns the offset of the first one that is left.
 fn append(
     records: &mut BatchBuilder,
     offsets: &mut Vec<Offset>,
     batch: &Batch,
     range: &Range<Offset>,
-) -> Result<(), FollowError> {
+    most: usize,
+) -> Result<Option<Offset>, FollowError> {
     let header = batch.header();
     let plain = rewrite::plain_records(batch, DECOMPRESSED_LIMIT).map_err(FollowError::new)?;
     for record in Records::new(&plain, header.records_count) {
@@ -68,6 +97,9 @@ fn append(
         let offset = header.base_offset.plus(record.offset_delta().into());
         if !range.contains(&offset) {
             continue;
+        }
+        if offsets.len() >= most {
+            return Ok(Some(offset));
         }
         let timestamp = match header.attributes.is_log_append_time() {
             true => header.max_timestamp,
@@ -77,27 +109,34 @@ fn append(
         appended.map_err(FollowError::new)?;
         offsets.push(offset);
     }
-    Ok(())
+    Ok(None)
 }
 
 /// The producers whose transaction was aborted, at the current position in the log. Consumers find aborted records in the same way.
-struct AbortedProducers {
+#[derive(Debug)]
+pub struct AbortedProducers {
     /// The aborted transactions that begin later, in the order of their first offsets.
-    later: Peekable<IntoIter<AbortedTransaction>>,
+    later: Peekable<IntoIter<(Offset, ProducerId)>>,
     open: BTreeSet<ProducerId>,
 }
 
 impl AbortedProducers {
-    fn new(mut aborted: Vec<AbortedTransaction>) -> Self {
-        aborted.sort_by_key(|transaction| transaction.first_offset);
+    /// Returns those of a fetch response, before its first batch.
+    pub fn of_response(partition: &PartitionData) -> Self {
+        let aborted = partition.aborted_transactions.iter().flatten();
+        Self::new(aborted.map(|it| (Offset::new(it.first_offset), ProducerId::new(it.producer_id.0))).collect())
+    }
+
+    fn new(mut aborted: Vec<(Offset, ProducerId)>) -> Self {
+        aborted.sort_unstable();
         Self { later: aborted.into_iter().peekable(), open: BTreeSet::new() }
     }
 
     /// Returns false if the next batch of the log belongs to an aborted transaction.
-    fn admits(&mut self, batch: &Batch) -> bool {
+    pub fn admits(&mut self, batch: &Batch) -> bool {
         let header = batch.header();
-        while let Some(begun) = self.later.next_if(|transaction| transaction.first_offset <= header.last_offset()) {
-            self.open.insert(begun.producer_id);
+        while let Some((_, producer)) = self.later.next_if(|(first, _)| *first <= header.last_offset()) {
+            self.open.insert(producer);
         }
         if let Some(Marker { committed: false, producer_id, .. }) = Marker::read(header, &batch.records_section()) {
             self.open.remove(&producer_id);

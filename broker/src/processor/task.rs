@@ -1,13 +1,15 @@
 //! The task of one attachment for one partition: reads committed records, runs the plugin, and commits what it returns with the new position.
 
 use super::Parts;
+use super::changelog::{self, Changelog};
 use super::dead_letters::{self, Origin};
 use super::error::FollowError;
 use super::output::{self, Output, Outputs};
 use super::producer::{PositionKey, Producer};
 use super::source::{self, Chunk};
+use super::table::Table;
 use crate::partition::{LogLimiter, PartitionHandle, StageContext, Waiter};
-use crate::plugins::{Processed, TopicStage};
+use crate::plugins::{Processed, Stores, TopicStage};
 use millrace_metadata::{Attachment, Follow, StartAt};
 use millrace_model::{Batch, Compression, Offset, TopicPartition};
 use std::convert::Infallible;
@@ -27,6 +29,8 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_s
 const REPORTED: Duration = Duration::from_millis(500);
 /// The most partitions whose records an attachment processes at the same time, because each takes several megabytes.
 const AT_ONCE: usize = 16;
+/// The most records that an aggregate gets at a time, because all that it emits for them is in memory.
+const RECORDS_OF_AGGREGATE: usize = 4096;
 
 /// An attachment, which its tasks for all partitions share.
 #[derive(Debug)]
@@ -38,11 +42,16 @@ pub(super) struct Follower {
     reported: LogLimiter,
     /// The outputs, as they are in the metadata with this index.
     outputs: Mutex<(u64, Arc<Outputs>)>,
+    table: Option<Table>,
+    /// Held by the task that creates the changelog.
+    creating: tokio::sync::Mutex<()>,
 }
 
 impl Follower {
     pub fn new(attachment: Attachment, follow: Follow, stage: Arc<TopicStage>) -> Arc<Self> {
         Arc::new(Self {
+            table: follow.table.clone().map(Table::new),
+            creating: tokio::sync::Mutex::default(),
             attachment,
             follow,
             stage,
@@ -107,16 +116,15 @@ impl Task {
         let partition = self.parts.partitions.get(self.at);
         let partition = partition.ok_or_else(|| FollowError::new("the partition is not open"))?;
         let mut producer = Producer::begin(Arc::clone(&self.parts), self.position.clone()).await?;
-        let mut position = match producer.position().await? {
+        let committed = producer.position().await?;
+        if committed.is_some() {
+            // A change of the topic file does not wait until the state is restored.
+            started();
+        }
+        let changelog = self.restore(committed).await?;
+        let mut position = match committed {
             Some(position) => position,
-            None => {
-                let start = match self.follower.follow.from {
-                    StartAt::Beginning => partition.log_start(),
-                    StartAt::Now => partition.last_stable_offset(),
-                };
-                producer.commit(start).await?;
-                start
-            }
+            None => self.begin(&partition, &mut producer, changelog.as_ref()).await?,
         };
         started();
         loop {
@@ -130,10 +138,39 @@ impl Task {
                 _ => Offset::new(i64::MAX),
             };
             let end = end.min(partition.last_stable_offset());
-            position = self.transaction(&partition, &mut producer, position..end).await?;
+            position = self.transaction(&partition, &mut producer, changelog.as_ref(), position..end).await?;
             drop(turn);
             sleep_until(began + TRANSACTION_INTERVAL).await;
         }
+    }
+
+    /// Reads the state at the committed position, if the plugin has state.
+    async fn restore(&self, position: Option<Offset>) -> Result<Option<Changelog>, FollowError> {
+        let Follower { follow, creating, turns, .. } = &*self.follower;
+        let Some(limit) = follow.state_bytes else { return Ok(None) };
+        let creating = creating.lock().await;
+        let topic = changelog::prepare(&self.parts, self.at.topic, &follow.changelog(&self.position.topic)).await?;
+        drop(creating);
+        let _turn = turns.acquire().await.map_err(FollowError::new)?;
+        Changelog::restore(&self.parts, topic, self.at.partition, limit, position).await.map(Some)
+    }
+
+    /// Commits and returns the first position.
+    async fn begin(
+        &self,
+        partition: &PartitionHandle,
+        producer: &mut Producer,
+        changelog: Option<&Changelog>,
+    ) -> Result<Offset, FollowError> {
+        let start = match self.follower.follow.from {
+            StartAt::Beginning => partition.log_start(),
+            StartAt::Now => partition.last_stable_offset(),
+        };
+        if let Some(changelog) = changelog {
+            changelog.write(&self.parts, producer, start).await?;
+        }
+        producer.commit(start).await?;
+        Ok(start)
     }
 
     /// Processes records with offsets in `range` in one transaction, and returns the next position.
@@ -141,8 +178,13 @@ impl Task {
         &self,
         partition: &PartitionHandle,
         producer: &mut Producer,
+        changelog: Option<&Changelog>,
         range: Range<Offset>,
     ) -> Result<Offset, FollowError> {
+        let mut stores = Stores { state: changelog.map(|changelog| changelog.state.clone()), table: None };
+        if let Some(table) = &self.follower.table {
+            stores.table = Some(table.current(&self.parts).await?);
+        }
         let began = Instant::now();
         let (mut position, mut halted) = (range.start, None);
         while position < range.end && began.elapsed() < LONGEST_TRANSACTION {
@@ -151,7 +193,7 @@ impl Task {
                 break;
             }
             if let Some(records) = records {
-                match self.call_plugin(&records, &offsets).await {
+                match self.call_plugin(&records, &offsets, &stores).await {
                     Ok(processed) => self.produce(producer, (records, offsets.into()), processed, codec).await?,
                     Err(error) => {
                         // The records before these do not wait until the plugin accepts these.
@@ -159,6 +201,9 @@ impl Task {
                         break;
                     }
                 }
+            }
+            if let Some(changelog) = changelog {
+                changelog.write(&self.parts, producer, next).await?;
             }
             position = next;
         }
@@ -177,7 +222,8 @@ impl Task {
             let (topic, partition) = (&*self.position.topic, self.position.partition);
             tracing::warn!(topic, partition, %position, %from, "the next records of a plugin at the stage follow were deleted");
         }
-        self.parts.compute(move || source::read(&reader, from..range.end, last_stable)).await?
+        let most = self.follower.follow.state_bytes.map_or(usize::MAX, |_| RECORDS_OF_AGGREGATE);
+        self.parts.compute(move || source::read(&reader, from..range.end, last_stable, most)).await?
     }
 
     fn context(&self) -> StageContext {
@@ -185,8 +231,13 @@ impl Task {
         StageContext { topic, partition: self.at.partition, now: self.parts.clock.now() }
     }
 
-    async fn call_plugin(&self, records: &Batch, offsets: &[Offset]) -> Result<Processed, FollowError> {
-        let processed = self.follower.stage.follow(records.clone(), self.context()).await;
+    async fn call_plugin(
+        &self,
+        records: &Batch,
+        offsets: &[Offset],
+        stores: &Stores,
+    ) -> Result<Processed, FollowError> {
+        let processed = self.follower.stage.follow(records.clone(), self.context(), stores.clone()).await;
         processed.map_err(|halt| FollowError::new(halt.reason).at(halt.record, offsets))
     }
 

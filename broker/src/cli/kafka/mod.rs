@@ -9,6 +9,7 @@ mod records;
 
 use super::error::CliError;
 use crate::peer::PeerError;
+use crate::processor::AbortedProducers;
 use brokers::Brokers;
 use millrace_model::batch::add_sequence;
 use millrace_model::rewrite::stamp_producer;
@@ -29,6 +30,7 @@ use millrace_protocol::{ErrorCode, Request, StrBytes};
 pub use records::Record;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 use thiserror::Error;
 
 const PRODUCE: i16 = 11;
@@ -172,6 +174,8 @@ pub struct Kafka {
     producer: Option<(ProducerId, ProducerEpoch)>,
     /// The sequence number of the next record by topic and partition.
     sequences: BTreeMap<(String, i32), i32>,
+    /// The isolation level of its requests.
+    isolation: i8,
 }
 
 impl Kafka {
@@ -180,7 +184,43 @@ impl Kafka {
     /// # Errors
     /// Fails with [`KafkaError::Connection`] if no Kafka broker answers.
     pub async fn connect(address: &str) -> Result<Self, KafkaError> {
-        Ok(Self { brokers: Brokers::connect(address).await?, producer: None, sequences: BTreeMap::new() })
+        Ok(Self { brokers: Brokers::connect(address).await?, producer: None, sequences: BTreeMap::new(), isolation: 0 })
+    }
+
+    /// Leaves out the records of open and aborted transactions from now on.
+    pub const fn read_committed(&mut self) {
+        self.isolation = 1;
+    }
+
+    /// Calls `visit` with each record of a partition in a range of offsets.
+    ///
+    /// # Errors
+    /// Fails like [`Kafka::fetch`].
+    pub async fn read(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        range: Range<Offset>,
+        mut visit: impl FnMut(Record),
+    ) -> Result<(), KafkaError> {
+        let mut reading = BTreeMap::from([(partition, range.start)]);
+        while reading.get(&partition) < Some(&range.end) {
+            let records = self.fetch(topic, &mut reading).await?;
+            records.into_iter().filter(|record| record.offset < range.end).for_each(&mut visit);
+        }
+        Ok(())
+    }
+
+    /// Returns the offsets that each partition of a topic has, or only the partition `chosen`.
+    ///
+    /// # Errors
+    /// Fails if the topic or the partition does not exist.
+    pub async fn ranges(&mut self, topic: &str, chosen: Option<i32>) -> Result<BTreeMap<i32, Range<Offset>>, CliError> {
+        let count = self.partition_count(topic, chosen).await?;
+        let partitions = chosen.map_or_else(|| (0..count).collect(), |partition| vec![partition]);
+        let starts = self.offsets_at(topic, &partitions, EARLIEST).await?;
+        let ends = self.offsets_at(topic, &partitions, LATEST).await?.into_values();
+        Ok(starts.into_iter().zip(ends).map(|((partition, start), end)| (partition, start..end)).collect())
     }
 
     /// Connects again. If the broker does not answer, the next call tries another broker.
@@ -323,7 +363,8 @@ impl Kafka {
         topic: &str,
         positions: &mut BTreeMap<i32, Offset>,
     ) -> Result<Vec<Record>, KafkaError> {
-        self.brokers.retry(async |brokers: &mut Brokers| fetch(brokers, topic, positions).await).await
+        let isolation = self.isolation;
+        self.brokers.retry(async |brokers: &mut Brokers| fetch(brokers, topic, isolation, positions).await).await
     }
 
     /// Returns the first offset with at least this timestamp for each partition. [`EARLIEST`] and [`LATEST`] return the
@@ -337,12 +378,16 @@ impl Kafka {
         partitions: &[i32],
         timestamp: i64,
     ) -> Result<BTreeMap<i32, Offset>, KafkaError> {
+        let isolation = self.isolation;
         let asked = |timestamp, partitions: &[i32]| {
             let part =
                 |index: &i32| ListOffsetsPartition::default().with_partition_index(*index).with_timestamp(timestamp);
             let topic = ListOffsetsTopic::default().with_name(name(topic));
             let topic = topic.with_partitions(partitions.iter().map(part).collect());
-            ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic])
+            ListOffsetsRequest::default()
+                .with_isolation_level(isolation)
+                .with_replica_id(BrokerId(-1))
+                .with_topics(vec![topic])
         };
         let search = async |brokers: &mut Brokers| {
             let mut found = BTreeMap::new();
@@ -429,6 +474,7 @@ fn produced(answer: &PartitionProduceResponse) -> Result<Offset, KafkaError> {
 async fn fetch(
     brokers: &mut Brokers,
     topic: &str,
+    isolation: i8,
     positions: &mut BTreeMap<i32, Offset>,
 ) -> Result<Vec<Record>, KafkaError> {
     let leaders = brokers.leaders(topic, positions.keys().copied()).await?;
@@ -443,6 +489,7 @@ async fn fetch(
             .with_replica_id(BrokerId(-1))
             .with_max_wait_ms(FETCH_WAIT_MS)
             .with_min_bytes(1)
+            .with_isolation_level(isolation)
             .with_max_bytes(MAX_BYTES)
             .with_session_epoch(-1)
             .with_topics(vec![asked]);
@@ -470,10 +517,13 @@ fn take(
     for part in answer.responses.into_iter().flat_map(|topic| topic.partitions) {
         check(part.error_code, None)?;
         let Some(position) = positions.get_mut(&part.partition_index) else { continue };
+        let mut aborted = AbortedProducers::of_response(&part);
         // The last batch may be incomplete, because the broker fills the response up to the requested size.
         for batch in Batch::all(part.records.unwrap_or_default()).map_while(Result::ok) {
-            records::read(&batch, part.partition_index, *position, found)
-                .map_err(|reason| KafkaError::Unreadable { partition: part.partition_index, reason })?;
+            if aborted.admits(&batch) {
+                records::read(&batch, part.partition_index, *position, found)
+                    .map_err(|reason| KafkaError::Unreadable { partition: part.partition_index, reason })?;
+            }
             *position = batch.header().next_offset().max(*position);
         }
     }

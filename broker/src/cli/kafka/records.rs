@@ -22,6 +22,14 @@ pub struct Record {
     pub headers: Vec<(String, Option<Vec<u8>>)>,
 }
 
+impl Record {
+    /// Returns the last header with this name, if it is a text.
+    pub fn header(&self, name: &str) -> Option<&str> {
+        let (_, value) = self.headers.iter().rfind(|(key, _)| key == name)?;
+        str::from_utf8(value.as_deref()?).ok()
+    }
+}
+
 /// Appends the records of a batch to `out`, except those before `from`.
 pub(super) fn read(batch: &Batch, partition: i32, from: Offset, out: &mut Vec<Record>) -> Result<(), String> {
     let header = batch.header();

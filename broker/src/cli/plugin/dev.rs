@@ -3,7 +3,7 @@
 //! The broker does not keep records as they were before a plugin. So this command runs its own instance of the plugin, as `test` does.
 
 use super::records::JsonRecord;
-use super::test::{attach, read, run};
+use super::test::{attach, read, run, stores};
 use super::{Project, build};
 use crate::cli::arguments::{ApplyOptions, DevPluginOptions};
 use crate::cli::client::Client;
@@ -14,7 +14,7 @@ use crate::cli::remote::apply;
 use crate::cli::run::start_log;
 use crate::http::PluginInfo;
 use millrace_model::Offset;
-use millrace_plugin_host::Attachment;
+use millrace_plugin_host::{Attachment, Stores};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -71,7 +71,7 @@ struct Live {
     /// The topic that is shown.
     topic: String,
     /// The plugin, unless the records of that topic have already passed through it.
-    plugin: Option<Attachment>,
+    plugin: Option<(Attachment, Stores)>,
     /// The HTTP path of the build in the registry.
     registered: Option<String>,
 }
@@ -81,7 +81,7 @@ impl Session<'_> {
         let (options, http) = (self.options, &self.options.connection.http);
         build(&options.project, output)?;
         let project = Project::open(&options.project.dir)?;
-        let (plugin, examples) = (attach(&project)?, project.path("test/input.jsonl"));
+        let (plugin, examples) = ((attach(&project)?, stores(&project)?), project.path("test/input.jsonl"));
         if examples.exists() {
             let mut records = read(&examples, |line| serde_json::from_str(line))?;
             records.truncate(SHOWN);
@@ -147,13 +147,13 @@ impl Session<'_> {
 }
 
 /// Prints records, each with the result of the plugin if there is one.
-fn show(records: &[JsonRecord], plugin: Option<&Attachment>, output: &mut Output) -> Result<(), CliError> {
+fn show(records: &[JsonRecord], plugin: Option<&(Attachment, Stores)>, output: &mut Output) -> Result<(), CliError> {
     let line = |label: &str, record: &Value| format!("{label:<7}{:.WIDTH$}", printable(&record.to_string()));
-    let Some(plugin) = plugin.filter(|_| !records.is_empty()) else {
+    let Some((plugin, stores)) = plugin.filter(|_| !records.is_empty()) else {
         records.iter().for_each(|record| output.line(line("stored", &json!(record))));
         return Ok(());
     };
-    for (record, result) in records.iter().zip(run(plugin, records)?.0) {
+    for (record, result) in records.iter().zip(run(plugin, stores, records)?.0) {
         output.line(output.paint(Paint::Dim, line("before", &json!(record))));
         output.line(line("after", &result));
     }

@@ -19,6 +19,7 @@ pub fn inspect(options: &InspectPluginOptions, output: &mut Output) -> Result<()
             Kind::Filter => "filter-plugin",
             Kind::Transform => "transform-plugin",
             Kind::Router => "router-plugin",
+            Kind::Aggregate => "aggregate-plugin",
         };
         output.line(format!("world    millrace:plugin/{world}"));
     }

@@ -2,6 +2,7 @@
 //!
 //! Line N of `test/expected.jsonl` is the result of line N of `test/input.jsonl`: the record that is stored, `{"dropped": true}`, or
 //! `{"rejected": "REASON"}`. The record of a router also has the topics to which it is written: `"to": ["TOPIC"]`.
+//! The result of an aggregate is `{"emitted": [RECORD]}`, unless it emits nothing. `test/table.jsonl` has the records of a plugin's table.
 
 use super::records::JsonRecord;
 use super::{Project, load};
@@ -14,8 +15,12 @@ use crate::config::bundle::read_component;
 use crate::config::units::show_bytes;
 use millrace_model::record::Records as RecordViews;
 use millrace_model::record::encode::{self, HeaderSource, RecordParts};
-use millrace_plugin_host::{Applied, Attachment, AttachmentOptions, CancelToken, Fault, Limits, OnRejection, Records};
+use millrace_plugin_host::{
+    Applied, Attachment, AttachmentOptions, CancelToken, Fault, KeyedStore, Kind, Limits, OnRejection, Records,
+    StoredValue, Stores,
+};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -30,7 +35,7 @@ pub fn test(options: &TestPluginOptions, output: &mut Output) -> Result<(), CliE
     let (input, expected) = (project.path("test/input.jsonl"), project.path("test/expected.jsonl"));
     let records = read(&input, |line| serde_json::from_str::<JsonRecord>(line))?;
     let attached = attach(&project)?;
-    let (results, time) = run(&attached, &records)?;
+    let (results, time) = run(&attached, &stores(&project)?, &records)?;
     if options.update {
         let lines: String = results.iter().map(|result| format!("{result}\n")).collect();
         fs::write(&expected, lines).map_err(|error| CliError::new(format!("{}: {error}", expected.display())))?;
@@ -71,7 +76,7 @@ pub(super) fn read<T>(path: &Path, parse: impl Fn(&str) -> serde_json::Result<T>
 /// Parses an expected result. A record gets the form of actual results, so that the two can be compared.
 fn result(line: &str) -> serde_json::Result<Value> {
     let value: Value = serde_json::from_str(line)?;
-    let is_record = ["dropped", "rejected", "fault"].iter().all(|other| value.get(other).is_none());
+    let is_record = ["dropped", "rejected", "fault", "emitted"].iter().all(|other| value.get(other).is_none());
     if is_record { serde_json::to_value(serde_json::from_value::<JsonRecord>(value)?) } else { Ok(value) }
 }
 
@@ -94,8 +99,28 @@ pub(super) fn attach(project: &Project) -> Result<Attachment, CliError> {
     runtime.attach(&plugin, options, &CancelToken::default()).map_err(|error| refused(error.to_string()))
 }
 
+/// Returns an empty state and the table of the test, if the topic file grants them.
+pub(super) fn stores(project: &Project) -> Result<Stores, CliError> {
+    let Some(follow) = &project.plugin.follow else { return Ok(Stores::default()) };
+    let table = follow.table.as_ref().map(|table| KeyedStore::new(table.value.memory_bytes));
+    if let Some(table) = &table {
+        for record in read(&project.path("test/table.jsonl"), |line| serde_json::from_str::<JsonRecord>(line))? {
+            let Some(key) = record.key else { continue };
+            table.restore((
+                key.0.into(),
+                record.value.map(|value| StoredValue { bytes: value.0.into(), expires: None }),
+            ));
+        }
+    }
+    Ok(Stores { state: follow.state.as_ref().map(|state| KeyedStore::new(state.value)), table })
+}
+
 /// Calls the plugin with all records, in batches as the broker does. If a call fails, each of its records gets a call of its own.
-pub(super) fn run(attached: &Attachment, input: &[JsonRecord]) -> Result<(Vec<Value>, Duration), CliError> {
+pub(super) fn run(
+    attached: &Attachment,
+    stores: &Stores,
+    input: &[JsonRecord],
+) -> Result<(Vec<Value>, Duration), CliError> {
     let (records, outputs) = (encode(input)?, &attached.options().outputs);
     let mut results = vec![json!({"dropped": true}); input.len()];
     let mut set = |at: usize, result: Value| {
@@ -105,14 +130,22 @@ pub(super) fn run(attached: &Attachment, input: &[JsonRecord]) -> Result<(Vec<Va
     };
     let mut time = Duration::ZERO;
     let mut ranges: Vec<_> = records.chunks(attached.call_bytes()).collect();
+    ranges.reverse();
     while let Some(range) = ranges.pop() {
         let mut applied = Applied::with_capacity(0);
         applied.outputs = outputs.len();
         let began = Instant::now();
-        let called = attached.call(&records, range.clone());
+        let called = attached.call_with(
+            stores,
+            attached.options().limits.time,
+            &CancelToken::default(),
+            &records,
+            range.clone(),
+        );
         time += began.elapsed();
         let called = called.and_then(|answer| {
             records.apply(range.clone(), &answer, OnRejection::Drop, &mut applied)?;
+            stores.state.iter().for_each(KeyedStore::accept);
             Ok::<_, Fault>(answer)
         });
         match called {
@@ -120,16 +153,22 @@ pub(super) fn run(attached: &Attachment, input: &[JsonRecord]) -> Result<(Vec<Va
                 for rejection in answer.rejected() {
                     set(range.start + rejection.index as usize, json!({"rejected": rejection.reason}));
                 }
+                let mut emitted = BTreeMap::<usize, Vec<Value>>::new();
                 for (position, record) in RecordViews::new(applied.section(), applied.count).flatten().enumerate() {
                     let routes = applied.routes.iter().filter(|route| route.record == position);
                     let mut result = JsonRecord::from(&record);
                     result.to = routes.filter_map(|route| outputs.get(route.output).cloned()).collect();
                     let result = serde_json::to_value(result).map_err(|error| CliError::new(error.to_string()))?;
-                    set(usize::try_from(record.offset_delta()).unwrap_or_default(), result);
+                    let at = usize::try_from(record.offset_delta()).unwrap_or_default();
+                    match attached.kind() {
+                        Kind::Aggregate => emitted.entry(at).or_default().push(result),
+                        _ => set(at, result),
+                    }
                 }
+                emitted.into_iter().for_each(|(at, records)| set(at, json!({"emitted": records})));
             }
             Err(fault) if range.len() == 1 => set(range.start, json!({"fault": fault.to_string()})),
-            Err(_) => ranges.extend(range.map(|at| at..at + 1)),
+            Err(_) => ranges.extend(range.rev().map(|at| at..at + 1)),
         }
     }
     Ok((results, time))

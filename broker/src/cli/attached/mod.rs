@@ -1,0 +1,43 @@
+//! The commands for plugins that are attached to topics.
+
+pub mod state;
+
+use super::arguments::Connection;
+use super::client::Client;
+use super::error::CliError;
+use crate::http::TopicInfo;
+use clap::Args;
+use millrace_metadata::Follow;
+
+/// A plugin at the stage follow.
+#[derive(Clone, Debug, Args)]
+pub struct FollowerName {
+    /// The topic to which the plugin is attached
+    pub topic: String,
+    /// The name of the plugin, if the topic has several
+    #[arg(long)]
+    pub name: Option<String>,
+}
+
+impl FollowerName {
+    /// Returns the options of the plugin. It must be one for which `fits` is true; `kind` describes those.
+    fn find(&self, connection: &Connection, kind: &str, fits: fn(&Follow) -> bool) -> Result<Follow, CliError> {
+        let (topic, plugins) = (&self.topic, find_topic(&self.topic, connection)?.plugins);
+        let all: Vec<_> = plugins.into_iter().filter_map(|plugin| plugin.follow).filter(fits).collect();
+        let found = match (&self.name, all.as_slice()) {
+            (_, []) => return Err(CliError::new(format!("{topic} has no plugin {kind}"))),
+            (None, [only]) => Some(only),
+            (name, all) => all.iter().find(|follow| Some(&follow.name) == name.as_ref()),
+        };
+        found.cloned().ok_or_else(|| {
+            let names = all.iter().map(|follow| follow.name.as_str()).collect::<Vec<_>>().join(", ");
+            CliError::new(format!("{topic} has these plugins {kind}: {names}")).next("choose one with --name NAME")
+        })
+    }
+}
+
+fn find_topic(name: &str, connection: &Connection) -> Result<TopicInfo, CliError> {
+    let topics: Vec<TopicInfo> = Client::new(connection)?.get("/v1/topics")?;
+    let found = topics.into_iter().find(|topic| topic.name == name);
+    found.ok_or_else(|| CliError::new(format!("there is no topic {name}")).next("list topics with `millrace topics`"))
+}

@@ -1,0 +1,176 @@
+//! The state of an aggregate for one partition. It is in memory, and its changes are in the partition with the same number of a compacted topic.
+//!
+//! | key | value | header |
+//! |---|---|---|
+//! | `key/` and a key of the state | its value, or null if it was deleted | `millrace.expires`: the stream time, in decimal |
+//! | `checkpoint` | [`Checkpoint`] as JSON | |
+//!
+//! Every transaction of the task writes a checkpoint with its position. So a task notices if the changelog was deleted or has lost its end, and
+//! stops instead of continuing with a wrong state.
+
+use super::Parts;
+use super::error::FollowError;
+use super::leaders::{self, Boundary};
+use super::output::{self, Output, OutputBatch};
+use super::producer::Producer;
+use crate::plugins::{KeyChange, KeyedStore, Route, RoutePartition, StoredValue};
+use millrace_metadata::{Command, NewPartitions, NewTopic, Placement, Topic};
+use millrace_model::builder::BatchBuilder;
+use millrace_model::record::RecordView;
+use millrace_model::record::encode::HeaderSource;
+use millrace_model::{Compression, Offset, PartitionId, Timestamp, TopicId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// What precedes a key of the state in the key of its record.
+pub const ENTRY_PREFIX: &[u8] = b"key/";
+/// The header with the stream time at which an entry is deleted.
+pub const EXPIRES_HEADER: &str = "millrace.expires";
+const CHECKPOINT: &[u8] = b"checkpoint";
+
+/// The configs of a changelog. The active segment is not compacted, so small segments make the restoration short.
+const CONFIG: [(&str, &str); 3] =
+    [("cleanup.policy", "compact"), ("segment.bytes", "16777216"), ("max.message.bytes", "1048588")];
+/// The configs that a new changelog takes from the topic of its plugin.
+const INHERITED: [&str; 3] = ["min.insync.replicas", "flush.messages", "flush.ms"];
+/// The size of a batch with several changes, before compression.
+const BATCH_BYTES: usize = 512 << 10;
+/// A state that is being restored may exceed twice its limit by this many bytes, because it has keys that later records delete.
+const SLACK: u64 = 64 << 20;
+
+/// The position to which the entries before it belong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Checkpoint {
+    position: i64,
+    /// The stream time.
+    time: i64,
+}
+
+/// Returns the changelog with this name for a plugin of `source`. Creates it, or adds partitions to it, if necessary.
+pub(super) async fn prepare(parts: &Parts, source: TopicId, name: &str) -> Result<Arc<Topic>, FollowError> {
+    let image = parts.cluster.image();
+    let source = image.topic_by_id(source).ok_or_else(|| FollowError::new("the topic was deleted"))?;
+    let (partitions, seed) = (i32::try_from(source.partitions.len()).unwrap_or(i32::MAX), parts.random.u64());
+    let command = match image.topic(name) {
+        Some(topic) if topic.config.get("cleanup.policy").is_none_or(|policy| policy != "compact") => {
+            return Err(FollowError::new(format!("the state needs cleanup.policy=compact for the topic {name}")));
+        }
+        Some(topic) if topic.partitions.len() >= source.partitions.len() => return Ok(Arc::clone(topic)),
+        Some(topic) => {
+            let more = NewPartitions { topic: topic.id, total: partitions, assignment: None, seed };
+            Command::CreatePartitions { topics: vec![more] }
+        }
+        None => {
+            let mut config: BTreeMap<_, _> = source.config.clone();
+            config.retain(|key, _| INHERITED.contains(&key.as_str()));
+            config.extend(CONFIG.map(|(key, value)| (key.to_owned(), value.to_owned())));
+            let factor = i16::try_from(source.replication_factor().min(image.brokers().len())).unwrap_or(i16::MAX);
+            let (id, placement) =
+                (crate::config::plan::topic_id(&*parts.random), Placement::Spread { partitions, factor, seed });
+            let topic = NewTopic { id, name: name.to_owned(), placement, config, attachments: Vec::new() };
+            Command::CreateTopics { topics: vec![topic] }
+        }
+    };
+    let proposed = parts.cluster.propose(Command::All(vec![command])).await;
+    proposed.map_err(|error| FollowError::new(format!("the topic {name} cannot be created: {error}")))?;
+    parts.cluster.image().topic(name).cloned().ok_or_else(|| FollowError::new(format!("{name} was deleted")))
+}
+
+/// The state of a partition. After an error of the task it may be ahead of the committed position, and must be restored again.
+#[derive(Debug)]
+pub(super) struct Changelog {
+    pub state: KeyedStore,
+    topic: Arc<Topic>,
+    partition: PartitionId,
+}
+
+impl Changelog {
+    /// Reads the state at the committed position. Without a position the plugin begins anew, and the first write deletes the state of its
+    /// predecessor. The caller must have fenced earlier producers.
+    pub async fn restore(
+        parts: &Parts,
+        topic: Arc<Topic>,
+        partition: PartitionId,
+        limit: u64,
+        position: Option<Offset>,
+    ) -> Result<Self, FollowError> {
+        let (state, name, mut checkpoint) = (KeyedStore::new(limit), &topic.name, None::<Checkpoint>);
+        let end = leaders::offset(parts, &topic, partition, Boundary::HighWatermark).await?;
+        let mut next = leaders::offset(parts, &topic, partition, Boundary::LogStart).await?;
+        while next < end {
+            let chunk = leaders::read(parts, &topic, partition, next..end).await?;
+            chunk.for_each(|record| {
+                if record.key() == Some(CHECKPOINT) {
+                    checkpoint = serde_json::from_slice(record.value().unwrap_or_default()).ok();
+                } else if let Some(change) = decode(&record) {
+                    state.restore(change);
+                }
+            })?;
+            if state.bytes() > 2 * limit + SLACK {
+                return Err(FollowError::new(format!("the state in {name} exceeds its limit; raise `state`")));
+            }
+            next = chunk.next;
+        }
+        match (position, checkpoint) {
+            (None, _) => {
+                let state = state.clone();
+                parts.compute(move || state.clear()).await?;
+            }
+            (Some(position), Some(found)) if found.position == position.get() => state.restore_time(found.time),
+            (Some(position), _) => {
+                let advice = "remove the plugin and add it again to compute the state anew";
+                return Err(FollowError::new(format!("{name} does not have the state at offset {position}; {advice}")));
+            }
+        }
+        Ok(Self { state, topic, partition })
+    }
+
+    /// Adds the changes of the state to the open transaction. They are those of all records before `position`.
+    pub async fn write(&self, parts: &Parts, producer: &mut Producer, position: Offset) -> Result<(), FollowError> {
+        let (state, topic, partition, now) = (self.state.clone(), self.topic.id, self.partition, parts.clock.now());
+        let batches = parts.compute(move || encode(&state, position, now, topic, partition)).await??;
+        match producer.produce(batches).await?.first() {
+            Some(refused) => Err(FollowError::new(format!("the state cannot be stored: {}", refused.reason))),
+            None => Ok(()),
+        }
+    }
+}
+
+fn decode(record: &RecordView<'_>) -> Option<KeyChange> {
+    let expires = record.headers().last(EXPIRES_HEADER.as_bytes());
+    let expires = expires.and_then(|header| str::from_utf8(header.value?).ok()?.parse().ok());
+    let value = record.value().map(|value| StoredValue { bytes: value.into(), expires });
+    Some((record.key()?.strip_prefix(ENTRY_PREFIX)?.into(), value))
+}
+
+/// Takes the changes of a state, and returns batches with them and a checkpoint.
+fn encode(
+    state: &KeyedStore,
+    position: Offset,
+    now: Timestamp,
+    topic: TopicId,
+    partition: PartitionId,
+) -> Result<Vec<OutputBatch>, FollowError> {
+    let output = [Output { topic, partitions: i32::MAX, batch_bytes: BATCH_BYTES }];
+    let close = |records: BatchBuilder| {
+        let route = |(record, _)| Route { record, output: 0, partition: RoutePartition::Same };
+        let routes: Vec<_> = (0..records.count()).enumerate().map(route).collect();
+        output::distribute(&records.build().map_err(FollowError::new)?, &routes, partition, Compression::Lz4, &output)
+    };
+    let (time, changes) = state.take_changes();
+    let (mut records, mut batches) = (BatchBuilder::new(), Vec::new());
+    for (key, value) in changes {
+        let expires = value.as_ref().and_then(|value| value.expires).map(|expires| expires.to_string());
+        let header = expires.as_ref().map(|expires| (EXPIRES_HEADER.as_bytes(), Some(expires.as_bytes())));
+        let (key, value) = ([ENTRY_PREFIX, &key].concat(), value.as_ref().map(|value| &*value.bytes));
+        records.append(now, Some(&key), value, HeaderSource::Pairs(header.as_slice())).map_err(FollowError::new)?;
+        if records.len() >= 8 * BATCH_BYTES {
+            batches.extend(close(std::mem::take(&mut records))?);
+        }
+    }
+    let checkpoint = serde_json::to_vec(&Checkpoint { position: position.get(), time }).map_err(FollowError::new)?;
+    records.append(now, Some(CHECKPOINT), Some(&checkpoint), HeaderSource::None).map_err(FollowError::new)?;
+    batches.extend(close(records)?);
+    Ok(batches)
+}

@@ -1,0 +1,111 @@
+//! Reads the partitions of changelogs and tables from their leaders, which may be other nodes.
+
+use super::Parts;
+use super::error::FollowError;
+use super::producer::{check, text};
+use super::source::{self, AbortedProducers, Chunk};
+use millrace_metadata::Topic;
+use millrace_model::{Batch, NodeId, Offset, PartitionId};
+use millrace_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use millrace_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use millrace_protocol::messages::{BrokerId, FetchRequest, ListOffsetsRequest, TopicName};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// The most records of one read. The task that inserts them into a store does not yield meanwhile.
+const RECORDS: usize = 8192;
+/// The isolation level of consumers that get only committed records.
+const READ_COMMITTED: i8 = 1;
+
+/// An offset that the leader of a partition knows.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Boundary {
+    LogStart,
+    LastStable,
+    HighWatermark,
+}
+
+fn leader(topic: &Topic, partition: PartitionId) -> Result<NodeId, FollowError> {
+    let leader = topic.partition(partition).map(|partition| partition.leader).filter(|leader| leader.get() >= 0);
+    leader.ok_or_else(|| FollowError::new(format!("partition {partition} of {} has no leader", topic.name)))
+}
+
+/// Returns an offset for each of these partitions. A new leader does not answer before it knows what its predecessor has committed (KIP-207).
+pub(super) async fn offsets(
+    parts: &Parts,
+    topic: &Topic,
+    partitions: &[PartitionId],
+    boundary: Boundary,
+) -> Result<BTreeMap<PartitionId, Offset>, FollowError> {
+    let (timestamp, isolation) = match boundary {
+        Boundary::LogStart => (-2, 0),
+        Boundary::LastStable => (-1, READ_COMMITTED),
+        Boundary::HighWatermark => (-1, 0),
+    };
+    let mut leaders = BTreeMap::<NodeId, Vec<_>>::new();
+    for partition in partitions {
+        let asked = ListOffsetsPartition::default().with_partition_index(partition.get()).with_timestamp(timestamp);
+        leaders.entry(leader(topic, *partition)?).or_default().push(asked);
+    }
+    let mut found = BTreeMap::new();
+    for (leader, asked) in leaders {
+        let asked = ListOffsetsTopic::default().with_name(TopicName(text(&topic.name))).with_partitions(asked);
+        let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_isolation_level(isolation);
+        let answer = parts.brokers.ask(leader, &request.with_topics(vec![asked])).await?;
+        for partition in answer.topics.into_iter().flat_map(|topic| topic.partitions) {
+            check("ListOffsets", partition.error_code)?;
+            found.insert(PartitionId::new(partition.partition_index), Offset::new(partition.offset));
+        }
+    }
+    Ok(found)
+}
+
+/// Like [`offsets`], for one partition.
+pub(super) async fn offset(
+    parts: &Parts,
+    topic: &Topic,
+    partition: PartitionId,
+    boundary: Boundary,
+) -> Result<Offset, FollowError> {
+    let found = offsets(parts, topic, &[partition], boundary).await?.remove(&partition);
+    found.ok_or_else(|| FollowError::new("the response to ListOffsets has no partition"))
+}
+
+/// Reads the first committed records in a range that is not empty. Fails if the range begins with an open transaction.
+pub(super) async fn read(
+    parts: &Parts,
+    topic: &Topic,
+    partition: PartitionId,
+    range: Range<Offset>,
+) -> Result<Chunk, FollowError> {
+    let (leader, from) = (leader(topic, partition)?, range.start);
+    let chunk = if leader == parts.cluster.node_id() {
+        let log = parts.partitions.get(topic.at(partition));
+        let log =
+            log.ok_or_else(|| FollowError::new(format!("partition {partition} of {} is not open", topic.name)))?;
+        parts.compute(move || source::read(log.reader(), range, log.last_stable_offset(), RECORDS)).await??
+    } else {
+        let answer = parts.brokers.ask(leader, &fetch_request(topic, partition, from)).await?;
+        check("Fetch", answer.error_code)?;
+        let data = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
+        let data = data.ok_or_else(|| FollowError::new("the response to Fetch has no partition"))?;
+        check("Fetch", data.error_code)?;
+        let aborted = AbortedProducers::of_response(&data);
+        // The last batch of a response may be incomplete.
+        let batches = Batch::all(data.records.unwrap_or_default()).map_while(Result::ok).collect();
+        parts.compute(move || source::merge(batches, aborted, range, RECORDS)).await??
+    };
+    if chunk.next <= from {
+        return Err(FollowError::new(format!("offset {from} of {}-{partition} is not committed yet", topic.name)));
+    }
+    Ok(chunk)
+}
+
+fn fetch_request(topic: &Topic, partition: PartitionId, from: Offset) -> FetchRequest {
+    let asked = FetchPartition::default().with_partition(partition.get()).with_fetch_offset(from.get());
+    let asked = FetchTopic::default()
+        .with_topic(TopicName(text(&topic.name)))
+        .with_topic_id(topic.id.get())
+        .with_partitions(vec![asked.with_partition_max_bytes(source::READ.cast_signed())]);
+    FetchRequest::default().with_isolation_level(READ_COMMITTED).with_session_epoch(-1).with_topics(vec![asked])
+}
