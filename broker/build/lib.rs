@@ -38,7 +38,10 @@ pub fn builtins() -> &'static [Builtin] {
     static BUILTINS: &[Builtin] = &[
         builtin!("add-headers"),
         builtin!("cast-fields"),
+        builtin!("count-by-window"),
+        builtin!("dedupe"),
         builtin!("encrypt-fields"),
+        builtin!("enrich"),
         builtin!("filter-fields"),
         builtin!("flatten"),
         builtin!("hash-fields"),

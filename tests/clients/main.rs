@@ -14,6 +14,7 @@
 
 mod admin;
 mod adoption;
+mod aggregates;
 mod cluster;
 mod cluster_admin;
 mod commands;

@@ -1,0 +1,75 @@
+//! The plugin `dedupe`: leaves out records whose id has occurred recently. `README.md` is its reference.
+
+use millrace::window::Period;
+use millrace::{NewRecord, Record, State};
+use serde::Deserialize;
+use std::borrow::Cow;
+use toolkit::{Json, Path, ValueError};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Config {
+    within: Period,
+    #[serde(default)]
+    by: Id,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Id {
+    #[default]
+    Key,
+    Value,
+    Header(String),
+    Field(#[serde(deserialize_with = "parse_path")] Path),
+}
+
+fn parse_path<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Path, D::Error> {
+    Path::parse(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+}
+
+#[millrace::aggregate]
+fn dedupe(record: &Record, state: &mut State, config: &Config) -> Result<Option<NewRecord>, String> {
+    let Some(value) = record.value() else { return Ok(Some(NewRecord::new())) };
+    let id: Cow<[u8]> = match &config.by {
+        Id::Key => record.key().ok_or("the record has no key")?.into(),
+        Id::Value => value.into(),
+        Id::Header(name) => {
+            let header = record.header(name).and_then(|header| header.value);
+            header.ok_or_else(|| format!("the header {name} is missing or null"))?.into()
+        }
+        Id::Field(path) => match Json::parse(value).and_then(|json| path.require(json)) {
+            Ok(field) => field.content().into_owned().into_bytes().into(),
+            Err(ValueError::Invalid(reason) | ValueError::Rejected(reason)) => return Err(reason),
+        },
+    };
+    if state.get(&id).is_some() {
+        return Ok(None);
+    }
+    state.put_with_ttl(id, "", config.within.into());
+    Ok(Some(NewRecord::new()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millrace::serde_json::{from_value, json};
+    use millrace::testing::{TestBatch, TestRecord, clear_state};
+
+    #[test]
+    fn an_id_is_remembered_from_its_first_record_on() {
+        let record = |id: &str, time| {
+            TestRecord::new().key(id).value(format!(r#"{{"id":"{id}"}}"#)).header("id", Some(id)).timestamp(time)
+        };
+        let (tombstone, without_id) = (TestRecord::new().key("a"), TestRecord::new().value("{}"));
+        let batch =
+            TestBatch::from([record("a", 0), record("a", 9), record("b", 9), record("a", 10), tombstone, without_id]);
+        for by in [json!("key"), json!("value"), json!({"header": "id"}), json!({"field": "id"})] {
+            clear_state();
+            let config = from_value(json!({"within": "10ms", "by": by})).unwrap();
+            let answers = batch.aggregate(|record, state| dedupe(record, state, &config));
+            let copies: Vec<_> = answers.iter().map(|answer| answer.as_ref().ok().map(Vec::len)).collect();
+            assert_eq!(copies, [Some(1), Some(0), Some(1), Some(1), Some(1), (by == "value").then_some(1)], "{by}");
+        }
+    }
+}

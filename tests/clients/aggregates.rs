@@ -1,0 +1,284 @@
+//! Aggregates and tables. `MILLRACE_FOLLOW_KILLS` sets the number of kills; each comes with 5,000 records.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::time::{Duration, Instant};
+
+use crate::commands::{done, run};
+use crate::guests::guest;
+use millrace_tests::broker::{Broker, Options, skipped_on_kafka};
+use millrace_tests::cluster::Cluster;
+use millrace_tests::librdkafka::config;
+use millrace_tests::network::Network;
+use millrace_tests::patience::Closing;
+use millrace_tests::seed::Seed;
+use millrace_tests::{flights, paths};
+use rdkafka::consumer::{BaseConsumer, Consumer as _};
+use rdkafka::error::KafkaError;
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
+use rdkafka::{Message as _, Offset, TopicPartitionList};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+const PATIENCE: Duration = Duration::from_secs(90);
+
+/// Returns the committed keys and values of the first partition of a topic.
+fn read(bootstrap: &str, topic: &str) -> Vec<(String, String)> {
+    let mut settings = config(bootstrap);
+    settings.set("group.id", "unused").set("enable.auto.commit", "false").set("enable.partition.eof", "true");
+    settings.set("isolation.level", "read_committed").set("fetch.wait.max.ms", "10");
+    let consumer: Closing<BaseConsumer> = settings.create().map(Closing::new).unwrap();
+    let mut assigned = TopicPartitionList::new();
+    assigned.add_partition_offset(topic, 0, Offset::Beginning).unwrap();
+    consumer.assign(&assigned).unwrap();
+    let text = |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned();
+    let (mut found, deadline) = (Vec::new(), Instant::now() + PATIENCE);
+    loop {
+        assert!(Instant::now() < deadline, "the end of {topic} is not reached");
+        match consumer.poll(Duration::from_millis(200)) {
+            Some(Ok(message)) => found.push((text(message.key()), text(message.payload()))),
+            Some(Err(KafkaError::PartitionEOF(_))) => return found,
+            Some(Err(_)) | None => {}
+        }
+    }
+}
+
+/// Waits until `get` returns something for which `is_reached` is true, and returns that.
+#[track_caller]
+pub fn until<T: Debug>(get: impl Fn() -> T, is_reached: impl Fn(&T) -> bool) -> T {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let found = get();
+        if is_reached(&found) {
+            return found;
+        }
+        assert!(Instant::now() < deadline, "still {:.2000}", format!("{found:?}"));
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+/// Waits until a topic has as many committed values as `expected` has words, and compares them.
+#[track_caller]
+pub fn expect_values(broker: &Broker, topic: &str, expected: &str) {
+    let found = until(|| read(&broker.bootstrap(), topic), |found| found.len() >= expected.split_whitespace().count());
+    assert_eq!(found.into_iter().map(|(_, value)| value).collect::<Vec<_>>().join(" "), expected);
+}
+
+/// Returns a directory with topic files. Each text follows the name of its topic.
+pub fn files(topics: &[(&str, &str)]) -> TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    for (name, text) in topics {
+        std::fs::write(dir.path().join(format!("{name}.toml")), format!("[topic]\nname = {name:?}\n{text}")).unwrap();
+        if text.contains("tally.wasm") {
+            std::fs::write(dir.path().join("tally.wasm"), guest("tally")).unwrap();
+        }
+    }
+    dir
+}
+
+/// Applies topic files.
+pub fn apply(broker: &Broker, topics: &[(&str, &str)]) {
+    done(broker, &["apply", files(topics).path().to_str().unwrap()], "");
+}
+
+const FLIGHTS: &str = r#"partitions = 3
+[[plugin]]
+use = "count-by-window"
+stage = "follow"
+outputs = ["counts"]
+state = "1MiB"
+config = { window = { tumbling = "3s", grace = "100ms" } }
+"#;
+
+const COUNTS: &str = r#"[[plugin]]
+use = "enrich"
+stage = "follow"
+outputs = ["named"]
+table = { topic = "airports" }
+config = { into = "airport" }
+limits = { time = "10s" }
+"#;
+
+const COMPACTED: &str = "partitions = 3\nconfig = { \"cleanup.policy\" = \"compact\" }";
+
+fn counting() -> (TempDir, Options) {
+    let dir = files(&[("flights", FLIGHTS), ("counts", COUNTS), ("named", ""), ("airports", COMPACTED)]);
+    // The changelog is compacted while the test runs.
+    let config = [("log.roll.ms", "500"), ("log.cleaner.backoff.ms", "100")];
+    let config = config.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();
+    let options = Options { topics: Some(dir.path().to_owned()), config, ..Options::default() };
+    (dir, options)
+}
+
+/// Counts flights by destination. Some arrive out of order, and some too late. `crash` kills a node and starts it again.
+fn count_through_crashes(bootstrap: &str, mut crash: impl FnMut()) {
+    let kills = std::env::var("MILLRACE_FOLLOW_KILLS").map_or(4, |text| text.parse().unwrap());
+    let (mut seed, lines) = (Seed::from_environment("aggregates"), flights::lines());
+    let producer: Closing<BaseProducer> =
+        config(bootstrap).set("enable.idempotence", "true").create().map(Closing::new).unwrap();
+    let mut partitions = BTreeMap::new();
+    for (number, line) in lines.iter().enumerate() {
+        partitions.entry(flights::field(line, "dest")).or_insert_with_key(|airport| {
+            producer.send(BaseRecord::to("airports").key(*airport).payload(*airport)).unwrap();
+            number % 3
+        });
+    }
+    producer.flush(PATIENCE).unwrap();
+    let send = |partition: usize, key: &str, line: &str, time| {
+        let record = BaseRecord::to("flights").partition(partition as i32).key(key).payload(line).timestamp(time);
+        producer.send(record).unwrap();
+    };
+    // Retention must not delete the records, so they are from yesterday.
+    let first = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() as i64 / 3 * 3000 - 86_400_000;
+    let (mut counts, mut stream_time, mut late) = (BTreeMap::<_, u64>::new(), [0; 3], 0);
+    for (number, line) in (1..=kills * 5000 + 1000).zip(lines.iter().cycle()) {
+        let (airport, time) = (flights::field(line, "dest"), first + number - seed.between(0, 200) as i64);
+        let (partition, start) = (partitions[airport], time / 3000 * 3000);
+        send(partition, airport, line, time);
+        stream_time[partition] = time.max(stream_time[partition]);
+        match stream_time[partition] < start + 3100 {
+            true => *counts.entry((airport, start)).or_default() += 1,
+            false => late += 1,
+        }
+        if number % 100 == 0 {
+            producer.poll(Duration::ZERO);
+            std::thread::sleep(Duration::from_millis(seed.between(0, 60)));
+        }
+        if number % 5000 == 4000 {
+            // The plugin has state to restore, and is at work, when the node is killed.
+            producer.flush(PATIENCE).unwrap();
+            let closed = counts.keys().filter(|(_, start)| start + 3500 < time).count();
+            until(|| read(bootstrap, "counts").len(), |found| *found >= closed);
+        } else if number % 5000 == 0 {
+            crash();
+        }
+    }
+    (0..3).for_each(|partition| send(partition, "closes all windows", "", first + 80_000_000));
+    producer.flush(PATIENCE).unwrap();
+    let mut found = until(|| read(bootstrap, "named"), |found| found.len() >= counts.len());
+    // The sort is stable, so the order of each key's results is compared, too.
+    found.sort_by(|one, other| one.0.cmp(&other.0));
+    for (found, ((airport, start), count)) in found.iter().zip(&counts) {
+        let value = format!(r#"{{"start":{start},"end":{},"count":{count},"airport":{airport}}}"#, start + 3000);
+        assert_eq!(*found, ((*airport).to_owned(), value));
+    }
+    assert_eq!((found.len(), late > 0), (counts.len(), true));
+    eprintln!("aggregates: {kills} kills, {} windows, {late} late records", counts.len());
+}
+
+#[test]
+fn enriched_counts_equal_the_batch_computation_though_the_broker_is_killed() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let (_files, options) = counting();
+    let mut broker = Broker::with(options);
+    count_through_crashes(&broker.bootstrap(), || {
+        broker.kill();
+        broker.restart();
+    });
+}
+
+#[test]
+fn enriched_counts_equal_the_batch_computation_though_each_of_three_nodes_is_killed() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let (_files, options) = counting();
+    let mut cluster = Cluster::with(&options, Network::Loopback);
+    count_through_crashes(&cluster.bootstrap(), || {
+        cluster.kill_next();
+        cluster.spawn_missing();
+        cluster.wait_until_in_sync();
+    });
+}
+
+/// The attachment of the guest `tally`, which writes to the topic `out`.
+pub const TALLY: &str = "[[plugin]]\npath = \"tally.wasm\"\nstage = \"follow\"\noutputs = [\"out\"]\n\
+    on-fault = \"dead-letter\"\nstate = \"1KiB\"\nlimits = { time = \"300ms\" }\n";
+
+#[test]
+fn records_at_fault_do_not_change_the_state_and_a_full_or_lost_state_stops_the_plugin() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let broker = Broker::start();
+    let produce =
+        |values: &str| done(&broker, &["produce", "in", "--partition", "0"], &(values.replace(' ', "\n") + "\n"));
+    let refusal = |text| until(|| done(&broker, &["plugin", "refusals", "in"], ""), |found| found.contains(text));
+    apply(&broker, &[("in", TALLY), ("out", ""), ("in-dead-letters", "")]);
+    produce("a reject b poison invalid double huge c");
+    expect_values(&broker, "out", "1 2 3 3 4");
+    produce("loop");
+    expect_values(&broker, "in-dead-letters", "reject poison invalid huge loop");
+
+    produce("d grow");
+    refusal("raise `state`");
+    assert_eq!(done(&broker, &["state", "scan", "in"], ""), "0\tcount\t4\n");
+    let larger = TALLY.replace("1KiB", "1MiB");
+    apply(&broker, &[("in", &larger)]);
+    expect_values(&broker, "out", "1 2 3 3 4 5 6");
+
+    // A plugin that is added again has no state, also after it has restored it. The changelog grows with the topic.
+    apply(&broker, &[("in", "")]);
+    apply(&broker, &[("in", &format!("{larger}from = \"now\""))]);
+    apply(&broker, &[("in", &format!("partitions = 2\n{TALLY}"))]);
+    produce("e");
+    done(&broker, &["produce", "in", "f", "--partition", "1"], "");
+    until(|| done(&broker, &["state", "scan", "in"], ""), |found| found == "0\tcount\t1\n1\tcount\t1\n");
+    assert!(run(&broker, &["state", "get", "in", "large"], "").2.contains("has no key large"));
+
+    apply(&broker, &[("out", "config = { \"max.message.bytes\" = 80 }")]);
+    produce("large");
+    refusal("the topic out refuses");
+    done(&broker, &["topic", "delete", "__state.in.tally"], "");
+    apply(&broker, &[("out", "")]);
+    until(|| broker.log(), |log| log.contains("__state.in.tally does not have the state at offset"));
+    expect_values(&broker, "out", "1 2 3 3 4 5 6 1 1");
+    expect_values(&broker, "in-dead-letters", "reject poison invalid huge loop");
+}
+
+#[test]
+fn the_example_works_and_a_look_up_sees_the_last_change_of_the_table() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let example = paths::root().join("examples/aggregate");
+    let mut broker = Broker::with(Options { topics: Some(example.clone()), ..Options::default() });
+    let readme = std::fs::read_to_string(example.join("README.md")).unwrap().replace('\'', "");
+    for line in readme.lines().filter_map(|line| line.strip_prefix("    millrace ")?.split('#').next()) {
+        done(&broker, &line.split_whitespace().collect::<Vec<_>>(), "");
+    }
+    let entry: Value = serde_json::from_str(&done(&broker, &["state", "get", "clicks", "2", "--json"], "")).unwrap();
+    // Changelogs in this format must stay readable.
+    let expires = entry["expires"].as_i64().unwrap();
+    let stored = done(&broker, &["consume", "__state.clicks.dedupe"], "");
+    assert!(stored.contains(&format!("\tkey/2\t\tmillrace.expires={expires}\n")), "{stored}");
+    let checkpoint = format!("\tcheckpoint\t{{\"position\":3,\"time\":{}}}\n", expires - 3_600_000);
+    assert!(stored.ends_with(&checkpoint), "{stored}");
+    broker.kill();
+    broker.restart();
+    for (id, change, user) in [(3, "3", json!(3)), (4, "4", json!(4)), (5, "--tombstone", Value::Null)] {
+        done(&broker, &["produce", "users", change, "--key", "7"], "");
+        done(&broker, &["produce", "clicks", "--key", "7"], &format!("{{\"id\":1}}\n{{\"id\":{id}}}"));
+        let found = until(|| read(&broker.bootstrap(), "named-visits"), |found| found.len() >= id);
+        let last: Value = serde_json::from_str(&found.last().unwrap().1).unwrap();
+        assert_eq!((&last["count"], &last["user"]), (&json!(id), &user));
+    }
+    done(&broker, &["produce", "users", &"1".repeat(2000), "--key", "8"], "");
+    let small = COUNTS.replace("named", "named-visits").replace("\"airports\"", "\"users\", memory = \"1KiB\"");
+    apply(&broker, &[("unique-clicks", &small)]);
+    until(|| broker.log(), |log| log.contains("the table users exceeds 1024 bytes"));
+
+    for (text, reason) in [
+        (FLIGHTS.replace("state =", "#"), "this plugin is an aggregate"),
+        (FLIGHTS.replace("1MiB", "5GiB"), "not between 1KiB and 4GiB"),
+        (format!("{FLIGHTS}on-fault = \"pass\""), "an aggregate has no fault policy pass"),
+        (format!("{FLIGHTS}table.topic = \"users\""), "does not look up keys"),
+        (COUNTS.replace("table =", "#"), "this plugin looks up keys"),
+        (format!("{COUNTS}state = \"1MiB\""), "only an aggregate has state"),
+    ] {
+        let (_, _, error) = run(&broker, &["plan", files(&[("new", &text)]).path().to_str().unwrap()], "");
+        assert!(error.contains(reason), "{error}");
+    }
+}
