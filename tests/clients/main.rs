@@ -15,6 +15,7 @@
 mod admin;
 mod adoption;
 mod aggregates;
+mod attached;
 mod cluster;
 mod cluster_admin;
 mod commands;

@@ -34,6 +34,7 @@ impl Image {
             Command::CreatePartitions { topics } => self.create_partitions(topics),
             Command::SetTopicConfig { topic, set, replace } => self.set_topic_config(*topic, set, *replace),
             Command::SetAttachments { topic, attachments } => self.set_attachments(*topic, attachments),
+            Command::ControlFollower { topic, name, action } => self.control_follower(*topic, name, *action),
             Command::SetClusterConfig { set, replace } => self.set_cluster_config(set, *replace),
             Command::SetBrokerConfig { broker, set, replace } => {
                 set_keys_of(Arc::make_mut(&mut self.broker_configs), *broker, set, *replace)
@@ -175,6 +176,7 @@ impl Image {
         // The same plugins in the same order keep their generation, so that pipelines are not replaced.
         if topic.attachments != attachments {
             let mut topic = Topic::clone(topic);
+            topic.previous_attachments = std::mem::take(&mut topic.attachments);
             topic.set_attachments(attachments, self.index);
             self.put_topic(Arc::new(topic));
         }

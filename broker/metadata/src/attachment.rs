@@ -177,6 +177,9 @@ pub struct Follow {
     /// The topic in which the plugin looks up keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<LookupTable>,
+    /// Whether records are deleted when all attachments at this stage have processed them (`keep = false`).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deletes_processed: bool,
 }
 
 /// A compacted topic whose last values a plugin can read.
@@ -220,14 +223,19 @@ pub enum StartAt {
     Beginning,
     /// The first record after the attachment was added.
     Now,
+    /// The first record of each partition with at least this offset.
+    Offset(i64),
+    /// The first record of each partition with at least this timestamp.
+    Time(i64),
 }
 
-impl StartAt {
-    /// Returns the name used in topic files.
-    pub const fn name(self) -> &'static str {
+impl fmt::Display for StartAt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Beginning => "beginning",
-            Self::Now => "now",
+            Self::Beginning => f.write_str("beginning"),
+            Self::Now => f.write_str("now"),
+            Self::Offset(offset) => write!(f, "offset {offset}"),
+            Self::Time(time) => write!(f, "timestamp {time}"),
         }
     }
 }

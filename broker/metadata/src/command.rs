@@ -52,6 +52,15 @@ pub enum Command {
         /// The topic's attachments of all stages, in the order in which they run.
         attachments: Vec<Attachment>,
     },
+    /// Pauses, resumes or resets an attachment at the stage follow.
+    ControlFollower {
+        /// The topic.
+        topic: TopicId,
+        /// The name of the attachment.
+        name: String,
+        /// What happens to it.
+        action: crate::FollowAction,
+    },
     /// Changes the cluster-wide default configs of brokers.
     SetClusterConfig {
         /// The new values. `None` removes the config.

@@ -70,6 +70,8 @@ impl Image {
             attachments: Vec::new(),
             generation: 0,
             followed_since: BTreeMap::new(),
+            controls: BTreeMap::new(),
+            previous_attachments: Vec::new(),
             internal: is_internal_topic(name),
         };
         if !matches!(wanted.placement, Placement::Spread { .. }) {

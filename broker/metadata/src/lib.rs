@@ -23,6 +23,7 @@ mod assignment;
 mod attachment;
 mod broker;
 mod command;
+mod control;
 mod create;
 mod delta;
 mod election;
@@ -51,6 +52,7 @@ pub use command::{
     AlterPartition, Command, ConfigOf, CreatedTopic, DeletedTopic, ElectionKind, Move, NewPartitions, NewTopic,
     Placement, ProducerIds, Reassignment, Response,
 };
+pub use control::{FollowAction, FollowControl};
 pub use delta::{Change, Delta};
 pub use error::ApplyError;
 pub use goal::{Goal, MovePlan};

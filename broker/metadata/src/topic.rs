@@ -1,6 +1,6 @@
 //! Topics and their partitions.
 
-use crate::{Attachment, Follow};
+use crate::{Attachment, Follow, FollowControl};
 use millrace_model::{LeaderEpoch, NodeId, PartitionId, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,10 +57,16 @@ pub struct Topic {
     /// The generation of its pipeline: the index of the command that set the attachments.
     #[serde(default)]
     pub generation: u64,
-    /// The index of the command that added an attachment at the stage follow, by its name. If an attachment is removed and added again, it begins
+    /// The index of the command that added or reset an attachment at the stage follow, by its name. If an attachment is removed and added again, it begins
     /// anew, and its old position does not count.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub followed_since: BTreeMap<String, u64>,
+    /// What operators have set for attachments at the stage follow, by their names.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub controls: BTreeMap<String, FollowControl>,
+    /// Its attachments before their last change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub previous_attachments: Vec<Attachment>,
     /// Whether it is an internal topic.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub internal: bool,
@@ -89,6 +95,7 @@ impl Topic {
         let names = self.followers().map(|(_, follow)| &follow.name);
         let since = |name: &String| (name.clone(), self.followed_since.get(name).copied().unwrap_or(index));
         self.followed_since = names.map(since).collect();
+        self.controls.retain(|name, _| self.followed_since.contains_key(name));
     }
 
     /// Returns the topic id and partition id of a partition.

@@ -1,5 +1,7 @@
 //! The commands of `millrace` with their arguments and help texts.
 
+use super::attached::dead_letters::DeadLettersCommand;
+use super::attached::operate::OperateCommand;
 use super::attached::state::StateCommand;
 use super::cluster::{DrainOptions, ReassignOptions, RebalanceOptions, RecoverOptions};
 use crate::config::node::{DEFAULT_DATA_DIR, DEFAULT_HTTP, DEFAULT_LISTEN};
@@ -72,12 +74,15 @@ Examples:
     Push(PushOptions),
     /// List the plugins in the registry, with the topics that use them.
     Plugins(Connection),
-    /// Write, build and test a plugin, delete one from the registry, or show which records plugins refused.
+    /// Write, build and test a plugin, delete one from the registry, or operate those that are attached to topics.
     #[command(subcommand)]
     Plugin(PluginCommand),
     /// Read the state of an aggregate.
     #[command(subcommand)]
     State(StateCommand),
+    /// Show the records on which plugins at the stage follow have failed, and send them back.
+    #[command(subcommand)]
+    DeadLetters(DeadLettersCommand),
     /// List topics with their plugins.
     Topics(Connection),
     /// Create, describe and delete topics.
@@ -165,6 +170,9 @@ Examples:
     Delete(DeletePluginOptions),
     /// Show the last records that the plugins of a topic refused since the broker started, with the reasons.
     Refusals(RefusalsOptions),
+    /// The commands for attached plugins.
+    #[command(flatten)]
+    Operate(OperateCommand),
 }
 
 /// `millrace topic …`
@@ -283,6 +291,8 @@ impl Command {
             Self::Cluster(ClusterCommand::Drain(options)) => &options.moves.connection,
             Self::Cluster(ClusterCommand::Rebalance(options)) => &options.moves.connection,
             Self::Cluster(ClusterCommand::Reassign(options)) => &options.moves.connection,
+            Self::Plugin(PluginCommand::Operate(command)) => command.connection(),
+            Self::DeadLetters(command) => &command.topic().connection.http,
             Self::State(StateCommand::Get { of, .. } | StateCommand::Scan { of, .. }) => &of.connection.http,
             Self::Produce(options) => &options.connection.http,
             Self::Consume(options) => &options.connection.http,

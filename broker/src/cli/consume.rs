@@ -219,16 +219,7 @@ async fn last_offsets(
 /// Formats a record as one line.
 fn shown(record: &Record, options: &ConsumeOptions, output: &Output) -> Vec<u8> {
     if options.connection.http.json {
-        let headers = record.headers.iter().map(|(key, value)| json!({"key": key, "value": as_json(value.as_deref())}));
-        let line = json!({
-            "partition": record.partition,
-            "offset": record.offset.get(),
-            "timestamp": record.timestamp.get(),
-            "key": as_json(record.key.as_deref()),
-            "value": as_json(record.value.as_deref()),
-            "headers": headers.collect::<Vec<_>>(),
-        });
-        return format!("{line}\n").into_bytes();
+        return format!("{}\n", record_as_json(record)).into_bytes();
     }
     if options.values {
         return [record.value.as_deref().unwrap_or_default(), b"\n"].concat();
@@ -241,6 +232,19 @@ fn shown(record: &Record, options: &ConsumeOptions, output: &Output) -> Vec<u8> 
     }
     line.push('\n');
     line.into_bytes()
+}
+
+/// Returns a record in the form of `--json`.
+pub(super) fn record_as_json(record: &Record) -> Value {
+    let headers = record.headers.iter().map(|(key, value)| json!({"key": key, "value": as_json(value.as_deref())}));
+    json!({
+        "partition": record.partition,
+        "offset": record.offset.get(),
+        "timestamp": record.timestamp.get(),
+        "key": as_json(record.key.as_deref()),
+        "value": as_json(record.value.as_deref()),
+        "headers": headers.collect::<Vec<_>>(),
+    })
 }
 
 /// Returns UTF-8 text as a JSON string, and other bytes as `{"hex": "…"}`.

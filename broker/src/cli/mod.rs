@@ -63,6 +63,8 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
         Command::Plugin(PluginCommand::Delete(options)) => remote::delete_plugin(&options, output),
         Command::Plugin(PluginCommand::Refusals(options)) => remote::refusals(&options, output),
         Command::Topic(command) => return topics::run(&command, output),
+        Command::Plugin(PluginCommand::Operate(command)) => attached::operate::run(&command, output),
+        Command::DeadLetters(command) => attached::dead_letters::run(&command, output),
         Command::State(command) => attached::state::run(&command, output),
         Command::Group(command) => groups::run(&command, output),
         Command::Cluster(command) => return cluster::run(&command, output),

@@ -166,6 +166,7 @@ pub fn topics(connection: &Connection, output: &mut Output) -> Result<(), CliErr
         if let Some(newest) = topic.generations.iter().map(|one| one.generation).max() {
             plugins.push(format!("(generation {newest})"));
         }
+        plugins.extend(topic.paused.iter().map(|name| format!("({name} is paused)")));
         let config: Vec<String> = match &topic.view_of {
             Some(source) => vec![format!("(view of {source})")],
             None => topic.config.iter().map(|(key, value)| format!("{key}={value}")).collect(),

@@ -132,6 +132,11 @@ impl<'s, 'a> Section<'s, 'a> {
         self.read(key, "a string", |value| value.as_str().map(str::to_owned))
     }
 
+    /// Reads `true` or `false`.
+    pub fn flag(&self, key: &'static str) -> Option<Located<bool>> {
+        self.read(key, "true or false", |value| value.as_bool())
+    }
+
     /// Reads a list of strings.
     pub fn texts(&self, key: &'static str) -> Option<Located<Vec<String>>> {
         self.read(key, "a list of strings", |value| {

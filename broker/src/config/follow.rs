@@ -5,7 +5,8 @@
 //! use = "filter-fields@1"
 //! stage = "follow"
 //! outputs = ["orders-eu"]              # several for a router
-//! from = "beginning"                   # or "now"
+//! from = "beginning"                   # or "now", an offset, a date
+//! keep = false                         # deletes processed records
 //! name = "eu"                          # the default is the name of the plugin
 //! on-fault = "dead-letter"
 //! dead-letter-topic = "orders-faults"  # the default is the topic's name with "-dead-letters"
@@ -22,7 +23,7 @@ use millrace_metadata::{FaultPolicy, Follow, Image, LookupTable, MAX_TOPIC_NAME,
 use std::collections::BTreeSet;
 
 /// The keys that only plugins at the stage follow have.
-const KEYS: [&str; 6] = ["outputs", "from", "name", "dead-letter-topic", "state", "table"];
+const KEYS: [&str; 7] = ["outputs", "from", "name", "dead-letter-topic", "state", "table", "keep"];
 /// The memory of a table if the file does not set it.
 const TABLE_MEMORY: u64 = 64 << 20;
 
@@ -41,6 +42,8 @@ pub struct FollowOptions {
     pub state: Option<Located<u64>>,
     /// The topic in which it looks up keys.
     pub table: Option<Located<LookupTable>>,
+    /// Whether the topic keeps processed records, if the file says so.
+    pub keep: Option<Located<bool>>,
 }
 
 /// Adds a problem for each key that has no effect, because the plugin runs at another stage.
@@ -72,14 +75,7 @@ pub(super) fn read(section: &Section<'_, '_>, on_fault: Option<FaultPolicy>) -> 
     }
     let from = match section.text("from") {
         None => StartAt::Beginning,
-        Some(from) => match from.value.as_str() {
-            "beginning" => StartAt::Beginning,
-            "now" => StartAt::Now,
-            other => {
-                section.complain("from", format!("a plugin cannot begin at {other:?}; write beginning or now"));
-                return None;
-            }
-        },
+        Some(from) => start_at(&from.value).map_err(|reason| section.complain("from", reason)).ok()?,
     };
     let name = section.text("name").map(|name| name.value);
     if let Some(Err(reason)) = name.as_deref().map(check_plugin_name) {
@@ -93,7 +89,23 @@ pub(super) fn read(section: &Section<'_, '_>, on_fault: Option<FaultPolicy>) -> 
         section.complain("dead-letter-topic", "this topic gets records only with on-fault = \"dead-letter\"");
     }
     let (state, table) = (size(section, "state"), section.table("table").and_then(read_table));
-    Some(FollowOptions { outputs: outputs?, from, name, dead_letter_topic, state, table })
+    Some(FollowOptions { outputs: outputs?, from, name, dead_letter_topic, state, table, keep: section.flag("keep") })
+}
+
+/// Parses the record at which a plugin begins.
+///
+/// # Errors
+/// Fails with the valid forms.
+pub fn start_at(text: &str) -> Result<StartAt, String> {
+    match (text, text.parse()) {
+        ("beginning", _) => Ok(StartAt::Beginning),
+        ("now", _) => Ok(StartAt::Now),
+        (_, Ok(offset @ 0..)) => Ok(StartAt::Offset(offset)),
+        _ => units::date(text).map(StartAt::Time).ok_or_else(|| {
+            let forms = "beginning, now, an offset, or a time in UTC such as 2026-12-17T08:30";
+            format!("a plugin cannot begin at {text:?}; write {forms}")
+        }),
+    }
 }
 
 /// Reads the limit of a state or a table.
@@ -133,6 +145,11 @@ fn check_topic(topic: &Desired, image: &Image) -> Vec<Problem> {
             problems.push(component.place.problem(reason));
         }
         problems.extend(check_stores(&topic.file.name.value, options, follow, image).err());
+        if let Some(Located { value: false, place }) = &options.keep
+            && image.topic(&topic.file.name.value).and_then(|topic| has_policy(topic, "delete")) == Some(false)
+        {
+            problems.push(place.problem("records can be deleted only if the topic's cleanup.policy contains delete"));
+        }
         for output in attachment.targets() {
             let place: &Place =
                 match (&options.dead_letter_topic, attachment.outputs.iter().any(|other| other == output)) {
@@ -140,19 +157,23 @@ fn check_topic(topic: &Desired, image: &Image) -> Vec<Problem> {
                     (Some(topic), false) => &topic.place,
                     (None, false) => &component.place,
                 };
-            let Some(target) = image.topic(output) else {
-                let reason = format!("the topic {output} does not exist; create it, or apply its topic file as well");
-                problems.push(place.problem(reason));
-                continue;
-            };
-            if target.view_of.is_some() {
-                problems.push(place.problem(format!("{output} is a view, to which nothing can be written")));
-            } else if leads_to(image, output, &topic.file.name.value) {
-                problems.push(place.problem(format!("records would return from {output} to this topic without end")));
-            }
+            problems
+                .extend(check_output(&topic.file.name.value, output, image).err().map(|reason| place.problem(reason)));
         }
     }
     problems
+}
+
+/// Checks that a plugin of a topic can write to an output.
+pub(super) fn check_output(topic: &str, output: &str, image: &Image) -> Result<(), String> {
+    match image.topic(output) {
+        None => Err(format!("the topic {output} does not exist; create it, or apply its topic file as well")),
+        Some(target) if target.view_of.is_some() => Err(format!("{output} is a view, to which nothing can be written")),
+        Some(_) if leads_to(image, output, topic) => {
+            Err(format!("records would return from {output} to this topic without end"))
+        }
+        Some(_) => Ok(()),
+    }
 }
 
 /// Checks the state and the table of a plugin.

@@ -212,6 +212,7 @@ fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference) -> At
         }),
         state_bytes: options.state.as_ref().map(|state| state.value),
         table: options.table.as_ref().map(|table| table.value.clone()),
+        deletes_processed: options.keep.as_ref().is_some_and(|keep| !keep.value),
     });
     Attachment {
         plugin: reference,
@@ -269,6 +270,26 @@ impl Plan {
         let unnamed = image.topics().filter(|topic| !topic.attachments.is_empty() && !is_named(topic));
         plan.unnamed = unnamed.map(|topic| topic.name.clone()).collect();
         Ok(plan)
+    }
+
+    /// Returns the plan that gives a topic the plugins that it had before their last change.
+    ///
+    /// # Errors
+    /// Fails with the reason if it had none, or if they cannot be attached any more.
+    pub fn rollback(topic: &Topic, image: &Image) -> Result<Self, String> {
+        let attachments = topic.previous_attachments.clone();
+        // Without its plugins, a topic or a view would show what they hide.
+        if attachments.is_empty() {
+            return Err("it has no earlier plugins; to remove plugins, apply a topic file without them".to_owned());
+        }
+        for attachment in &attachments {
+            attachment.targets().try_for_each(|output| follow::check_output(&topic.name, output, image))?;
+        }
+        let mut differences = Differences::of(&topic.name);
+        differences.attachments(&topic.attachments, &attachments);
+        let command = Command::SetAttachments { topic: topic.id, attachments };
+        image.apply(image.index() + 1, &command).1.map_err(|error| error.to_string())?;
+        Ok(Self { differences: differences.all, commands: vec![command], unnamed: Vec::new() })
     }
 
     /// Returns true if there are no differences.
@@ -468,7 +489,7 @@ impl<'a> Differences<'a> {
 type PartOf = fn(&Attachment) -> Option<Value>;
 
 /// The parts of an attachment in the notation of topic files. Empty parts have no value.
-const PARTS: [(&str, PartOf); 11] = [
+const PARTS: [(&str, PartOf); 12] = [
     ("", |one| Some(one.plugin.to_string().into())),
     (".stage", |one| Some(one.stage.name().into())),
     (".on-fault", |one| Some(one.on_fault.name().into())),
@@ -479,8 +500,9 @@ const PARTS: [(&str, PartOf); 11] = [
     (".grants", |one| serde_json::to_value(&one.grants).ok().filter(|_| one.grants != Grants::default())),
     (".name", |one| one.follow.as_ref().map(|follow| follow.name.as_str().into())),
     (".outputs", |one| one.follow.as_ref().map(|_| one.outputs.clone().into())),
-    (".from", |one| one.follow.as_ref().map(|follow| follow.from.name().into())),
+    (".from", |one| one.follow.as_ref().map(|follow| follow.from.to_string().into())),
     (".dead-letter-topic", |one| one.follow.as_ref()?.dead_letter_topic.as_deref().map(Into::into)),
+    (".keep", |one| one.follow.as_ref()?.deletes_processed.then_some(false.into())),
     (".state", |one| Some(exact_bytes(one.follow.as_ref()?.state_bytes?).into())),
     (".table", |one| {
         let table = one.follow.as_ref()?.table.as_ref()?;

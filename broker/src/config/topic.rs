@@ -497,7 +497,4 @@ fn refuse_what_is_not_there_yet(section: &Section<'_, '_>) {
             section.complain(grant, format!("{grant} cannot be granted yet: a plugin has access to its records only"));
         }
     }
-    if section.has("keep") {
-        section.complain("keep", "keep is for routers, which are not supported yet");
-    }
 }

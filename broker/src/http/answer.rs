@@ -89,6 +89,9 @@ pub struct TopicInfo {
     pub config: BTreeMap<String, String>,
     /// The plugins in the order in which they run.
     pub plugins: Vec<AttachmentInfo>,
+    /// The names of the plugins at the stage follow that are paused.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub paused: Vec<String>,
     /// The plugins that handled the records of this node's partitions, by range of offsets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub generations: Vec<GenerationInfo>,
@@ -119,6 +122,7 @@ impl TopicInfo {
             view_of: topic.view_of.map(|_| source.name.clone()),
             config: source.config.clone(),
             plugins: topic.attachments.iter().map(AttachmentInfo::from).collect(),
+            paused: topic.controls.iter().filter(|(_, control)| control.paused).map(|(name, _)| name.clone()).collect(),
             generations,
         }
     }

@@ -4,6 +4,8 @@
 //! commands are applied to a copy of the metadata. Only then are they proposed as one command. Changes wait for each
 //! other.
 
+mod operate;
+
 use super::answer::RefusalsAnswer;
 use super::error::ControlError;
 use crate::cluster::{PluginError, ProposeError};

@@ -26,6 +26,17 @@ pub enum ControlError {
         "the topic files are applied, but not in force on every broker; a topic whose plugins do not run refuses records\n{0}"
     )]
     NotInForce(Problems),
+    /// An operator's change of attached plugins was made, but a broker has not confirmed it.
+    #[error("the change was made, but is not in force on every broker yet: {0}")]
+    Unconfirmed(PluginError),
+    /// A topic cannot get its earlier plugins. Nothing has changed.
+    #[error("the plugins of {topic} cannot be rolled back: {reason}")]
+    Rollback {
+        /// The topic.
+        topic: String,
+        /// The reason.
+        reason: String,
+    },
     /// The name or the version of the plugin is invalid.
     #[error("{0}")]
     PluginName(String),
@@ -156,6 +167,8 @@ impl From<ControlError> for ErrorAnswer {
         let kind = match &error {
             ControlError::TopicFiles(_) => ErrorKind::InvalidTopicFiles,
             ControlError::NotInForce(_) => ErrorKind::NotInForce,
+            ControlError::Unconfirmed(_) => ErrorKind::NotInForce,
+            ControlError::Rollback { .. } => ErrorKind::Conflict,
             ControlError::PluginName(_) => ErrorKind::InvalidPluginName,
             ControlError::ReservedName { .. } | ControlError::PartOfMillrace { .. } => ErrorKind::Conflict,
             ControlError::UnknownTopic { .. } | ControlError::UnknownPlugin { .. } => ErrorKind::NotFound,

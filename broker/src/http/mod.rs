@@ -8,6 +8,8 @@
 //! GET  /v1/metadata                  all metadata of the cluster, without the secrets of plugins
 //! GET  /v1/topics                    topics with configs and plugins
 //! GET  /v1/topics/NAME/refusals      the last records that the topic's plugins refused on all brokers
+//! POST /v1/topics/NAME/plugins/NAME  pauses, resumes or resets a plugin at the stage follow (`FollowAction`)
+//! POST /v1/topics/NAME/rollback      attaches the earlier plugins again; the body is `{}`
 //! POST /v1/plan  /v1/apply           compares or applies topic files (`ApplyRequest`, `PlanAnswer`)
 //! POST /v1/moves                     plans or begins moves of replicas (`MovesRequest`, `MovesAnswer`)
 //! GET  /v1/plugins                   the registry

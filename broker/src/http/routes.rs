@@ -14,7 +14,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post, put};
 use axum::{Json, Router, middleware};
-use millrace_metadata::ContentHash;
+use millrace_metadata::{ContentHash, FollowAction};
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,6 +42,8 @@ pub(super) fn router(context: HttpContext) -> Router {
         .route("/v1/metadata", get(metadata))
         .route("/v1/topics", get(topics))
         .route("/v1/topics/{name}/refusals", get(refusals))
+        .route("/v1/topics/{name}/plugins/{plugin}", post(control))
+        .route("/v1/topics/{name}/rollback", post(roll_back))
         .route("/v1/plugins", get(plugins))
         .route("/v1/plan", post(plan))
         .route("/v1/apply", post(apply))
@@ -175,6 +177,29 @@ async fn apply(State(context): State<HttpContext>, request: JsonBody<ApplyReques
 
 async fn moves(State(context): State<HttpContext>, request: JsonBody<MovesRequest>) -> Answer<MovesAnswer> {
     Ok(Json(context.applier.move_replicas(&request?.0).await?))
+}
+
+async fn control(
+    State(context): State<HttpContext>,
+    Path((topic, name)): Path<(String, String)>,
+    action: JsonBody<FollowAction>,
+) -> Answer<Value> {
+    let action = action?.0;
+    within_limit(context.applier.control(&topic, &name, action)).await?;
+    tracing::info!(topic, name, ?action, "command for a plugin at the stage follow");
+    Ok(Json(serde_json::json!({"topic": topic, "name": name, "action": action})))
+}
+
+async fn roll_back(
+    State(context): State<HttpContext>,
+    Path(topic): Path<String>,
+    body: JsonBody<Value>,
+) -> Answer<PlanAnswer> {
+    // A web page can post a form to this port, but not JSON.
+    drop(body?);
+    let plan = within_limit(context.applier.roll_back(&topic)).await?;
+    tracing::info!(topic, "plugins rolled back");
+    Ok(Json(PlanAnswer::new(plan, true)))
 }
 
 async fn push(

@@ -106,6 +106,8 @@ fn topic(attachments: Vec<Attachment>) -> Topic {
         generation: 1,
         pinned: std::collections::BTreeSet::new(),
         followed_since: BTreeMap::new(),
+        controls: BTreeMap::new(),
+        previous_attachments: Vec::new(),
         internal: false,
     }
 }

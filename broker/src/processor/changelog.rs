@@ -119,7 +119,7 @@ impl Changelog {
             }
             (Some(position), Some(found)) if found.position == position.get() => state.restore_time(found.time),
             (Some(position), _) => {
-                let advice = "remove the plugin and add it again to compute the state anew";
+                let advice = "`millrace plugin reset` computes the state anew";
                 return Err(FollowError::new(format!("{name} does not have the state at offset {position}; {advice}")));
             }
         }

@@ -9,6 +9,16 @@ use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Batch, Offset, PartitionId};
 use std::sync::Arc;
 
+/// The headers that are appended to a dead letter, in this order.
+pub const DEAD_LETTER_HEADERS: [&str; 6] = [
+    "millrace.topic",
+    "millrace.partition",
+    "millrace.offset",
+    "millrace.plugin",
+    "millrace.component",
+    "millrace.reason",
+];
+
 /// Where the records come from.
 #[derive(Clone, Debug)]
 pub(super) struct Origin {
@@ -31,17 +41,11 @@ pub(super) fn collect(records: &Batch, refused: &[RecordRejection], from: &Origi
         let Some(refusal) = refused.next_if(|refusal| refusal.index == at) else { continue };
         let record = record.map_err(FollowError::new)?;
         let offset = offset.to_string();
-        let origin = [
-            ("millrace.topic", &*from.topic),
-            ("millrace.partition", &partition),
-            ("millrace.offset", &offset),
-            ("millrace.plugin", &plugin),
-            ("millrace.component", &component),
-            ("millrace.reason", &refusal.reason),
-        ];
+        let origin =
+            DEAD_LETTER_HEADERS.iter().zip([&*from.topic, &partition, &offset, &plugin, &component, &refusal.reason]);
         let headers = record.headers();
         let headers = headers.iter().map(|header| (header.key, header.value));
-        let headers = headers.chain(origin.iter().map(|(name, value)| (name.as_bytes(), Some(value.as_bytes()))));
+        let headers = headers.chain(origin.map(|(name, value)| (name.as_bytes(), Some(value.as_bytes()))));
         let headers: Vec<_> = headers.collect();
         let timestamp = header.base_timestamp.plus_ms(record.timestamp_delta());
         let appended = letters.append(timestamp, record.key(), record.value(), HeaderSource::Pairs(&headers));

@@ -23,6 +23,8 @@ pub(super) enum Boundary {
     LogStart,
     LastStable,
     HighWatermark,
+    /// The first committed record with at least this timestamp, or -1 if there is none.
+    Time(i64),
 }
 
 fn leader(topic: &Topic, partition: PartitionId) -> Result<NodeId, FollowError> {
@@ -41,6 +43,7 @@ pub(super) async fn offsets(
         Boundary::LogStart => (-2, 0),
         Boundary::LastStable => (-1, READ_COMMITTED),
         Boundary::HighWatermark => (-1, 0),
+        Boundary::Time(time) => (time.max(0), READ_COMMITTED),
     };
     let mut leaders = BTreeMap::<NodeId, Vec<_>>::new();
     for partition in partitions {

@@ -32,6 +32,7 @@ mod task;
 
 pub use brokers::{Brokers, LocalBroker};
 pub use changelog::{ENTRY_PREFIX, EXPIRES_HEADER};
+pub use dead_letters::DEAD_LETTER_HEADERS;
 pub use positions::Positions;
 pub use source::AbortedProducers;
 
@@ -42,13 +43,19 @@ use crate::coordinator::transactions::TxnCoordinator;
 use crate::partition::Partitions;
 use crate::plugins::Plugins;
 use error::FollowError;
-use millrace_metadata::{Change, Delta, Image, Topic};
+use millrace_metadata::{Change, Delta, FollowControl, Image, Topic};
 use millrace_model::{Clock, LeaderEpoch, PartitionId, Random, TopicId, TopicPartition};
 use producer::PositionKey;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
 use task::{Follower, Task};
 use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep_until};
+
+/// The time between two deletions of processed records. Each syncs a checkpoint file.
+const DELETION_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The parts of the node that the processor uses.
 #[derive(Debug)]
@@ -102,6 +109,7 @@ impl Processor {
         let mut images = self.parts.cluster.watch();
         let mut known = Arc::<Image>::default();
         let mut topics = BTreeMap::<TopicId, FollowedTopic>::new();
+        let mut deletion = Instant::now();
         loop {
             let image = Arc::clone(&images.borrow_and_update());
             self.parts.partitions.in_line_with(image.index()).await;
@@ -110,9 +118,32 @@ impl Processor {
             }
             self.positions.advance(image.index());
             known = image;
-            if images.changed().await.is_err() {
-                return;
+            tokio::select! {
+                biased;
+                () = sleep_until(deletion), if topics.values().any(FollowedTopic::deletes_processed) => {
+                    self.delete_processed(&topics).await;
+                    deletion = Instant::now() + DELETION_INTERVAL;
+                }
+                changed = images.changed() => if changed.is_err() {
+                    return;
+                },
             }
+        }
+    }
+
+    /// Deletes the records that all attachments have processed, from topics with `keep = false`. No task starts meanwhile, so none loses records.
+    async fn delete_processed(&self, topics: &BTreeMap<TopicId, FollowedTopic>) {
+        let mut slowest = BTreeMap::new();
+        for (id, topic) in topics.iter().filter(|(_, topic)| topic.deletes_processed()) {
+            for ((partition, _), task) in &topic.tasks {
+                let position = slowest.entry(TopicPartition { topic: *id, partition: *partition }).or_insert(i64::MAX);
+                *position = task.committed.load(Ordering::Relaxed).min(*position);
+            }
+        }
+        let open = slowest.into_iter().filter_map(|(at, position)| Some((self.parts.partitions.get(at)?, position)));
+        let wanted = open.filter(|(partition, position)| partition.log_start().get() < *position).collect();
+        if let Some(error) = self.parts.partitions.delete_records(wanted).await.into_iter().find_map(Result::err) {
+            tracing::warn!(%error, "records that plugins have processed cannot be deleted; it is tried again");
         }
     }
 
@@ -137,7 +168,7 @@ impl Processor {
             });
             for (index, partition) in topic.numbered().filter(|(_, partition)| partition.leader == node) {
                 let key = (index, follow.name.clone());
-                let leadership = (partition.leader_epoch, since);
+                let leadership = (partition.leader_epoch, since, topic.control(&follow.name));
                 let running = before
                     .tasks
                     .remove(&key)
@@ -162,13 +193,21 @@ impl Processor {
         &self,
         at: TopicPartition,
         follower: Arc<Follower>,
-        leadership: (LeaderEpoch, u64),
+        leadership: (LeaderEpoch, u64, FollowControl),
         position: PositionKey,
     ) -> RunningTask {
         let starting = self.positions.start(at.topic);
-        let task = Task { parts: Arc::clone(&self.parts), follower: Arc::clone(&follower), at, position };
+        let task = Task {
+            parts: Arc::clone(&self.parts),
+            follower: Arc::clone(&follower),
+            at,
+            position,
+            control: leadership.2,
+            committed: Arc::default(),
+        };
+        let committed = Arc::clone(&task.committed);
         let task = tokio::spawn(async move { task.run(|| starting.has_position()).await });
-        RunningTask { leadership, follower, task }
+        RunningTask { leadership, follower, committed, task }
     }
 }
 
@@ -179,12 +218,19 @@ struct FollowedTopic {
     tasks: BTreeMap<TaskKey, RunningTask>,
 }
 
+impl FollowedTopic {
+    fn deletes_processed(&self) -> bool {
+        self.followers.iter().any(|follower| follower.follow.deletes_processed)
+    }
+}
+
 /// A running task, which ends when this is dropped.
 #[derive(Debug)]
 struct RunningTask {
-    /// The leader epoch, and the index of the command that added the attachment.
-    leadership: (LeaderEpoch, u64),
+    /// The leader epoch, the index of the command that added or reset the attachment, and what operators have set.
+    leadership: (LeaderEpoch, u64, FollowControl),
     follower: Arc<Follower>,
+    committed: Arc<AtomicI64>,
     task: JoinHandle<()>,
 }
 

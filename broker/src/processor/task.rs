@@ -4,16 +4,18 @@ use super::Parts;
 use super::changelog::{self, Changelog};
 use super::dead_letters::{self, Origin};
 use super::error::FollowError;
+use super::leaders::{self, Boundary};
 use super::output::{self, Output, Outputs};
 use super::producer::{PositionKey, Producer};
 use super::source::{self, Chunk};
 use super::table::Table;
 use crate::partition::{LogLimiter, PartitionHandle, StageContext, Waiter};
 use crate::plugins::{Processed, Stores, TopicStage};
-use millrace_metadata::{Attachment, Follow, StartAt};
+use millrace_metadata::{Attachment, Follow, FollowControl, StartAt};
 use millrace_model::{Batch, Compression, Offset, TopicPartition};
 use std::convert::Infallible;
 use std::ops::Range;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -85,6 +87,9 @@ pub(super) struct Task {
     pub follower: Arc<Follower>,
     pub at: TopicPartition,
     pub position: PositionKey,
+    pub control: FollowControl,
+    /// The committed position, or 0 while it is not known.
+    pub committed: Arc<AtomicI64>,
 }
 
 impl Task {
@@ -127,6 +132,12 @@ impl Task {
             None => self.begin(&partition, &mut producer, changelog.as_ref()).await?,
         };
         started();
+        self.committed.store(position.get(), Ordering::Relaxed);
+        if self.control.paused {
+            // The task before this one is fenced, so nothing is committed any more.
+            drop(changelog);
+            return std::future::pending().await;
+        }
         loop {
             wait_for_records(&partition, position).await;
             let turn = self.follower.turns.acquire().await.map_err(FollowError::new)?;
@@ -139,6 +150,7 @@ impl Task {
             };
             let end = end.min(partition.last_stable_offset());
             position = self.transaction(&partition, &mut producer, changelog.as_ref(), position..end).await?;
+            self.committed.store(position.get(), Ordering::Relaxed);
             drop(turn);
             sleep_until(began + TRANSACTION_INTERVAL).await;
         }
@@ -162,9 +174,22 @@ impl Task {
         producer: &mut Producer,
         changelog: Option<&Changelog>,
     ) -> Result<Offset, FollowError> {
-        let start = match self.follower.follow.from {
+        let reset = self
+            .control
+            .reset
+            .filter(|(_, partitions)| usize::try_from(self.position.partition).is_ok_and(|at| at < *partitions));
+        let end = partition.last_stable_offset();
+        let start = match reset.map_or(self.follower.follow.from, |(start, _)| start) {
             StartAt::Beginning => partition.log_start(),
-            StartAt::Now => partition.last_stable_offset(),
+            StartAt::Now => end,
+            StartAt::Offset(offset) => Offset::new(offset).min(end).max(partition.log_start()),
+            StartAt::Time(time) => {
+                let image = self.parts.cluster.image();
+                let topic =
+                    image.topic_by_id(self.at.topic).ok_or_else(|| FollowError::new("the topic was deleted"))?;
+                let found = leaders::offset(&self.parts, topic, self.at.partition, Boundary::Time(time)).await?;
+                if found < Offset::ZERO { end } else { found }
+            }
         };
         if let Some(changelog) = changelog {
             changelog.write(&self.parts, producer, start).await?;

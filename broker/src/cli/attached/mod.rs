@@ -1,5 +1,7 @@
 //! The commands for plugins that are attached to topics.
 
+pub mod dead_letters;
+pub mod operate;
 pub mod state;
 
 use super::arguments::Connection;

@@ -1,0 +1,58 @@
+//! What operators change about attachments at the stage follow. Topic files do not describe it, so applying them does not undo it.
+
+use crate::{ApplyError, Image, Response, StartAt, Topic};
+use millrace_model::TopicId;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// An operator's command for an attachment at the stage follow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum FollowAction {
+    /// It stops processing records.
+    Pause,
+    /// It continues at its position.
+    Resume,
+    /// It begins anew at this record, without state. It remains paused if it is.
+    Reset(StartAt),
+}
+
+/// The result of the commands for an attachment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FollowControl {
+    /// Whether it is paused.
+    pub paused: bool,
+    /// Where it begins since the last reset, and the number of partitions that the topic had then. Later ones are not reset.
+    pub reset: Option<(StartAt, usize)>,
+}
+
+impl Topic {
+    /// Returns what operators have set for the attachment with this name.
+    pub fn control(&self, name: &str) -> FollowControl {
+        self.controls.get(name).copied().unwrap_or_default()
+    }
+}
+
+impl Image {
+    pub(crate) fn control_follower(
+        &mut self,
+        id: TopicId,
+        name: &str,
+        action: FollowAction,
+    ) -> Result<Response, ApplyError> {
+        let mut topic = Topic::clone(self.topic_by_id(id).ok_or(ApplyError::UnknownTopicId { id })?);
+        let Some(since) = topic.followed_since.get_mut(name) else {
+            return Err(ApplyError::Request {
+                reason: format!("{} has no plugin {name:.64} at the stage follow", topic.name),
+            });
+        };
+        let control = topic.controls.entry(name.to_owned()).or_default();
+        match action {
+            FollowAction::Pause => control.paused = true,
+            FollowAction::Resume => control.paused = false,
+            FollowAction::Reset(start) => (control.reset, *since) = (Some((start, topic.partitions.len())), self.index),
+        }
+        self.put_topic(Arc::new(topic));
+        Ok(Response::Done)
+    }
+}

@@ -1,0 +1,188 @@
+//! `millrace dead-letters`: shows the records of a dead-letter topic, and sends them back.
+//!
+//! The offsets of the consumer group `millrace-redrive/TOPIC` say which ones were sent back.
+
+use crate::cli::arguments::KafkaConnection;
+use crate::cli::consume::{on_one_line, record_as_json};
+use crate::cli::error::CliError;
+use crate::cli::kafka::{Kafka, Record};
+use crate::cli::output::Output;
+use crate::processor::DEAD_LETTER_HEADERS;
+use clap::{Args, Subcommand};
+use millrace_model::builder::BatchBuilder;
+use millrace_model::record::encode::HeaderSource;
+use millrace_model::{Compression, Offset};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// `millrace dead-letters …`
+#[derive(Debug, Subcommand)]
+pub enum DeadLettersCommand {
+    /// Print position, origin, plugin and reason of each record that was not sent back yet.
+    List(DeadLetterTopic),
+    /// Print one record with its headers.
+    Show {
+        /// The topic.
+        #[command(flatten)]
+        of: DeadLetterTopic,
+        /// Its position in the dead-letter topic, as `list` shows it
+        #[arg(value_name = "PARTITION:OFFSET", value_parser = position)]
+        at: (i32, Offset),
+    },
+    /// Append the listed records to the partitions from which they came.
+    #[command(after_help = "\
+All consumers and plugins of that topic get the records again, including the plugins at the stage produce. If the command
+is interrupted, the next run may send its last record a second time.
+
+Example:
+  millrace dead-letters redrive orders-dead-letters")]
+    Redrive(DeadLetterTopic),
+}
+
+/// A dead-letter topic.
+#[derive(Clone, Debug, Args)]
+pub struct DeadLetterTopic {
+    /// The dead-letter topic
+    topic: String,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: KafkaConnection,
+}
+
+/// Parses `PARTITION:OFFSET`.
+pub(super) fn position(text: &str) -> Result<(i32, Offset), String> {
+    match text.split_once(':').map(|(partition, offset)| (partition.parse(), offset.parse())) {
+        Some((Ok(partition @ 0..), Ok(offset @ 0..))) => Ok((partition, Offset::new(offset))),
+        _ => Err("write PARTITION:OFFSET, such as 0:17".to_owned()),
+    }
+}
+
+/// Returns the record at a position.
+pub(super) async fn record_at(
+    kafka: &mut Kafka,
+    topic: &str,
+    (partition, offset): (i32, Offset),
+) -> Result<Record, CliError> {
+    let mut found = None;
+    if kafka.ranges(topic, Some(partition)).await?.values().any(|range| range.contains(&offset)) {
+        kafka.read(topic, partition, offset..offset.next(), |record| found = Some(record)).await?;
+    }
+    found.ok_or_else(|| CliError::new(format!("{topic} has no committed record at {partition}:{offset}")))
+}
+
+impl DeadLettersCommand {
+    /// Returns the topic.
+    pub const fn topic(&self) -> &DeadLetterTopic {
+        let (Self::List(of) | Self::Show { of, .. } | Self::Redrive(of)) = self;
+        of
+    }
+}
+
+/// Runs one of the commands.
+pub fn run(command: &DeadLettersCommand, output: &mut Output) -> Result<(), CliError> {
+    command.topic().connection.run(async |mut kafka| {
+        kafka.read_committed();
+        match command {
+            DeadLettersCommand::List(of) => of.list(&mut kafka, output).await,
+            DeadLettersCommand::Show { of, at } => of.show(&record_at(&mut kafka, &of.topic, *at).await?, output),
+            DeadLettersCommand::Redrive(of) => of.redrive(&mut kafka, output).await,
+        }
+    })
+}
+
+impl DeadLetterTopic {
+    fn group(&self) -> String {
+        format!("millrace-redrive/{}", self.topic)
+    }
+
+    /// Returns the offsets that were not sent back. They end where the partitions end now, so a record that fails again is not sent in circles.
+    async fn waiting(&self, kafka: &mut Kafka) -> Result<BTreeMap<i32, Range<Offset>>, CliError> {
+        let mut ranges = kafka.ranges(&self.topic, None).await?;
+        for ((topic, partition), sent) in kafka.committed(&self.group()).await? {
+            if let Some(range) = ranges.get_mut(&partition).filter(|_| topic == self.topic) {
+                range.start = range.start.max(sent);
+            }
+        }
+        Ok(ranges)
+    }
+
+    async fn list(&self, kafka: &mut Kafka, output: &mut Output) -> Result<(), CliError> {
+        let mut count = 0;
+        for (at, range) in self.waiting(kafka).await? {
+            let print = |record: Record| {
+                count += 1;
+                let [topic, partition, offset, plugin, _, reason] =
+                    DEAD_LETTER_HEADERS.map(|name| on_one_line(record.header(name).unwrap_or("-").as_bytes()));
+                match self.connection.http.json {
+                    true => output.line(record_as_json(&record)),
+                    false => {
+                        output.line(format!("{at}:{}\t{topic} {partition}:{offset}\t{plugin}\t{reason}", record.offset))
+                    }
+                }
+            };
+            kafka.read(&self.topic, at, range, print).await?;
+        }
+        output.note(format!("records that were not sent back: {count}"));
+        Ok(())
+    }
+
+    fn show(&self, record: &Record, output: &mut Output) -> Result<(), CliError> {
+        if self.connection.http.json {
+            return output.json(&record_as_json(record));
+        }
+        let row = |name: &str, bytes: &Option<Vec<u8>>| {
+            vec![name.to_owned(), on_one_line(bytes.as_deref().unwrap_or(b"null"))]
+        };
+        let time = vec!["timestamp".to_owned(), record.timestamp.get().to_string()];
+        let rows = [row("key", &record.key), row("value", &record.value), time].into_iter();
+        output.table(&["part", "content"], rows.chain(record.headers.iter().map(|(name, value)| row(name, value))));
+        Ok(())
+    }
+
+    async fn redrive(&self, kafka: &mut Kafka, output: &mut Output) -> Result<(), CliError> {
+        let (topic, group, mut sent) = (&self.topic, self.group(), 0);
+        for (partition, range) in self.waiting(kafka).await? {
+            let mut reading = BTreeMap::from([(partition, range.start)]);
+            while reading.get(&partition) < Some(&range.end) {
+                for record in kafka.fetch(topic, &mut reading).await?.iter().filter(|record| record.offset < range.end)
+                {
+                    send_back(kafka, record).await.map_err(|CliError { error, .. }| {
+                        let offset = record.offset;
+                        let skip = format!(
+                            "millrace consume {topic} --group {group} --partition {partition} --from {offset} -n 1"
+                        );
+                        CliError::new(format!(
+                            "{partition}:{offset} cannot be sent back ({sent} before it were): {error}"
+                        ))
+                        .next(format!("correct the cause, or skip the record with `{skip}`"))
+                    })?;
+                    kafka.commit(&group, topic, &BTreeMap::from([(partition, record.offset.next())])).await?;
+                    sent += 1;
+                }
+            }
+        }
+        if self.connection.http.json {
+            return output.json(&json!({"topic": topic, "records": sent}));
+        }
+        output.line(format!("records sent back: {sent}"));
+        Ok(())
+    }
+}
+
+/// Produces a record as it was before it became a dead letter.
+async fn send_back(kafka: &mut Kafka, record: &Record) -> Result<(), CliError> {
+    let [topic, partition, ..] = DEAD_LETTER_HEADERS.map(|name| record.header(name));
+    let (Some(topic), Some(Ok(partition @ 0..))) = (topic, partition.map(str::parse)) else {
+        return Err(CliError::new("it is not a dead letter: no headers name its topic and partition"));
+    };
+    let original = record.headers.iter().rposition(|(name, _)| name == DEAD_LETTER_HEADERS[0]).unwrap_or(0);
+    let headers: Vec<_> =
+        record.headers.iter().take(original).map(|(name, value)| (name.as_bytes(), value.as_deref())).collect();
+    let mut batch = BatchBuilder::new().compression(Compression::Lz4, None);
+    let appended =
+        batch.append(record.timestamp, record.key.as_deref(), record.value.as_deref(), HeaderSource::Pairs(&headers));
+    let batch = appended.and_then(|()| batch.build()).map_err(|error| CliError::new(error.to_string()))?;
+    kafka.produce(topic, partition, &batch).await?;
+    Ok(())
+}

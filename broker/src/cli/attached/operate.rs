@@ -1,0 +1,100 @@
+//! `millrace plugin pause`, `resume`, `reset` and `rollback`.
+
+use super::{FollowerName, find_topic};
+use crate::cli::arguments::Connection;
+use crate::cli::client::Client;
+use crate::cli::error::CliError;
+use crate::cli::output::Output;
+use crate::config::follow::start_at;
+use crate::http::{ErrorKind, PlanAnswer};
+use clap::{Args, Subcommand};
+use millrace_metadata::{FollowAction, StartAt};
+use serde_json::{Value, json};
+
+/// The commands of `millrace plugin` for attached plugins.
+#[derive(Debug, Subcommand)]
+pub enum OperateCommand {
+    /// Stop a plugin at the stage follow until it is resumed. Producers are not affected.
+    Pause(FollowerOptions),
+    /// Let a paused plugin continue at its position.
+    Resume(FollowerOptions),
+    /// Move a plugin at the stage follow to another position, and delete its state.
+    #[command(after_help = "\
+The outputs keep their records, so they get a second copy of what is processed again.
+
+Example:
+  millrace plugin reset orders --to 2026-12-17T08:30")]
+    Reset {
+        /// The plugin.
+        #[command(flatten)]
+        of: FollowerOptions,
+        /// The position in every partition: beginning, now, an offset, or a time in UTC
+        #[arg(long, value_name = "WHERE", value_parser = start_at)]
+        to: StartAt,
+    },
+    /// Give a topic the plugins that it had before their last change. A second rollback undoes the first.
+    Rollback {
+        /// The topic
+        topic: String,
+        /// How to reach the broker.
+        #[command(flatten)]
+        connection: Connection,
+    },
+}
+
+/// A plugin at the stage follow, and its broker.
+#[derive(Clone, Debug, Args)]
+pub struct FollowerOptions {
+    #[command(flatten)]
+    plugin: FollowerName,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+impl OperateCommand {
+    /// Returns how to reach the broker.
+    pub const fn connection(&self) -> &Connection {
+        match self {
+            Self::Pause(of) | Self::Resume(of) | Self::Reset { of, .. } => &of.connection,
+            Self::Rollback { connection, .. } => connection,
+        }
+    }
+}
+
+/// Runs one of the commands.
+pub fn run(command: &OperateCommand, output: &mut Output) -> Result<(), CliError> {
+    let outcome = match command {
+        OperateCommand::Pause(of) => control(of, FollowAction::Pause, "is paused", output),
+        OperateCommand::Resume(of) => control(of, FollowAction::Resume, "continues", output),
+        OperateCommand::Reset { of, to } => control(of, FollowAction::Reset(*to), &format!("is reset to {to}"), output),
+        OperateCommand::Rollback { topic, connection } => roll_back(topic, connection, output),
+    };
+    // The usual advice is to repeat the command, but a second reset or rollback has an effect of its own.
+    outcome.map_err(|error| match error.kind {
+        Some(ErrorKind::TimedOut | ErrorKind::NotInForce) => {
+            error.next("look at the topic in `millrace cluster metadata` before you repeat the command")
+        }
+        _ => error,
+    })
+}
+
+fn control(of: &FollowerOptions, action: FollowAction, result: &str, output: &mut Output) -> Result<(), CliError> {
+    let (topic, name) = (&of.plugin.topic, of.plugin.find(&of.connection, "at the stage follow", |_| true)?.name);
+    let answer: Value = Client::new(&of.connection)?.post(&format!("/v1/topics/{topic}/plugins/{name}"), &action)?;
+    if of.connection.json {
+        return output.json(&answer);
+    }
+    output.line(format!("the plugin {name} of {topic} {result}"));
+    Ok(())
+}
+
+fn roll_back(topic: &str, connection: &Connection, output: &mut Output) -> Result<(), CliError> {
+    let path = format!("/v1/topics/{}/rollback", find_topic(topic, connection)?.name);
+    let answer: PlanAnswer = Client::new(connection)?.post(&path, &json!({}))?;
+    if connection.json {
+        return output.json(&answer);
+    }
+    output.differences(&answer.differences);
+    output.note("note: change the topic file as well, or the next `millrace apply` undoes this");
+    Ok(())
+}

@@ -1,0 +1,50 @@
+//! Changes of attached plugins without topic files: pause, resume, reset and rollback. Each returns when it is in force.
+
+use super::Applier;
+use crate::config::plan::Plan;
+use crate::http::error::ControlError;
+use millrace_metadata::{Command, FollowAction, Topic};
+use std::sync::Arc;
+
+impl Applier {
+    /// Pauses, resumes or resets a plugin at the stage follow.
+    ///
+    /// # Errors
+    /// Fails if the topic has no such plugin. With [`ControlError::Unconfirmed`], the change was made.
+    pub async fn control(&self, topic: &str, name: &str, action: FollowAction) -> Result<(), ControlError> {
+        let topic = self.topic(topic)?;
+        self.metadata.propose(Command::ControlFollower { topic: topic.id, name: name.to_owned(), action }).await?;
+        self.confirm(&topic).await
+    }
+
+    /// Gives a topic the plugins that it had before their last change. A second rollback undoes the first.
+    ///
+    /// # Errors
+    /// Fails if it had none, or if they cannot run any more. With [`ControlError::Unconfirmed`], the change was made.
+    pub async fn roll_back(&self, name: &str) -> Result<Plan, ControlError> {
+        let refused = |reason: String| ControlError::Rollback { topic: name.to_owned(), reason };
+        let topic = self.topic(name)?;
+        // Compiling can take minutes. Other changes do not wait for it.
+        for attachment in &topic.previous_attachments {
+            self.store.check(name, attachment).await.map_err(|error| refused(error.to_string()))?;
+            self.share([attachment.plugin.hash].into()).await?;
+        }
+        let one = self.one_at_a_time.lock().await;
+        if self.topic(name)?.generation != topic.generation {
+            return Err(refused("somebody has changed them in the meantime".to_owned()));
+        }
+        let plan = Plan::rollback(&topic, &self.image()).map_err(refused)?;
+        self.metadata.propose(Command::All(plan.commands.clone())).await?;
+        drop(one);
+        self.confirm(&topic).await.map(|()| plan)
+    }
+
+    fn topic(&self, name: &str) -> Result<Arc<Topic>, ControlError> {
+        self.image().topic(name).cloned().ok_or_else(|| ControlError::UnknownTopic { topic: name.to_owned() })
+    }
+
+    async fn confirm(&self, topic: &Topic) -> Result<(), ControlError> {
+        let failed = self.store.in_force(vec![topic.id]).await.pop();
+        failed.map_or(Ok(()), |(_, error)| Err(ControlError::Unconfirmed(error)))
+    }
+}
