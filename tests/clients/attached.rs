@@ -3,7 +3,7 @@
 use crate::aggregates::{TALLY, apply, expect_values, files, until};
 use crate::commands::{done, run};
 use millrace_tests::broker::{Broker, skipped_on_kafka};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Runs a command line that must succeed.
 fn millrace(broker: &Broker, line: &str) -> String {
@@ -116,4 +116,38 @@ fn dead_letters_are_sent_back_as_they_were_after_a_rollback() {
     let back = dedupe("key").replace("unique", "in").replace("dead-letter", "drop");
     apply(&broker, &[("in", ""), ("unique", &back)]);
     fails(&broker, "plugin rollback in", "records would return from unique");
+}
+
+#[test]
+fn replay_and_shadow_show_the_results_of_plugins_without_effect() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let broker = Broker::start();
+    let ask = |line: &str| serde_json::from_str::<Value>(&millrace(&broker, &format!("plugin {line} --json"))).unwrap();
+    let secret = "[[plugin]]\nuse = \"mask-fields\"\nstage = \"follow\"\noutputs = [\"unique\"]\non-fault = \"drop\"\n\
+        config = { fields = [{ path = \"a\", with = { hash = \"0123456789abcdef0123456789abcdef\" } }] }\n";
+    let file = |by| format!("{TALLY}{}{secret}", dedupe(by));
+    apply(&broker, &[("in", &file("value")), ("out", ""), ("unique", ""), ("in-dead-letters", "")]);
+    done(&broker, &["produce", "in", "--separator", ":"], "0:reject\n1:double\n1:poison\n2:double\n");
+    expect_values(&broker, "out", "1 1 2 2");
+
+    let results = &ask("replay in 0:2")["results"];
+    assert!(results[0]["result"]["fault"].to_string().contains("asked to"), "{results}");
+    assert_eq!(results[1]["result"]["emitted"][0]["value"], "poison");
+    assert!(results[2]["result"]["not run"].to_string().contains("has a secret"), "{results}");
+
+    let changed = files(&[("in", &file("key"))]);
+    let report = ask(&format!("shadow {} --last 3", changed.path().join("in.toml").display()));
+    assert_eq!([0, 1, 2].map(|at| report[at]["different"].clone()), [0, 2, 0], "{report}");
+    assert_eq!([&report[0]["records"], &report[0]["new"]["faults"], &report[0]["new"]["rejected"]], [3, 1, 0]);
+    assert_eq!(report[1]["examples"][0]["new"], json!({"dropped": true}));
+    expect_values(&broker, "unique", "reject double poison");
+
+    if !millrace_tests::broker::has_several_nodes() {
+        let top = ask("top");
+        let tally = top.as_array().unwrap().iter().find(|it| it["plugin"].to_string().contains("tally")).unwrap();
+        assert_eq!(["records", "kept", "refused", "failed"].map(|name| tally[name].clone()), [4, 4, 1, 1]);
+        assert!(tally["seconds"].as_f64() > Some(0.0));
+    }
 }

@@ -4,6 +4,7 @@ use super::attached::dead_letters::DeadLettersCommand;
 use super::attached::operate::OperateCommand;
 use super::attached::state::StateCommand;
 use super::cluster::{DrainOptions, ReassignOptions, RebalanceOptions, RecoverOptions};
+use super::plugin::trial::{ReplayOptions, ShadowOptions};
 use crate::config::node::{DEFAULT_DATA_DIR, DEFAULT_HTTP, DEFAULT_LISTEN};
 use crate::config::topic::check_plugin_version;
 use crate::config::{Overrides, units};
@@ -173,6 +174,14 @@ Examples:
     /// The commands for attached plugins.
     #[command(flatten)]
     Operate(OperateCommand),
+    /// Run each plugin of a topic over one stored record on this machine, and show the results.
+    #[command(after_help = "Example:\n  millrace plugin replay orders 0:17")]
+    Replay(ReplayOptions),
+    /// Compare the plugins of a topic file with those in force, over the last stored records and without effect.
+    #[command(after_help = "Example:\n  millrace plugin shadow topics/orders.toml --last 5000")]
+    Shadow(ShadowOptions),
+    /// List the attached plugins of one node by the time that they have taken since they were started.
+    Top(Connection),
 }
 
 /// `millrace topic …`
@@ -292,6 +301,9 @@ impl Command {
             Self::Cluster(ClusterCommand::Rebalance(options)) => &options.moves.connection,
             Self::Cluster(ClusterCommand::Reassign(options)) => &options.moves.connection,
             Self::Plugin(PluginCommand::Operate(command)) => command.connection(),
+            Self::Plugin(PluginCommand::Replay(options)) => &options.connection.http,
+            Self::Plugin(PluginCommand::Shadow(options)) => &options.connection.http,
+            Self::Plugin(PluginCommand::Top(connection)) => connection,
             Self::DeadLetters(command) => &command.topic().connection.http,
             Self::State(StateCommand::Get { of, .. } | StateCommand::Scan { of, .. }) => &of.connection.http,
             Self::Produce(options) => &options.connection.http,

@@ -60,7 +60,15 @@ impl Client {
     /// # Errors
     /// Fails if the broker does not answer, or answers with an error.
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
-        parse(&self.send("GET", path, "application/json", Vec::new())?)
+        parse(&self.get_bytes(path)?)
+    }
+
+    /// Sends a GET request and returns the body of the response.
+    ///
+    /// # Errors
+    /// Fails like [`Client::get`].
+    pub fn get_bytes(&self, path: &str) -> Result<Vec<u8>, CliError> {
+        self.send("GET", path, "application/json", Vec::new())
     }
 
     /// Sends a POST request with a JSON body and parses the JSON response.

@@ -167,7 +167,7 @@ async fn start(
 /// Returns the offset in each partition from which on it has `count` records. Offsets can be without a record: plugins
 /// drop records, compaction removes them, and transaction markers use offsets. So the search goes back further until it
 /// has found enough records.
-async fn last(
+pub(super) async fn last(
     kafka: &mut Kafka,
     topic: &str,
     count: i64,

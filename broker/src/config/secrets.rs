@@ -34,6 +34,20 @@ pub fn hide_in(value: &mut Value) {
     }
 }
 
+/// Replaces the hidden values of a config by those at the same places in `other`. Returns false if `other` lacks one.
+pub fn fill_in(config: &mut Value, other: Option<&Value>) -> bool {
+    match config {
+        Value::Object(fields) => {
+            fields.iter_mut().all(|(name, value)| fill_in(value, other.and_then(|other| other.get(name))))
+        }
+        Value::Array(items) => {
+            items.iter_mut().enumerate().all(|(at, item)| fill_in(item, other.and_then(|other| other.get(at))))
+        }
+        _ if *config == HIDDEN => other.inspect(|other| config.clone_from(other)).is_some(),
+        _ => true,
+    }
+}
+
 fn parse(config: &str) -> Value {
     // A stored config comes from a topic file and is a JSON object.
     serde_json::from_str(config).unwrap_or_default()

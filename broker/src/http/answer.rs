@@ -41,6 +41,9 @@ pub struct AttachmentInfo {
     pub config: serde_json::Value,
     /// The limits of the plugin.
     pub limits: LimitsInfo,
+    /// The topics to which it writes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outputs: Vec<String>,
     /// The options of the stage follow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub follow: Option<Follow>,
@@ -64,6 +67,7 @@ impl From<&Attachment> for AttachmentInfo {
             on_fault: attachment.on_fault,
             config: secrets::hide(&attachment.config, None),
             limits: LimitsInfo { memory_bytes: attachment.limits.memory_bytes, time_ms: attachment.limits.time_ms },
+            outputs: attachment.outputs.clone(),
             follow: attachment.follow.clone(),
         }
     }

@@ -47,6 +47,9 @@ pub trait PluginStore: Send + Sync + fmt::Debug {
     /// Returns true if the component is stored.
     fn has(&self, hash: ContentHash) -> bool;
 
+    /// Returns the bytes of a stored component.
+    fn component(&self, hash: ContentHash) -> BoxFuture<'_, Result<Bytes, ComponentError>>;
+
     /// Returns when all running brokers have stored and compiled a component, so that the metadata can name it. Fails if
     /// one cannot.
     fn share(&self, hash: ContentHash) -> BoxFuture<'_, Result<(), PluginError>>;
@@ -326,6 +329,17 @@ impl Applier {
             self.store.store(hash, component).await?;
         }
         Ok(())
+    }
+
+    /// Returns the bytes of a component.
+    ///
+    /// # Errors
+    /// Fails if this node does not have it.
+    pub async fn component(&self, hash: ContentHash) -> Result<Bytes, ControlError> {
+        if !self.store.has(hash) {
+            return Err(ControlError::UnknownPlugin { plugin: hash.to_string() });
+        }
+        Ok(self.store.component(hash).await?)
     }
 
     /// Adds a plugin to the registry.

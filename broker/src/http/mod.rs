@@ -16,6 +16,7 @@
 //! PUT  /v1/plugins/NAME/VERSION      adds a plugin to the registry
 //! DELETE /v1/plugins/NAME/VERSION    removes a plugin that no topic uses
 //! PUT  /v1/components/HASH           uploads a component that a topic file names by path
+//! GET  /v1/components/HASH           a component, for `millrace plugin replay` and `shadow`
 //! ```
 //!
 //! Invariants:

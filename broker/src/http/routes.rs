@@ -30,7 +30,7 @@ const PLUGIN_LIMIT: Duration = Duration::from_secs(580);
 pub(super) fn router(context: HttpContext) -> Router {
     let components = Router::new()
         .route("/v1/plugins/{name}/{version}", put(push).delete(delete_plugin))
-        .route("/v1/components/{hash}", put(store))
+        .route("/v1/components/{hash}", put(store).get(component))
         .layer(DefaultBodyLimit::max(MAX_COMPONENT));
     Router::new()
         .route("/health", get(health))
@@ -226,11 +226,16 @@ async fn store(
     Path(hash): Path<String>,
     component: Component,
 ) -> Result<StatusCode, ErrorAnswer> {
-    let hash: ContentHash = hash.parse().map_err(|error: millrace_metadata::ContentHashError| {
-        ErrorAnswer::new(ErrorKind::InvalidRequest, error.to_string())
-    })?;
-    within_limit(context.applier.store(hash, component?)).await?;
+    within_limit(context.applier.store(parse_hash(&hash)?, component?)).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+async fn component(State(context): State<HttpContext>, Path(hash): Path<String>) -> Result<Bytes, ErrorAnswer> {
+    Ok(context.applier.component(parse_hash(&hash)?).await?)
+}
+
+fn parse_hash(text: &str) -> Result<ContentHash, ErrorAnswer> {
+    text.parse::<ContentHash>().map_err(|error| ErrorAnswer::new(ErrorKind::InvalidRequest, error.to_string()))
 }
 
 #[cfg(test)]

@@ -81,6 +81,10 @@ impl PluginStore for Store {
         self.components.lock().unwrap().contains(&hash)
     }
 
+    fn component(&self, hash: ContentHash) -> BoxFuture<'_, Result<Bytes, ComponentError>> {
+        Box::pin(std::future::ready(Err(ComponentError::Missing(hash))))
+    }
+
     fn share(&self, hash: ContentHash) -> BoxFuture<'_, Result<(), PluginError>> {
         let shared = self.elsewhere.lock().unwrap().clone();
         Box::pin(std::future::ready(if self.has(hash) { shared } else { Err(PluginError::failed("it is not here")) }))

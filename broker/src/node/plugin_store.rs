@@ -48,6 +48,12 @@ impl PluginStore for SharedPlugins {
         self.plugins.has(hash)
     }
 
+    fn component(&self, hash: ContentHash) -> BoxFuture<'_, Result<Bytes, ComponentError>> {
+        let plugins = self.plugins.clone();
+        let read = self.offload.call(move || plugins.component(hash));
+        read.map(|read| read.unwrap_or(Err(ComponentError::Interrupted))).boxed()
+    }
+
     fn share(&self, hash: ContentHash) -> BoxFuture<'_, Result<(), PluginError>> {
         self.cluster.share_component(hash).boxed()
     }

@@ -51,7 +51,7 @@ pub struct DeadLetterTopic {
 }
 
 /// Parses `PARTITION:OFFSET`.
-pub(super) fn position(text: &str) -> Result<(i32, Offset), String> {
+pub fn position(text: &str) -> Result<(i32, Offset), String> {
     match text.split_once(':').map(|(partition, offset)| (partition.parse(), offset.parse())) {
         Some((Ok(partition @ 0..), Ok(offset @ 0..))) => Ok((partition, Offset::new(offset))),
         _ => Err("write PARTITION:OFFSET, such as 0:17".to_owned()),
@@ -59,11 +59,7 @@ pub(super) fn position(text: &str) -> Result<(i32, Offset), String> {
 }
 
 /// Returns the record at a position.
-pub(super) async fn record_at(
-    kafka: &mut Kafka,
-    topic: &str,
-    (partition, offset): (i32, Offset),
-) -> Result<Record, CliError> {
+pub async fn record_at(kafka: &mut Kafka, topic: &str, (partition, offset): (i32, Offset)) -> Result<Record, CliError> {
     let mut found = None;
     if kafka.ranges(topic, Some(partition)).await?.values().any(|range| range.contains(&offset)) {
         kafka.read(topic, partition, offset..offset.next(), |record| found = Some(record)).await?;

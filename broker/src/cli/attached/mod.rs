@@ -3,6 +3,7 @@
 pub mod dead_letters;
 pub mod operate;
 pub mod state;
+pub mod top;
 
 use super::arguments::Connection;
 use super::client::Client;
@@ -38,7 +39,8 @@ impl FollowerName {
     }
 }
 
-fn find_topic(name: &str, connection: &Connection) -> Result<TopicInfo, CliError> {
+/// Returns a topic with its plugins.
+pub fn find_topic(name: &str, connection: &Connection) -> Result<TopicInfo, CliError> {
     let topics: Vec<TopicInfo> = Client::new(connection)?.get("/v1/topics")?;
     let found = topics.into_iter().find(|topic| topic.name == name);
     found.ok_or_else(|| CliError::new(format!("there is no topic {name}")).next("list topics with `millrace topics`"))

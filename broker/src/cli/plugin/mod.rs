@@ -1,4 +1,4 @@
-//! The commands for authors of plugins: `millrace plugin new`, `build`, `test`, `inspect` and `dev`. Only `dev` needs a broker.
+//! The commands for authors of plugins: `millrace plugin new`, `build`, `test`, `inspect`, `dev`, `replay` and `shadow`. The last three need a broker.
 
 mod build;
 mod dev;
@@ -7,6 +7,7 @@ mod new;
 mod project;
 mod records;
 mod test;
+pub mod trial;
 
 use super::arguments::{Kind, Language};
 use super::error::CliError;

@@ -1,0 +1,305 @@
+//! `millrace plugin replay` and `shadow`: run plugins on this machine over stored records. Nothing changes on the broker.
+
+use super::records::JsonRecord;
+use super::{load, test};
+use crate::cli::arguments::KafkaConnection;
+use crate::cli::attached::dead_letters::{position, record_at};
+use crate::cli::attached::find_topic;
+use crate::cli::client::Client;
+use crate::cli::consume::last;
+use crate::cli::error::CliError;
+use crate::cli::kafka::{Kafka, Record};
+use crate::cli::output::{Output, Paint, printable};
+use crate::cli::run::start_log;
+use crate::config::bundle::ComponentFile;
+use crate::config::plan::{self, Desired};
+use crate::config::topic::parse_all;
+use crate::config::units::show_bytes;
+use crate::config::{Bundle, secrets};
+use crate::http::{AttachmentInfo, PluginInfo};
+use clap::Args;
+use millrace_metadata::{Command, Image, Plugin};
+use millrace_model::Offset;
+use millrace_plugin_host::{Attachment, AttachmentOptions, CancelToken, KeyedStore, Limits, StoredValue, Stores};
+use serde::Serialize;
+use serde_json::{Value, json};
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The most differences that are shown for a plugin.
+const SHOWN: usize = 10;
+
+/// `millrace plugin replay`
+#[derive(Clone, Debug, Args)]
+pub struct ReplayOptions {
+    /// The topic or view
+    topic: String,
+    /// The record, as `millrace consume` and `millrace dead-letters list` show it
+    #[arg(value_name = "PARTITION:OFFSET", value_parser = position)]
+    at: (i32, Offset),
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: KafkaConnection,
+}
+
+/// `millrace plugin shadow`
+#[derive(Clone, Debug, Args)]
+pub struct ShadowOptions {
+    /// The changed topic file
+    file: PathBuf,
+    /// The number of records from the end of each partition
+    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(i64).range(1..=1_000_000))]
+    last: i64,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: KafkaConnection,
+}
+
+/// What starts the plugins of a topic on this machine.
+struct Trial<'a> {
+    kafka: Kafka,
+    client: Client,
+    topic: &'a str,
+    /// The components that the broker may not have.
+    files: &'a [ComponentFile],
+}
+
+/// A plugin that runs on this machine.
+struct LocalPlugin {
+    attached: Attachment,
+    state_bytes: Option<u64>,
+    table: Option<KeyedStore>,
+    totals: Totals,
+}
+
+#[derive(Clone, Default, Serialize)]
+struct Totals {
+    plugin: String,
+    dropped: usize,
+    rejected: usize,
+    faults: usize,
+    seconds: f64,
+    memory_bytes: u64,
+}
+
+/// The comparison of the plugins at one position of a topic file. A side without a plugin leaves the records unchanged.
+#[derive(Default, Serialize)]
+struct Comparison {
+    records: usize,
+    different: usize,
+    in_force: Option<Totals>,
+    new: Option<Totals>,
+    examples: Vec<Example>,
+}
+
+#[derive(Serialize)]
+struct Example {
+    record: String,
+    in_force: Value,
+    new: Value,
+}
+
+/// `millrace plugin replay`
+pub fn replay(options: &ReplayOptions, output: &mut Output) -> Result<(), CliError> {
+    start_log("info");
+    let http = &options.connection.http;
+    let topic = find_topic(&options.topic, http)?;
+    if topic.plugins.is_empty() {
+        return Err(CliError::new(format!("{} has no plugins", topic.name)));
+    }
+    options.connection.run(async |mut kafka| {
+        kafka.read_committed();
+        let record = record_at(&mut kafka, topic.view_of.as_ref().unwrap_or(&topic.name), options.at).await?;
+        let (input, mut results) = ([JsonRecord::from(record)], Vec::new());
+        let mut trial = Trial { kafka, client: Client::new(http)?, topic: &topic.name, files: &[] };
+        for plugin in &topic.plugins {
+            let result = match trial.start(plugin, None).await {
+                Ok(mut started) => started.run(&input)?.pop().unwrap_or_default(),
+                Err(error) => json!({"not run": error.error}),
+            };
+            results.push((plugin, result));
+        }
+        if http.json {
+            let results =
+                results.iter().map(|(of, result)| json!({"plugin": of.plugin, "stage": of.stage, "result": result}));
+            return output.json(&json!({"record": input.first(), "results": results.collect::<Vec<_>>()}));
+        }
+        output.line(printable(&format!("{}", json!(input.first()))));
+        let rows = results.iter().map(|(of, result)| vec![of.plugin.clone(), of.stage.to_string(), result.to_string()]);
+        output.table(&["plugin", "stage", "result"], rows);
+        Ok(())
+    })
+}
+
+/// `millrace plugin shadow`
+pub fn shadow(options: &ShadowOptions, output: &mut Output) -> Result<(), CliError> {
+    let http = &options.connection.http;
+    let (bundle, client) = (Bundle::read(&[&options.file])?, Client::new(http)?);
+    let desired = resolve(&bundle, &client)?;
+    let topic = find_topic(&desired.file.name.value, http)?;
+    let source = topic.view_of.as_ref().unwrap_or(&topic.name);
+    options.connection.run(async |mut kafka| {
+        kafka.read_committed();
+        let partitions = last_records(&mut kafka, source, options.last, output).await?;
+        let mut trial = Trial { kafka, client, topic: &topic.name, files: &bundle.components };
+        let mut comparisons = Vec::new();
+        for at in 0..topic.plugins.len().max(desired.attachments.len()) {
+            let new = desired.attachments.get(at);
+            let config = new.and_then(|new| serde_json::from_str::<Value>(&new.config).ok());
+            let mut sides = [None, None];
+            for (side, plugin) in sides.iter_mut().zip([topic.plugins.get(at).cloned(), new.map(Into::into)]) {
+                if let Some(plugin) = plugin {
+                    *side = Some(trial.start(&plugin, config.as_ref()).await?);
+                }
+            }
+            comparisons.push(Comparison::of(sides, &partitions)?);
+        }
+        if http.json {
+            return output.json(&comparisons);
+        }
+        comparisons.into_iter().enumerate().for_each(|(at, comparison)| comparison.print(at, output));
+        Ok(())
+    })
+}
+
+/// Selects the versions of the plugins in a topic file as `millrace apply` would.
+fn resolve(bundle: &Bundle, client: &Client) -> Result<Desired, CliError> {
+    let registry = client.get::<Vec<PluginInfo>>("/v1/plugins")?.into_iter();
+    let register = registry.filter_map(|PluginInfo { name, version, hash, size, .. }| {
+        Some(Command::RegisterPlugin(Plugin { name, version, hash: hash.parse().ok()?, size }))
+    });
+    let (image, _) = Image::default().apply(1, &Command::All(register.collect()));
+    let mut topics = plan::resolve(parse_all(&bundle.request.files)?, &image, &bundle.request.components)?;
+    topics.pop().filter(|_| topics.is_empty()).ok_or_else(|| CliError::new("name one topic file, not a directory"))
+}
+
+/// Returns the last records of each partition.
+async fn last_records(
+    kafka: &mut Kafka,
+    topic: &str,
+    count: i64,
+    output: &mut Output,
+) -> Result<Vec<Vec<Record>>, CliError> {
+    let ranges = kafka.ranges(topic, None).await?;
+    let (starts, ends) = ranges.iter().map(|(at, range)| ((*at, range.start), (*at, range.end))).unzip();
+    let mut partitions = Vec::new();
+    for ((partition, from), range) in
+        last(kafka, topic, count, (&starts, &ends), output).await?.into_iter().zip(ranges.values())
+    {
+        let mut records = Vec::new();
+        kafka.read(topic, partition, from..range.end, |record| records.push(record)).await?;
+        partitions.push(records);
+    }
+    Ok(partitions)
+}
+
+impl Trial<'_> {
+    /// Starts a plugin. It gets its secrets from the config `known`.
+    async fn start(&mut self, plugin: &AttachmentInfo, known: Option<&Value>) -> Result<LocalPlugin, CliError> {
+        let failed = |reason: &dyn std::fmt::Display| CliError::new(format!("{}: {reason}", plugin.plugin));
+        let mut config = plugin.config.clone();
+        if !secrets::fill_in(&mut config, known) {
+            return Err(failed(&"its config has a secret, which the broker does not show"));
+        }
+        let (runtime, loaded) = match self.files.iter().find(|file| file.hash.to_string() == plugin.hash) {
+            Some(file) => load(&file.bytes)?,
+            None => load(&self.client.get_bytes(&format!("/v1/components/{}", plugin.hash))?)?,
+        };
+        let options = AttachmentOptions {
+            name: plugin.plugin.as_str().into(),
+            topic: self.topic.into(),
+            stage: plugin.stage.name(),
+            outputs: plugin.outputs.clone(),
+            config: config.to_string(),
+            limits: Limits {
+                memory: plugin.limits.memory_bytes,
+                time: Duration::from_millis(plugin.limits.time_ms.into()),
+            },
+        };
+        let attached = runtime.attach(&loaded.map_err(|error| failed(&error))?, options, &CancelToken::default());
+        let follow = plugin.follow.as_ref();
+        Ok(LocalPlugin {
+            attached: attached.map_err(|error| failed(&error))?,
+            state_bytes: follow.and_then(|follow| follow.state_bytes),
+            table: match follow.and_then(|follow| follow.table.as_ref()) {
+                Some(table) => Some(self.read_table(&table.topic).await?),
+                None => None,
+            },
+            totals: Totals { plugin: plugin.plugin.clone(), ..Totals::default() },
+        })
+    }
+
+    async fn read_table(&mut self, topic: &str) -> Result<KeyedStore, CliError> {
+        let table = KeyedStore::new(0);
+        for (partition, range) in self.kafka.ranges(topic, None).await? {
+            let insert = |record: Record| {
+                let Some(key) = record.key else { return };
+                table.restore((
+                    key.into(),
+                    record.value.map(|value| StoredValue { bytes: value.into(), expires: None }),
+                ));
+            };
+            self.kafka.read(topic, partition, range, insert).await?;
+        }
+        Ok(table)
+    }
+}
+
+impl LocalPlugin {
+    /// Returns the results for records of one partition. The state is empty at first.
+    fn run(&mut self, input: &[JsonRecord]) -> Result<Vec<Value>, CliError> {
+        let stores = Stores { state: self.state_bytes.map(KeyedStore::new), table: self.table.clone() };
+        let (results, time) = test::run(&self.attached, &stores, input)?;
+        let Totals { dropped, rejected, faults, seconds, memory_bytes, .. } = &mut self.totals;
+        for (total, name) in [(dropped, "dropped"), (rejected, "rejected"), (faults, "fault")] {
+            *total += results.iter().filter(|result| result.get(name).is_some()).count();
+        }
+        *seconds += time.as_secs_f64();
+        *memory_bytes = self.attached.idle_memory().max(*memory_bytes);
+        Ok(results)
+    }
+}
+
+impl Comparison {
+    fn of(mut sides: [Option<LocalPlugin>; 2], partitions: &[Vec<Record>]) -> Result<Self, CliError> {
+        let mut found = Self::default();
+        for records in partitions {
+            let input: Vec<_> = records.iter().cloned().map(JsonRecord::from).collect();
+            let [in_force, new] = sides.each_mut().map(|side| match side {
+                Some(plugin) => plugin.run(&input),
+                None => Ok(input.iter().map(|record| json!(record)).collect()),
+            });
+            found.records += records.len();
+            for ((record, in_force), new) in records.iter().zip(in_force?).zip(new?).filter(|((_, a), b)| a != b) {
+                found.different += 1;
+                if found.examples.len() < SHOWN {
+                    found.examples.push(Example {
+                        record: format!("{}:{}", record.partition, record.offset),
+                        in_force,
+                        new,
+                    });
+                }
+            }
+        }
+        [found.in_force, found.new] = sides.map(|side| side.map(|plugin| plugin.totals));
+        Ok(found)
+    }
+
+    fn print(self, at: usize, output: &mut Output) {
+        output.line(
+            output.paint(Paint::Bold, format!("plugin[{at}]: {} of {} results differ", self.different, self.records)),
+        );
+        let rows = [("in force", self.in_force), ("new", self.new)].into_iter().filter_map(|(side, totals)| {
+            let Totals { plugin, dropped, rejected, faults, seconds, memory_bytes } = totals?;
+            let [dropped, rejected, faults] = [dropped, rejected, faults].map(|count| count.to_string());
+            let time = format!("{:.1} ms", seconds * 1000.0);
+            Some(vec![side.to_owned(), plugin, dropped, rejected, faults, time, show_bytes(memory_bytes)])
+        });
+        output.table(&["", "plugin", "dropped", "rejected", "faults", "time", "memory"], rows);
+        for Example { record, in_force, new } in self.examples {
+            output.line(record);
+            output.line(output.paint(Paint::Red, printable(&format!("- {in_force}"))));
+            output.line(output.paint(Paint::Green, printable(&format!("+ {new}"))));
+        }
+    }
+}
