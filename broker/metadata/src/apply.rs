@@ -34,7 +34,6 @@ impl Image {
             Command::CreatePartitions { topics } => self.create_partitions(topics),
             Command::SetTopicConfig { topic, set, replace } => self.set_topic_config(*topic, set, *replace),
             Command::SetAttachments { topic, attachments } => self.set_attachments(*topic, attachments),
-            Command::ControlFollower { topic, name, action } => self.control_follower(*topic, name, *action),
             Command::SetClusterConfig { set, replace } => self.set_cluster_config(set, *replace),
             Command::SetBrokerConfig { broker, set, replace } => {
                 set_keys_of(Arc::make_mut(&mut self.broker_configs), *broker, set, *replace)
@@ -52,11 +51,15 @@ impl Image {
             Command::UnfenceBroker(broker) => self.unfence_broker(*broker),
             Command::AlterPartitions { broker, partitions } => self.alter_partitions(*broker, partitions),
             Command::ReassignPartitions { partitions } => Ok(self.reassign_partitions(partitions)),
-            Command::MoveReplicas { .. } | Command::UnpinPartitions | Command::SetDrained { .. }
+            Command::ControlFollower { .. }
+            | Command::MoveReplicas { .. }
+            | Command::UnpinPartitions
+            | Command::SetDrained { .. }
                 if self.version < MetadataVersion::V2 =>
             {
                 Err(ApplyError::Request { reason: "the command needs metadata version 2".to_owned() })
             }
+            Command::ControlFollower { topic, name, action } => self.control_follower(*topic, name, *action),
             Command::MoveReplicas { moves } => Ok(self.move_replicas(moves)),
             Command::UnpinPartitions => Ok(self.pin_all(false)),
             Command::SetDrained { id, drained } => self.set_drained(*id, *drained),
@@ -176,7 +179,9 @@ impl Image {
         // The same plugins in the same order keep their generation, so that pipelines are not replaced.
         if topic.attachments != attachments {
             let mut topic = Topic::clone(topic);
-            topic.previous_attachments = std::mem::take(&mut topic.attachments);
+            if self.version >= MetadataVersion::V2 {
+                topic.previous_attachments = std::mem::take(&mut topic.attachments);
+            }
             topic.set_attachments(attachments, self.index);
             self.put_topic(Arc::new(topic));
         }
@@ -184,6 +189,11 @@ impl Image {
     }
 
     pub(crate) fn check_attachments(&self, attachments: &[Attachment]) -> Result<(), ApplyError> {
+        let mut follows = attachments.iter().filter_map(|attachment| attachment.follow.as_ref());
+        if follows.any(|follow| follow.version() > self.version) {
+            let reason = "state, table, keep, and a start at an offset or a time need metadata version 2".to_owned();
+            return Err(ApplyError::Request { reason });
+        }
         let known = |attachment: &&Attachment| {
             let plugin = &attachment.plugin;
             self.plugin(&plugin.name, &plugin.version).is_some_and(|entry| entry.hash == plugin.hash)

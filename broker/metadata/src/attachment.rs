@@ -1,7 +1,7 @@
 //! The plugin registry, and the attachments of plugins to topics.
 //! The WebAssembly components themselves are stored in files named after the hash of their content.
 
-use crate::Image;
+use crate::{Image, MetadataVersion};
 use millrace_model::ContentHash;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -195,6 +195,14 @@ pub struct LookupTable {
 const GROUPS: &str = "millrace-follow/";
 
 impl Follow {
+    /// Returns the first metadata version that has these options. Older nodes would ignore them.
+    pub(crate) const fn version(&self) -> MetadataVersion {
+        match (self.from, self.state_bytes, &self.table, self.deletes_processed) {
+            (StartAt::Beginning | StartAt::Now, None, None, false) => MetadataVersion::V1,
+            _ => MetadataVersion::V2,
+        }
+    }
+
     /// Returns the consumer group that has the position of the attachment to this topic. A topic name contains no slash.
     pub fn group(&self, topic: &str) -> String {
         format!("{GROUPS}{topic}/{}", self.name)

@@ -16,6 +16,7 @@ pub enum MetadataVersion {
     #[default]
     V1 = 1,
     /// Brokers can be drained, partitions are pinned, and the controller spreads replicas when brokers join or leave.
+    /// Plugins can have state and tables, and can be paused, reset and rolled back.
     V2 = 2,
 }
 

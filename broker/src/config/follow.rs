@@ -216,11 +216,15 @@ mod tests {
     use super::*;
     use crate::config::plan::{Defaults, Plan, resolve};
     use crate::config::topic::{SourceFile, parse_all};
-    use millrace_metadata::{BrokerRegistration, Command, ContentHash, Plugin};
+    use millrace_metadata::{BrokerRegistration, Command, ContentHash, MetadataVersion, Plugin};
     use millrace_model::{NodeId, SystemRandom};
 
     /// Plans topic files for a cluster without topics. Returns the problems.
     fn problems(files: &[(&str, &str)]) -> String {
+        problems_at(MetadataVersion::NEWEST, files)
+    }
+
+    fn problems_at(version: MetadataVersion, files: &[(&str, &str)]) -> String {
         let broker = BrokerRegistration {
             id: NodeId::new(1),
             host: "localhost".to_owned(),
@@ -234,7 +238,12 @@ mod tests {
         let plugin =
             |name: &str| Command::RegisterPlugin(Plugin { name: name.into(), version: "1.0.0".into(), hash, size: 1 });
         let mut image = Image::default();
-        for command in [Command::RegisterBroker(broker), plugin("filter-fields"), plugin("route-by-field")] {
+        for command in [
+            Command::Upgrade(version),
+            Command::RegisterBroker(broker),
+            plugin("filter-fields"),
+            plugin("route-by-field"),
+        ] {
             let (next, applied) = image.apply(image.index() + 1, &command);
             applied.unwrap();
             image = next;
@@ -296,6 +305,15 @@ mod tests {
         assert!(problems(&[("a", &a), ("b", &b), ("c", &topic("c", &[]))]).contains("a table is a compacted topic"));
         let long = format!("{}state = \"1MiB\"\n", topic(&"a".repeat(245), &["b"]));
         assert!(problems(&[("a", &long), ("b", &b)]).contains("would exceed 249 characters"));
+    }
+
+    #[test]
+    fn options_that_older_nodes_do_not_know_need_an_upgrade() {
+        for option in ["", "state = \"1MiB\"", "keep = false", "from = \"7\"", "table.topic = \"b\""] {
+            let found =
+                problems_at(MetadataVersion::V1, &[("a", &(topic("a", &["b"]) + option)), ("b", &topic("b", &[]))]);
+            assert_eq!(found.contains("need metadata version 2"), !option.is_empty(), "{option}: {found}");
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Changes of attached plugins without topic files: pause, resume, reset and rollback. Each returns when it is in force.
 
 use super::Applier;
+use crate::cluster::ProposeError;
 use crate::config::plan::Plan;
 use crate::http::error::ControlError;
 use millrace_metadata::{Command, FollowAction, Topic};
@@ -13,7 +14,11 @@ impl Applier {
     /// Fails if the topic has no such plugin. With [`ControlError::Unconfirmed`], the change was made.
     pub async fn control(&self, topic: &str, name: &str, action: FollowAction) -> Result<(), ControlError> {
         let topic = self.topic(topic)?;
-        self.metadata.propose(Command::ControlFollower { topic: topic.id, name: name.to_owned(), action }).await?;
+        let (image, command) =
+            (self.image(), Command::ControlFollower { topic: topic.id, name: name.to_owned(), action });
+        // During an upgrade, older nodes could not read the command in the log.
+        image.apply(image.index() + 1, &command).1.map_err(ProposeError::Refused)?;
+        self.metadata.propose(command).await?;
         self.confirm(&topic).await
     }
 
