@@ -15,7 +15,7 @@ use std::time::Instant;
 use variants::{VARIABLE, VARIANTS, Variant};
 
 /// Every seed that is a multiple of this number runs twice. `MILLRACE_REPLAY` sets another number.
-const REPLAYED: u64 = 5;
+const REPLAYED: u64 = 10;
 /// The number of failures after which a test ends.
 const MOST_FAILURES: u64 = 10;
 /// The most seeds that are tried until a broken variant is noticed.
@@ -79,7 +79,7 @@ fn seeds(count: u64) -> RangeInclusive<u64> {
 fn every_seed_passes(scenario: &str, count: u64) {
     // All runs share the compiled plugins. The run that compiles them has a different history from later ones.
     static COMPILED: Once = Once::new();
-    COMPILED.call_once(|| drop(run(Path::new(SIMULATION), "", "producers-cut-link", 1)));
+    COMPILED.call_once(|| drop(run(Path::new(SIMULATION), "", "copies-crash", 1)));
     let (seeds, started, failed) = (seeds(count), Instant::now(), Mutex::new(0));
     on_all_processors(seeds.clone(), |seed| {
         let outcome = check(scenario, seed);
@@ -127,37 +127,37 @@ fn transactions_are_whole_or_absent_when_their_links_are_cut() {
 
 #[test]
 fn a_cluster_without_faults_is_the_same_every_time() {
-    every_seed_passes("calm-cluster", 2);
+    every_seed_passes("calm-cluster", 10);
 }
 
 #[test]
 fn a_cluster_loses_and_duplicates_nothing_whatever_happens_to_its_nodes_and_links() {
-    every_seed_passes("cluster", 25);
+    every_seed_passes("cluster", 250);
 }
 
 #[test]
 fn other_nodes_take_over_from_one_whose_disk_is_full() {
-    every_seed_passes("cluster-full-disk", 4);
+    every_seed_passes("cluster-full-disk", 10);
 }
 
 #[test]
 fn a_plugin_copies_committed_records_exactly_once_when_the_node_crashes() {
-    every_seed_passes("copies-crash", 8);
+    every_seed_passes("copies-crash", 10);
 }
 
 #[test]
 fn a_plugin_copies_committed_records_exactly_once_whatever_happens_to_the_nodes_and_links_of_a_cluster() {
-    every_seed_passes("copies-cluster", 5);
+    every_seed_passes("copies-cluster", 10);
 }
 
 #[test]
 fn what_is_synced_before_its_ack_survives_a_power_loss_of_all_nodes() {
-    every_seed_passes("cluster-power-loss", 4);
+    every_seed_passes("cluster-power-loss", 10);
 }
 
 #[test]
 fn a_cluster_of_five_nodes_loses_and_duplicates_nothing() {
-    every_seed_passes("large-cluster", 5);
+    every_seed_passes("large-cluster", 20);
 }
 
 #[test]
