@@ -37,7 +37,8 @@ struct Script {
 
 impl Script {
     fn run(kind: Kind) -> BTreeMap<(String, i16), String> {
-        let config = vec![("auto.leader.rebalance.enable".to_owned(), "false".to_owned())];
+        let config = [("auto.leader.rebalance.enable", "false"), ("log.retention.ms", "-1")];
+        let config = config.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();
         let cluster = Cluster::launch(&Options { config, ..Options::default() }, Layout { kind, ..Layout::default() });
         let mut script = Self { cluster, topic: Uuid::nil(), situation: "new".to_owned(), answers: BTreeMap::new() };
         script.create();
@@ -111,17 +112,22 @@ impl Script {
             let topic = describe_topic_partitions_request::TopicRequest::default().with_name(name(TOPIC));
             let request = DescribeTopicPartitionsRequest::default().with_topics(vec![topic]);
             self.ask(node, "DescribeTopicPartitions", &request, |it| it.topics[0].partitions[0].isr_nodes.sort());
-            [-1, 0, 9].into_iter().for_each(|epoch| self.read(node, epoch));
+            let role = match node {
+                3 => "another node",
+                _ if usize::try_from(leader) == Ok(node) => "the leader",
+                _ => "a follower",
+            };
+            [-1, 0, 9].into_iter().for_each(|epoch| self.read(node, role, epoch));
             self.write(node);
         }
     }
 
-    fn read(&mut self, node: usize, epoch: i32) {
+    fn read(&mut self, node: usize, role: &str, epoch: i32) {
         for offset in [0, 1_000] {
             let partition = FetchPartition::default().with_current_leader_epoch(epoch).with_fetch_offset(offset);
             let topic = FetchTopic::default().with_topic(name(TOPIC)).with_topic_id(self.topic);
             let request = FetchRequest::default().with_topics(vec![topic.with_partitions(vec![partition])]);
-            self.ask(node, &format!("Fetch from {offset} at epoch {epoch}"), &request, |_| {});
+            self.ask(node, &format!("Fetch from {role}, offset {offset}, epoch {epoch}"), &request, |_| {});
         }
         for replica in [-1, -2].map(BrokerId) {
             let partition = ListOffsetsPartition::default().with_current_leader_epoch(epoch).with_timestamp(-1);

@@ -1,4 +1,4 @@
-//! DescribeProducers (61), version 0: returns the producers that a partition knows, with the first offsets of their open transactions.
+//! DescribeProducers (61), version 0: returns the producers that a replica knows, with the first offsets of their open transactions.
 
 use super::list_offsets::missing;
 use super::once::each_topic_once;
@@ -30,7 +30,7 @@ pub(super) async fn handle(asked: Asked, request: DescribeProducersRequest) -> D
 }
 
 fn producers(asked: &Asked, topic: &str, index: PartitionId) -> Result<Vec<ProducerState>, ErrorCode> {
-    let found = asked.context.partitions.source_named(topic).and_then(|topic| topic.get(index).cloned());
+    let found = asked.context.partitions.source_named(topic).and_then(|topic| topic.replica(index).cloned());
     let Some(partition) = found else { return Err(missing(asked, topic, index)) };
     let producers = partition.producers().map_err(|error| errors::append(&error))?;
     Ok(producers.into_iter().map(state).collect())

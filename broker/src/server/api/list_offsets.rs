@@ -20,6 +20,9 @@ use millrace_protocol::messages::{ListOffsetsRequest, TopicName};
 use millrace_storage::ReadError;
 use std::collections::BTreeMap;
 
+/// The replica id of tools that compare replicas, such as `kafka-replica-verification`.
+pub(super) const DEBUGGING: i32 = -2;
+
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
@@ -38,9 +41,8 @@ struct Found {
 const NOT_FOUND: Found = Found { offset: Offset::new(-1), timestamp: Timestamp::NONE, epoch: LeaderEpoch::NONE };
 
 pub(super) async fn handle(asked: Asked, request: ListOffsetsRequest) -> ListOffsetsResponse {
-    let committed = request.isolation_level == 1;
     let topics = each_once(&request.topics);
-    let lookups = topics.iter().map(|(topic, partitions)| one_topic(&asked, topic, partitions, committed));
+    let lookups = topics.iter().map(|(topic, partitions)| one_topic(&asked, topic, partitions, &request));
     ListOffsetsResponse::default().with_topics(join_all(lookups).await)
 }
 
@@ -60,15 +62,20 @@ fn each_once(topics: &[ListOffsetsTopic]) -> BTreeMap<&TopicName, Wanted<'_>> {
     merged
 }
 
-async fn one_topic(asked: &Asked, topic: &TopicName, wanted: &Wanted<'_>, committed: bool) -> ListOffsetsTopicResponse {
+async fn one_topic(
+    asked: &Asked,
+    topic: &TopicName,
+    wanted: &Wanted<'_>,
+    request: &ListOffsetsRequest,
+) -> ListOffsetsTopicResponse {
     let partitions = asked.context.partitions.source_named(topic);
     let lookups = wanted.values().copied().map(|(wanted, twice)| {
         let index = PartitionId::new(wanted.partition_index);
-        let handle = partitions.as_ref().and_then(|partitions| partitions.get(index)).cloned();
+        let handle = partitions.as_ref().and_then(|partitions| partitions.replica(index)).cloned();
         async move {
             let found = match handle {
                 _ if twice => Err(ErrorCode::InvalidRequest),
-                Some(handle) => lookup(asked, handle, wanted, committed).await,
+                Some(handle) => lookup(asked, handle, wanted, request).await,
                 None => Err(missing(asked, topic, index)),
             };
             response(asked.version, wanted.partition_index, found)
@@ -114,9 +121,12 @@ async fn lookup(
     asked: &Asked,
     handle: PartitionHandle,
     wanted: &ListOffsetsPartition,
-    committed: bool,
+    request: &ListOffsetsRequest,
 ) -> Result<Found, ErrorCode> {
     check_epoch(&handle, wanted.current_leader_epoch)?;
+    if !handle.is_leader() && request.replica_id.0 != DEBUGGING {
+        return Err(ErrorCode::NotLeaderOrFollower);
+    }
     let first_version = match wanted.timestamp {
         MAX_TIMESTAMP => 7,
         EARLIEST_LOCAL => 8,
@@ -129,7 +139,11 @@ async fn lookup(
     if asked.version < first_version {
         return Err(ErrorCode::UnsupportedVersion);
     }
-    let end = if committed { handle.last_stable_offset() } else { handle.high_watermark() };
+    let end = match (request.replica_id.0, request.isolation_level) {
+        (DEBUGGING, _) => handle.reader().end_offset(),
+        (_, 1) => handle.last_stable_offset(),
+        _ => handle.high_watermark(),
+    };
     // A client would take a smaller latest offset than before for the loss of records. It asks again.
     let is_behind = handle.is_behind_former_leader();
     let not_available = if asked.version < 5 { ErrorCode::LeaderNotAvailable } else { ErrorCode::OffsetNotAvailable };

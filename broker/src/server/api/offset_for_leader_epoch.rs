@@ -26,11 +26,14 @@ fn one(asked: &Asked, topic: &str, wanted: &OffsetForLeaderPartition) -> EpochEn
     let result = EpochEndOffset::default().with_partition(wanted.partition).with_leader_epoch(-1).with_end_offset(-1);
     let refused = |error: ErrorCode| result.clone().with_error_code(error.code());
     let topics = asked.context.partitions.source_named(topic);
-    let Some(handle) = topics.as_ref().and_then(|topic| topic.get(index)) else {
+    let Some(handle) = topics.as_ref().and_then(|topic| topic.replica(index)) else {
         return refused(missing(asked, topic, index));
     };
     if let Err(error) = check_epoch(handle, wanted.current_leader_epoch) {
         return refused(error);
+    }
+    if !handle.is_leader() {
+        return refused(ErrorCode::NotLeaderOrFollower);
     }
     let (epoch, end) = handle.epoch_end(LeaderEpoch::new(wanted.leader_epoch));
     result.with_leader_epoch(epoch.get()).with_end_offset(end.get())
