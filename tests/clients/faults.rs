@@ -295,7 +295,9 @@ fn harm(cluster: &mut Cluster, seed: &mut Seed, kinds: &str, seconds: u64) -> BT
         *counts.entry(kind.to_owned()).or_default() += 1;
         // Sometimes the next fault begins while the node still catches up.
         if seed.between(0, 3) > 0 {
+            let ended = Instant::now();
             cluster.wait_until_in_sync();
+            eprintln!("faults: in sync again after {:.1?}", ended.elapsed());
         }
     }
     counts

@@ -4,6 +4,8 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::process::Command;
 
+use rustix::fs::{FallocateFlags, fallocate};
+
 use crate::tools;
 
 /// A mounted file system. It is removed when this is dropped.
@@ -20,9 +22,14 @@ impl Volume {
 
     /// Takes all free space, until the file is dropped.
     pub fn fill(&self) -> File {
-        let mut file = tempfile::tempfile_in(&self.0).expect("a file without a name");
-        let error = std::io::copy(&mut std::io::repeat(0), &mut file).expect_err("the space is finite");
-        assert_eq!(error.kind(), std::io::ErrorKind::StorageFull);
+        let file = tempfile::tempfile_in(&self.0).expect("a file without a name");
+        let mut taken = 0;
+        for step in [4 << 20, 4 << 10] {
+            while fallocate(&file, FallocateFlags::empty(), taken, step).is_ok() {
+                taken += step;
+            }
+        }
+        assert!(taken > 0, "{} was full before", self.0.display());
         file
     }
 }
