@@ -6,6 +6,7 @@
 
 use super::{Context, FetchOperation, FetchResults, PartitionResult, ReadLimits, read_partition, topic_of};
 use crate::partition::{PartitionHandle, TopicPartitions};
+use crate::server::api::list_offsets::DEBUGGING;
 use crate::server::fetch_session::Entry;
 use crate::server::log_read::LogRead;
 use millrace_model::{NodeId, PartitionId, TopicPartition};
@@ -14,8 +15,6 @@ use millrace_protocol::fetch_response::PartitionHead;
 use millrace_protocol::messages::FetchRequest;
 use std::sync::PoisonError;
 
-/// The replica id of tools that compare replicas, such as `kafka-replica-verification`.
-const DEBUGGING: i32 = -2;
 /// The most redirects that a connection remembers. Those of deleted topics would otherwise add up.
 const MAX_REDIRECTS: usize = 10_000;
 
