@@ -195,7 +195,7 @@ impl PlannedStop {
 /// The clock and the blocking threads of a node, with their faults. Clones share their state.
 #[derive(Clone, Debug, Default)]
 pub struct Hardware {
-    time: Time,
+    pub time: Time,
     pub clock_error_ms: Arc<AtomicI64>,
     pub disk_delay_ms: Arc<AtomicU64>,
     /// The number of times that a wrong clock was read, a job was delayed or a connection was reset.

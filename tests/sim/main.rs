@@ -44,15 +44,16 @@ fn main() -> ExitCode {
         eprintln!("usage: simulation SCENARIO SEED\nscenarios: {}", Scenario::names().join(", "));
         return ExitCode::from(2);
     };
-    seeded::seed_process(seed);
     let panicked = watch_for_panics();
     let world = World::new(scenario, seed);
     let history = world.history();
     if let Ok(filter) = std::env::var("MILLRACE_LOG") {
         let history = history.clone();
-        let log = tracing_subscriber::fmt().with_env_filter(filter).without_time().with_ansi(false);
-        log.with_writer(move || history.clone()).init();
+        let log = tracing_subscriber::fmt().without_time().with_ansi(false).with_writer(move || history.clone());
+        // The filter creates hash maps. On this thread, that would change the keys of all later ones, and so the run.
+        std::thread::spawn(|| log.with_env_filter(filter).init()).join().unwrap();
     }
+    seeded::seed_process(seed);
     let outcome = std::panic::catch_unwind(AssertUnwindSafe(|| world.run()));
     history.print();
     match outcome {

@@ -13,6 +13,7 @@ use millrace::config::topic::SourceFile;
 use millrace::config::{HostPort, NodeOptions, Overrides, Problems};
 use millrace::node::{Listeners, Node, Seams};
 use millrace::partition::Partitions;
+use millrace_model::Clock;
 use millrace_plugin_host::{Compiler, InlineThreads, Interruption};
 use millrace_storage::io::sim::{Crash, SimDisk};
 use std::fmt::Write;
@@ -196,6 +197,8 @@ impl Server {
             self.start();
         }
         let Some(mut machine) = self.machine.take() else { return Ok(()) };
+        // Retention uses the time of a file if its records have none.
+        self.disk.set_now(self.hardware.time.now().get());
         machine.tick(self.setup.network.has_reached(self.address()));
         if self.disk.is_crashed() || self.planned_stop.is_overdue(now_ms) {
             // The machine may have stopped without a disk operation.

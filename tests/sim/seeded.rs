@@ -49,7 +49,7 @@ static OF_THE_PROCESS: Seeded = Seeded::new(0);
 
 /// Seeds the random numbers that are not accessed through [`Random`]: tokio uses them for `select!` without `biased`
 /// and for the order in which it wakes the receivers of a watch channel, and std for the order of a `HashMap`. Must be
-/// called before anything else.
+/// called before the thread uses any of these.
 pub fn seed_process(seed: u64) {
     OF_THE_PROCESS.0.store(seed, Ordering::Relaxed);
 }
