@@ -1,10 +1,12 @@
 //! Three processes that form a cluster.
 
+use super::aggregates::until;
 use millrace::peer::PeerError;
 use millrace_protocol::messages::create_topics_request::CreatableTopic;
 use millrace_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use millrace_protocol::messages::{
-    CreateTopicsRequest, DeleteRecordsRequest, MetadataRequest, MetadataResponse, TopicName,
+    CreateTopicsRequest, DeleteRecordsRequest, EndTxnRequest, FindCoordinatorRequest, MetadataRequest,
+    MetadataResponse, TopicName, TransactionalId,
 };
 use millrace_protocol::{ErrorCode, StrBytes};
 use millrace_tests::broker::skipped_on_kafka;
@@ -13,6 +15,7 @@ use millrace_tests::cluster::Cluster;
 use millrace_tests::record::Record;
 use millrace_tests::session;
 use millrace_tests::wire::ask;
+use rustix::process::Signal;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -92,4 +95,22 @@ fn deleted_records_do_not_return_with_another_leader() {
     let mut client = session::open(Library::Librdkafka, cluster.address(leader % 3 + 1)).expect("always there");
     let first = client.must(json!({"op": "times", "topic": "deleted", "partition": 0, "timestamps": [-2]}));
     assert_eq!(first["offsets"][0], 3);
+}
+
+#[test]
+fn a_coordinator_that_is_cut_off_gives_no_producer_a_fatal_error() {
+    if skipped_on_kafka("its coordinators answer from their old state") {
+        return;
+    }
+    let mut cluster = Cluster::start();
+    let id = StrBytes::from_static_str("unknown");
+    let find = FindCoordinatorRequest::default().with_key_type(1).with_coordinator_keys(vec![id.clone()]);
+    let found = until(|| ask(cluster.address(1), &find).unwrap().coordinators[0].node_id.0, |node| *node > 0);
+    let coordinator = usize::try_from(found).unwrap();
+    let address = cluster.address(coordinator).to_owned();
+    let request = EndTxnRequest::default().with_transactional_id(TransactionalId(id));
+    let end = || ErrorCode::from_code(ask(&address, &request).unwrap().error_code).unwrap();
+    until(end, |error| *error == ErrorCode::InvalidProducerIdMapping);
+    (1..=3).filter(|id| *id != coordinator).for_each(|id| cluster.signal(id, Signal::STOP));
+    until(end, |error| *error == ErrorCode::NotCoordinator);
 }

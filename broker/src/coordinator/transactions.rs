@@ -119,7 +119,7 @@ impl TxnCoordinator {
                 Reply::Init(Ok(Identity::NeedsFreshId)) if request.fresh.is_none() => {
                     request.fresh = Some(self.fresh().await?);
                 }
-                Reply::Init(Err(error)) => return Err(error),
+                Reply::Init(Err(error)) => return Err(self.unless_deposed(error)),
                 _ => return Err(TxnError::Unknown),
             }
         }
@@ -132,7 +132,7 @@ impl TxnCoordinator {
     pub async fn add(&self, request: AddPartitions) -> Result<(), TxnError> {
         check_id(&request.id)?;
         match self.0.shards.ask(&request.id.clone(), Request::Add(request), false).await {
-            Reply::Add(outcome) => outcome,
+            Reply::Add(outcome) => outcome.map_err(|error| self.unless_deposed(error)),
             _ => Err(TxnError::Unknown),
         }
     }
@@ -144,7 +144,7 @@ impl TxnCoordinator {
     pub async fn verify(&self, request: AddPartitions) -> Result<Verdicts, TxnError> {
         check_id(&request.id)?;
         match self.0.shards.ask(&request.id.clone(), Request::Verify(request), false).await {
-            Reply::Verify(outcome) => outcome,
+            Reply::Verify(outcome) => outcome.map_err(|error| self.unless_deposed(error)),
             _ => Err(TxnError::Unknown),
         }
     }
@@ -186,10 +186,20 @@ impl TxnCoordinator {
                 Reply::End(Ok(Identity::NeedsFreshId)) if request.fresh.is_none() => {
                     request.fresh = Some(self.fresh().await?);
                 }
-                Reply::End(Err(error)) => return Err(error),
+                Reply::End(Err(error)) => return Err(self.unless_deposed(error)),
                 _ => return Err(TxnError::Unknown),
             }
         }
+    }
+
+    /// Replaces an error that ends a producer by a retriable one while this node has no controller. Another node may be the coordinator by now,
+    /// with a newer state. A refusal appends nothing, so the replication does not reveal that.
+    fn unless_deposed(&self, error: TxnError) -> TxnError {
+        let is_fatal = matches!(error, TxnError::Fenced | TxnError::IdMapping | TxnError::InvalidState);
+        if is_fatal && self.0.shards.node_context().cluster.live_controller().is_none() {
+            return TxnError::NotCoordinator;
+        }
+        error
     }
 
     /// Describes a transactional id.
