@@ -40,8 +40,8 @@ impl Image {
                 partition.partition_epoch = partition.partition_epoch.saturating_add(SKIPPED_EPOCHS);
                 if !partition.isr.is_empty() || !partition.elr.is_empty() {
                     cost.complete += 1;
-                } else if let Some(stale) = partition.replicas.iter().find(|id| brokers.contains(id)) {
-                    partition.isr = vec![*stale];
+                } else if let Some(stale) = partition.best_survivor(&brokers) {
+                    partition.isr = vec![stale];
                     cost.truncated.push(format!("{}/{index}", topic.name));
                 } else {
                     if let Some(broker) = spare.next() {
@@ -57,6 +57,11 @@ impl Image {
 }
 
 impl Partition {
+    /// Returns a replica on one of these brokers. One that a move adds may be nearly empty, so it comes last.
+    fn best_survivor(&self, brokers: &[NodeId]) -> Option<NodeId> {
+        self.replicas.iter().copied().filter(|id| brokers.contains(id)).min_by_key(|id| self.adding.contains(id))
+    }
+
     /// Replaces the first replica by an empty one, which counts as in sync.
     fn begin_again_on(&mut self, broker: NodeId) {
         let others = self.replicas.iter().copied().filter(|id| !self.removing.contains(id)).skip(1);
