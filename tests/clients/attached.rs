@@ -112,6 +112,10 @@ fn dead_letters_are_sent_back_as_they_were_after_a_rollback() {
     millrace(&broker, error.split("`millrace ").nth(1).expect(&error).trim_end_matches(['`', '\n']));
     assert_eq!(list(), "");
 
+    let mask = "[[plugin]]\nuse = \"mask-fields\"\nstage = \"produce\"\nconfig = { fields = [\"card\"] }\n";
+    apply(&broker, &[("in", &format!("{mask}{}", dedupe("value")))]);
+    fails(&broker, "plugin rollback in", "that would remove mask-fields");
+
     // The earlier plugin would now close a circle.
     let back = dedupe("key").replace("unique", "in").replace("dead-letter", "drop");
     apply(&broker, &[("in", ""), ("unique", &back)]);

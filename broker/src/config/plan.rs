@@ -275,12 +275,20 @@ impl Plan {
     /// Returns the plan that gives a topic the plugins that it had before their last change.
     ///
     /// # Errors
-    /// Fails with the reason if it had none, or if they cannot be attached any more.
+    /// Fails with the reason if it had none, if a plugin at the stage produce or fetch would be removed, or if they cannot be attached any more.
     pub fn rollback(topic: &Topic, image: &Image) -> Result<Self, String> {
         let attachments = topic.previous_attachments.clone();
         // Without its plugins, a topic or a view would show what they hide.
         if attachments.is_empty() {
             return Err("it has no earlier plugins; to remove plugins, apply a topic file without them".to_owned());
+        }
+        let remains =
+            |it: &Attachment| attachments.iter().any(|old| old.stage == it.stage && old.plugin.name == it.plugin.name);
+        if let Some(removed) = topic.attachments.iter().find(|it| it.follow.is_none() && !remains(it)) {
+            return Err(format!(
+                "that would remove {}; to remove it, apply a topic file without it",
+                removed.plugin.name
+            ));
         }
         for attachment in &attachments {
             attachment.targets().try_for_each(|output| follow::check_output(&topic.name, output, image))?;
