@@ -22,7 +22,7 @@ pub enum FollowAction {
 pub struct FollowControl {
     /// Whether it is paused.
     pub paused: bool,
-    /// Where it begins since the last reset, and the number of partitions that the topic had then. Later ones are not reset.
+    /// Where it begins, and in how many partitions, since a reset or since partitions were added. Later ones are read from their beginning.
     pub reset: Option<(StartAt, usize)>,
 }
 

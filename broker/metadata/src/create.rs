@@ -241,7 +241,14 @@ impl Image {
                 ids.zip(assigned).map(|(id, replicas)| self.assigned(id, replicas, factor)).collect::<Result<_, _>>()?
             }
         };
-        let mut topic = Topic::clone(topic);
+        let mut controls = topic.controls.clone();
+        if self.version >= MetadataVersion::V2 {
+            // Clients can write to a new partition before a plugin begins there, so `from` applies only to the present ones.
+            for (_, follow) in topic.followers().filter(|(_, follow)| follow.from != crate::StartAt::Beginning) {
+                controls.entry(follow.name.clone()).or_default().reset.get_or_insert((follow.from, existing));
+            }
+        }
+        let mut topic = Topic { controls, ..Topic::clone(topic) };
         topic.partitions.extend(added);
         if wanted.assignment.is_some() {
             self.pin_from(&mut topic, existing);

@@ -143,6 +143,14 @@ impl PartitionHandle {
         Ok(self.0.lock().log()?.producers().collect())
     }
 
+    /// Syncs all records of the log.
+    ///
+    /// # Errors
+    /// Fails if the disk fails or the partition is closed.
+    pub async fn flush(&self) -> Result<(), AppendError> {
+        self.0.flush_to(self.0.log_end()).await
+    }
+
     /// Returns the log start offset.
     pub fn log_start(&self) -> Offset {
         self.0.log_start()

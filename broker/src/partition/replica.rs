@@ -335,7 +335,7 @@ impl PartitionHandle {
     ) -> Result<(), ReplicaError> {
         let gone = ReplicaError::NotFollower { epoch: leader };
         // A truncation is synced under the log's lock. After this flush that is quick. If the flush fails, so does the truncation, or it takes longer.
-        drop(self.inner().flush_to(self.inner().log_end()).await);
+        drop(self.flush().await);
         let _turn = self.inner().cleaning.interrupt().await;
         let files = self.inner().flusher.files().await;
         let end = self.inner().lock().log().map(|log| find_end(log));

@@ -141,7 +141,21 @@ impl Processor {
             }
         }
         let open = slowest.into_iter().filter_map(|(at, position)| Some((self.parts.partitions.get(at)?, position)));
-        let wanted = open.filter(|(partition, position)| partition.log_start().get() < *position).collect();
+        let wanted: Vec<_> = open.filter(|(partition, position)| partition.log_start().get() < *position).collect();
+        if wanted.is_empty() {
+            return;
+        }
+        // A deletion survives a power loss, so the outputs, the state and the commit must, too. Those on other nodes rely on their replicas.
+        let followers = topics.values().filter(|topic| topic.deletes_processed()).flat_map(|topic| &topic.followers);
+        let outputs: Vec<_> = followers.flat_map(|follower| follower.attachment.targets()).collect();
+        for partition in self.parts.partitions.all() {
+            let topic = &**partition.topic();
+            if (topic.starts_with("__") || outputs.contains(&topic))
+                && let Err(error) = partition.flush().await
+            {
+                return tracing::warn!(topic, %error, "processed records are not deleted, because this topic cannot be synced");
+            }
+        }
         if let Some(error) = self.parts.partitions.delete_records(wanted).await.into_iter().find_map(Result::err) {
             tracing::warn!(%error, "records that plugins have processed cannot be deleted; it is tried again");
         }

@@ -90,7 +90,11 @@ impl Producer {
         let partition = group.topics.into_iter().flat_map(|topic| topic.partitions).next();
         let partition = partition.ok_or_else(|| FollowError::new("the response to OffsetFetch has no partition"))?;
         check("OffsetFetch", partition.error_code)?;
-        let is_ours = partition.metadata.as_deref() == Some(&*self.position.since.to_string());
+        let since = partition.metadata.and_then(|text| text.parse::<u64>().ok());
+        if since > Some(self.position.since) && self.parts.cluster.live_controller().is_none() {
+            return Err(FollowError::new("the plugin was reset while this node had no controller"));
+        }
+        let is_ours = since == Some(self.position.since);
         Ok((is_ours && partition.committed_offset >= 0).then(|| Offset::new(partition.committed_offset)))
     }
 

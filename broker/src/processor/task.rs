@@ -126,7 +126,7 @@ impl Task {
             // A change of the topic file does not wait until the state is restored.
             started();
         }
-        let changelog = self.restore(committed).await?;
+        let changelog = if self.control.paused && committed.is_some() { None } else { self.restore(committed).await? };
         let mut position = match committed {
             Some(position) => position,
             None => self.begin(&partition, &mut producer, changelog.as_ref()).await?,
@@ -174,12 +174,15 @@ impl Task {
         producer: &mut Producer,
         changelog: Option<&Changelog>,
     ) -> Result<Offset, FollowError> {
-        let reset = self
-            .control
-            .reset
-            .filter(|(_, partitions)| usize::try_from(self.position.partition).is_ok_and(|at| at < *partitions));
+        let from = match self.control.reset {
+            None => self.follower.follow.from,
+            Some((from, partitions)) if usize::try_from(self.position.partition).is_ok_and(|at| at < partitions) => {
+                from
+            }
+            Some(_) => StartAt::Beginning,
+        };
         let end = partition.last_stable_offset();
-        let start = match reset.map_or(self.follower.follow.from, |(start, _)| start) {
+        let start = match from {
             StartAt::Beginning => partition.log_start(),
             StartAt::Now => end,
             StartAt::Offset(offset) => Offset::new(offset).min(end).max(partition.log_start()),

@@ -368,3 +368,20 @@ async fn a_plugin_that_begins_now_gets_the_first_record_after_apply_and_begins_a
         assert_eq!(found, expected);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plugin_that_began_now_reads_later_partitions_from_their_beginning() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut bench = Bench::start(dir.path()).await;
+    bench.apply(&[&filtered("now"), EU]).await;
+    // A client is faster than the task of the new partition.
+    bench.node.following.abort();
+    let topic = bench.node.cluster().image().topic("orders").unwrap().id;
+    let more = millrace_metadata::NewPartitions { topic, total: 3, assignment: None, seed: 0 };
+    bench.node.cluster().propose(Command::CreatePartitions { topics: vec![more] }).await.unwrap();
+    bench.node.partitions().follow(&bench.node.cluster().image()).await;
+    bench.produce(2, built(BatchBuilder::new(), &[("a", r#"{"region":"eu"}"#)]), None).await;
+    bench.node.shutdown().await.unwrap();
+    let bench = Bench::start(dir.path()).await;
+    assert_eq!(bench.outputs(1).await.concat().len(), 1);
+}
