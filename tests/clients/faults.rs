@@ -50,6 +50,10 @@ const LIBRARIES: [Library; 2] = [Library::Java, Library::Go];
 /// How franz-go and the Java client report that a transaction must be repeated because the group has rebalanced.
 const REBALANCED: [&str; 2] = ["the session aborted", "consumer group metadata mismatch"];
 
+/// The error of a new franz-go producer that tries a bootstrap address without a node. The drivers keep the addresses with which they were
+/// started, also after those nodes were removed.
+const STALE_BOOTSTRAP: &str = "unable to initialize a producer ID due to request failures: unable to dial";
+
 /// A member of a group that copies records in transactions.
 struct Copier {
     client: Box<dyn Client>,
@@ -60,7 +64,7 @@ struct Copier {
 
 impl Copier {
     /// Copies records until `stop` is set. After an error, a new member and a new producer continue. Returns the number of errors
-    /// other than [`REBALANCED`].
+    /// other than [`REBALANCED`] and [`STALE_BOOTSTRAP`].
     fn run(mut self, stop: &AtomicBool) -> u32 {
         let (began, mut errors, mut failures) = (Instant::now(), 0, 0);
         while !stop.load(Ordering::Relaxed) {
@@ -73,7 +77,7 @@ impl Copier {
             if let Err(error) = self.copy(&member, stop) {
                 eprintln!("faults: {:.1?}: {member}: {error}", began.elapsed());
                 errors += 1;
-                failures += u32::from(!REBALANCED.iter().any(|text| error.contains(text)));
+                failures += u32::from(!REBALANCED.iter().chain(&[STALE_BOOTSTRAP]).any(|text| error.contains(text)));
             }
             // The next producer aborts what this one has left.
             drop(self.client.call(&json!({"op": "close", "producer": self.id})));

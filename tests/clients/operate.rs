@@ -1,5 +1,5 @@
 //! An operator restarts, grows, shrinks and repairs a cluster while the clients of `faults.rs` work. No producer may fail, and a transaction
-//! only because its group has rebalanced.
+//! only because its group has rebalanced. A client that starts may have to try another bootstrap address.
 //!
 //! `.ci/campaign operate` runs several rounds.
 
