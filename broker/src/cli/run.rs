@@ -10,6 +10,7 @@ use crate::config::topic::read_files;
 use crate::config::{Bundle, NodeOptions};
 use crate::http::AtStart;
 use crate::node::{Running, StartError, new_runtime};
+use futures::FutureExt;
 use millrace_storage::StorageError;
 use std::future::Future;
 use std::io::IsTerminal;
@@ -190,7 +191,8 @@ pub(super) fn start_log(default: &str) {
 /// Runs a future in a new runtime.
 pub(super) fn in_runtime(work: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
     let runtime = new_runtime().map_err(|error| CliError::new(format!("no threads can be started: {error}")))?;
-    runtime.block_on(work)
+    // Without the box, rustc compiles the whole future once for each way in which tokio can poll it.
+    runtime.block_on(work.boxed_local())
 }
 
 /// The signals that stop the broker. SIGHUP is one of them, because closing a terminal sends it, unless the broker was

@@ -3,6 +3,7 @@
 //! openraft gets random numbers from a function without a receiver. The source is therefore a task-local value, which tasks that are
 //! spawned inside [`with_random`] inherit.
 
+use futures::FutureExt;
 use millrace_model::Random;
 use openraft::{AsyncRuntime, OptionalSend, TokioInstant, TokioRuntime};
 use rand::RngCore;
@@ -67,10 +68,12 @@ impl AsyncRuntime for SeamedRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        match RANDOM.try_with(Arc::clone) {
-            Ok(random) => TokioRuntime::spawn(with_random(random, future)),
-            Err(_) => TokioRuntime::spawn(future),
-        }
+        // With the boxes, the future and tokio's code for a task are compiled once.
+        let future = future.boxed();
+        TokioRuntime::spawn(match RANDOM.try_with(Arc::clone) {
+            Ok(random) => with_random(random, future).boxed(),
+            Err(_) => future,
+        })
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

@@ -2,6 +2,7 @@
 //! severe effects: without retention the disk fills up, and without `flush.ms` a power loss removes more records.
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use std::any::Any;
 use std::future::{Future, pending};
 use std::panic::AssertUnwindSafe;
@@ -18,6 +19,11 @@ pub(super) fn keep_running<F: Future<Output = ()> + Send + 'static>(
     task: &'static str,
     start: impl Fn() -> F + Send + 'static,
 ) -> JoinHandle<()> {
+    supervise(task, Box::new(move || start().boxed()))
+}
+
+/// The part of [`keep_running`] that is compiled only once.
+fn supervise(task: &'static str, start: Box<dyn Fn() -> BoxFuture<'static, ()> + Send>) -> JoinHandle<()> {
     tokio::spawn(async move {
         let mut delay = FIRST_DELAY;
         loop {
