@@ -69,17 +69,9 @@ async fn write(asked: &Asked, wanted: &WritableTxnMarker, topic: &str, index: Pa
     }
     let mut coordinator_epoch = wanted.coordinator_epoch;
     if asked.connection.node().is_none() {
-        let (oldest, newest) = coordinator_epochs(asked);
-        if coordinator_epoch > newest {
-            tracing::warn!(
-                peer = %asked.connection.peer, producer = wanted.producer_id.0, epoch = coordinator_epoch, topic, %index,
-                "a transaction marker of a client is refused: no coordinator has its epoch, and the partition would refuse \
-                 the markers of the coordinator after it",
-            );
-            return ErrorCode::TransactionCoordinatorFenced;
-        }
-        // The coordinator of this producer may have an older epoch than others. It has at least this one.
-        coordinator_epoch = coordinator_epoch.min(last_coordinator_epoch(asked, topic, index, identity.id).max(oldest));
+        // After a marker with a newer epoch than the producer's coordinator has, the partition would refuse the markers of that coordinator.
+        let certain = last_coordinator_epoch(asked, topic, index, identity.id).max(oldest_coordinator_epoch(asked));
+        coordinator_epoch = coordinator_epoch.min(certain);
     }
     let marker = Marker {
         producer_id: identity.id,
@@ -91,13 +83,12 @@ async fn write(asked: &Asked, wanted: &WritableTxnMarker, topic: &str, index: Pa
     code(asked.context.transactions.write_marker(topic, index, marker, strict).await)
 }
 
-/// Returns the oldest and the newest epoch of all transaction coordinators: the leader epochs of their partitions. The request does not name the
+/// Returns the oldest epoch of all transaction coordinators: the leader epochs of their partitions. The request does not name the
 /// transactional id, so its own partition is unknown.
-fn coordinator_epochs(asked: &Asked) -> (i32, i32) {
+fn oldest_coordinator_epoch(asked: &Asked) -> i32 {
     let image = asked.context.cluster.image();
     let partitions = image.topic(TRANSACTION_STATE).into_iter().flat_map(|topic| &topic.partitions);
-    let epochs = || partitions.clone().map(|partition| partition.leader_epoch.get());
-    (epochs().min().unwrap_or(0), epochs().max().unwrap_or(0))
+    partitions.map(|partition| partition.leader_epoch.get()).min().unwrap_or(0)
 }
 
 /// Returns the coordinator epoch of the producer's last marker in a partition, or −1 if there is none.

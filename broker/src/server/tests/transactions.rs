@@ -418,14 +418,7 @@ async fn operators_see_transactions_and_end_one_that_hangs() {
     assert_eq!((producer.producer_id.0, producer.current_txn_start_offset), (writer.producer, 0));
 
     let marker = |epoch, coordinator_epoch| writer.marker(epoch, coordinator_epoch);
-    // A marker with a future coordinator epoch would prevent all later markers of the coordinator.
-    let fenced = ErrorCode::TransactionCoordinatorFenced.code();
-    for (epoch, coordinator_epoch, expected) in [
-        (-1, 0, ErrorCode::UnknownServerError.code()),
-        (writer.epoch, 1, fenced),
-        (writer.epoch, i32::MAX, fenced),
-        (writer.epoch, 0, 0),
-    ] {
+    for (epoch, coordinator_epoch, expected) in [(-1, 0, ErrorCode::UnknownServerError.code()), (writer.epoch, 0, 0)] {
         let sent = reader.send_version(1, &marker(epoch, coordinator_epoch)).await.unwrap();
         let answer = reader.receive(sent).await.unwrap();
         assert_eq!(answer.markers[0].topics[0].partitions[0].error_code, expected);
@@ -450,7 +443,7 @@ async fn a_marker_of_an_operator_does_not_fence_a_coordinator_whose_epoch_is_old
     node.context.cluster.propose(Command::CreateTopics { topics: vec![state] }).await.unwrap();
     let mut writer = Writer::start(&node, "w", id).await;
     assert_eq!(writer.write(12, &["a"]).await, 0);
-    let sent = operator.send_version(1, &writer.marker(writer.epoch, 9)).await.unwrap();
+    let sent = operator.send_version(1, &writer.marker(writer.epoch, i32::MAX)).await.unwrap();
     let answer = operator.receive(sent).await.unwrap();
     assert_eq!(answer.markers[0].topics[0].partitions[0].error_code, 0);
     assert_eq!(writer.end(5, true).await, 0);
