@@ -4,6 +4,7 @@
 //! If the node is paused or cut off, only the latter is measured. The producer waits for the responses of that node for up
 //! to a minute. `MILLRACE_REFEREE=kafka` measures three nodes of Kafka.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -29,7 +30,6 @@ use serde_json::json;
 
 use super::probe::batch::Raw;
 
-const PARTITIONS: i32 = 6;
 const PATIENCE: Duration = Duration::from_secs(120);
 /// The time between two records for a partition.
 const PACE: Duration = Duration::from_millis(5);
@@ -42,13 +42,16 @@ enum Failure {
     CutOff,
 }
 
-/// The failures, whether the node is the controller, and the largest median and maximum in milliseconds.
-const CASES: [(&str, Failure, bool, (u64, u64)); 5] = [
-    ("kill -9 of a broker", Failure::Killed, false, (300, 1_000)),
-    ("kill -9 of the controller", Failure::Killed, true, (1_000, 2_500)),
-    ("a broker is paused", Failure::Paused, false, (9_500, 9_500)),
-    ("the controller is paused", Failure::Paused, true, (9_500, 9_500)),
-    ("a broker is cut off from the others", Failure::CutOff, false, (9_500, 9_500)),
+/// A name, a failure, whether the node is the controller, the partitions of the topic, and the largest median and maximum in milliseconds.
+type Case = (&'static str, Failure, bool, i32, (u64, u64));
+
+const CASES: [Case; 6] = [
+    ("kill -9 of a broker", Failure::Killed, false, 6, (300, 1_000)),
+    ("kill -9 of the controller", Failure::Killed, true, 6, (1_000, 2_500)),
+    ("a broker is paused", Failure::Paused, false, 6, (9_500, 9_500)),
+    ("the controller is paused", Failure::Paused, true, 6, (9_500, 9_500)),
+    ("a broker is cut off from the others", Failure::CutOff, false, 6, (9_500, 9_500)),
+    ("kill -9 of 1,000 leaders", Failure::Killed, false, 3_000, (2_000, 2_000)),
 ];
 
 /// When each record was sent, its partition, and when it was acknowledged.
@@ -86,22 +89,28 @@ fn metadata(address: &str, topic: &str) -> Option<(MetadataResponse, MetadataRes
     Some((response, topic))
 }
 
-/// Writes to a partition as soon as a node names another leader, and returns when it has succeeded.
-fn write(asked: &str, topic: &str, partition: i32, failed: NodeId) {
-    let attempt = || {
-        let (response, topic) = metadata(asked, topic)?;
-        let leader = topic.partitions.iter().find(|it| it.partition_index == partition)?.leader_id;
-        let broker = response.brokers.iter().find(|broker| broker.node_id == leader && leader.0 != failed.get())?;
-        let data = PartitionProduceData::default().with_index(partition).with_records(Some(Raw::default().bytes()));
-        let topic = TopicProduceData::default().with_topic_id(topic.topic_id).with_partition_data(vec![data]);
-        let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(60_000).with_topic_data(vec![topic]);
-        let response = ask(&format!("{}:{}", broker.host, broker.port), &request).ok()?;
-        (response.responses.first()?.partition_responses.first()?.error_code == 0).then_some(())
-    };
-    let deadline = Instant::now() + PATIENCE;
-    while attempt().is_none() {
-        assert!(Instant::now() < deadline, "{topic}-{partition} takes no records");
+/// Writes to each partition as soon as a node names another leader, and returns when all writes have succeeded.
+fn write(asked: &str, topic: &str, partitions: &[i32], failed: NodeId) {
+    let (mut missing, deadline) = (BTreeSet::from_iter(partitions.iter().copied()), Instant::now() + PATIENCE);
+    while !missing.is_empty() {
+        assert!(Instant::now() < deadline, "{topic}: the partitions {missing:?} take no records");
         std::thread::sleep(Duration::from_millis(2));
+        let Some((response, topic)) = metadata(asked, topic) else { continue };
+        for broker in response.brokers.iter().filter(|broker| broker.node_id.0 != failed.get()) {
+            let led = topic.partitions.iter().filter(|it| it.leader_id == broker.node_id).map(|it| it.partition_index);
+            let data =
+                |index| PartitionProduceData::default().with_index(index).with_records(Some(Raw::default().bytes()));
+            let data: Vec<_> = led.filter(|index| missing.contains(index)).map(data).collect();
+            if data.is_empty() {
+                continue;
+            }
+            let topic = TopicProduceData::default().with_topic_id(topic.topic_id).with_partition_data(data);
+            let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(60_000).with_topic_data(vec![topic]);
+            let topics = ask(&format!("{}:{}", broker.host, broker.port), &request).unwrap_or_default().responses;
+            for written in topics.iter().flat_map(|topic| &topic.partition_responses).filter(|it| it.error_code == 0) {
+                missing.remove(&written.index);
+            }
+        }
     }
 }
 
@@ -133,11 +142,10 @@ fn measure(
     cluster: &mut Cluster,
     seed: &mut Seed,
     topic: &str,
-    failure: Failure,
-    is_controller: bool,
+    (_, failure, is_controller, partitions, _): Case,
 ) -> (u128, Option<u128>) {
     let mut admin = session::open(Library::Librdkafka, &cluster.bootstrap()).expect("always there");
-    admin.must(json!({"op": "create", "topic": topic, "partitions": PARTITIONS}));
+    admin.must(json!({"op": "create", "topic": topic, "partitions": partitions}));
     cluster.wait_until_in_sync();
     let controller = cluster.controller();
     let node = if is_controller { controller } else { controller % 3 + 1 };
@@ -146,7 +154,7 @@ fn measure(
     let (_, described) = metadata(&survivor, topic).expect("the node answers");
     let led = described.partitions.iter().filter(|it| it.leader_id.0 == failed.get());
     let led: Vec<i32> = led.map(|it| it.partition_index).collect();
-    assert!(!led.is_empty(), "node {node} leads no partition of {topic}");
+    assert!(led.len() >= 2, "node {node} leads too few partitions of {topic}");
 
     let times = Arc::new(Times::default());
     let producer: Closing<ThreadedProducer<Context<Times>>> = ClientConfig::new()
@@ -156,7 +164,7 @@ fn measure(
         .map(Closing::new)
         .expect("a producer");
     let send = || {
-        for partition in &led {
+        for partition in &led[..2] {
             let mut all = times.0.lock().expect("no one panics with the lock");
             let index = Box::new(all.len() as u64);
             all.push((Instant::now(), *partition, None));
@@ -174,14 +182,14 @@ fn measure(
     fail(cluster, node, failure);
     let (by_cluster, by_producer) = std::thread::scope(|scope| {
         let alone = scope.spawn(|| {
-            led.iter().for_each(|partition| write(&survivor, topic, *partition, failed));
+            write(&survivor, topic, &led, failed);
             began.elapsed().as_millis()
         });
         let mut recovered = None;
         while recovered.is_none() && failure == Failure::Killed {
             assert!(began.elapsed() < PATIENCE, "the producer does not recover");
             send();
-            recovered = times.recovered(&led, began);
+            recovered = times.recovered(&led[..2], began);
         }
         (alone.join().expect("the partitions take records"), recovered.map(|time| time.as_millis()))
     });
@@ -199,14 +207,14 @@ fn the_time_until_the_partitions_of_a_failed_node_take_writes_again() {
     let layout = Layout { kind: Kind::from_environment(), network: Network::with_links(3), ..Layout::default() };
     let mut cluster = Cluster::launch(&Options::default(), layout);
     let mut rows = Vec::new();
-    for (at, (case, failure, is_controller, (median, worst))) in CASES.into_iter().enumerate() {
+    for (at, whole @ (case, failure, _, _, (median, worst))) in CASES.into_iter().enumerate() {
         if !case.contains(&only) || failure == Failure::CutOff && !cluster.network().has_links() {
             continue;
         }
         let (mut by_cluster, mut by_producer) = (Vec::new(), Vec::new());
         for round in 0..rounds {
             let topic = format!("failover-{at}-{round}");
-            let (alone, producer) = measure(&mut cluster, &mut seed, &topic, failure, is_controller);
+            let (alone, producer) = measure(&mut cluster, &mut seed, &topic, whole);
             eprintln!("{case}, round {}: cluster {alone} ms, producer {producer:?}", round + 1);
             by_cluster.push(alone);
             by_producer.extend(producer);

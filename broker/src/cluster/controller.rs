@@ -36,7 +36,8 @@ pub(super) async fn run(quorum: Arc<Quorum>) {
 
 impl Quorum {
     async fn lead(&self) {
-        self.sessions.begin(self.image().brokers().map(|broker| broker.id()).filter(|id| *id != self.me));
+        let is_other = |id: &NodeId| *id != self.me;
+        self.sessions.begin(self.image().brokers().map(|broker| broker.id()).filter(is_other), self.session_timeout);
         let mut told = Instant::now();
         let mut balanced = Instant::now();
         while self.is_controller() {

@@ -17,9 +17,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 
 /// The time that a node waits for the others to take over its partitions when it shuts down.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The time in which a broker is fenced after its process has ended, including the election of a controller.
+const FAILOVER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The size of a snapshot above which users can add nothing to the metadata. The next snapshot is larger, and must fit into its frame.
 const FULL: u64 = frame::MAX_PAYLOAD as u64 / 4 * 3;
@@ -262,9 +266,29 @@ impl ClusterHandle {
     /// for its partitions before.
     pub fn lost_broker(&self) -> Option<NodeId> {
         let lost = self.inner.quorum.as_ref()?.known().lost?;
-        let image = self.image();
-        let broker = image.broker(lost.id)?;
-        (!broker.fenced && broker.broker_epoch() == lost).then_some(lost.id)
+        is_unfenced(&self.image(), lost).then_some(lost.id)
+    }
+
+    /// Notes that a broker has closed a connection of this node, so its process has probably ended.
+    pub fn suspect(&self, broker: BrokerEpoch) {
+        if let Some(quorum) = &self.inner.quorum {
+            quorum.known().suspect = Some((broker, Instant::now()));
+        }
+    }
+
+    /// Waits until a broker that was just [suspected](Self::suspect) is fenced, or until it should have been.
+    ///
+    /// Clients ask for new leaders and coordinators as soon as they lose a connection. If the answer names the dead broker, librdkafka asks again
+    /// only after a second.
+    pub async fn await_failover(&self) {
+        let Some((broker, since)) = self.inner.quorum.as_ref().and_then(|quorum| quorum.known().suspect) else {
+            return;
+        };
+        if since.elapsed() < FAILOVER_TIMEOUT {
+            let mut images = self.watch();
+            let fenced = images.wait_for(|image| !is_unfenced(image, broker));
+            drop(tokio::time::timeout_at(since + FAILOVER_TIMEOUT, fenced).await);
+        }
     }
 
     /// Returns the number of appends to the journal.
@@ -277,4 +301,9 @@ impl ClusterHandle {
     pub(super) fn journal_bytes(&self) -> u64 {
         self.inner.group.log.bytes()
     }
+}
+
+/// Returns true if this process of a broker is registered and can lead partitions.
+fn is_unfenced(image: &Image, broker: BrokerEpoch) -> bool {
+    image.broker(broker.id).is_some_and(|known| !known.fenced && known.broker_epoch() == broker)
 }

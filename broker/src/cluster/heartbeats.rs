@@ -49,7 +49,7 @@ pub(super) async fn run(quorum: Arc<Quorum>) {
             continue;
         };
         match quorum.send_heartbeat(&target, connection).await {
-            Ok(response) => quorum.take_response(&target, response),
+            Ok(response) => quorum.take_response(connection.node(), &target, response),
             Err(error) => {
                 tracing::debug!(address = target.address, %error, "a heartbeat was not answered");
                 connected = None;
@@ -118,9 +118,12 @@ impl Quorum {
         decode(connection.node(), &target.address, &response)
     }
 
-    fn take_response(&self, target: &Target, response: HeartbeatResponse) {
+    fn take_response(&self, from: NodeId, target: &Target, response: HeartbeatResponse) {
         match response {
-            HeartbeatResponse::Controller => self.contact.hear(),
+            HeartbeatResponse::Controller => {
+                self.contact.hear();
+                self.sessions.hear_controller(from);
+            }
             HeartbeatResponse::Leaving => self.contact.lose(),
             HeartbeatResponse::NotController(controller) => {
                 self.known().controller = controller.filter(|(node, _)| *node != self.me);

@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 
 /// The metadata group on this node.
 #[derive(Clone)]
@@ -71,6 +72,8 @@ pub(super) struct Known {
     pub(super) controller: Option<(NodeId, String)>,
     /// The last controller that refused a connection, which means that its process has ended.
     pub(super) lost: Option<BrokerEpoch>,
+    /// The last leader that has closed the connection of this node's fetcher, and when.
+    pub(super) suspect: Option<(BrokerEpoch, Instant)>,
 }
 
 impl fmt::Debug for Quorum {

@@ -198,6 +198,14 @@ async fn form(network: &MemoryNetwork, count: i32, seed: u64) -> (Vec<Machine>, 
     (machines, started.into_iter().map(|node| node.unwrap()).collect())
 }
 
+/// Cuts all links of a machine.
+fn isolate(network: &MemoryNetwork, machines: &[Machine], at: usize) {
+    for other in machines.iter().filter(|other| other.node != machines[at].node) {
+        network.cut(&address(machines[at].node), &address(other.node));
+        network.cut(&address(other.node), &address(machines[at].node));
+    }
+}
+
 fn topic(name: &str) -> Command {
     replicated_topic(name, 1)
 }
@@ -361,10 +369,7 @@ async fn a_controller_that_was_cut_off_is_replaced_and_its_proposals_do_not_take
     let network = MemoryNetwork::default();
     let (machines, nodes) = form(&network, 3, seed()).await;
     let lost = wait_for_controller(&nodes).await;
-    for other in machines.iter().filter(|other| other.node != machines[lost].node) {
-        network.cut(&address(machines[lost].node), &address(other.node));
-        network.cut(&address(other.node), &address(machines[lost].node));
-    }
+    isolate(&network, &machines, lost);
     let cluster = nodes[lost].cluster.clone();
     let orphan = tokio::spawn(async move { cluster.propose(topic("orphan")).await });
     let others: Vec<_> = nodes.iter().filter(|node| node.cluster.node_id() != nodes[lost].cluster.node_id()).collect();
@@ -569,15 +574,42 @@ async fn a_silent_broker_is_fenced_after_its_session_and_unfenced_when_it_is_hea
     let leader = wait_for_controller(&nodes).await;
     let silent = (leader + 1) % 3;
     let id = nodes[silent].cluster.node_id();
-    for other in machines.iter().filter(|other| other.node != machines[silent].node) {
-        network.cut(&address(machines[silent].node), &address(other.node));
-        network.cut(&address(other.node), &address(machines[silent].node));
-    }
+    isolate(&network, &machines, silent);
     let fenced = || nodes[leader].cluster.image().broker(id).unwrap().fenced;
     let after = eventually("the broker is fenced", fenced).await;
     assert!((SESSION..SESSION + Duration::from_secs(1)).contains(&after), "{after:?}");
     network.mend();
     eventually("the broker is unfenced", || !fenced()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_election_does_not_prolong_the_session_of_a_silent_controller() {
+    let network = MemoryNetwork::default();
+    let (machines, nodes) = form(&network, 3, seed()).await;
+    let silent = wait_for_controller(&nodes).await;
+    tokio::time::sleep(SESSION).await;
+    isolate(&network, &machines, silent);
+    let (id, other) = (nodes[silent].cluster.node_id(), &nodes[(silent + 1) % 3].cluster);
+    let after = eventually("the broker is fenced", || other.image().broker(id).unwrap().fenced).await;
+    assert!(after.abs_diff(SESSION) < Duration::from_millis(300), "{after:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_waits_for_the_failover_of_a_suspected_broker_but_not_long_if_it_is_alive() {
+    let (mut machines, mut nodes) = form(&MemoryNetwork::default(), 3, seed()).await;
+    let leader = wait_for_controller(&nodes).await;
+    let (victim, other) = ((leader + 1) % 3, nodes[(leader + 2) % 3].cluster.clone());
+    let broker = nodes[victim].cluster.broker_epoch();
+    other.suspect(broker);
+    tokio::time::timeout(Duration::from_secs(1), other.await_failover()).await.unwrap();
+    assert!(!other.image().broker(broker.id).unwrap().fenced);
+
+    other.suspect(broker);
+    let is_fenced = async {
+        other.await_failover().await;
+        other.image().broker(broker.id).unwrap().fenced
+    };
+    assert!(tokio::join!(biased; is_fenced, machines[victim].kill(nodes.remove(victim))).0);
 }
 
 #[tokio::test(start_paused = true)]

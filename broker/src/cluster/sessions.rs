@@ -21,6 +21,8 @@ struct State {
     /// When this node became the controller. Until then the others had no reason to send heartbeats here.
     since: Instant,
     heard: BTreeMap<NodeId, Session>,
+    /// The last other controller, and when it last answered a heartbeat of this node.
+    predecessor: Option<(NodeId, Instant)>,
     /// Nodes whose connections were closed, and that have to be probed.
     suspects: BTreeSet<NodeId>,
 }
@@ -38,7 +40,8 @@ struct Session {
 
 impl Sessions {
     pub(super) fn new() -> Self {
-        let state = State { since: Instant::now(), heard: BTreeMap::new(), suspects: BTreeSet::new() };
+        let state =
+            State { since: Instant::now(), heard: BTreeMap::new(), predecessor: None, suspects: BTreeSet::new() };
         Self { state: Mutex::new(state), changed: Notify::new() }
     }
 
@@ -47,9 +50,18 @@ impl Sessions {
     }
 
     /// Begins the sessions of a new controller, which has to probe these nodes.
-    pub(super) fn begin(&self, suspects: impl IntoIterator<Item = NodeId>) {
-        let suspects = suspects.into_iter().collect();
-        *self.state() = State { since: Instant::now(), heard: BTreeMap::new(), suspects };
+    ///
+    /// The session of the former controller began with its last answer, so the election does not prolong it. If that was more than half a `timeout`
+    /// ago, this node may have been the silent one, and the session begins now.
+    pub(super) fn begin(&self, suspects: impl IntoIterator<Item = NodeId>, timeout: Duration) {
+        let (mut state, suspects) = (self.state(), suspects.into_iter().collect());
+        let predecessor = state.predecessor.filter(|(_, at)| at.elapsed() < timeout / 2);
+        *state = State { since: Instant::now(), heard: BTreeMap::new(), predecessor, suspects };
+    }
+
+    /// Records an answer of the controller.
+    pub(super) fn hear_controller(&self, node: NodeId) {
+        self.state().predecessor = Some((node, Instant::now()));
     }
 
     /// Records a heartbeat. `returned` is the broker of the node if it is fenced and can be unfenced, `is_caught_up` whether the node has all committed
@@ -85,10 +97,11 @@ impl Sessions {
         std::mem::take(&mut self.state().suspects)
     }
 
-    /// Returns the time since the node was last heard from, at most since this node is the controller.
+    /// Returns the time since the node was last heard from, at most since its session began.
     pub(super) fn silence_of(&self, node: NodeId) -> Duration {
         let state = self.state();
-        state.heard.get(&node).map_or(state.since, |session| session.at.max(state.since)).elapsed()
+        let began = state.predecessor.filter(|(id, _)| *id == node).map_or(state.since, |(_, at)| at);
+        state.heard.get(&node).map_or(began, |session| session.at).elapsed()
     }
 
     /// Returns the times since the node was last heard from, and since it last had all committed metadata.
@@ -112,7 +125,8 @@ impl Sessions {
     /// Returns true if a majority of the voters was heard from recently. This node is one of them.
     pub(super) fn has_majority(&self, me: NodeId, voters: &[NodeId]) -> bool {
         let alive = |node: &&NodeId| **node == me || self.silence_of(**node) < SILENCE;
-        voters.iter().filter(alive).count() > voters.len() / 2
+        let is_new = self.state().since.elapsed() < SILENCE;
+        is_new || voters.iter().filter(alive).count() > voters.len() / 2
     }
 }
 
@@ -124,7 +138,7 @@ mod tests {
     async fn a_controller_without_a_majority_is_noticed_after_a_while() {
         let sessions = Sessions::new();
         let voters = [1, 2, 3].map(NodeId::new);
-        sessions.begin([]);
+        sessions.begin([], Duration::ZERO);
         assert!(sessions.has_majority(voters[0], &voters), "the others need time to find the new controller");
         tokio::time::sleep(SILENCE).await;
         assert!(!sessions.has_majority(voters[0], &voters));

@@ -110,9 +110,9 @@ impl Fetcher {
     /// Connects to the leader and copies records until something fails or the partitions change.
     async fn copy(&self, followed: &mut watch::Receiver<Followed>) -> Result<std::convert::Infallible, Ended> {
         let list = Followed::clone(&followed.borrow_and_update());
-        let image = self.cluster.image();
-        let address = image.broker(self.leader).and_then(|broker| broker.registration.node_address.clone());
-        let mut peer = self.cluster.peers().connect(&address.ok_or(Ended::NoAddress)?).await?;
+        let leader = Arc::clone(self.cluster.image().broker(self.leader).ok_or(Ended::NoAddress)?);
+        let address = leader.registration.node_address.as_ref().ok_or(Ended::NoAddress)?;
+        let mut peer = self.cluster.peers().connect(address).await?;
         let mut session = Session::default();
         // When to determine again from where a partition is fetched.
         let mut due: BTreeMap<_, _> = list.iter().map(|at| (*at, Instant::now())).collect();
@@ -142,9 +142,13 @@ impl Fetcher {
             let answered = tokio::time::timeout(wait + PATIENCE, peer.ask(&request));
             let response = tokio::select! {
                 biased;
-                response = answered => response.map_err(|_| Ended::TimedOut)??,
+                response = answered => response.map_err(|_| Ended::TimedOut)?,
                 _ = followed.changed() => return Err(Ended::Changed),
             };
+            if let Err(PeerError::Io { .. }) = response {
+                self.cluster.suspect(leader.broker_epoch());
+            }
+            let response = response?;
             match ErrorCode::from_code(response.error_code) {
                 Some(ErrorCode::None) => session.answered(response.session_id),
                 error => return Err(Ended::Refused(error.unwrap_or(ErrorCode::UnknownServerError))),

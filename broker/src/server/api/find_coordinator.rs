@@ -16,6 +16,7 @@ const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 
 pub(super) async fn handle(asked: Asked, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
+    asked.context.cluster.await_failover().await;
     if asked.version >= 4 {
         let keys = once(&request.coordinator_keys);
         let mut found = Vec::with_capacity(keys.len());

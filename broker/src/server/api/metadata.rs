@@ -44,6 +44,7 @@ pub(super) async fn handle(asked: Asked, request: MetadataRequest) -> MetadataRe
     {
         return refuse(&request);
     }
+    context.cluster.await_failover().await;
     let image = context.cluster.image();
     let operations = if request.include_topic_authorized_operations { TOPIC_OPERATIONS } else { NOT_ASKED };
     let all = request.topics.as_ref().is_none_or(|topics| asked.version == 0 && topics.is_empty());
