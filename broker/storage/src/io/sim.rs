@@ -433,21 +433,22 @@ fn set_len(data: &mut Vec<u8>, len: usize) {
     data.extend_from_slice(&vec![0; len - data.len()]);
 }
 
+/// Removes and returns a path and everything below it. These are neighbours in the tree, because paths are ordered by their components.
+fn take_subtree(tree: &mut Tree, root: &Path) -> Tree {
+    let paths = tree.range(root.to_owned()..).map(|(path, _)| path).take_while(|path| path.starts_with(root));
+    let paths: Vec<_> = paths.cloned().collect();
+    paths.iter().filter_map(|path| tree.remove_entry(path)).collect()
+}
+
 fn apply(tree: &mut Tree, change: &Change) {
     match change {
         Change::Insert(path, node) => {
             tree.insert(path.clone(), *node);
         }
-        Change::Remove(path) => tree.retain(|other, _| !other.starts_with(path)),
+        Change::Remove(path) => drop(take_subtree(tree, path)),
         Change::Rename(from, to) => {
-            tree.retain(|other, _| !other.starts_with(to));
-            let moving: Vec<_> = tree
-                .iter()
-                .filter(|(path, _)| path.starts_with(from))
-                .map(|(path, node)| (path.clone(), *node))
-                .collect();
-            for (path, node) in moving {
-                tree.remove(&path);
+            take_subtree(tree, to);
+            for (path, node) in take_subtree(tree, from) {
                 let rest = path.strip_prefix(from).unwrap_or(Path::new(""));
                 let path = if rest.as_os_str().is_empty() { to.clone() } else { to.join(rest) };
                 tree.insert(path, node);
