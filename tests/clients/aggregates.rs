@@ -1,7 +1,6 @@
 //! Aggregates and tables. `MILLRACE_FOLLOW_KILLS` sets the number of kills; each comes with 5,000 records.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 use std::time::{Duration, Instant};
 
 use crate::commands::{done, run};
@@ -10,7 +9,7 @@ use millrace_tests::broker::{Broker, Options, skipped_on_kafka};
 use millrace_tests::cluster::Cluster;
 use millrace_tests::librdkafka::config;
 use millrace_tests::network::Network;
-use millrace_tests::patience::Closing;
+use millrace_tests::patience::{Closing, until};
 use millrace_tests::seed::Seed;
 use millrace_tests::{flights, paths};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
@@ -40,20 +39,6 @@ fn read(bootstrap: &str, topic: &str) -> Vec<(String, String)> {
             Some(Err(KafkaError::PartitionEOF(_))) => return found,
             Some(Err(_)) | None => {}
         }
-    }
-}
-
-/// Waits until `get` returns something for which `is_reached` is true, and returns that.
-#[track_caller]
-pub fn until<T: Debug>(get: impl Fn() -> T, is_reached: impl Fn(&T) -> bool) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let found = get();
-        if is_reached(&found) {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "still {:.2000}", format!("{found:?}"));
-        std::thread::sleep(Duration::from_millis(100));
     }
 }
 

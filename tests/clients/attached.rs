@@ -1,8 +1,9 @@
 //! The commands for attached plugins, and `keep = false`.
 
-use crate::aggregates::{TALLY, apply, expect_values, files, until};
+use crate::aggregates::{TALLY, apply, expect_values, files};
 use crate::commands::{done, run};
 use millrace_tests::broker::{Broker, skipped_on_kafka};
+use millrace_tests::patience::until;
 use serde_json::{Value, json};
 
 /// Runs a command line that must succeed.

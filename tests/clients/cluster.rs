@@ -1,6 +1,5 @@
 //! Three processes that form a cluster.
 
-use super::aggregates::until;
 use millrace::peer::PeerError;
 use millrace_protocol::messages::create_topics_request::CreatableTopic;
 use millrace_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -12,6 +11,7 @@ use millrace_protocol::{ErrorCode, StrBytes};
 use millrace_tests::broker::skipped_on_kafka;
 use millrace_tests::client::{Commands as _, Library};
 use millrace_tests::cluster::Cluster;
+use millrace_tests::patience::until;
 use millrace_tests::record::Record;
 use millrace_tests::session;
 use millrace_tests::wire::ask;

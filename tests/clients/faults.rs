@@ -2,7 +2,8 @@
 //! record may be missing or duplicated, neither for a consumer that reads meanwhile nor for one that reads afterwards.
 //!
 //! Each job is a consumer group of two libraries whose members write in transactions. `.ci/campaign cluster` runs longer,
-//! also with five nodes and full disks, and adds Kafka's verifiable clients and a Streams application whose input passes a plugin.
+//! also with five nodes and full disks, and adds Kafka's verifiable clients, transactions of librdkafka, and a Streams application whose
+//! input passes a plugin.
 //! `MILLRACE_SEED` repeats the faults, but not the scheduling of the processes.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +38,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::streams::{self, Counting, FLIGHTS};
+use super::transactions::Transactions;
 use super::verifiable::{self, Verifiable};
 
 pub const PARTITIONS: i32 = 6;
@@ -361,7 +363,8 @@ fn exactly_once_jobs_copy_every_record_though_nodes_are_killed_paused_and_cut_of
     // instead of 45.
     let sessions = [("group.consumer.min.session.timeout.ms", "6000"), ("group.consumer.session.timeout.ms", "10000")];
     let config = sessions.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();
-    let (roles, network, has_volumes) = (vec![BOTH; nodes], Network::with_links(nodes), kinds.contains("full"));
+    let network = if kinds.contains("cut") { Network::with_links(nodes) } else { Network::Loopback };
+    let (roles, has_volumes) = (vec![BOTH; nodes], kinds.contains("full"));
     let dir = tempfile::tempdir().expect("a temporary directory");
     let options = Options { config, topics: campaign.map(|_| masked_flights(dir.path())), ..Options::default() };
     let mut cluster = Cluster::launch(&options, Layout { roles, network, has_volumes, ..Layout::default() });
@@ -373,6 +376,7 @@ fn exactly_once_jobs_copy_every_record_though_nodes_are_killed_paused_and_cut_of
     admin.must(json!({"op": "create", "topic": verifiable::TOPIC, "partitions": PARTITIONS}));
     let counting = campaign.and_then(|_| Counting::start(&bootstrap, dir.path(), &mut seed));
     let verifiable = campaign.and_then(|_| Verifiable::start(&bootstrap, dir.path()));
+    let transactions = campaign.map(|_| Transactions::start(&bootstrap, Duration::from_millis(200), &mut seed));
     let producers = [("small", Library::Librdkafka, 50, 150), ("large", Library::Librdkafka, 3_000, 20)];
     let work = Workload::start(&cluster, &producers);
 
@@ -380,6 +384,7 @@ fn exactly_once_jobs_copy_every_record_though_nodes_are_killed_paused_and_cut_of
     cluster.wait_until_in_sync();
     let (acked, _) = work.finish(&cluster);
     eprintln!("faults: {acked} records copied by each job through {counts:?}");
+    drop(transactions.map(Transactions::finish));
     if let Some((counting, verifiable)) = counting.zip(verifiable) {
         let (counted, verified) = (counting.finish(), verifiable.finish());
         let mut masked = 0;

@@ -10,17 +10,10 @@ use millrace_tests::client::Library;
 use millrace_tests::cluster::Cluster;
 use millrace_tests::leash::Leashed;
 use millrace_tests::network::Network;
+use millrace_tests::patience::until;
 use millrace_tests::tools;
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
-
-fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(120);
-    while !condition() {
-        assert!(Instant::now() < deadline, "not after two minutes: {what}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
-}
+use std::time::Instant;
 
 /// Runs `millrace cluster …` on node 1.
 fn command(cluster: &Cluster, line: &str) -> Value {
@@ -34,7 +27,7 @@ fn kafka(cluster: &Cluster, class: &str, line: &str) -> String {
 
 /// Waits until the controller has spread the replicas, and checks that all nodes have their shares.
 fn check_spread(cluster: &mut Cluster) {
-    eventually("the replicas are spread", || command(cluster, "metadata")["spreading-since"].is_null());
+    until(|| command(cluster, "metadata")["spreading-since"].take(), Value::is_null);
     cluster.wait_until_in_sync();
     let status = command(cluster, "status");
     let nodes = status["nodes"].as_array().unwrap().iter().filter(|node| node["state"] == "running");
@@ -75,7 +68,7 @@ fn reassign(cluster: &mut Cluster) {
         std::fs::write(&file, json!({"version": 1, "partitions": partitions}).to_string()).unwrap();
         let line = format!("--reassignment-json-file {} --execute --throttle 2000000", file.path().display());
         kafka(cluster, "reassign.ReassignPartitionsCommand", &line);
-        eventually("the partitions have moved", || command(cluster, "status")["moving"] == 0);
+        until(|| command(cluster, "status"), |status| status["moving"] == 0);
     }
 }
 
@@ -123,7 +116,7 @@ fn clients_see_no_error_while_the_cluster_is_restarted_grown_shrunk_and_repaired
     let mut cluster = Cluster::with(&Options { config, ..Options::default() }, Network::Loopback);
     let producers = [Library::Librdkafka, Library::Java, Library::Go].map(|library| (library.name(), library, 200, 30));
     let work = Workload::start(&cluster, &producers);
-    eventually("the jobs run", || work.copied() > 0);
+    until(|| work.copied(), |now| *now > 0);
     let steps = [
         ("rolling restart", restart_all as fn(&mut Cluster)),
         ("3 to 5 nodes", grow),
@@ -136,7 +129,7 @@ fn clients_see_no_error_while_the_cluster_is_restarted_grown_shrunk_and_repaired
         let began = Instant::now();
         step(&mut cluster);
         let copied = work.copied();
-        eventually("the jobs continue", || work.copied() > copied);
+        until(|| work.copied(), |now| *now > copied);
         eprintln!("operate: {name}: {:.1?}", began.elapsed());
     }
     let (records, errors) = work.finish(&cluster);
@@ -160,7 +153,7 @@ fn kafkas_tools_compare_replicas_and_list_degraded_partitions() {
     verify.args(["--broker-list", &cluster.bootstrap(), "--time", "-2", "--report-interval-ms", "100"]);
     let verifying = Leashed::spawn(verify.stdout(report.reopen().unwrap()));
     let has_compared = |line: &str| line.contains("max lag is 0") && line.contains("at offset 1 among 3 partitions");
-    eventually("the replicas are equal", || std::fs::read_to_string(&report).unwrap().lines().any(has_compared));
+    until(|| std::fs::read_to_string(&report).unwrap(), |text| text.lines().any(has_compared));
     drop(verifying);
 
     cluster.stop(3);

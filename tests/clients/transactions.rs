@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use millrace_tests::broker::{Broker, Options};
@@ -22,12 +23,15 @@ use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, Threa
 use rdkafka::{Message as _, Offset, TopicPartitionList};
 use serde_json::json;
 
+const TOPIC: &str = "txn";
+const WORKERS: usize = 4;
 const PARTITIONS: i32 = 3;
 /// The states of a transaction in the transaction log.
 const EMPTY: u64 = 0;
 const COMPLETE_COMMIT: u64 = 4;
 const COMPLETE_ABORT: u64 = 5;
-const PATIENCE: Duration = Duration::from_secs(60);
+/// librdkafka waits a minute for the response of a paused node.
+const PATIENCE: Duration = Duration::from_secs(180);
 
 /// The results of the transactions of a producer, by their names.
 #[derive(Debug, Default)]
@@ -74,7 +78,6 @@ type Producer = Closing<ThreadedProducer<DefaultProducerContext>>;
 struct Worker {
     bootstrap: String,
     id: String,
-    topic: String,
     seed: Seed,
     outcomes: Outcomes,
 }
@@ -99,7 +102,7 @@ impl Worker {
         }
     }
 
-    fn run(mut self, stop: &AtomicBool) -> Outcomes {
+    fn run(mut self, pause: Duration, stop: &AtomicBool) -> Outcomes {
         let mut producer = self.take_over();
         let mut number = 0;
         while !stop.load(Ordering::Relaxed) {
@@ -108,7 +111,10 @@ impl Worker {
             if !self.transaction(&producer, &name) {
                 producer = self.take_over();
             }
+            std::thread::sleep(pause);
         }
+        // The next producer aborts the transaction that may still be open.
+        drop(self.take_over());
         self.outcomes
     }
 
@@ -119,7 +125,7 @@ impl Worker {
         for i in 0..count {
             let value = format!("{name} {i} {count}");
             let partition = i32::try_from(i).expect("few") % PARTITIONS;
-            let record = BaseRecord::<(), _>::to(&self.topic).partition(partition).payload(&value);
+            let record = BaseRecord::<(), _>::to(TOPIC).partition(partition).payload(&value);
             if producer.send(record).is_err() {
                 return self.abort(producer, name);
             }
@@ -227,32 +233,63 @@ fn settle(values: &[String], outcomes: &[Outcomes]) -> usize {
     seen.len()
 }
 
+/// Transactional producers of librdkafka, and a consumer that reads their records meanwhile.
+pub struct Transactions {
+    bootstrap: String,
+    workers: Vec<JoinHandle<Outcomes>>,
+    follower: JoinHandle<Vec<String>>,
+    stop_writing: Arc<AtomicBool>,
+    stop_reading: Arc<AtomicBool>,
+}
+
+impl Transactions {
+    /// Creates the topic and starts the clients. Each producer waits for `pause` after a transaction.
+    pub fn start(bootstrap: &str, pause: Duration, seed: &mut Seed) -> Self {
+        let mut admin = session::open(Library::Librdkafka, bootstrap).expect("always there");
+        admin.create(TOPIC, PARTITIONS, json!({"segment.bytes": "1048576"}));
+        admin.await_topic(TOPIC, PARTITIONS);
+        let (stop_writing, stop_reading) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
+        let worker = |n| {
+            let (bootstrap, seed, stop) = (bootstrap.to_owned(), Seed::new(seed.number()), Arc::clone(&stop_writing));
+            let worker = Worker { bootstrap, id: format!("w{n}"), seed, outcomes: Outcomes::default() };
+            std::thread::spawn(move || worker.run(pause, &stop))
+        };
+        let workers = (0..WORKERS).map(worker).collect();
+        let follower = {
+            let (bootstrap, stop) = (bootstrap.to_owned(), Arc::clone(&stop_reading));
+            std::thread::spawn(move || read(&bootstrap, TOPIC, &stop))
+        };
+        Self { bootstrap: bootstrap.to_owned(), workers, follower, stop_writing, stop_reading }
+    }
+
+    /// Stops the clients, and checks what was read meanwhile and what is read now. Returns the committed values.
+    pub fn finish(self) -> BTreeSet<String> {
+        self.stop_writing.store(true, Ordering::Relaxed);
+        let outcomes: Vec<_> = self.workers.into_iter().map(|it| it.join().expect("a worker ends well")).collect();
+        self.stop_reading.store(true, Ordering::Relaxed);
+        let followed = self.follower.join().expect("the follower ends well");
+        let all = read(&self.bootstrap, TOPIC, &self.stop_reading);
+        let transactions = settle(&all, &outcomes);
+        settle(&followed, &outcomes);
+        let all = BTreeSet::from_iter(all);
+        assert_eq!(BTreeSet::from_iter(followed), all, "what was read on the way, and what is read in the end");
+        let [committed, aborted, unknown] = [
+            outcomes.iter().map(|of| of.committed.len()).sum::<usize>(),
+            outcomes.iter().map(|of| of.aborted.len()).sum(),
+            outcomes.iter().map(|of| of.unknown.len()).sum(),
+        ];
+        eprintln!("txn: {committed} committed, {aborted} aborted, {unknown} unknown, {transactions} read");
+        assert!(committed > 0 && aborted > 0);
+        all
+    }
+}
+
 #[test]
 fn committed_transactions_are_read_once_and_whole_and_aborted_ones_never_though_the_broker_is_killed() {
     let seconds = std::env::var("MILLRACE_TXN_SECONDS").map_or(12, |text| text.parse().expect("a number of seconds"));
     let mut seed = Seed::from_environment("txn");
     let mut broker = Broker::with(Options::default());
-    let topic = "txn";
-    let mut admin = session::open(Library::Librdkafka, &broker.bootstrap()).expect("always there");
-    admin.create(topic, PARTITIONS, json!({"segment.bytes": "1048576"}));
-    let (stop_writing, stop_reading) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
-    let workers: Vec<_> = (0..4)
-        .map(|n| {
-            let worker = Worker {
-                bootstrap: broker.bootstrap(),
-                id: format!("w{n}"),
-                topic: topic.to_owned(),
-                seed: Seed::new(seed.number()),
-                outcomes: Outcomes::default(),
-            };
-            let stop = Arc::clone(&stop_writing);
-            std::thread::spawn(move || worker.run(&stop))
-        })
-        .collect();
-    let follower = {
-        let (bootstrap, stop) = (broker.bootstrap(), Arc::clone(&stop_reading));
-        std::thread::spawn(move || read(&bootstrap, topic, &stop))
-    };
+    let work = Transactions::start(&broker.bootstrap(), Duration::ZERO, &mut seed);
 
     let until = Instant::now() + Duration::from_secs(seconds);
     let mut kills = 0;
@@ -263,41 +300,23 @@ fn committed_transactions_are_read_once_and_whole_and_aborted_ones_never_though_
         std::thread::sleep(Duration::from_millis(seed.between(0, 200)));
         broker.restart();
     }
-    stop_writing.store(true, Ordering::Relaxed);
-    let mut outcomes: Vec<_> = workers.into_iter().map(|worker| worker.join().expect("a worker ends well")).collect();
-    // The next producer with the same transactional id aborts the transaction that is still open.
-    for n in 0..4 {
-        let (bootstrap, id, topic) = (broker.bootstrap(), format!("w{n}"), topic.to_owned());
-        let last = Worker { bootstrap, id, topic, seed: Seed::new(0), outcomes: Outcomes::default() };
-        drop(last.take_over());
-        outcomes.push(last.outcomes);
-    }
-    stop_reading.store(true, Ordering::Relaxed);
-    let followed = follower.join().expect("the follower ends well");
-    let all = read(&broker.bootstrap(), topic, &stop_reading);
-    let transactions = settle(&all, &outcomes);
-    settle(&followed, &outcomes);
-    let set = |values: &[String]| values.iter().cloned().collect::<BTreeSet<_>>();
-    assert_eq!(set(&followed), set(&all), "what was read on the way, and what is read in the end");
+    let all = work.finish();
 
     broker.kill();
     broker.restart();
-    assert_eq!(set(&read(&broker.bootstrap(), topic, &stop_reading)), set(&all), "after one more kill");
+    assert_eq!(
+        BTreeSet::from_iter(read(&broker.bootstrap(), TOPIC, &AtomicBool::new(true))),
+        all,
+        "after one more kill"
+    );
     broker.stop();
-    let verdict = segments::check(&broker.data_dir(), topic);
+    let verdict = segments::check(&broker.data_dir(), TOPIC);
     // Kafka's tool reads the transaction log. The last record of each id must be a state without open transaction.
-    for n in 0..4 {
+    for n in 0..WORKERS {
         let Some(said) = segments::transaction(&broker.data_dir(), &format!("w{n}")) else { break };
         let statuses: Vec<_> = said.iter().map(|payload| payload["transactionStatus"].as_u64()).collect();
         assert!(matches!(statuses.last(), Some(Some(EMPTY | COMPLETE_COMMIT | COMPLETE_ABORT))), "w{n}: {statuses:?}");
     }
-    let [committed, aborted, unknown] = [
-        outcomes.iter().map(|of| of.committed.len()).sum::<usize>(),
-        outcomes.iter().map(|of| of.aborted.len()).sum(),
-        outcomes.iter().map(|of| of.unknown.len()).sum(),
-    ];
-    eprintln!(
-        "txn: {kills} kills, {committed} committed, {aborted} aborted, {unknown} unknown, {transactions} read, {verdict:?}"
-    );
-    assert!(kills > 0 && committed > 0 && aborted > 0);
+    eprintln!("txn: {kills} kills, {verdict:?}");
+    assert!(kills > 0);
 }

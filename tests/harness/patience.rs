@@ -1,6 +1,6 @@
 //! Ends the test run if an operation hangs, and prints which one.
 
-use std::fmt::Display;
+use std::fmt::{Debug, Display};
 use std::io::Write as _;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,6 +27,20 @@ pub fn during<T>(what: &impl Display, act: impl FnOnce() -> T) -> T {
     UNDER_WAY.lock().unwrap_or_else(PoisonError::into_inner).push((number, Instant::now(), test, what));
     let _ended = Ended(number);
     act()
+}
+
+/// Waits until `get` returns something for which `is_reached` is true, and returns that. Fails after three minutes.
+#[track_caller]
+pub fn until<T: Debug>(mut get: impl FnMut() -> T, is_reached: impl Fn(&T) -> bool) -> T {
+    let deadline = Instant::now() + Duration::from_mins(3);
+    loop {
+        let found = get();
+        if is_reached(&found) {
+            return found;
+        }
+        assert!(Instant::now() < deadline, "still {:.2000}", format!("{found:?}"));
+        std::thread::sleep(Duration::from_millis(100));
+    }
 }
 
 /// Returns the running operations with their times.

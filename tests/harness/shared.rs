@@ -8,7 +8,12 @@ use serde_json::{Value, json};
 use crate::broker::{Broker, Kind, Options};
 use crate::client::{Client, Commands as _, Library};
 use crate::librdkafka::Librdkafka;
-use crate::session;
+use crate::{patience, session};
+
+const KILL_EVERY: &str = "MILLRACE_KILL_EVERY";
+/// How a poll of librdkafka or Sarama reports a connection to a killed node. The libraries connect again, and applications continue to poll.
+const LOST: [&str; 6] =
+    ["BrokerTransportFailure", "AllBrokersDown", "EOF", "connection refused", "connection reset", "broken pipe"];
 
 type Slot = Mutex<Option<Box<dyn Client>>>;
 
@@ -23,7 +28,7 @@ pub fn broker() -> &'static Broker {
         if broker.kind() == Kind::Kafka {
             wake_coordinators(&broker);
         }
-        if let Ok(seconds) = std::env::var("MILLRACE_KILL_EVERY") {
+        if let Ok(seconds) = std::env::var(KILL_EVERY) {
             broker.keep_killing(Duration::from_secs(seconds.parse().expect("a number of seconds")));
         }
         broker
@@ -81,6 +86,11 @@ pub struct Shared(Library);
 impl Client for Shared {
     fn call(&mut self, command: &Value) -> Result<Value, String> {
         let mut slot = slot(self.0).lock().unwrap_or_else(PoisonError::into_inner);
-        slot.as_mut().expect("opened before the handle was given out").call(command)
+        let client = slot.as_mut().expect("opened before the handle was given out");
+        let may_lose_connections = command["op"] == "poll" && std::env::var_os(KILL_EVERY).is_some();
+        let is_final = |answer: &Result<Value, String>| {
+            !may_lose_connections || !answer.as_ref().is_err_and(|error| LOST.iter().any(|text| error.contains(text)))
+        };
+        patience::until(|| client.call(command), is_final)
     }
 }

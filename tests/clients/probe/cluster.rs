@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -17,6 +17,7 @@ use kafka_protocol::messages::*;
 use kafka_protocol::protocol::Request;
 use millrace_tests::broker::{Kind, Options};
 use millrace_tests::cluster::{Cluster, Layout};
+use millrace_tests::patience::until;
 use millrace_tests::wire::ask;
 use uuid::Uuid;
 
@@ -86,10 +87,11 @@ impl Script {
         let topics = vec![MetadataRequestTopic::default().with_name(Some(name(TOPIC)))];
         let metadata = MetadataRequest::default().with_topics(Some(topics));
         for node in nodes {
-            wait(state, || {
+            let known = || {
                 let partition = ask(self.cluster.address(*node), &metadata).ok()?.topics.pop()?.partitions.pop()?;
-                (partition.leader_id.0 == leader && partition.isr_nodes.len() == in_sync).then_some(())
-            });
+                Some((partition.leader_id.0, partition.isr_nodes.len()))
+            };
+            until(known, |known| *known == Some((leader, in_sync)));
         }
         for node in nodes.iter().copied() {
             // Followers learn the high watermark with their next response.
@@ -171,7 +173,7 @@ impl Script {
             let request = FindCoordinatorRequest::default().with_key_type(kind).with_coordinator_keys(vec![text("it")]);
             let find =
                 || usize::try_from(ask(self.cluster.address(1), &request).ok()?.coordinators.pop()?.node_id.0).ok();
-            wait("a coordinator", find) % 3 + 1
+            until(find, Option::is_some).expect("a coordinator") % 3 + 1
         });
         self.cluster.wait_until_in_sync();
         let (group, id) = (|| GroupId(text("it")), || TransactionalId(text("it")));
@@ -187,17 +189,6 @@ impl Script {
         self.ask(of_id, "EndTxn", &EndTxnRequest::default().with_transactional_id(id()), |_| {});
         let describe = DescribeTransactionsRequest::default().with_transactional_ids(vec![id()]);
         self.ask(of_id, "DescribeTransactions", &describe, |_| {});
-    }
-}
-
-fn wait<T>(what: &str, done: impl Fn() -> Option<T>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(180);
-    loop {
-        if let Some(done) = done() {
-            return done;
-        }
-        assert!(Instant::now() < deadline, "timed out: {what}");
-        std::thread::sleep(Duration::from_millis(200));
     }
 }
 
