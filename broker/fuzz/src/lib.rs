@@ -4,6 +4,7 @@
 //! batches records codecs   produced batches, their records, and the compression codecs
 //! messages                 messages in the formats v0 and v1, from segments written before Kafka 0.11
 //! requests                 frames: the header, and the body for every API key and version
+//! responses                the responses that nodes read from each other
 //! subscriptions            the subscriptions and assignments of consumers
 //! group-records            `__consumer_offsets`: keys, values, and a replay
 //! txn-records              `__transaction_state`: the same
@@ -24,7 +25,7 @@
 //! number of mutations; `libfuzzer.rs` runs them with libFuzzer.
 //!
 //! There are no targets for compiled plugins (`.cwasm`), which are trusted like the broker's own code, for wasmtime's
-//! decoders, and for responses of other brokers, which kafka-protocol decodes.
+//! decoders, and for responses that only the command line reads.
 
 #![allow(
     clippy::unwrap_used,
@@ -43,6 +44,7 @@ mod guests;
 mod meter;
 mod model;
 mod requests;
+mod responses;
 
 pub use meter::Counting;
 
@@ -79,6 +81,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "codecs", run: model::targets::codecs, seeds: model::codecs },
     Target { name: "messages", run: model::targets::messages, seeds: model::messages },
     Target { name: "requests", run: requests::run, seeds: requests::seeds },
+    Target { name: "responses", run: responses::run, seeds: responses::seeds },
     Target { name: "subscriptions", run: groups::subscriptions, seeds: groups::subscription_seeds },
     Target { name: "group-records", run: groups::group_records, seeds: groups::group_seeds },
     Target { name: "txn-records", run: groups::txn_records, seeds: groups::txn_seeds },

@@ -16,6 +16,7 @@ pub mod log_dirs;
 pub mod message;
 pub mod node;
 pub mod produce_response;
+pub mod response_shapes;
 pub mod served;
 pub mod shape;
 pub mod shapes;

@@ -2,6 +2,7 @@
 
 use crate::error::{DecodeError, EncodeError};
 use crate::header::{SIZE_LEN, begin_response, end_response};
+use crate::response_shapes::response_shape_of;
 use crate::served::Served;
 use crate::shapes::shape_of;
 use crate::wire::{WireError, put_no_tags};
@@ -78,8 +79,8 @@ fn encode_error<T>(version: i16, error: &impl ToString) -> EncodeError {
     EncodeError { message: std::any::type_name::<T>(), version, reason: error.to_string() }
 }
 
-/// Decodes a response without its size field on an outbound connection. The other broker is trusted: the lengths of arrays are
-/// not checked before memory is reserved for them.
+/// Decodes a response without its size field on an outbound connection. In the responses that nodes read from each other, the
+/// lengths of arrays are checked before memory is reserved for them.
 ///
 /// # Errors
 /// Fails with [`DecodeError::Correlation`] if the response belongs to another request, and with [`DecodeError::Decoder`] if it is
@@ -101,6 +102,9 @@ pub fn decode_response<T: Request>(
     // Response headers have no tags.
     frame.advance(header - SIZE_LEN);
     let layout = key.layout_version(version);
+    if let Some(shape) = response_shape_of(key) {
+        shape.check(layout, &frame)?;
+    }
     T::Response::decode(&mut frame, layout).map_err(|e| DecodeError::Decoder(e.to_string()))
 }
 

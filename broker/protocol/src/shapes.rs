@@ -7,11 +7,11 @@ use crate::shape::Kind::{Blob, Fixed, List, Maybe, One, Structs, Text};
 use crate::shape::{Field, Fields, Shape, all, between, fields, from, tagged, upto};
 
 const I8: Field = all(Fixed(1));
-const I16: Field = all(Fixed(2));
-const I32: Field = all(Fixed(4));
-const I64: Field = all(Fixed(8));
+pub(crate) const I16: Field = all(Fixed(2));
+pub(crate) const I32: Field = all(Fixed(4));
+pub(crate) const I64: Field = all(Fixed(8));
 const BOOL: Field = all(Fixed(1));
-const TEXT: Field = all(Text);
+pub(crate) const TEXT: Field = all(Text);
 const UUID: Field = all(Fixed(16));
 const I32S: Field = all(List(&Fixed(4)));
 const TEXTS: Field = all(List(&Text));

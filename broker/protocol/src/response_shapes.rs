@@ -1,0 +1,72 @@
+//! The layouts of the responses that nodes read from each other, in all versions. Responses without arrays need none.
+//!
+//! Source: Kafka 4.3's message definitions.
+
+use crate::ApiKey;
+use crate::shape::Kind::{self, Blob, Fixed, One, Structs, Text};
+use crate::shape::{Field, Fields, Shape, all, between, fields, from, tagged, upto};
+use crate::shapes::{I16, I32, I64, TEXT, shape_of};
+
+/// Returns the layout of a response's bodies, if it has one.
+pub fn response_shape_of(key: ApiKey) -> Option<Shape> {
+    let body = match key {
+        ApiKey::Produce => PRODUCE,
+        ApiKey::Fetch => FETCH,
+        ApiKey::ListOffsets => LIST_OFFSETS,
+        ApiKey::OffsetFetch => OFFSET_FETCH,
+        ApiKey::AddPartitionsToTxn => ADD_PARTITIONS_TO_TXN,
+        ApiKey::WriteTxnMarkers => WRITE_TXN_MARKERS,
+        ApiKey::TxnOffsetCommit => TXN_OFFSET_COMMIT,
+        ApiKey::DescribeQuorum => DESCRIBE_QUORUM,
+        _ => return None,
+    };
+    Some(Shape { body, ..shape_of(key)? })
+}
+
+const LEADER: Kind = One(&fields(&[I32, I32]));
+const ENDPOINTS: Kind = Structs(&fields(&[I32, TEXT, I32, TEXT]));
+/// Topics with an error code for each partition.
+const RESULTS: Kind = Structs(&fields(&[TEXT, all(Structs(&fields(&[I32, I16])))]));
+
+const PRODUCED: Fields = tagged(
+    &[I32, I16, I64, I64, from(5, Fixed(8)), from(8, Structs(&fields(&[I32, TEXT]))), from(8, Text)],
+    &[(0, from(10, LEADER))],
+);
+const PRODUCE: Fields = tagged(
+    &[all(Structs(&fields(&[upto(12, Text), from(13, Fixed(16)), all(Structs(&PRODUCED))]))), I32],
+    &[(0, from(10, ENDPOINTS))],
+);
+
+const FETCHED: Fields = tagged(
+    &[I32, I16, I64, I64, from(5, Fixed(8)), all(Structs(&fields(&[I64, I64]))), from(11, Fixed(4)), all(Blob)],
+    &[(0, all(One(&fields(&[I32, I64])))), (1, all(LEADER)), (2, all(One(&fields(&[I64, I32]))))],
+);
+const FETCH: Fields = tagged(
+    &[I32, from(7, Fixed(6)), all(Structs(&fields(&[upto(12, Text), from(13, Fixed(16)), all(Structs(&FETCHED))])))],
+    &[(0, from(16, ENDPOINTS))],
+);
+
+const LISTED: Fields = fields(&[I32, I16, I64, I64, from(4, Fixed(4))]);
+const LIST_OFFSETS: Fields = fields(&[from(2, Fixed(4)), all(Structs(&fields(&[TEXT, all(Structs(&LISTED))])))]);
+
+const COMMITTED: Fields = fields(&[I32, I64, from(5, Fixed(4)), TEXT, I16]);
+const OFFSETS: Kind = Structs(&fields(&[upto(9, Text), from(10, Fixed(16)), all(Structs(&COMMITTED))]));
+const OFFSET_FETCH: Fields = fields(&[
+    from(3, Fixed(4)),
+    upto(7, OFFSETS),
+    between(2, 7, Fixed(2)),
+    from(8, Structs(&fields(&[TEXT, all(OFFSETS), I16]))),
+]);
+
+const ADD_PARTITIONS_TO_TXN: Fields =
+    fields(&[I32, from(4, Fixed(2)), from(4, Structs(&fields(&[TEXT, all(RESULTS)]))), upto(3, RESULTS)]);
+
+const WRITE_TXN_MARKERS: Fields = fields(&[all(Structs(&fields(&[I64, all(RESULTS)])))]);
+
+const TXN_OFFSET_COMMIT: Fields = fields(&[I32, all(RESULTS)]);
+
+const REPLICAS: Field = all(Structs(&fields(&[I32, from(2, Fixed(16)), I64, from(1, Fixed(16))])));
+const QUORUM: Fields = fields(&[I32, I16, from(2, Text), I32, I32, I64, REPLICAS, REPLICAS]);
+const NODE: Fields = fields(&[I32, all(Structs(&fields(&[TEXT, TEXT, I16])))]);
+const DESCRIBE_QUORUM: Fields =
+    fields(&[I16, from(2, Text), all(Structs(&fields(&[TEXT, all(Structs(&QUORUM))]))), from(2, Structs(&NODE))]);
