@@ -144,6 +144,13 @@ impl<'s, 'a> Section<'s, 'a> {
         })
     }
 
+    /// Reads a list of lists of integers.
+    pub fn integer_lists(&self, key: &'static str) -> Option<Located<Vec<Vec<i32>>>> {
+        self.read(key, "a list of lists of integers, such as [[1, 2], [2, 3]]", |value| {
+            serde_json::from_value(json(value)?).ok()
+        })
+    }
+
     /// Reads an integer between `low` and `high`, both included.
     pub fn integer(&self, key: &'static str, low: i64, high: i64) -> Option<Located<i64>> {
         let found = self.read(key, "an integer", integer)?;

@@ -4,6 +4,7 @@
 //! This module performs no I/O. A topic file describes its topic completely: configs and plugins that it does not
 //! contain are removed. Topics without a file do not change. No plan deletes a topic or removes partitions.
 
+use super::document::Located;
 use super::follow;
 use super::problem::{Problem, Problems};
 use super::secrets;
@@ -14,7 +15,7 @@ use millrace_metadata::{
     ApplyError, Attachment, Command, ContentHash, FaultPolicy, Follow, Grants, Image, Limits, NewPartitions, NewTopic,
     Placement, Plugin, PluginReference, Topic,
 };
-use millrace_model::{Random, TopicId};
+use millrace_model::{NodeId, PartitionId, Random, TopicId};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -335,11 +336,19 @@ fn placement(
         differences.push("view of", None, Some(of.value.as_str().into()));
         return Ok(Placement::View { of: source.id });
     }
+    if let Some(Located { value: lists, .. }) = &file.replica_assignment {
+        differences.push("replica-assignment", None, Some(lists.clone().into()));
+        return Ok(Placement::Assigned((0..).map(PartitionId::new).zip(node_ids(lists)).collect()));
+    }
     let partitions = file.partitions.as_ref().map_or(defaults.partitions, |found| found.value);
     let factor = file.replication_factor.as_ref().map_or(defaults.replication_factor, |found| found.value);
     differences.push("partitions", None, Some(partitions.into()));
     differences.push("replication-factor", None, Some(factor.into()));
     Ok(Placement::Spread { partitions, factor, seed: random.u64() })
+}
+
+fn node_ids(lists: &[Vec<i32>]) -> Vec<Vec<NodeId>> {
+    lists.iter().map(|ids| ids.iter().copied().map(NodeId::new).collect()).collect()
 }
 
 fn create(topic: &Desired, image: &Image, defaults: Defaults, random: &dyn Random) -> Step {
@@ -394,11 +403,28 @@ fn partitions(
     if let Some(factor) = &topic.file.replication_factor {
         let now = existing.replication_factor();
         if usize::try_from(factor.value).ok() != Some(now) {
-            let reason = format!("the partitions have {now} replicas; changing that is not supported yet");
+            let reason = format!("the partitions have {now} replicas; change that with `millrace cluster reassign`");
             return Err(factor.place.problem(reason));
         }
     }
-    let Some(wanted) = &topic.file.partitions else { return Ok(()) };
+    let (wanted, assignment) = match (&topic.file.replica_assignment, &topic.file.partitions) {
+        (Some(Located { value: lists, place }), _) => {
+            let lists = node_ids(lists);
+            if let Some(((index, moved), _)) =
+                existing.numbered().zip(&lists).find(|((_, it), ids)| it.target() != **ids)
+            {
+                let brokers: Vec<_> = moved.target().into_iter().map(NodeId::get).collect();
+                let reason = format!(
+                    "partition {index} is on the brokers {brokers:?}; move it with `millrace cluster reassign`"
+                );
+                return Err(place.problem(reason));
+            }
+            let total = Located { value: i32::try_from(lists.len()).unwrap_or(i32::MAX), place: place.clone() };
+            (total, lists.get(there..).map(<[_]>::to_vec))
+        }
+        (None, Some(wanted)) => (wanted.clone(), None),
+        (None, None) => return Ok(()),
+    };
     let total = usize::try_from(wanted.value).unwrap_or_default();
     if total < there {
         let reason = format!("the topic has {there} partitions; partitions can be added, but not removed");
@@ -406,7 +432,7 @@ fn partitions(
     }
     if total > there {
         differences.push("partitions", Some(there.into()), Some(total.into()));
-        let more = NewPartitions { topic: existing.id, total: wanted.value, assignment: None, seed: random.u64() };
+        let more = NewPartitions { topic: existing.id, total: wanted.value, assignment, seed: random.u64() };
         commands.push(Command::CreatePartitions { topics: vec![more] });
     }
     Ok(())
@@ -427,6 +453,9 @@ fn refused(file: &TopicFile, error: &ApplyError) -> Problem {
     match (error, &file.replication_factor) {
         (ApplyError::NotEnoughBrokers { factor, brokers }, Some(asked)) => {
             asked.place.problem(format!("{factor} replicas need {factor} brokers, but the cluster has {brokers}"))
+        }
+        (ApplyError::ReplicaAssignment { .. }, _) => {
+            file.replica_assignment.as_ref().map_or(&file.name.place, |lists| &lists.place).problem(error.to_string())
         }
         (ApplyError::IsView { .. }, _) => file.view_of.as_ref().unwrap_or(&file.name).place.problem(error.to_string()),
         _ => file.name.place.problem(error.to_string()),

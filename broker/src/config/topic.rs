@@ -99,6 +99,8 @@ pub struct TopicFile {
     pub partitions: Option<Located<i32>>,
     /// The number of replicas of each partition. `None` is the broker's default.
     pub replication_factor: Option<Located<i16>>,
+    /// The brokers of each partition, the preferred leader first. It replaces the two numbers.
+    pub replica_assignment: Option<Located<Vec<Vec<i32>>>>,
     /// The topic whose records this one shows, if it is a view.
     pub view_of: Option<Located<String>>,
     /// The configs that the file sets.
@@ -226,10 +228,14 @@ fn read(root: &Section<'_, '_>) -> Option<TopicFile> {
     let replication_factor = topic
         .integer("replication-factor", 1, i16::MAX.into())
         .and_then(|found| i16::try_from(found.value).ok().map(|value| Located { value, place: found.place }));
+    let replica_assignment = topic.integer_lists("replica-assignment");
+    if replica_assignment.is_some() && (partitions.is_some() || replication_factor.is_some()) {
+        topic.complain("replica-assignment", "it determines partitions and replication-factor: remove these keys");
+    }
     let config = topic.table("config").map(|section| configs(&section)).unwrap_or_default();
     let view_of = view_of(root, &topic);
     topic.finish();
-    Some(TopicFile { name: name?, partitions, replication_factor, view_of, config, plugins })
+    Some(TopicFile { name: name?, partitions, replication_factor, replica_assignment, view_of, config, plugins })
 }
 
 /// Reads the source of a view. A view has only a name, a source and plugins.
@@ -245,7 +251,7 @@ fn view_of(root: &Section<'_, '_>, topic: &Section<'_, '_>) -> Option<Located<St
         topic.complain("kind", format!("there is no kind {:?}; write view, or omit the key", kind.value));
         return None;
     }
-    for key in ["partitions", "replication-factor", "config"] {
+    for key in ["partitions", "replication-factor", "replica-assignment", "config"] {
         if topic.has(key) {
             topic.complain(key, "a view has the partitions and configs of its source");
         }
