@@ -8,15 +8,18 @@ use millrace_protocol::messages::{
     MetadataResponse, TopicName, TransactionalId,
 };
 use millrace_protocol::{ErrorCode, StrBytes};
-use millrace_tests::broker::skipped_on_kafka;
+use millrace_tests::broker::{millrace, skipped_on_kafka};
 use millrace_tests::client::{Commands as _, Library};
 use millrace_tests::cluster::Cluster;
+use millrace_tests::leash::Leashed;
 use millrace_tests::patience::until;
 use millrace_tests::record::Record;
 use millrace_tests::session;
 use millrace_tests::wire::ask;
 use rustix::process::Signal;
 use serde_json::json;
+use std::fs::File;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 pub fn metadata(address: &str) -> MetadataResponse {
@@ -113,4 +116,41 @@ fn a_coordinator_that_is_cut_off_gives_no_producer_a_fatal_error() {
     until(end, |error| *error == ErrorCode::InvalidProducerIdMapping);
     (1..=3).filter(|id| *id != coordinator).for_each(|id| cluster.signal(id, Signal::STOP));
     until(end, |error| *error == ErrorCode::NotCoordinator);
+}
+
+#[test]
+fn the_quickstart_of_three_nodes_survives_its_own_kill() {
+    if skipped_on_kafka("it has no quickstart") {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let (shown, mut command) = (dir.path().join("shown"), Command::new(millrace()));
+    command.args(["quickstart", "--nodes", "3"]).current_dir(&dir).stdout(File::create(&shown).unwrap());
+    let process = Leashed::spawn(&mut command);
+    let text = until(|| std::fs::read_to_string(&shown).unwrap(), |text| text.contains("in sync again"));
+    assert!(process.end(Signal::TERM, "the quickstart").success());
+    assert!(text.contains("400 orders are in the topic, each once"), "{text}");
+}
+
+#[test]
+fn members_share_a_group_and_leave_it_after_its_coordinator_was_killed() {
+    if skipped_on_kafka("a cluster of three Kafka brokers is started otherwise") {
+        return;
+    }
+    let mut cluster = Cluster::start();
+    let Some(mut client) = session::open(Library::Java, &cluster.bootstrap()) else { return };
+    assert_eq!(create_with(cluster.address(1), "t", 2, 3).unwrap(), ErrorCode::None);
+    for member in ["a", "b"] {
+        // The session is longer than the test, so only LeaveGroup can free a partition.
+        client.must(json!({"op": "join", "member": member, "group": "g", "topic": "t", "session_timeout_ms": 600_000}));
+    }
+    let poll = |member| json!({"op": "poll", "member": member, "timeout_ms": 100});
+    let count = |polled: serde_json::Value| polled["assigned"].as_array().unwrap().len();
+    until(|| ["a", "b"].map(|member| count(client.must(poll(member)))), |counts| *counts == [1, 1]);
+    let find = FindCoordinatorRequest::default().with_coordinator_keys(vec![StrBytes::from_static_str("g")]);
+    cluster.kill(ask(cluster.address(1), &find).unwrap().coordinators[0].node_id.0.try_into().unwrap());
+    // This finds the new coordinator.
+    client.must(json!({"op": "committed", "member": "b", "topic": "t", "partition": 0}));
+    client.must(json!({"op": "leave", "member": "b"}));
+    until(|| count(client.must(poll("a"))), |count| *count == 2);
 }

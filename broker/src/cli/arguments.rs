@@ -316,7 +316,7 @@ impl Command {
 /// `millrace quickstart`
 #[derive(Clone, Debug, Args)]
 pub struct QuickstartArguments {
-    /// Run a cluster of three nodes on this machine, and kill one of them [possible values: 1, 3]
+    /// Run a cluster of three nodes on this machine, with their data in millrace-cluster, and kill one of them [possible values: 1, 3]
     #[arg(
         long,
         value_name = "N",

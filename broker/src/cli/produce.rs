@@ -208,7 +208,12 @@ fn refused(error: KafkaError, records: &[&NewRecord], sent: usize) -> CliError {
         record.map_or_else(|| Place::file("record"), |record| record.place()).problem(reason)
     };
     let problems = faulty.iter().map(problem).collect();
-    let next = format!("{}; none of the {} records in the refused batch is", stored(sent), records.len());
+    let mut next = format!("{}; none of the {} records in the refused batch is", stored(sent), records.len());
+    if let KafkaError::Refused(Refused { code: Some(ErrorCode::NotEnoughReplicas), .. }) = error {
+        next.push_str(
+            "; fewer replicas than min.insync.replicas are in sync, and `millrace cluster status` shows which",
+        );
+    }
     let error = CliError::from(error);
     CliError { problems, next: error.next.or(Some(next)), ..error }
 }

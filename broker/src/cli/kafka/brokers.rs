@@ -11,7 +11,7 @@ use millrace_protocol::messages::metadata_request::MetadataRequestTopic;
 use millrace_protocol::messages::metadata_response::MetadataResponsePartition;
 use millrace_protocol::messages::{MetadataRequest, MetadataResponse};
 use millrace_protocol::{ErrorCode, Request, StrBytes};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -92,7 +92,8 @@ impl Brokers {
     fn move_on(&mut self) {
         self.leaders.clear();
         if self.is_cluster && !self.open.contains_key(&self.home) {
-            let all: Vec<_> = std::iter::once(&self.bootstrap).chain(self.known.values()).collect();
+            // The bootstrap address is usually among the known ones.
+            let all: BTreeSet<_> = std::iter::once(&self.bootstrap).chain(self.known.values()).collect();
             let next = all.iter().position(|address| **address == self.home).map_or(0, |at| at + 1);
             self.home = all.iter().cycle().nth(next).map_or_else(|| self.home.clone(), |next| (*next).clone());
         }
@@ -231,4 +232,21 @@ async fn exchange<R: Request>(
         Ok((peer, response))
     };
     exchanged.await.map_err(|source| KafkaError::Connection { address: address.to_owned(), source })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_broker_is_tried_also_if_the_first_one_has_the_bootstrap_address() {
+        let known = (1..).zip(["a", "b", "c"].map(str::to_owned)).collect();
+        let (bootstrap, home) = ("a".to_owned(), "a".to_owned());
+        let mut brokers =
+            Brokers { bootstrap, home, open: BTreeMap::new(), known, is_cluster: true, leaders: BTreeMap::new() };
+        for expected in ["b", "c", "a"] {
+            brokers.move_on();
+            assert_eq!(brokers.home, expected);
+        }
+    }
 }
