@@ -22,7 +22,7 @@ use tempfile::TempDir;
 const PATIENCE: Duration = Duration::from_secs(90);
 
 /// Returns the committed keys and values of the first partition of a topic.
-fn read(bootstrap: &str, topic: &str) -> Vec<(String, String)> {
+pub fn read(bootstrap: &str, topic: &str) -> Vec<(String, String)> {
     let mut settings = config(bootstrap);
     settings.set("group.id", "unused").set("enable.auto.commit", "false").set("enable.partition.eof", "true");
     settings.set("isolation.level", "read_committed").set("fetch.wait.max.ms", "10");

@@ -163,8 +163,10 @@ fn measure(
         .create_with_context(Context(Arc::clone(&times)))
         .map(Closing::new)
         .expect("a producer");
+    // Like most producers, it writes to all brokers. Without a second connection, librdkafka looks for a new leader only once a second.
+    let written: BTreeSet<i32> = (0..6).chain(led[..2].iter().copied()).collect();
     let send = || {
-        for partition in &led[..2] {
+        for partition in &written {
             let mut all = times.0.lock().expect("no one panics with the lock");
             let index = Box::new(all.len() as u64);
             all.push((Instant::now(), *partition, None));

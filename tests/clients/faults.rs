@@ -363,7 +363,7 @@ fn exactly_once_jobs_copy_every_record_though_nodes_are_killed_paused_and_cut_of
     // instead of 45.
     let sessions = [("group.consumer.min.session.timeout.ms", "6000"), ("group.consumer.session.timeout.ms", "10000")];
     let config = sessions.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();
-    let network = if kinds.contains("cut") { Network::with_links(nodes) } else { Network::Loopback };
+    let network = if kinds.contains("cut") || nodes > 3 { Network::with_links(nodes) } else { Network::Loopback };
     let (roles, has_volumes) = (vec![BOTH; nodes], kinds.contains("full"));
     let dir = tempfile::tempdir().expect("a temporary directory");
     let options = Options { config, topics: campaign.map(|_| masked_flights(dir.path())), ..Options::default() };

@@ -50,6 +50,7 @@ mod plugin_dev;
 mod probe;
 mod racks;
 mod recovery;
+mod replicas;
 mod restart;
 mod spring;
 mod stock;

@@ -300,6 +300,12 @@ impl Cluster {
         self.node(id).process = None;
     }
 
+    /// Kills all nodes, none of which notices the end of another one.
+    pub fn kill_all(&mut self) {
+        self.ids().for_each(|id| self.signal(id, Signal::STOP));
+        self.ids().for_each(|id| self.kill(id));
+    }
+
     /// Sends SIGKILL to the node after the last victim, or to the last victim if a node is still missing.
     pub fn kill_next(&mut self) {
         if self.nodes.iter().all(|node| node.process.is_some()) {

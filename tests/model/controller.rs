@@ -1,8 +1,8 @@
 //! The controller: the metadata of a cluster with one partition, and the commands that change it.
 
 use millrace_metadata::{
-    AlterPartition, Assignment, Broker, BrokerEpoch, BrokerRegistration, Command, ElectionKind, Image, NewTopic,
-    Partition, Placement, Response,
+    AlterPartition, Assignment, Broker, BrokerEpoch, BrokerRegistration, Command, ElectionKind, Image, MetadataVersion,
+    NewTopic, Partition, Placement, Response,
 };
 use millrace_model::{LeaderEpoch, NodeId, PartitionId, TopicId, TopicPartition};
 use std::collections::{BTreeMap, HashMap};
@@ -43,9 +43,9 @@ impl Hash for Version {
 impl Version {
     fn new(image: Image) -> Self {
         let partition = image.partition(AT).unwrap().1.clone();
-        let Partition { leader, leader_epoch, isr, elr, partition_epoch, replicas, .. } = &partition;
+        let Partition { leader, leader_epoch, isr, elr, last_known_elr, partition_epoch, replicas, .. } = &partition;
         let mut hasher = DefaultHasher::new();
-        (leader, leader_epoch, isr, elr, partition_epoch).hash(&mut hasher);
+        (leader, leader_epoch, isr, elr, last_known_elr, partition_epoch).hash(&mut hasher);
         image.brokers().for_each(|broker| (broker.epoch, broker.fenced).hash(&mut hasher));
         let assignments = replicas.iter().map(|node| Assignment::new(&partition, *node)).collect();
         Self(Arc::new(Content { key: hasher.finish(), image, partition, assignments }))
@@ -110,6 +110,7 @@ impl Controller {
     /// Returns the metadata of a new cluster.
     pub fn found(nodes: usize, config: &[(&str, &str)]) -> Version {
         let mut commands: Vec<_> = (0..nodes).map(|node| Command::RegisterBroker(registration(node, false))).collect();
+        commands.push(Command::Upgrade(MetadataVersion::NEWEST));
         let config = config.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         commands.push(Command::CreateTopics {
             topics: vec![NewTopic {

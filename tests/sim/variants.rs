@@ -141,11 +141,7 @@ pub const VARIANTS: &[Variant] = &[
     ),
     variant(
         "consumers read open transactions",
-        &[edit(
-            "broker/src/partition/state.rs",
-            "first_unstable(upto).unwrap_or(upto).get()",
-            "first_unstable(upto).filter(|_| !BROKEN).unwrap_or(upto).get()",
-        )],
+        &[edit("broker/src/partition/state.rs", "unstable.map_or(upto,", "unstable.filter(|_| !BROKEN).map_or(upto,")],
     ),
 ];
 

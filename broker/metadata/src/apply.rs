@@ -39,7 +39,10 @@ impl Image {
                 set_keys_of(Arc::make_mut(&mut self.broker_configs), *broker, set, *replace)
             }
             Command::SetGroupConfig { group, set, replace } => {
-                set_keys_of(Arc::make_mut(&mut self.group_configs), group.clone(), set, *replace)
+                let mut configs = self.group_configs.get(group).cloned().unwrap_or_default();
+                set_keys(&mut configs, set, *replace)?;
+                self.group_configs.set(group.clone(), configs);
+                Ok(Response::Done)
             }
             Command::RegisterPlugin(plugin) => self.register_plugin(plugin),
             Command::RemovePlugin { name, version } => self.remove_plugin(name, version),
@@ -59,6 +62,11 @@ impl Image {
             {
                 Err(ApplyError::Request { reason: "the command needs metadata version 2".to_owned() })
             }
+            Command::ReportLostRecords { .. } | Command::ReportLogEnds { .. } if self.version < MetadataVersion::V3 => {
+                Err(ApplyError::Request { reason: "the command needs metadata version 3".to_owned() })
+            }
+            Command::ReportLostRecords { broker, partitions } => self.report_lost_records(*broker, partitions),
+            Command::ReportLogEnds { broker, ends } => self.report_log_ends(*broker, ends),
             Command::ControlFollower { topic, name, action } => self.control_follower(*topic, name, *action),
             Command::MoveReplicas { moves } => Ok(self.move_replicas(moves)),
             Command::UnpinPartitions => Ok(self.pin_all(false)),

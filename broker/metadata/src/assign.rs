@@ -125,7 +125,7 @@ mod tests {
             node_address: None,
             lost_unsynced: false,
         };
-        Broker { registration, epoch: 1, fenced, drained: false }
+        Broker { registration, epoch: 1, fenced, drained: false, served_at: None }
     }
 
     /// Returns the number of replicas of each broker that `select` returns.
@@ -141,6 +141,7 @@ mod tests {
             leader_epoch: millrace_model::LeaderEpoch::new(0),
             isr: replicas.clone(),
             elr: Vec::new(),
+            last_known_elr: Default::default(),
             replicas,
             adding: Vec::new(),
             removing: Vec::new(),

@@ -68,6 +68,11 @@ impl Assignment {
         others > 0 && others < self.isr.len()
     }
 
+    /// Returns true if a replica is not in sync.
+    pub fn is_under_replicated(&self) -> bool {
+        self.isr.len() <= self.others.len()
+    }
+
     /// Returns how many replicas must be in sync for a commit, as [`Partition::min_insync`] does.
     pub fn min_insync(&self, configured: u32) -> usize {
         usize::try_from(configured).unwrap_or(usize::MAX).min(self.established).max(1)

@@ -50,6 +50,9 @@ pub struct Broker {
     /// Whether an administrator has drained it. No replicas move to it, and it gets those of new partitions only if there are too few other brokers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drained: bool,
+    /// The epoch of its last process that was unfenced. That process had the metadata up to this index on its disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub served_at: Option<u64>,
 }
 
 impl Broker {

@@ -3,7 +3,9 @@
 //! Both are serialized with serde (as JSON in the Raft log). A field that is added later must have
 //! a default. The name and the meaning of a variant never change.
 
-use crate::{ApplyError, Attachment, BrokerEpoch, BrokerRegistration, ContentHash, MetadataVersion, Partition, Plugin};
+use crate::{
+    ApplyError, Attachment, BrokerEpoch, BrokerRegistration, ContentHash, LogEnd, MetadataVersion, Partition, Plugin,
+};
 use millrace_model::{LeaderEpoch, NodeId, PartitionId, ProducerId, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -138,6 +140,20 @@ pub enum Command {
         /// The new in-sync sets.
         partitions: Vec<AlterPartition>,
     },
+    /// Records that a broker has found logs missing or too short at its start. Needs metadata version 3.
+    ReportLostRecords {
+        /// The broker, which is still fenced.
+        broker: BrokerEpoch,
+        /// The partitions.
+        partitions: Vec<TopicPartition>,
+    },
+    /// Reports the logs that [`Partition::awaits_log_end`] asks for. The last report of a partition elects its leader. Needs metadata version 3.
+    ReportLogEnds {
+        /// The broker with the logs.
+        broker: BrokerEpoch,
+        /// The partitions, each with the leader epoch at which it has no leader.
+        ends: Vec<(TopicPartition, LeaderEpoch, LogEnd)>,
+    },
     /// Moves the replicas of partitions to other brokers. Each partition succeeds or fails independently of the others. A move ends when the new
     /// replicas are in sync. From metadata version 2 on, the partitions are pinned.
     ReassignPartitions {
@@ -189,6 +205,11 @@ pub enum Command {
 }
 
 impl Command {
+    /// Returns true if partitions may be unavailable until the command is applied.
+    pub const fn is_urgent(&self) -> bool {
+        matches!(self, Self::FenceBrokers { .. } | Self::AlterPartitions { .. } | Self::ReportLogEnds { .. })
+    }
+
     /// Returns true if the command adds something that users can add without limit.
     pub fn adds(&self) -> bool {
         match self {

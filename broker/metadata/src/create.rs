@@ -169,6 +169,7 @@ impl Image {
             leader_epoch,
             isr: if live.is_empty() { replicas.clone() } else { live },
             elr: Vec::new(),
+            last_known_elr: Default::default(),
             replicas,
             adding: Vec::new(),
             removing: Vec::new(),

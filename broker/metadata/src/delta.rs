@@ -1,6 +1,6 @@
 //! The difference between two images, from which the rest of the broker updates itself.
 
-use crate::{Broker, Image, MetadataVersion, Partition, Plugin, Topic};
+use crate::{Broker, GroupConfigs, Image, MetadataVersion, Partition, Plugin, Topic};
 use millrace_model::{NodeId, PartitionId, ProducerId, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -88,7 +88,7 @@ pub struct Delta {
     /// The configs of all single brokers, if any changed.
     pub broker_configs: Option<Arc<BTreeMap<NodeId, BTreeMap<String, String>>>>,
     /// The configs of all groups, if any changed.
-    pub group_configs: Option<Arc<BTreeMap<String, BTreeMap<String, String>>>>,
+    pub group_configs: Option<GroupConfigs>,
     /// The next free producer id, if it changed.
     pub next_producer_id: Option<ProducerId>,
     /// The ids of recently deleted topics, if they changed.
@@ -122,7 +122,7 @@ impl Delta {
             plugins: maps(&old.plugins, &new.plugins),
             cluster_config: (old.config != new.config).then(|| Arc::clone(&new.config)),
             broker_configs: (old.broker_configs != new.broker_configs).then(|| Arc::clone(&new.broker_configs)),
-            group_configs: (old.group_configs != new.group_configs).then(|| Arc::clone(&new.group_configs)),
+            group_configs: (old.group_configs != new.group_configs).then(|| new.group_configs.clone()),
             next_producer_id: (old.next_producer_id != new.next_producer_id).then(|| new.next_producer_id()),
             deleted: (old.deleted != new.deleted).then(|| Arc::clone(&new.deleted)),
             directories: (old.directories != new.directories).then(|| Arc::clone(&new.directories)),
@@ -159,7 +159,7 @@ impl Delta {
             image.broker_configs = Arc::clone(configs);
         }
         if let Some(configs) = &self.group_configs {
-            image.group_configs = Arc::clone(configs);
+            image.group_configs = configs.clone();
         }
         if let Some(next) = self.next_producer_id {
             image.next_producer_id = next.get();

@@ -16,9 +16,9 @@
 //! - A leader is in sync, and its broker is not fenced. All other in-sync replicas are on brokers that are not fenced either.
 //! - If there is no leader, no replica can be elected cleanly. The in-sync set then keeps its last replicas, and the first of them whose broker
 //!   returns becomes the leader.
-//! - The in-sync set is empty only if the brokers of all its replicas were unregistered or lost records.
+//! - The in-sync set is empty only if the brokers of all its replicas were unregistered or lost records. See `unclean_recovery` for the latter.
 
-use crate::{Broker, NO_LEADER, Partition};
+use crate::{Broker, LogEnd, NO_LEADER, Partition};
 use millrace_model::{LeaderEpoch, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,6 +31,8 @@ pub(crate) struct ElectionRules<'a> {
     pub min_insync: usize,
     /// Whether a replica that may miss committed records can lead if no other can.
     pub unclean: bool,
+    /// Whether the metadata version has the unclean recovery.
+    pub compares_logs: bool,
 }
 
 /// A broker that has just registered.
@@ -54,21 +56,34 @@ impl ElectionRules<'_> {
         let restarted = restart.map(|restart| restart.broker);
         let lost = restart.filter(|restart| restart.lost_records).map(|restart| restart.broker);
         let is_known = |id: &&NodeId| self.brokers.contains_key(*id);
+        let mut last_known = old.last_known_elr.clone();
+        last_known.retain(|id, _| is_known(&id));
+        if let Some(id) = lost.filter(|id| self.compares_logs && (old.can_elect(*id) || last_known.contains_key(id))) {
+            last_known.insert(id, None);
+        }
         // The last replica remains although it lost records, because no other is known to have more.
-        let is_last = !old.isr.iter().chain(&old.elr).filter(is_known).any(|id| Some(*id) != lost);
+        let is_last =
+            !old.isr.iter().chain(&old.elr).chain(last_known.keys()).filter(is_known).any(|id| Some(*id) != lost);
         let is_complete = |id: &&NodeId| is_known(id) && (is_last || Some(**id) != lost);
-        let isr: Vec<_> = old.isr.iter().filter(is_complete).copied().collect();
+        let mut isr: Vec<_> = old.isr.iter().filter(is_complete).copied().collect();
         let elr: Vec<_> = old.elr.iter().filter(is_complete).copied().collect();
+        if isr.is_empty() && elr.is_empty() {
+            isr.extend(self.most_complete(old, &last_known));
+        }
         let elected = self.elect(old, self.remaining(&isr, restarted), &elr);
         let complete = if elected.clean { [isr, elr].concat() } else { Vec::new() };
-        self.replaced(old, elected.leader, elected.isr, &complete, lost).map(|partition| self.settle(partition))
+        self.replaced(old, elected.leader, elected.isr, &complete, last_known, lost)
+            .map(|partition| self.settle(partition))
     }
 
     /// Returns the partition with another in-sync set. The partition epoch increases even if it is the same set: then earlier proposals of the
     /// leader that are still under way fail.
     pub fn with_isr(&self, old: &Partition, isr: &[NodeId]) -> Partition {
+        // A leader with enough followers commits records that the others do not have.
+        let commits = isr.len() >= old.min_insync(self.min_insync);
+        let last_known = if commits { BTreeMap::new() } else { old.last_known_elr.clone() };
         let isr = old.replicas.iter().copied().filter(|id| isr.contains(id)).collect();
-        let altered = self.replaced(old, old.leader, isr, &[&old.isr[..], &old.elr].concat(), None);
+        let altered = self.replaced(old, old.leader, isr, &[&old.isr[..], &old.elr].concat(), last_known, None);
         let same = || Partition { partition_epoch: old.partition_epoch.saturating_add(1), ..old.clone() };
         self.settle(altered.unwrap_or_else(same))
     }
@@ -76,7 +91,7 @@ impl ElectionRules<'_> {
     /// Returns the partition with its preferred leader, or `None` if that replica is not in sync.
     pub fn with_preferred_leader(&self, old: &Partition) -> Option<Partition> {
         let preferred = *old.replicas.first().filter(|id| old.isr.contains(id) && self.is_live(**id))?;
-        self.replaced(old, preferred, old.isr.clone(), &old.elr, None)
+        self.replaced(old, preferred, old.isr.clone(), &old.elr, old.last_known_elr.clone(), None)
     }
 
     pub fn is_live(&self, id: NodeId) -> bool {
@@ -118,14 +133,20 @@ impl ElectionRules<'_> {
         leader: NodeId,
         isr: Vec<NodeId>,
         complete: &[NodeId],
+        mut last_known_elr: BTreeMap<NodeId, Option<LogEnd>>,
         lost: Option<NodeId>,
     ) -> Option<Partition> {
         let min_insync = old.min_insync(self.min_insync);
         let is_eligible = |id: &&NodeId| isr.len() < min_insync && complete.contains(id) && !isr.contains(id);
         let elr: Vec<_> = old.replicas.iter().filter(is_eligible).copied().collect();
+        last_known_elr.retain(|id, _| !isr.contains(id) && !elr.contains(id));
+        if !isr.is_empty() {
+            // The logs change under the next leader.
+            last_known_elr.values_mut().for_each(|end| *end = None);
+        }
         let is_new_leadership = leader != old.leader || lost == Some(leader);
         let has_lost = lost.is_some_and(|id| old.replicas.contains(&id));
-        if !is_new_leadership && !has_lost && isr == old.isr && elr == old.elr {
+        if !is_new_leadership && !has_lost && isr == old.isr && elr == old.elr && last_known_elr == old.last_known_elr {
             return None;
         }
         let leader_epoch = old.leader_epoch.get().saturating_add(i32::from(is_new_leadership));
@@ -134,6 +155,7 @@ impl ElectionRules<'_> {
             leader_epoch: LeaderEpoch::new(leader_epoch),
             isr,
             elr,
+            last_known_elr,
             partition_epoch: old.partition_epoch.saturating_add(1),
             ..old.clone()
         })

@@ -2,7 +2,7 @@
 
 use crate::names::compare_loosely;
 use crate::sorted::{Order, Sorted};
-use crate::{Broker, MetadataVersion, Plugin, Topic};
+use crate::{Broker, GroupConfigs, MetadataVersion, Plugin, Topic};
 use millrace_model::{NodeId, PartitionId, ProducerId, TopicId, TopicPartition};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -57,7 +57,7 @@ pub struct Image {
     pub(crate) plugins: Arc<BTreeMap<(String, String), Arc<Plugin>>>,
     pub(crate) config: Arc<BTreeMap<String, String>>,
     pub(crate) broker_configs: Arc<BTreeMap<NodeId, BTreeMap<String, String>>>,
-    pub(crate) group_configs: Arc<BTreeMap<String, BTreeMap<String, String>>>,
+    pub(crate) group_configs: GroupConfigs,
     pub(crate) next_producer_id: i64,
     pub(crate) deleted: Arc<VecDeque<TopicId>>,
     pub(crate) directories: Arc<BTreeSet<Uuid>>,
@@ -166,7 +166,7 @@ impl Image {
     }
 
     /// Returns all groups that have configs, sorted by name.
-    pub fn group_configs(&self) -> impl ExactSizeIterator<Item = (&String, &BTreeMap<String, String>)> {
+    pub fn group_configs(&self) -> impl Iterator<Item = (&String, &BTreeMap<String, String>)> {
         self.group_configs.iter()
     }
 

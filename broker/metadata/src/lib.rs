@@ -29,6 +29,7 @@ mod delta;
 mod election;
 mod error;
 mod goal;
+mod group_configs;
 mod image;
 mod leadership;
 mod names;
@@ -40,6 +41,7 @@ mod sorted;
 mod spread;
 mod stored;
 mod topic;
+mod unclean_recovery;
 mod version;
 
 pub use assign::assign_replicas;
@@ -56,6 +58,7 @@ pub use control::{FollowAction, FollowControl};
 pub use delta::{Change, Delta};
 pub use error::ApplyError;
 pub use goal::{Goal, MovePlan};
+pub use group_configs::GroupConfigs;
 pub use image::Image;
 pub use leadership::{FollowerFetch, Leadership, Progress};
 pub use millrace_model::{ContentHash, ContentHashError};
@@ -66,6 +69,7 @@ pub use names::{
 pub use recover::RecoveryCost;
 pub use sorted::{Order, Sorted};
 pub use topic::{NO_LEADER, Partition, Topic};
+pub use unclean_recovery::LogEnd;
 pub use version::MetadataVersion;
 
 /// The largest number of partitions that one command can create, as in Kafka's controller.

@@ -42,7 +42,18 @@ impl Partition {
         let kept = |ids: &[NodeId]| replicas.iter().copied().filter(|id| ids.contains(id)).collect();
         let loses_replicas = !without(&self.replicas, &replicas).is_empty();
         let leader_epoch = LeaderEpoch::new(self.leader_epoch.get().saturating_add(i32::from(loses_replicas)));
-        Self { isr: kept(&self.isr), elr: kept(&self.elr), replicas, adding, removing, leader_epoch, ..self.clone() }
+        let mut last_known_elr = self.last_known_elr.clone();
+        last_known_elr.retain(|id, _| replicas.contains(id));
+        Self {
+            isr: kept(&self.isr),
+            elr: kept(&self.elr),
+            last_known_elr,
+            replicas,
+            adding,
+            removing,
+            leader_epoch,
+            ..self.clone()
+        }
     }
 
     /// Returns the partition during a move to `target`, the preferred leader first.

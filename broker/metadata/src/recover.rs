@@ -38,6 +38,7 @@ impl Image {
             for (index, partition) in topic.partitions.iter_mut().enumerate() {
                 partition.leader_epoch = LeaderEpoch::new(partition.leader_epoch.get().saturating_add(SKIPPED_EPOCHS));
                 partition.partition_epoch = partition.partition_epoch.saturating_add(SKIPPED_EPOCHS);
+                partition.last_known_elr.clear();
                 if !partition.isr.is_empty() || !partition.elr.is_empty() {
                     cost.complete += 1;
                 } else if let Some(stale) = partition.best_survivor(&brokers) {

@@ -29,10 +29,11 @@ impl Image {
         // The replicas of a broker that was unregistered are lost, because it may return with another data directory.
         let lost_records = registration.lost_unsynced || known.is_none();
         let drained = known.is_some_and(|known| known.drained);
+        let served_at = known.and_then(|known| known.served_at);
         if known.is_none() && self.partitions > 0 {
             self.begin_spreading();
         }
-        let broker = Broker { registration: registration.clone(), epoch: self.index, fenced, drained };
+        let broker = Broker { registration: registration.clone(), epoch: self.index, fenced, drained, served_at };
         Arc::make_mut(&mut self.brokers).insert(id, Arc::new(broker));
         let restart = Restart { broker: id, lost_records };
         self.update_partitions(|partition| partition.replicas.contains(&id), Some(restart));
@@ -43,7 +44,7 @@ impl Image {
         if Arc::make_mut(&mut self.brokers).remove(&id).is_none() {
             return Err(ApplyError::UnknownBroker { id });
         }
-        self.update_partitions(|partition| partition.isr.contains(&id) || partition.elr.contains(&id), None);
+        self.update_partitions(|partition| partition.can_elect(id) || partition.last_known_elr.contains_key(&id), None);
         if self.placed().any(|one| one.partition.replicas.contains(&id)) {
             self.begin_spreading();
         }
@@ -90,7 +91,11 @@ impl Image {
 
     fn set_fenced(&mut self, id: NodeId, fenced: bool) {
         if let Some(broker) = Arc::make_mut(&mut self.brokers).get_mut(&id) {
-            Arc::make_mut(broker).fenced = fenced;
+            let broker = Arc::make_mut(broker);
+            broker.fenced = fenced;
+            if !fenced && self.version >= MetadataVersion::V3 {
+                broker.served_at = Some(broker.epoch);
+            }
         }
     }
 }

@@ -30,7 +30,7 @@ struct Written<'a> {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     broker_configs: &'a BTreeMap<NodeId, BTreeMap<String, String>>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    group_configs: &'a BTreeMap<String, BTreeMap<String, String>>,
+    group_configs: BTreeMap<&'a String, &'a BTreeMap<String, String>>,
     next_producer_id: i64,
     #[serde(skip_serializing_if = "VecDeque::is_empty")]
     deleted: &'a VecDeque<TopicId>,
@@ -82,7 +82,7 @@ impl Serialize for Image {
             plugins: self.plugins().map(AsRef::as_ref).collect(),
             config: &self.config,
             broker_configs: &self.broker_configs,
-            group_configs: &self.group_configs,
+            group_configs: self.group_configs().collect(),
             next_producer_id: self.next_producer_id,
             deleted: &self.deleted,
             directories: &self.directories,
@@ -104,7 +104,6 @@ impl<'de> Deserialize<'de> for Image {
             plugins: Arc::new(read.plugins.into_iter().map(keyed).collect()),
             config: Arc::new(read.config),
             broker_configs: Arc::new(read.broker_configs),
-            group_configs: Arc::new(read.group_configs),
             next_producer_id: read.next_producer_id,
             deleted: Arc::new(read.deleted),
             directories: Arc::new(read.directories),
@@ -112,6 +111,7 @@ impl<'de> Deserialize<'de> for Image {
             spreading_since: read.spreading_since,
             ..Self::default()
         };
+        read.group_configs.into_iter().for_each(|(group, configs)| image.group_configs.set(group, configs));
         for topic in read.topics {
             if image.colliding_topic(&topic.name).is_some() || image.topic_by_id(topic.id).is_some() {
                 return Err(D::Error::custom(format!(

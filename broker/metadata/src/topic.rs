@@ -1,6 +1,6 @@
 //! Topics and their partitions.
 
-use crate::{Attachment, Follow, FollowControl};
+use crate::{Attachment, Follow, FollowControl, LogEnd};
 use millrace_model::{LeaderEpoch, NodeId, PartitionId, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +20,10 @@ pub struct Partition {
     /// The eligible leader replicas (KIP-966), in the order of `replicas`. They left the in-sync set, but have every committed record.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub elr: Vec<NodeId>,
+    /// The replicas that could lead until they may have lost records, and were not in sync since. If no other replica can lead, their brokers report
+    /// where these logs end.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub last_known_elr: BTreeMap<NodeId, Option<LogEnd>>,
     /// All replicas, the preferred leader first.
     pub replicas: Vec<NodeId>,
     /// The replicas that a reassignment adds. They are also in `replicas`.

@@ -18,11 +18,13 @@ pub enum MetadataVersion {
     /// Brokers can be drained, partitions are pinned, and the controller spreads replicas when brokers join or leave.
     /// Plugins can have state and tables, and can be paused, reset and rolled back.
     V2 = 2,
+    /// If all replicas that could lead may have lost records, the one with the most complete log is elected.
+    V3 = 3,
 }
 
 impl MetadataVersion {
     /// The newest version that this release knows.
-    pub const NEWEST: Self = Self::V2;
+    pub const NEWEST: Self = Self::V3;
 
     /// Returns its number, which Kafka's tools call the level of a feature.
     pub const fn level(self) -> i16 {
@@ -43,6 +45,7 @@ impl TryFrom<i16> for MetadataVersion {
         match level {
             1 => Ok(Self::V1),
             2 => Ok(Self::V2),
+            3 => Ok(Self::V3),
             _ => Err(format!("metadata version {level} is not among the known versions 1 to {}", Self::NEWEST)),
         }
     }

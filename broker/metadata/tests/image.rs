@@ -218,7 +218,7 @@ fn the_entry_of_a_broker_or_group_is_removed_with_its_last_config() {
     assert_eq!(image.group_config("g").unwrap()["a.key"], "2");
     let (image, _) = image.apply(9, &broker(None));
     let (image, _) = image.apply(10, &group(None));
-    assert_eq!((image.broker_config(NodeId::new(7)), image.group_configs().len()), (None, 0));
+    assert_eq!((image.broker_config(NodeId::new(7)), image.group_configs().count()), (None, 0));
 }
 
 #[test]

@@ -11,6 +11,7 @@ mod content_hash;
 pub mod control;
 mod ids;
 pub mod legacy;
+mod log_limiter;
 mod partitioner;
 pub mod record;
 pub mod rewrite;
@@ -24,5 +25,6 @@ pub use content_hash::{ContentHash, ContentHashError};
 pub use ids::{
     LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicId, TopicPartition,
 };
+pub use log_limiter::LogLimiter;
 pub use partitioner::partition_of_key;
 pub use seams::{Clock, Offload, Random, SystemClock, SystemRandom};

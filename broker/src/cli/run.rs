@@ -70,9 +70,13 @@ pub(super) fn serve(arguments: &NodeArguments) -> Result<(), CliError> {
         running.open();
         let [kafka, http] = [running.kafka(), running.http()].map(|address| address.map(|it| it.to_string()));
         tracing::info!(kafka, http, data = %options.data_dir.display(), "serving");
-        stop.asked().await;
+        let failure = stop.or(running.node().cluster().failure()).await;
         tracing::info!("stopping");
-        Ok(running.shutdown().await?)
+        let stopped = running.shutdown().await;
+        match failure {
+            Some(error) => Err(CliError::new(error.to_string())),
+            None => Ok(stopped?),
+        }
     })
 }
 

@@ -36,8 +36,8 @@ pub(super) async fn run(quorum: Arc<Quorum>) {
 
 impl Quorum {
     async fn lead(&self) {
-        let is_other = |id: &NodeId| *id != self.me;
-        self.sessions.begin(self.image().brokers().map(|broker| broker.id()).filter(is_other), self.session_timeout);
+        self.sessions.begin(self.session_timeout);
+        let mut probed = BTreeSet::from([self.me]);
         let mut told = Instant::now();
         let mut balanced = Instant::now();
         while self.is_controller() {
@@ -47,6 +47,10 @@ impl Quorum {
                 drop(self.group.raft.trigger().heartbeat().await);
             }
             if self.has_authority() {
+                // Brokers may have ended before this node was elected. After its start, it learns of them only when its first entry is committed.
+                let image = self.image();
+                let new = image.brokers().filter(|broker| !broker.fenced && probed.insert(broker.id()));
+                new.for_each(|broker| self.sessions.suspect(broker.id()));
                 self.work().await;
                 self.end_change_of_voters().await;
                 if self.balance_interval.is_some_and(|interval| balanced.elapsed() >= interval) {

@@ -38,10 +38,12 @@ pub(super) async fn run(quorum: Arc<Quorum>) {
             tokio::time::sleep(SPREAD).await;
             continue;
         }
+        let vote = metrics.borrow().vote;
         match quorum.ask_voters().await {
             PreVoteResult::Granted { after } => {
                 tokio::time::sleep(after).await;
-                if quorum.contact.is_fresh() {
+                // If this node has voted for another one meanwhile, a campaign would depose the winner.
+                if quorum.contact.is_fresh() || metrics.borrow().vote != vote {
                     continue;
                 }
                 tracing::info!(node = %quorum.me, "the controller is silent; this node is a candidate");

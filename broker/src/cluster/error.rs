@@ -10,6 +10,25 @@ use thiserror::Error;
 /// The reason why the cluster cannot be opened.
 #[derive(Debug, Error)]
 pub enum ClusterError {
+    /// An administrator has removed the broker while its process was paused or cut off.
+    #[error("broker {id} was unregistered while it was running; if it is started again, it joins as a new broker")]
+    Unregistered {
+        /// This node.
+        id: NodeId,
+    },
+    /// The data directory is from another cluster than the seeds.
+    #[error(
+        "{} belongs to the cluster {ours}, but most of the seeds are nodes of {theirs}: check data-dir and seeds in the node file",
+        path.display()
+    )]
+    ForeignDirectory {
+        /// The directory with the metadata.
+        path: PathBuf,
+        /// Its cluster.
+        ours: String,
+        /// The cluster of the seeds.
+        theirs: String,
+    },
     /// The disk returned an error.
     #[error("{operation} {}: {source}", path.display())]
     Io {
@@ -88,8 +107,8 @@ pub enum ClusterError {
     /// The registration of this node was refused.
     #[error("this node could not register: {0}")]
     Register(#[from] ProposeError),
-    /// Raft did not start.
-    #[error("the metadata log did not start: {reason}")]
+    /// Raft did not start, or has ended.
+    #[error("the metadata log has failed: {reason}")]
     Raft {
         /// The reason.
         reason: String,

@@ -1,7 +1,7 @@
 //! The handle to the metadata group on this node.
 
 use super::components::NodePlugins;
-use super::error::ProposeError;
+use super::error::{ClusterError, ProposeError};
 use super::frame;
 use super::machine::NewestSnapshot;
 use super::network::node_id;
@@ -16,7 +16,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::Instant;
 
 /// The time that a node waits for the others to take over its partitions when it shuts down.
@@ -38,6 +38,8 @@ pub(super) struct ClusterNode {
     pub(super) node_id: NodeId,
     pub(super) timeout: Duration,
     pub(super) queue: mpsc::Sender<PendingProposal>,
+    /// Limits the proposals of clients that are under way, so that a failover does not wait behind thousands of them.
+    pub(super) admission: Semaphore,
     pub(super) group: Group,
     /// Set at shutdown. Writes that fail are then not repeated.
     pub(super) closing: Arc<AtomicBool>,
@@ -47,6 +49,8 @@ pub(super) struct ClusterNode {
     pub(super) quorum: Option<Arc<Quorum>>,
     /// The registration of this process.
     pub(super) broker: OnceLock<BrokerEpoch>,
+    /// The last index of the metadata that was on the disk at the start.
+    pub(super) stored_index: u64,
     pub(super) tasks: Tasks,
 }
 
@@ -84,8 +88,10 @@ impl ClusterHandle {
         if bytes > FULL && command.adds() {
             return Err(ProposeError::MetadataFull { bytes, limit: FULL });
         }
+        let permits = u32::from(!command.is_urgent());
         let (proposal, answered) = PendingProposal::new(command, false)?;
         let asked = async {
+            let _admitted = self.inner.admission.acquire_many(permits).await;
             self.inner.queue.send(proposal).await.map_err(|_| stopped())?;
             let Applied { index, result } = answered.await.unwrap_or_else(|_| Err(stopped()))?;
             // The controller may be ahead of this node.
@@ -123,6 +129,12 @@ impl ClusterHandle {
     /// Returns the registration of this process of the broker. The epoch is 0 if it has not registered.
     pub fn broker_epoch(&self) -> BrokerEpoch {
         self.inner.broker.get().copied().unwrap_or(BrokerEpoch { id: self.inner.node_id, epoch: 0 })
+    }
+
+    /// Returns true if an earlier process of this broker had newer metadata than this one found: the data directory was restored from an old copy.
+    /// Must be called before [`Self::unfence`].
+    pub fn has_outdated_disk(&self) -> bool {
+        self.image().broker(self.node_id()).is_some_and(|broker| broker.served_at > Some(self.inner.stored_index))
     }
 
     /// Returns the connections to other nodes. Their addresses are in the registrations of their brokers.
@@ -226,6 +238,20 @@ impl ClusterHandle {
     /// Returns true if the metadata log of this node cannot be written. The node then does not learn which partitions it leads.
     pub fn is_stuck(&self) -> bool {
         self.inner.group.log.is_stuck()
+    }
+
+    /// Returns when this node cannot take part in the cluster any more. Its process must then end, so that other nodes take over.
+    pub async fn failure(&self) -> ClusterError {
+        let (mut metrics, mut images, id) = (self.inner.group.raft.server_metrics(), self.watch(), self.node_id());
+        let is_removed = |image: &Arc<Image>| self.inner.broker.get().is_some() && image.broker(id).is_none();
+        tokio::select! {
+            biased;
+            _ = metrics.wait_for(|_| false) => {
+                let state = self.inner.group.raft.metrics().borrow().running_state.clone();
+                ClusterError::Raft { reason: state.map_or_else(|error| error.to_string(), |()| "its task has ended".to_owned()) }
+            }
+            _ = images.wait_for(is_removed) => ClusterError::Unregistered { id },
+        }
     }
 
     /// Stops the group on this node. Later proposals fail.

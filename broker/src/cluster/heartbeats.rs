@@ -19,6 +19,8 @@ pub(super) const INTERVAL: Duration = Duration::from_millis(100);
 const PAUSE: Duration = Duration::from_millis(10);
 /// The time for a response.
 const LIMIT: Duration = Duration::from_millis(400);
+/// The smallest difference between the clocks of two nodes that is logged.
+const CLOCK_TOLERANCE_MINUTES: u64 = 10;
 
 /// The node that gets the heartbeats.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,7 +114,8 @@ impl Quorum {
     ) -> Result<HeartbeatResponse, CallError> {
         let broker = self.serving();
         let (applied, cannot_lead) = (self.image().index(), !self.can_lead.load(Ordering::Relaxed));
-        let heartbeat = Heartbeat { member: self.member.clone(), broker, applied, cannot_lead };
+        let time_ms = Some(self.clock.now().get());
+        let heartbeat = Heartbeat { member: self.member.clone(), broker, applied, cannot_lead, time_ms };
         let text = serde_json::to_vec(&NodeRequest::Heartbeat(heartbeat)).unwrap_or_default();
         let response = connection.ask_node(&text, &[], LIMIT).await?;
         decode(connection.node(), &target.address, &response)
@@ -153,6 +156,13 @@ impl Quorum {
         let image = self.image();
         if max_level(heartbeat.member.max_version) < image.version().level() {
             return HeartbeatResponse::MetadataVersion(image.version().level());
+        }
+        let minutes = heartbeat.time_ms.map_or(0, |time| time.abs_diff(self.clock.now().get()) / 60_000);
+        if minutes >= CLOCK_TOLERANCE_MINUTES {
+            let fault = format!(
+                "its clock differs from that of this node by {minutes} minutes; synchronize them, because retention depends on them"
+            );
+            self.report_fault(from, &fault);
         }
         let is_caught_up = heartbeat.applied >= image.index();
         // A broker that shuts down is fenced, too. Only a heartbeat that arrives after the fencing shows that the broker is running.

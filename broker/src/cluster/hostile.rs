@@ -96,6 +96,10 @@ pub fn requests(data: &[u8]) {
     drop(serde_json::from_slice::<Result<NodeStatus, RequestError>>(data));
     drop(serde_json::from_slice::<Result<Vec<ProposalResult>, RequestError>>(data));
     drop(serde_json::from_slice::<Result<HeartbeatResponse, RequestError>>(data));
+    drop(serde_json::from_slice::<Result<openraft::raft::AppendEntriesResponse<u64>, RequestError>>(data));
+    drop(serde_json::from_slice::<Result<openraft::raft::VoteResponse<u64>, RequestError>>(data));
+    // It contains an introduction.
+    drop(serde_json::from_slice::<crate::peer::Welcome>(data));
     if let Ok(Ok(Some((_, part)))) = split_part(&Bytes::copy_from_slice(data)) {
         assert!(data.ends_with(&part), "the part is the end of the response");
     }
@@ -134,7 +138,7 @@ pub fn request_seeds() -> Vec<Vec<u8>> {
         NodeRequest::Snapshot(SnapshotPart { vote, meta: SnapshotMeta::default(), offset: 0, done: true }),
         NodeRequest::PreVote(PreVote { last: Some(id(6)) }),
         NodeRequest::Propose(vec![Command::AllocateProducerIds { count: 5 }]),
-        NodeRequest::Heartbeat(Heartbeat { member, broker: None, applied: 6, cannot_lead: false }),
+        NodeRequest::Heartbeat(Heartbeat { member, broker: None, applied: 6, cannot_lead: false, time_ms: None }),
         NodeRequest::Plugins(PluginRequest::Part { hash: ContentHash::of(b""), offset: 7 }),
         NodeRequest::Plugins(PluginRequest::Keep { hash: ContentHash::of(b"") }),
         NodeRequest::Plugins(PluginRequest::Refusals { topic: "a".into() }),

@@ -202,6 +202,9 @@ pub(super) struct Heartbeat {
     /// The node cannot write its disk. Its broker must be fenced.
     #[serde(default)]
     pub(super) cannot_lead: bool,
+    /// Its wall clock, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) time_ms: Option<i64>,
 }
 
 /// The response to a heartbeat.

@@ -111,6 +111,7 @@ pub(super) fn decode<T: DeserializeOwned>(node: NodeId, address: &str, text: &[u
 }
 
 fn malformed(address: &str, error: &serde_json::Error) -> CallError {
+    tracing::error!(address, %error, "a response of another node is malformed");
     CallError::Malformed { address: address.to_owned(), reason: error.to_string() }
 }
 

@@ -9,7 +9,7 @@ use super::sessions::Sessions;
 use super::start::OtherNodes;
 use super::types::{Member, Raft, ServerMetrics};
 use millrace_metadata::{BrokerEpoch, Image};
-use millrace_model::{NodeId, Random};
+use millrace_model::{Clock, LogLimiter, NodeId, Random};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -45,6 +45,9 @@ pub(super) struct Quorum {
     pub(super) sessions: Sessions,
     pub(super) queue: mpsc::Sender<PendingProposal>,
     pub(super) random: Arc<dyn Random>,
+    pub(super) clock: Arc<dyn Clock>,
+    /// Limits the log lines about faults of other nodes.
+    faults: LogLimiter,
     /// The time after which a silent broker is fenced.
     pub(super) session_timeout: Duration,
     /// How often the preferred leaders are elected, or `None` if only administrators do it.
@@ -109,6 +112,8 @@ impl Quorum {
             sessions: Sessions::new(),
             queue,
             random,
+            clock: Arc::clone(&others.clock),
+            faults: LogLimiter::default(),
             session_timeout: others.session_timeout,
             balance_interval: others.balance_interval,
             leaving: AtomicBool::new(false),
@@ -124,6 +129,13 @@ impl Quorum {
 
     pub(super) fn known(&self) -> MutexGuard<'_, Known> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Logs what is wrong with another node, at most once a second.
+    pub(super) fn report_fault(&self, node: NodeId, fault: &dyn fmt::Display) {
+        if let Some(suppressed) = self.faults.admit(self.clock.now()) {
+            tracing::error!(%node, %fault, suppressed, "another node is faulty");
+        }
     }
 
     pub(super) fn image(&self) -> Arc<Image> {

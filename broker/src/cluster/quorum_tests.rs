@@ -122,6 +122,7 @@ impl Machine {
             balance_interval: Some(BALANCE),
             only_controller: self.only_controller,
             max_version: millrace_metadata::MetadataVersion::NEWEST,
+            clock: Arc::new(millrace_model::SystemClock::default()),
             progress: StartProgress::default(),
         };
         let options = ClusterOptions {
@@ -154,11 +155,12 @@ impl Machine {
 async fn serve(mut connections: UnboundedReceiver<DuplexStream>, requests: NodeRequests) {
     let mut tasks = JoinSet::new();
     while let Some(stream) = connections.recv().await {
-        tasks.spawn(answer(stream, requests.clone()));
+        tasks.spawn(answer(stream, requests.clone(), |response| response));
     }
 }
 
-async fn answer(mut stream: DuplexStream, requests: NodeRequests) {
+/// `change` gets each response after the introduction.
+async fn answer(mut stream: DuplexStream, requests: NodeRequests, change: impl Fn(Vec<u8>) -> Vec<u8>) {
     let mut other: Option<NodeConnection> = None;
     while let Ok(size) = stream.read_u32().await {
         let mut frame = vec![0; size as usize];
@@ -169,7 +171,10 @@ async fn answer(mut stream: DuplexStream, requests: NodeRequests) {
         let header = RequestHeader::split_from(&mut frame).unwrap();
         let (text, data) = split_request(frame).unwrap();
         let response = match &other {
-            Some(other) => other.answer(&text, data).await,
+            Some(other) => {
+                let response = other.answer(&text, data).await;
+                change(response)
+            }
             None => {
                 let (introduced, response) = requests.introduce(&text).unwrap();
                 other = Some(introduced);
@@ -712,4 +717,97 @@ async fn the_whole_cluster_comes_back_after_a_power_loss() {
         assert!(node.cluster.image().topic("kept").is_some());
         assert_eq!(node.cluster.cluster_id(), id);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broker_that_does_not_come_back_with_the_others_is_fenced_at_once() {
+    let (mut machines, nodes) = form(&MemoryNetwork::default(), 3, seed()).await;
+    join_all(machines.iter_mut().zip(nodes).map(|(machine, node)| machine.kill(node))).await;
+    let nodes = join_all(machines[..2].iter().map(Machine::start)).await;
+    let cluster = &nodes[0].as_ref().unwrap().cluster;
+    let after = eventually("it is fenced", || cluster.image().broker(NodeId::new(3)).unwrap().fenced).await;
+    assert!(after < Duration::from_secs(1), "{after:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_with_the_disk_of_another_cluster_is_refused() {
+    let (mut machines, mut nodes) = form(&MemoryNetwork::default(), 3, seed()).await;
+    let (mut foreign, mut others) = form(&MemoryNetwork::default(), 3, seed() + 1).await;
+    machines[0].kill(nodes.remove(0)).await;
+    foreign[0].kill(others.remove(0)).await;
+    machines[0].disk = foreign[0].disk.clone();
+    let started = tokio::time::timeout(SESSION, machines[0].start()).await.unwrap();
+    assert!(matches!(started, Err(ClusterError::ForeignDirectory { .. })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn half_a_snapshot_is_refused_and_changes_nothing() {
+    use super::messages::{NodeRequest, SnapshotPart};
+    let (machines, nodes) = form(&MemoryNetwork::default(), 3, seed()).await;
+    let leader = wait_for_controller(&nodes).await;
+    let (sender, receiver) = (&nodes[leader].cluster, (leader + 1) % 3);
+    let (vote, whole) = (sender.group().raft.metrics().borrow().vote, serde_json::to_vec(&*sender.image()).unwrap());
+    let (first, second) = whole.split_at(whole.len() / 2);
+    for (offset, half, reason) in
+        [(0, first, "the snapshot: EOF"), (first.len() as u64, second, "no snapshot continues")]
+    {
+        let request = NodeRequest::Snapshot(SnapshotPart { vote, meta: Default::default(), offset, done: true });
+        let text = serde_json::to_vec(&request).unwrap();
+        let answer = sender.peers().ask_node(&machines[receiver].address, None, (&text, half), SESSION).await.unwrap();
+        assert!(String::from_utf8_lossy(&answer).contains(reason), "{answer:?}");
+    }
+    nodes[receiver].cluster.propose(topic("afterwards")).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_answers_garbage_does_not_disturb_the_others() {
+    let network = MemoryNetwork::default();
+    let (mut machines, mut nodes) = form(&network, 3, seed()).await;
+    let faulty = wait_for_controller(&nodes).await;
+    let running = nodes.remove(faulty);
+    let requests = NodeRequests::new(running.cluster.node_id());
+    machines[faulty].kill(running).await;
+    let (mut connections, answers) = (network.listen(&machines[faulty].address), Arc::new(AtomicU64::new(0)));
+    let counted = Arc::clone(&answers);
+    tokio::spawn(async move {
+        while let Some(stream) = connections.recv().await {
+            let counted = Arc::clone(&counted);
+            let garbage = move |_| {
+                [&b"\xff"[..], b"", br#"{"Ok":7}"#][counted.fetch_add(1, Ordering::Relaxed) as usize % 3].to_vec()
+            };
+            tokio::spawn(answer(stream, requests.clone(), garbage));
+        }
+    });
+    eventually("it has answered", || answers.load(Ordering::Relaxed) > 30).await;
+    wait_for_controller(&nodes).await;
+    nodes[0].cluster.propose(topic("afterwards")).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_notices_that_it_was_unregistered_or_that_its_raft_has_ended() {
+    let (_machines, nodes) = form(&MemoryNetwork::default(), 3, seed()).await;
+    let failure = |at: usize| tokio::time::timeout(SESSION, nodes[at].cluster.failure());
+    nodes[0].cluster.propose(Command::UnregisterBroker { id: NodeId::new(3) }).await.unwrap();
+    assert!(matches!(failure(2).await, Ok(ClusterError::Unregistered { .. })));
+    assert!(failure(1).await.is_err());
+    nodes[1].cluster.group().raft.shutdown().await.unwrap();
+    assert!(matches!(failure(1).await, Ok(ClusterError::Raft { .. })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failover_does_not_wait_for_thousands_of_proposals_of_clients() {
+    let (_machines, nodes) = form(&MemoryNetwork::default(), 3, seed()).await;
+    let cluster = &nodes[wait_for_controller(&nodes).await].cluster;
+    for group in 0..5_000 {
+        let (cluster, set) = (cluster.clone(), [("key".to_owned(), Some("value".to_owned()))].into());
+        tokio::spawn(async move {
+            cluster.propose(Command::SetGroupConfig { group: group.to_string(), set, replace: false }).await
+        });
+    }
+    let cluster = cluster.clone();
+    let fencing = tokio::spawn(async move {
+        cluster.propose(Command::FenceBrokers { brokers: Vec::new() }).await.unwrap();
+        cluster.image().group_configs().count()
+    });
+    assert!(fencing.await.unwrap() < 1_000);
 }

@@ -158,11 +158,18 @@ impl NodeRequests {
         if quorum.is_lost(from.node) && !matches!(request, NodeRequest::Heartbeat(_)) {
             return encode::<()>(Err(RequestError::invalid("the cluster was recovered without this node")));
         }
+        let report = |error: &RequestError| {
+            if matches!(error, RequestError::Invalid { .. }) {
+                quorum.report_fault(from.node, error);
+            }
+        };
         match request {
             NodeRequest::Status => encode(Ok(quorum.status())),
-            NodeRequest::Append(request) => encode(quorum.append(from.node, request).await),
-            NodeRequest::Vote(request) => encode(quorum.vote(from.node, request).await),
-            NodeRequest::Snapshot(part) => encode(self.install(&quorum, from.node, part, &data).await),
+            NodeRequest::Append(request) => encode(quorum.append(from.node, request).await.inspect_err(report)),
+            NodeRequest::Vote(request) => encode(quorum.vote(from.node, request).await.inspect_err(report)),
+            NodeRequest::Snapshot(part) => {
+                encode(self.install(&quorum, from.node, part, &data).await.inspect_err(report))
+            }
             NodeRequest::PreVote(candidate) => encode(Ok(quorum.consent(&candidate))),
             NodeRequest::Propose(commands) => encode(Ok(quorum.take_proposals(commands).await)),
             NodeRequest::Heartbeat(heartbeat) => encode(Ok(quorum.take_heartbeat(from.node, heartbeat))),
@@ -250,6 +257,11 @@ impl Quorum {
     ) -> Result<AppendEntriesResponse<u64>, RequestError> {
         check_append(from, &request)?;
         self.check_term(&request.vote)?;
+        let applied = self.group.raft.metrics().borrow().last_applied;
+        let mut ids = request.entries.iter().map(|entry| entry.log_id).chain(request.leader_commit);
+        if let Some(id) = ids.find(|id| applied.is_some_and(|applied| *id > applied && id.index <= applied.index)) {
+            return Err(RequestError::invalid(format!("entry {id} would replace a committed one")));
+        }
         let response = self.group.raft.append_entries(request).await.map_err(stopped)?;
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
             self.contact.accept();

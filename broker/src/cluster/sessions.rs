@@ -49,14 +49,14 @@ impl Sessions {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins the sessions of a new controller, which has to probe these nodes.
+    /// Begins the sessions of a new controller.
     ///
     /// The session of the former controller began with its last answer, so the election does not prolong it. If that was more than half a `timeout`
     /// ago, this node may have been the silent one, and the session begins now.
-    pub(super) fn begin(&self, suspects: impl IntoIterator<Item = NodeId>, timeout: Duration) {
-        let (mut state, suspects) = (self.state(), suspects.into_iter().collect());
+    pub(super) fn begin(&self, timeout: Duration) {
+        let mut state = self.state();
         let predecessor = state.predecessor.filter(|(_, at)| at.elapsed() < timeout / 2);
-        *state = State { since: Instant::now(), heard: BTreeMap::new(), predecessor, suspects };
+        *state = State { since: Instant::now(), heard: BTreeMap::new(), predecessor, suspects: BTreeSet::new() };
     }
 
     /// Records an answer of the controller.
@@ -138,7 +138,7 @@ mod tests {
     async fn a_controller_without_a_majority_is_noticed_after_a_while() {
         let sessions = Sessions::new();
         let voters = [1, 2, 3].map(NodeId::new);
-        sessions.begin([], Duration::ZERO);
+        sessions.begin(Duration::ZERO);
         assert!(sessions.has_majority(voters[0], &voters), "the others need time to find the new controller");
         tokio::time::sleep(SILENCE).await;
         assert!(!sessions.has_majority(voters[0], &voters));

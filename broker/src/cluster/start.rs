@@ -19,9 +19,9 @@ use super::requests::NodeRequests;
 use super::runtime::with_random;
 use super::snapshot::SnapshotFile;
 use super::types::{Entry, LogId, Member, Proposal, Raft, Vote};
-use crate::peer::{Introduction, NoDial, Peers};
+use crate::peer::{Introduction, NoDial, PeerError, Peers};
 use millrace_metadata::{BrokerEpoch, BrokerRegistration, Command, MetadataVersion, Response};
-use millrace_model::{NodeId, Offload, Random};
+use millrace_model::{Clock, NodeId, Offload, Random};
 use millrace_storage::io::Disk;
 use openraft::{CommittedLeaderId, Config, EntryPayload, Membership, SnapshotPolicy};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -88,6 +88,8 @@ pub struct OtherNodes {
     pub only_controller: bool,
     /// The newest metadata version that this node accepts.
     pub max_version: MetadataVersion,
+    /// The wall clock, which the controller compares with its own.
+    pub clock: Arc<dyn Clock>,
     /// Shows what the start waits for.
     pub progress: StartProgress,
 }
@@ -152,7 +154,7 @@ impl Cluster {
         let file = SnapshotFile::new(Arc::clone(&seams.disk), &options.dir);
         let snapshot = file.read()?;
         let opened = open_journal(&options, &seams, node, snapshot.is_some().then(|| file.path())).await?;
-        let Opened { journal, state, is_founder } = opened;
+        let Opened { journal, mut state, is_founder } = opened;
         if state.node != node {
             let (path, found) = (options.dir.clone(), state.node);
             return Err(ClusterError::OtherNode { path, found, asked: options.node_id });
@@ -162,12 +164,19 @@ impl Cluster {
         {
             return Err(ClusterError::NoOtherNodes { path: options.dir, cluster });
         }
+        if let Some(vote) =
+            state.vote.as_mut().filter(|vote| options.others.is_some() && vote.leader_id().voted_for() == Some(node))
+        {
+            // openraft would continue as the leader of this term. If the journal is an old copy, new entries would get the ids of committed ones.
+            vote.committed = false;
+        }
         let (committed, last) = (state.vote.is_some_and(|vote| vote.is_committed()), state.last());
         let cluster = state.cluster.clone().or_else(|| options.cluster_id.clone()).unwrap_or_default();
         let closing = Arc::new(AtomicBool::new(false));
         let log = LogStore::new(journal, state, Arc::clone(&seams.offload), Arc::clone(&closing));
         let machine = Machine::restore(snapshot, file, Arc::clone(&seams.offload), Arc::clone(&closing));
         let (published, newest_snapshot) = (machine.published(), machine.newest_snapshot());
+        let stored_index = last.map_or(0, |last| last.index).max(published.current.load().index());
         let network = Network(options.others.as_ref().map(|others| {
             others.peers.join(&cluster);
             NodeClient { peers: others.peers.separate(), published: Arc::clone(&published) }
@@ -188,6 +197,8 @@ impl Cluster {
             newest_snapshot,
             peers: options.others.as_ref().map_or_else(|| no_peers(options.node_id), |others| others.peers.clone()),
             broker: OnceLock::new(),
+            stored_index,
+            admission: tokio::sync::Semaphore::new(QUEUE / 4),
             tasks: Tasks::start(&group, quorum.as_ref(), options.others.as_ref(), waiting),
             group,
             quorum,
@@ -202,6 +213,7 @@ impl Cluster {
         tokio::select! {
             biased;
             error = handle.refused_version() => return Err(error),
+            error = handle.other_cluster(options.dir.clone()) => return Err(error),
             settled = handle.settle(options, is_founder) => settled?,
         }
         Ok(handle)
@@ -263,6 +275,26 @@ impl ClusterHandle {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(ClusterError::Raft { reason: "it stopped while it replayed its entries".to_owned() }),
             Err(_) => Err(ClusterError::Raft { reason: format!("entry {target} was not committed in time") }),
+        }
+    }
+
+    /// Returns when most of the seeds belong to another cluster than the metadata in `dir`.
+    async fn other_cluster(&self, dir: PathBuf) -> ClusterError {
+        const INTERVAL: Duration = Duration::from_secs(1);
+        let Some(quorum) = self.quorum() else { return std::future::pending().await };
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let mut foreign = 0;
+            for seed in &quorum.seeds {
+                if let Err(PeerError::OtherCluster { ours, theirs, .. }) =
+                    quorum.client.peers.connect_now(seed, INTERVAL).await
+                {
+                    foreign += 1;
+                    if foreign > quorum.seeds.len() / 2 {
+                        return ClusterError::ForeignDirectory { path: dir, ours, theirs };
+                    }
+                }
+            }
         }
     }
 

@@ -67,6 +67,7 @@ pub(super) async fn join(
         balance_interval: options.settings.leader_balance_interval,
         only_controller: !options.roles().broker,
         max_version: table.max_metadata_version,
+        clock: Arc::clone(&seams.clock),
         progress: seams.progress.clone(),
     };
     let cluster_options = ClusterOptions {

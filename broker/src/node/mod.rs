@@ -32,12 +32,15 @@ use crate::partition::{self, CleanerOptions, Intervals, Partitions};
 use crate::plugins::{self, Plugins};
 use crate::processor::{self, Positions, Processor};
 use crate::replication;
+use crate::replication::report_lost_records;
 use crate::server::api::{Context, KafkaApi};
 use crate::server::context::Parts;
 use crate::server::net::Listener;
 use crate::server::{self, Limits, NodeApi};
+use futures::future::join_all;
 use metadata::AppliedMetadata;
 use millrace_metadata::Command;
+use millrace_metadata::Image;
 use millrace_model::Offload;
 use millrace_model::validate::Rules;
 use millrace_plugin_host::{Runtime, RuntimeOptions};
@@ -129,12 +132,27 @@ impl Node {
         let cluster = joining::join(&mut data_dir, options, &seams, listeners.advertised, requests).await?;
         adopt::put_in_order(&mut data_dir, &cluster.image())?;
         let data_dir = Arc::new(data_dir);
+        let is_outdated = cluster.has_outdated_disk();
+        if is_outdated {
+            tracing::error!("the data directory is an old copy; its replicas must catch up before they can lead");
+        }
+        // Before the logs are opened, because that creates their directories.
+        report_lost_records(&cluster, |topic, at| {
+            is_outdated || seams.disk.stat(&data_dir.partition_path(topic, at.partition)).is_err()
+        })
+        .await?;
 
         seams.progress.set("opening the logs of its partitions");
         let metrics = Arc::new(Metrics::new());
         let plugins = open_plugins(options, &seams, &cluster, &metrics).await?;
         let counts = Arc::new(counters::Appends::new(&metrics));
         let partitions = open_partitions(&data_dir, options, &seams, &cluster, &plugins, counts).await?;
+        report_lost_records(&cluster, |topic, at| {
+            partitions
+                .replica(at)
+                .is_some_and(|it| Some(it.reader().end_offset()) < data_dir.reached(topic, at.partition))
+        })
+        .await?;
         // The recovery points now show which logs were opened. A log that could not be opened, for example because the
         // disk is full, is checked at the next start. If it is from before Kafka 0.11, it is converted then.
         if !data_dir.same_boot() && !partitions.all().is_empty() {
@@ -187,6 +205,10 @@ impl Node {
                 server::serve(listener, service, serving, stopped).await;
             }
         });
+        if options.cluster.is_some() {
+            seams.progress.set("starting the plugins of its topics");
+            warm(&plugins, &cluster.image()).await;
+        }
         let plugins = Arc::new(SharedPlugins {
             plugins,
             cluster: cluster.clone(),
@@ -291,6 +313,7 @@ fn background_tasks(
     let (cleaner, cleaner_follows) = watch::channel(cleaner_options(&options.settings));
     let intervals = Intervals {
         retention_check: options.settings.retention_check_interval,
+        high_watermarks: options.settings.high_watermark_checkpoint_interval,
         checkpoint: options.settings.recovery_checkpoint_interval,
     };
     let metadata = {
@@ -368,17 +391,27 @@ async fn open_partitions(
     Ok(partitions)
 }
 
+/// Waits until the plugins of this node's replicas are fetched, compiled and started, so that producers do not wait for that when it leads. One
+/// that fails or takes long does not keep the node from leading other topics.
+async fn warm(plugins: &Plugins, image: &Image) {
+    const LIMIT: Duration = Duration::from_secs(10);
+    let topics = image.topics().filter(|topic| !topic.attachments.is_empty());
+    drop(tokio::time::timeout(LIMIT, join_all(topics.map(|topic| plugins.ready(topic.id)))).await);
+}
+
 fn cleaner_options(settings: &BrokerSettings) -> CleanerOptions {
     CleanerOptions {
         enabled: settings.cleaner_enabled,
         backoff: settings.cleaner_backoff,
         bytes_per_second: settings.cleaner_bytes_per_second,
         rounds: CleanOptions {
-            table_bytes: settings.cleaner_table_bytes,
+            // Clients can set these sizes, and an allocation that fails ends the process. The first limit is also Kafka's.
+            table_bytes: settings.cleaner_table_bytes.min(2 << 30),
             table_load: f64::from(settings.cleaner_table_load) / 1000.0,
-            io_bytes: usize::try_from(settings.cleaner_io_bytes).unwrap_or(usize::MAX),
+            io_bytes: usize::try_from(settings.cleaner_io_bytes).unwrap_or(usize::MAX).min(64 << 20),
             // Every batch that was accepted must be cleanable.
             decompressed_limit: Rules::default().decompressed_limit,
+            ..CleanOptions::default()
         },
     }
 }

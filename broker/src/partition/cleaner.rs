@@ -145,7 +145,9 @@ impl Partition {
         let _turn = self.cleaning.turn.lock().await;
         self.flush_to(self.log_end()).await?;
         let now = self.options.clock.now();
-        let mut round = self.lock().log()?.clean(options.rounds, cleanable, now);
+        // A replica that is not in sync may have a record, but not the tombstone or the marker that follows it. It could never copy that.
+        let retains_expired = self.assignment().is_under_replicated();
+        let mut round = self.lock().log()?.clean(CleanOptions { retains_expired, ..options.rounds }, cleanable, now);
         loop {
             if self.cleaning.is_stopped() {
                 self.options.offload.call(move || round.discard()).await;

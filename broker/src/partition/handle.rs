@@ -143,6 +143,11 @@ impl PartitionHandle {
         Ok(self.0.lock().log()?.producers().collect())
     }
 
+    /// Returns the coordinator epoch of a producer's last marker, or −1 if there is none.
+    pub fn coordinator_epoch(&self, producer: ProducerId) -> i32 {
+        self.0.lock().log().map_or(-1, |log| log.coordinator_epoch(producer))
+    }
+
     /// Syncs all records of the log.
     ///
     /// # Errors
@@ -305,8 +310,7 @@ impl Partition {
         log.set_config(rules.settings.log_config());
         let is_other_leadership = !assignment.has_same_leadership(&self.assignment());
         let is_other_generation = self.rules().generation.number != rules.generation.number;
-        self.state.set_rules(Arc::clone(rules));
-        self.state.assign(assignment, log);
+        self.state.assign(Arc::clone(rules), assignment, log);
         if is_other_leadership {
             // Before the log can change, because the high watermark of another leadership says nothing about these appends.
             self.commits.abandon();

@@ -4,6 +4,7 @@
 
 use super::handle::{Partition, PartitionHandle};
 use super::registry::Partitions;
+use millrace_model::Offset;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,8 @@ pub struct Intervals {
     pub retention_check: Duration,
     /// `log.flush.offset.checkpoint.interval.ms`.
     pub checkpoint: Duration,
+    /// `replica.high.watermark.checkpoint.interval.ms`.
+    pub high_watermarks: Duration,
 }
 
 impl Partitions {
@@ -28,11 +31,13 @@ impl Partitions {
         // The first checkpoints are written soon. If the disk is full later, the new ones need their place.
         let mut since_checkpoint = intervals.checkpoint;
         let mut since_closing = Duration::ZERO;
+        let (mut since_watermarks, mut watermarks) = (Duration::ZERO, Vec::new());
         loop {
             tokio::time::sleep(TICK).await;
             since_retention += TICK;
             since_checkpoint += TICK;
             since_closing += TICK;
+            since_watermarks += TICK;
             let retention_due = since_retention >= intervals.retention_check;
             for partition in self.all() {
                 if retention_due {
@@ -51,6 +56,24 @@ impl Partitions {
             if since_checkpoint >= intervals.checkpoint {
                 since_checkpoint = Duration::ZERO;
                 self.checkpoint().await;
+            }
+            if since_watermarks >= intervals.high_watermarks {
+                since_watermarks = Duration::ZERO;
+                self.keep_high_watermarks(&mut watermarks).await;
+            }
+        }
+    }
+
+    /// Writes the high watermarks if those of replicated partitions differ from `written`. After a restart, a leader without enough followers
+    /// shows only the records below them.
+    async fn keep_high_watermarks(&self, written: &mut Vec<Offset>) {
+        let replicated = self.all().into_iter().filter(|partition| !partition.inner().assignment().others.is_empty());
+        let current: Vec<_> = replicated.map(|partition| partition.high_watermark()).collect();
+        if current != *written {
+            let (partitions, writer) = (self.clone(), self.options().data_dir.checkpoint_writer());
+            // A failure is logged with that of the other checkpoints.
+            if let Some(Ok(())) = self.options().offload.call(move || partitions.write_high_watermarks(&writer)).await {
+                *written = current;
             }
         }
     }

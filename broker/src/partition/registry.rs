@@ -332,8 +332,12 @@ impl Partitions {
     pub fn write_checkpoints(&self, writer: &CheckpointWriter) -> Result<(), StorageError> {
         self.write_recovery_points(writer)?;
         self.write_starts(writer)?;
-        writer.write(Checkpoint::HighWatermark, || self.each(|partition| Some(partition.high_watermark())))?;
+        self.write_high_watermarks(writer)?;
         self.write_cleaned(writer)
+    }
+
+    pub(super) fn write_high_watermarks(&self, writer: &CheckpointWriter) -> Result<(), StorageError> {
+        writer.write(Checkpoint::HighWatermark, || self.each(|partition| Some(partition.high_watermark())))
     }
 
     fn write_recovery_points(&self, writer: &CheckpointWriter) -> Result<(), StorageError> {
@@ -378,8 +382,8 @@ impl Registry {
     /// them, the defaults apply, so that the topic remains available.
     fn rules(&self, topic: &Topic, image: &Image) -> TopicRules {
         let mut settings = TopicSettings::resolve(&topic.config, &self.keys.load()).unwrap_or_else(|error| {
-            tracing::error!(topic = %topic.name, %error, "the topic's configs are not valid; the broker's defaults apply");
-            self.options.defaults.clone()
+            tracing::error!(topic = %topic.name, %error, "the topic's configs are not valid; the broker's defaults apply, and no record is deleted");
+            TopicSettings { delete: false, compact: false, ..self.options.defaults.clone() }
         });
         // The controller elects eligible leader replicas on the assumption that no record was committed with fewer in-sync replicas than this. So
         // the configs of this broker must not lower the value.

@@ -149,10 +149,8 @@ impl PartitionHandle {
         let (end, committed) = (partition.log_end(), self.high_watermark());
         let progress = partition.leadership.with(|leadership, now| leadership.fetched(fetch, end, committed, now));
         let progress = progress.unwrap_or_default();
-        if progress.moved
-            && let Ok(log) = partition.lock().log()
-        {
-            partition.advance(partition.log_end(), |committed| log.first_unstable(committed));
+        if progress.moved {
+            partition.advance(&partition.tail());
         }
         if progress.has_deleted {
             partition.waiters.wake();
@@ -176,10 +174,8 @@ impl PartitionHandle {
     pub fn in_sync_change(&self, lag: Duration, image: &Image) -> Option<AlterPartition> {
         let partition = self.inner();
         // A follower that joins must have all committed records, so the high watermark must not advance meanwhile.
-        let mut writer = partition.lock();
-        if let Ok(log) = writer.log() {
-            partition.advance(partition.log_end(), |committed| log.first_unstable(committed));
-        }
+        let tail = partition.tail();
+        partition.advance(&tail);
         let (assignment, end, committed) = (partition.assignment(), partition.log_end(), self.high_watermark());
         let is_running = |process: BrokerEpoch| {
             image.broker(process.id).is_some_and(|broker| broker.broker_epoch() == process && !broker.fenced)
@@ -271,6 +267,14 @@ impl PartitionHandle {
             let reason = format!("its epoch {newest} is newer than that of the leader, {}", leader.leader_epoch);
             return Err(ReplicaError::Invalid { reason });
         }
+        // The checksum does not cover the base offset. Only the cleaner leaves gaps, and only between committed records.
+        let ends = std::iter::once(self.inner().log_end()).chain(batches.iter().map(|it| it.header().next_offset()));
+        let mut bases = batches.iter().map(|batch| batch.header().base_offset).zip(ends);
+        if let Some((base, end)) = bases.find(|(base, end)| *base > leader.high_watermark.max(*end))
+            && !self.settings().compact
+        {
+            return Err(ReplicaError::Invalid { reason: format!("it begins at offset {base} instead of {end}") });
+        }
         let mut rolled = false;
         self.as_follower(leader.leader_epoch, |log| {
             rolled = log.append_replicated(&batches)?;
@@ -298,7 +302,8 @@ impl PartitionHandle {
         (epoch, end): (LeaderEpoch, Offset),
     ) -> Result<(), ReplicaError> {
         let (before, committed) = (self.inner().log_end(), self.high_watermark());
-        self.shorten(partitions, leader, move |log| log.diverges_at(epoch, end), Log::truncate_to).await?;
+        let cut = |log: &mut Log, to| if to < log.start_offset() { log.restart_at(to) } else { log.truncate_to(to) };
+        self.shorten(partitions, leader, move |log| log.diverges_at(epoch, end), cut).await?;
         let (after, partition) = (self.inner().log_end(), &self.inner().name);
         if after < committed {
             tracing::error!(
@@ -345,10 +350,16 @@ impl PartitionHandle {
         self.inner().prepare_truncation(end);
         self.inner().cleaning.prepare_truncation(end);
         partitions.keep_recovery_points().await?;
-        let partition = self.clone();
+        let (partition, partitions) = (self.clone(), partitions.clone());
         let job = move || {
             let _files = files;
-            partition.as_follower(leader, |log| change(log, end).map(|()| Offset::ZERO))
+            let start = partition.log_start();
+            partition.as_follower(leader, |log| change(log, end).map(|()| Offset::ZERO))?;
+            if end < start {
+                // After a restart, the old log start offset would hide the records that are copied next.
+                partitions.write_starts(&partitions.options().data_dir.checkpoint_writer())?;
+            }
+            Ok(())
         };
         self.inner().options.offload.call(job).await.unwrap_or(Err(gone))
     }
@@ -376,7 +387,7 @@ impl PartitionHandle {
         })?;
         let end = log.end_offset();
         let current = self.high_watermark().min(end);
-        partition.commit(current.max(committed.min(end)), |upto| log.first_unstable(upto));
+        partition.commit(current.max(committed.min(end)), &partition.update_tail(log));
         Ok(())
     }
 }

@@ -1,4 +1,5 @@
-//! The state of a partition besides its log. Reading it takes no lock; it changes under the log's lock.
+//! The state of a partition besides its log. Reading it takes no lock; it changes under the log's lock. Only the high watermark and the
+//! last stable offset have a lock of their own, so that the fetch of a follower never waits for an append.
 
 use super::Options;
 use super::commits::Commits;
@@ -6,19 +7,18 @@ use super::error::{AppendError, RefusalReason};
 use super::gate::{Gate, Guard};
 use super::heavy::HeavyWork;
 use super::leadership::CurrentLeadership;
-use super::log_limiter::LogLimiter;
 use super::options::Incident;
 use super::stage::{BatchStage, Generation};
 use super::waiters::Waiters;
 use crate::config::kafka_keys::TopicSettings;
 use arc_swap::ArcSwap;
 use millrace_metadata::Assignment;
-use millrace_model::{LeaderEpoch, Offset, Timestamp, TopicPartition};
+use millrace_model::{LeaderEpoch, LogLimiter, Offset, Timestamp, TopicPartition};
 use millrace_storage::{Log, LogReader};
 use std::fmt;
 use std::ops::Deref;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The sender of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,6 +103,8 @@ pub(super) struct PartitionState {
     pub(super) gate: Gate,
     reader: LogReader,
     assignment: ArcSwap<Assignment>,
+    /// Locked after the log, and before `leadership`.
+    tail: Mutex<LogTail>,
     high_watermark: AtomicI64,
     /// The last stable offset. It may be above the high watermark while that is being updated.
     last_stable: AtomicI64,
@@ -112,6 +114,14 @@ pub(super) struct PartitionState {
     disk_failures: LogLimiter,
     grown: LogLimiter,
     refused: LogLimiter,
+}
+
+/// A copy of what the high watermark and the last stable offset need from the log.
+#[derive(Debug)]
+pub(super) struct LogTail {
+    end: Offset,
+    /// See [`Log::undecided`].
+    undecided: Vec<(Offset, Option<Offset>)>,
 }
 
 /// The parameters for opening a partition.
@@ -151,6 +161,7 @@ impl PartitionState {
             gate,
             reader,
             assignment: ArcSwap::from_pointee(start.assignment.clone()),
+            tail: Mutex::new(LogTail { end, undecided: log.undecided(committed).collect() }),
             high_watermark: AtomicI64::new(committed.get()),
             last_stable: AtomicI64::new(stable.get()),
             flushed: AtomicI64::new(log.recovery_point().get()),
@@ -176,11 +187,6 @@ impl PartitionState {
         self.rules.load()
     }
 
-    /// Replaces the rules. The caller holds the log's lock, so that all rules of a batch are from the same version.
-    pub(super) fn set_rules(&self, rules: Arc<TopicRules>) {
-        self.rules.store(rules);
-    }
-
     pub(super) fn settings(&self) -> CurrentSettings {
         CurrentSettings(self.rules())
     }
@@ -190,8 +196,10 @@ impl PartitionState {
         self.assignment.load()
     }
 
-    /// Applies an assignment. The caller holds the log's lock.
-    pub(super) fn assign(&self, assignment: Assignment, log: &mut Log) {
+    /// Applies the rules and the assignment of one image. No batch and no commit sees only one of them.
+    pub(super) fn assign(&self, rules: Arc<TopicRules>, assignment: Assignment, log: &mut Log) {
+        let tail = self.update_tail(log);
+        self.rules.store(rules);
         let begins = assignment.is_leader() && !assignment.has_same_leadership(&self.assignment());
         self.leadership.assign(&assignment, self.log_end());
         if begins {
@@ -202,7 +210,7 @@ impl PartitionState {
         self.assignment.store(Arc::new(assignment));
         if is_leader {
             // The in-sync set may have become smaller.
-            self.advance(self.log_end(), |committed| log.first_unstable(committed));
+            self.advance(&tail);
         }
     }
 
@@ -231,26 +239,40 @@ impl PartitionState {
         self.flushed.fetch_min(end.get(), Ordering::AcqRel);
     }
 
-    /// Wakes followers after an append, and advances the high watermark if the in-sync set permits it. See [`Self::advance`].
-    pub(super) fn appended(&self, end: Offset, first_unstable: impl FnOnce(Offset) -> Option<Offset>) {
-        self.advance(end, first_unstable);
+    /// Wakes followers after an append, and advances the high watermark if the in-sync set permits it.
+    pub(super) fn appended(&self, log: &mut Log) {
+        self.advance(&self.update_tail(log));
         self.replica_waiters.wake();
     }
 
-    /// Advances the high watermark and the last stable offset after an append or a follower's fetch, and completes
-    /// waiting appends and fetches. The caller holds the log's lock. `first_unstable` returns the first offset of an
-    /// open transaction below the high watermark.
-    pub(super) fn advance(&self, end: Offset, first_unstable: impl FnOnce(Offset) -> Option<Offset>) {
+    /// Locks the tail. Until the guard is dropped, only the caller changes the high watermark and the last stable offset.
+    pub(super) fn tail(&self) -> MutexGuard<'_, LogTail> {
+        self.tail.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Locks the tail after a change of the log.
+    pub(super) fn update_tail(&self, log: &mut Log) -> MutexGuard<'_, LogTail> {
+        let mut tail = self.tail();
+        tail.end = log.end_offset();
+        tail.undecided.clear();
+        tail.undecided.extend(log.undecided(self.high_watermark()));
+        tail
+    }
+
+    /// Advances the high watermark and the last stable offset after an append or a follower's fetch, and completes waiting appends and fetches.
+    pub(super) fn advance(&self, tail: &LogTail) {
         let min_insync = self.settings().min_insync_replicas;
-        let next = next_high_watermark(&self.assignment(), &self.leadership, self.high_watermark(), end, min_insync);
-        self.commit(next, first_unstable);
+        let next =
+            next_high_watermark(&self.assignment(), &self.leadership, self.high_watermark(), tail.end, min_insync);
+        self.commit(next, tail);
     }
 
     /// Sets the high watermark.
-    pub(super) fn commit(&self, upto: Offset, first_unstable: impl FnOnce(Offset) -> Option<Offset>) {
+    pub(super) fn commit(&self, upto: Offset, tail: &LogTail) {
+        let unstable = tail.undecided.iter().find(|(_, marker)| marker.is_none_or(|marker| marker >= upto));
         // With the new high watermark and the old stable offset, a reader sees too few records, but never too many.
         let before = self.high_watermark.swap(upto.get(), Ordering::SeqCst);
-        self.last_stable.store(first_unstable(upto).unwrap_or(upto).get(), Ordering::SeqCst);
+        self.last_stable.store(unstable.map_or(upto, |(first, _)| *first).get(), Ordering::SeqCst);
         if before != upto.get() {
             self.commits.advance(upto);
             self.waiters.wake();

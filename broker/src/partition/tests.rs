@@ -529,7 +529,7 @@ async fn flush_messages_holds_the_ack_until_the_disk_has_it() {
 async fn flush_ms_brings_records_to_the_disk_in_time() {
     let bench = Bench::new(None, &[("flush.ms", "1")]).await;
     let partition = bench.partition();
-    let once_a_day = Intervals { retention_check: DAY, checkpoint: DAY };
+    let once_a_day = Intervals { retention_check: DAY, checkpoint: DAY, high_watermarks: DAY };
     tokio::spawn(bench.partitions.clone().keep_house(once_a_day));
     for end in [2, 4] {
         bench.append("a").await;

@@ -4,6 +4,7 @@ use super::error::AppendError;
 use super::stage::RecordRejection;
 use super::state::TopicRules;
 use crate::config::kafka_keys::{CompressionType, TimestampType, TopicSettings};
+use crate::peer::LARGEST_RESPONSE;
 use millrace_model::builder::BuildError;
 use millrace_model::codec::{CodecError, Compression};
 use millrace_model::validate::{self, Fault, Invalid, RecordFault, Rules};
@@ -120,15 +121,17 @@ fn fits(batch: &Batch, limit: usize) -> Result<(), AppendError> {
     if size > limit { Err(AppendError::TooLarge { size, limit }) } else { Ok(()) }
 }
 
-/// Returns `max.message.bytes`.
+/// Returns `max.message.bytes`, but not more than followers can fetch.
 pub(super) fn max_message_bytes(settings: &TopicSettings) -> usize {
-    usize::try_from(settings.max_message_bytes).unwrap_or(usize::MAX)
+    usize::try_from(settings.max_message_bytes).unwrap_or(usize::MAX).min(LARGEST_RESPONSE / 2)
 }
 
 fn record_rules(settings: &TopicSettings, batch: &Batch, limit: usize) -> Rules {
     Rules {
         // If the compressed records exceed the limit already, nothing needs to be decompressed.
         decompressed_limit: if batch.bytes().len() > limit { 0 } else { limit },
+        // Otherwise a few bytes could claim 2³¹ offsets, and each such batch would begin a segment.
+        open_compressed: usize::try_from(batch.header().records_count).is_ok_and(|count| count > batch.bytes().len()),
         timestamp_type: match settings.timestamp_type {
             TimestampType::CreateTime => validate::TimestampType::CreateTime,
             TimestampType::LogAppendTime => validate::TimestampType::LogAppendTime,
@@ -136,7 +139,6 @@ fn record_rules(settings: &TopicSettings, batch: &Batch, limit: usize) -> Rules 
         before_max_ms: settings.timestamp_before_max_ms,
         after_max_ms: settings.timestamp_after_max_ms,
         keys_required: settings.compact,
-        ..Rules::default()
     }
 }
 

@@ -314,7 +314,7 @@ impl Writer {
         // A failed append leaves the log unchanged.
         let appended = log.append(&batches, leader_epoch).ok()?;
         let end = appended.last_offset.next();
-        partition.appended(end, |committed| log.first_unstable(committed));
+        partition.appended(log);
         candidates.iter().for_each(|candidate| partition.gate.appended(candidate.header().producer_id));
         partition.options.counts.appended(batches.len() as u64, batches.iter().map(records).sum(), appended.bytes);
         let flush_upto = must_flush(partition, &rules.settings, end).then_some(end);
@@ -386,9 +386,9 @@ impl Writer {
             Origin::Client => log.begin_generation(generation, plugins, candidate.leader_epoch).inspect_err(failed)?,
             Origin::Coordinator => None,
         };
-        if let Some(note) = note {
+        if note.is_some() {
             tracing::info!(partition = %partition.name, generation, %plugins, "another generation of plugins");
-            partition.appended(note.last_offset.next(), |committed| log.first_unstable(committed));
+            partition.appended(log);
         }
         let appended = log.append(std::slice::from_ref(batch), candidate.leader_epoch).inspect_err(failed)?;
         let header = batch.header();
@@ -405,7 +405,7 @@ impl Writer {
             partition.report(Incident::Grown, &AppendError::TooLarge { size, limit }, candidate.now);
         }
         let end = appended.last_offset.next();
-        partition.appended(end, |committed| log.first_unstable(committed));
+        partition.appended(log);
         Ok(Written {
             appended: Appended {
                 base_offset: appended.last_offset.plus(-i64::from(header.last_offset_delta)),

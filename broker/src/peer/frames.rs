@@ -7,7 +7,7 @@ use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// The largest response that is accepted.
-const LARGEST: usize = 128 << 20;
+pub const LARGEST_RESPONSE: usize = 1 << 30;
 /// The most bytes that are reserved before they arrive.
 const STEP: usize = 1 << 20;
 
@@ -24,7 +24,7 @@ impl Frames {
             let mut missing = SIZE_LEN;
             if let Some(size) = self.input.first_chunk() {
                 let size = i32::from_be_bytes(*size);
-                let length = usize::try_from(size).ok().filter(|length| *length <= LARGEST);
+                let length = usize::try_from(size).ok().filter(|length| *length <= LARGEST_RESPONSE);
                 let end = SIZE_LEN + length.ok_or(PeerError::Size { size })?;
                 if self.input.len() >= end {
                     return Ok(self.input.split_to(end).freeze().slice(SIZE_LEN..));

@@ -24,6 +24,7 @@ mod tests;
 pub use client::{Peer, Sent};
 pub use dial::{Dial, NoDial, PeerStream, TcpDial};
 pub use error::PeerError;
+pub use frames::LARGEST_RESPONSE;
 pub use introduction::{Introduction, Welcome};
 pub use pool::Peers;
 pub use shared::SharedConnection;

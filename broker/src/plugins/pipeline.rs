@@ -13,13 +13,13 @@
 use super::refusals::{Effect, KEPT, Refusal};
 use super::{Halt, PluginsInner};
 use crate::metrics::{Metrics, PluginMetrics};
-use crate::partition::{LogLimiter, RecordRejection, StageContext, StageOutcome};
+use crate::partition::{RecordRejection, StageContext, StageOutcome};
 use bytes::Bytes;
 use millrace_metadata::{Attachment, FaultPolicy, Stage};
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::builder::Section;
 use millrace_model::codec::{CodecError, Compression};
-use millrace_model::{Batch, rewrite};
+use millrace_model::{Batch, LogLimiter, rewrite};
 use millrace_plugin_host::{Applied, Attachment as Attached, CancelToken, Fault, OnRejection, Records, Route, Stores};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -30,6 +30,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const FAILED_PAUSE: Duration = Duration::from_millis(200);
 /// The same if one of the two nodes does not have the newest metadata yet. The first append to a new partition waits for this.
 const METADATA_PAUSE: Duration = Duration::from_millis(20);
+/// The same if the leader sent an invalid batch, which it will probably do again.
+const INVALID_PAUSE: Duration = Duration::from_secs(2);
 /// The timestamp that stands for the log start offset.
 const EARLIEST: i64 = -2;
 
@@ -113,7 +115,7 @@ impl Fetcher {
         let leader = Arc::clone(self.cluster.image().broker(self.leader).ok_or(Ended::NoAddress)?);
         let address = leader.registration.node_address.as_ref().ok_or(Ended::NoAddress)?;
         let mut peer = self.cluster.peers().connect(address).await?;
-        let mut session = Session::default();
+        let (mut session, connected) = (Session::default(), Instant::now());
         // When to determine again from where a partition is fetched.
         let mut due: BTreeMap<_, _> = list.iter().map(|at| (*at, Instant::now())).collect();
         loop {
@@ -125,7 +127,8 @@ impl Fetcher {
                     Some(next) => session.fetch(at, next),
                     None => {
                         session.forget(at);
-                        due.insert(at, now + FAILED_PAUSE);
+                        // The log of a new replica is usually open a moment later.
+                        due.insert(at, now + (now - connected).clamp(METADATA_PAUSE, FAILED_PAUSE));
                     }
                 }
             }
@@ -266,6 +269,13 @@ async fn apply(partitions: &Partitions, handle: &PartitionHandle, asked: &NextFe
         match error {
             ReplicaError::NotFollower { .. } => {
                 tracing::debug!(%topic, %partition, %error, "records of a former leader are dropped")
+            }
+            ReplicaError::Invalid { .. } => {
+                tracing::error!(
+                    %topic, %partition, leader = %asked.leader, %error,
+                    "records of the leader are refused; if this continues, its log is damaged: stop that node, so that another replica leads",
+                );
+                return Next::Pause(INVALID_PAUSE);
             }
             error => tracing::error!(%topic, %partition, %error, "records of the leader were not appended"),
         }

@@ -15,7 +15,10 @@
 mod failed_disk;
 mod fetcher;
 mod in_sync;
+mod lost_records;
 mod session;
+
+pub use lost_records::report_lost_records;
 
 use crate::cluster::ClusterHandle;
 use crate::config::kafka_keys::BrokerSettings;
@@ -65,7 +68,8 @@ type Followed = Arc<BTreeSet<TopicPartition>>;
 pub async fn run(cluster: ClusterHandle, partitions: Partitions, options: ReplicationOptions, metrics: InSyncMetrics) {
     let in_sync = in_sync::keep(cluster.clone(), partitions.clone(), options.lag, metrics);
     let failed_disk = failed_disk::watch(cluster.clone(), partitions.clone());
-    tokio::join!(follow(cluster, partitions, options), in_sync, failed_disk);
+    let log_ends = lost_records::report_log_ends(cluster.clone(), partitions.clone());
+    tokio::join!(follow(cluster, partitions, options), in_sync, failed_disk, log_ends);
 }
 
 /// Keeps one fetcher for each leader of a partition with a replica on this node.

@@ -218,6 +218,10 @@ impl Producers {
         self.1.first_unstable(committed)
     }
 
+    pub(crate) const fn transactions(&self) -> &Transactions {
+        &self.1
+    }
+
     /// Updates the state for a batch that was appended at `base_offset`. `marker` is its transaction marker, if it has one. `now` is
     /// the broker's time.
     pub(crate) fn update(
@@ -308,6 +312,10 @@ impl Producers {
             coordinator_epoch: producer.coordinator_epoch,
             transaction_start: producer.transaction_start,
         })
+    }
+
+    pub(crate) fn coordinator_epoch(&self, id: ProducerId) -> Option<i32> {
+        self.0.get(&id).map(|producer| producer.coordinator_epoch)
     }
 
     /// Encodes a snapshot.

@@ -113,6 +113,10 @@ impl Transactions {
         None
     }
 
+    pub(crate) fn undecided(&self) -> impl Iterator<Item = (Offset, Option<Offset>)> {
+        self.undecided.iter().map(|(first, marker)| (*first, *marker))
+    }
+
     /// Returns the smallest first offset of the open transactions, except the one that begins at `own`.
     pub(crate) fn stable_without(&self, own: Offset) -> Option<Offset> {
         let mut open = self.undecided.iter().filter(|(first, marker)| marker.is_none() && **first != own);

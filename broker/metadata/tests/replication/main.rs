@@ -338,3 +338,31 @@ fn after_a_recovery_every_partition_has_a_leader_and_those_that_lose_records_are
         assert!(partition.leader_epoch.get() > 10_000);
     }
 }
+
+#[test]
+fn after_a_power_loss_of_all_brokers_the_most_complete_log_leads() {
+    let mut cluster = Cluster::new(3, &[&[1, 2, 3]], config("min.insync.replicas", "2"));
+    cluster.run(Command::Upgrade(MetadataVersion::V3));
+    (1..=3).for_each(|id| cluster.register_after_power_loss(id));
+    let report = |cluster: &mut Cluster, id, epoch, offset| {
+        assert_eq!(cluster.state(), (-1, vec![], vec![]));
+        let end = LogEnd { epoch: LeaderEpoch::new(epoch), offset: millrace_model::Offset::new(offset) };
+        let ends = vec![(at(0), cluster.partition(0).leader_epoch, end)];
+        cluster.run(Command::ReportLogEnds { broker: cluster.epoch(id), ends });
+    };
+    report(&mut cluster, 1, 0, 90);
+    report(&mut cluster, 2, 1, 50);
+    let [mut unregistered, mut again, mut unclean] = [(); 3].map(|()| cluster.clone());
+    report(&mut cluster, 3, 1, 40);
+    assert_eq!(cluster.state(), (2, vec![2], vec![]), "the epoch counts before the offset");
+    assert!(cluster.alter_isr(&[1, 2]).unwrap().last_known_elr.is_empty());
+
+    unregistered.run(Command::UnregisterBroker { id: NodeId::new(3) });
+    assert_eq!(unregistered.state().0, 2);
+    assert!(unclean.elect(Some(&[0]), ElectionKind::Unclean)[0].is_ok());
+
+    again.register_after_power_loss(2);
+    report(&mut again, 3, 1, 40);
+    report(&mut again, 2, 1, 30);
+    assert_eq!(again.state().0, 3, "a report from before another power loss does not count");
+}

@@ -262,7 +262,7 @@ pub(super) static BROKER: &[Key] = &[
     key("replica.fetch.min.bytes", Int, Some("1"), Any, High, Ignored, false, ""),
     key("replica.fetch.response.max.bytes", Int, Some("10485760"), AtLeast(0), Medium, Acts, false, "The most bytes in one response to a follower."),
     key("replica.fetch.wait.max.ms", Int, Some("500"), Any, High, Acts, false, "The time that a follower's fetch waits for new records."),
-    key("replica.high.watermark.checkpoint.interval.ms", Long, Some("5000"), Any, High, Ignored, false, "How often the high watermarks are written to their checkpoint."),
+    key("replica.high.watermark.checkpoint.interval.ms", Long, Some("5000"), Any, High, Acts, false, "How often the high watermarks are written to their checkpoint."),
     key("replica.lag.time.max.ms", Long, Some("30000"), Any, High, Acts, false, "The time after which a follower that lacks records leaves the in-sync set."),
     key("replica.selector.class", Str, None, OneOf(&["org.apache.kafka.common.replica.RackAwareReplicaSelector"]), Medium, Acts, false, "If it is set, consumers with a client.rack fetch from an in-sync replica in their rack."),
     key("replica.socket.receive.buffer.bytes", Int, Some("65536"), Any, High, Ignored, false, ""),
@@ -374,5 +374,5 @@ pub(super) static BROKER: &[Key] = &[
     key("transaction.state.log.segment.bytes", Int, Some("104857600"), AtLeast(1), High, Acts, false, "The segment size of the transaction log."),
     key("transaction.two.phase.commit.enable", Bool, Some("false"), Any, Low, Ignored, false, ""),
     key("transactional.id.expiration.ms", Int, Some("604800000"), AtLeast(1), High, Acts, false, "The time after which an unused transactional id is removed."),
-    key("unclean.leader.election.enable", Bool, Some("false"), Any, High, Ignored, true, "Whether a replica that is not in sync may become leader, which can lose records."),
+    key("unclean.leader.election.enable", Bool, Some("false"), Any, High, Acts, true, "Whether a replica that is not in sync may become leader, which can lose records."),
 ];

@@ -1,5 +1,6 @@
 //! Validation of dynamic broker configs.
 
+use super::settings::OVERRIDES;
 use super::{BrokerKeys, KeyError, broker_key};
 use std::collections::BTreeMap;
 
@@ -31,7 +32,14 @@ pub fn check_dynamic(keys: &BTreeMap<String, String>, one_broker: bool) -> Resul
     }
     // The listener is an option of the node, and cannot be changed while it runs.
     refuse(named(&|name| name == "listeners"), "Cannot update these configs dynamically")?;
-    keys.iter().try_for_each(|(name, text)| BrokerKeys::check(name, text).map(drop))
+    keys.iter().try_for_each(|(name, text)| BrokerKeys::check(name, text).map(drop))?;
+    let is_zero = |name: &str| keys.get(name).is_some_and(|text| text.trim().parse() == Ok(0));
+    let has_exceptions = keys.get(OVERRIDES).is_some_and(|text| !text.trim().is_empty());
+    let is_limit = |name: &str| name == "max.connections" || name == "max.connections.per.ip" && !has_exceptions;
+    refuse(
+        named(&|name| is_limit(name) && is_zero(name)),
+        "No client could connect to undo this, if these configs were 0",
+    )
 }
 
 #[cfg(test)]
@@ -56,5 +64,13 @@ mod tests {
             "Invalid value abc for configuration log.retention.ms: Not a number of type LONG"
         );
         assert_eq!(said("no.such", "1", true), "Unknown broker config name: no.such");
+    }
+
+    #[test]
+    fn no_config_locks_out_all_clients() {
+        for name in ["max.connections", "max.connections.per.ip"] {
+            assert!(said(name, "0", false).starts_with("No client could connect"));
+            assert_eq!(said(name, "1", false), "");
+        }
     }
 }

@@ -402,6 +402,8 @@ pub struct BrokerSettings {
     pub leader_balance_interval: Option<Duration>,
     /// `log.retention.check.interval.ms`.
     pub retention_check_interval: Duration,
+    /// `replica.high.watermark.checkpoint.interval.ms`.
+    pub high_watermark_checkpoint_interval: Duration,
     /// `log.flush.offset.checkpoint.interval.ms`.
     pub recovery_checkpoint_interval: Duration,
     /// `replica.lag.time.max.ms`.
@@ -511,6 +513,7 @@ impl BrokerSettings {
                 false => None,
             },
             retention_check_interval: keys.unit("log.retention.check.interval.ms", 1)?,
+            high_watermark_checkpoint_interval: keys.unit("replica.high.watermark.checkpoint.interval.ms", 1)?,
             recovery_checkpoint_interval: keys.unit("log.flush.offset.checkpoint.interval.ms", 1)?,
             replica_lag: keys.unit("replica.lag.time.max.ms", 1)?,
             replica_fetch_wait: keys.unit("replica.fetch.wait.max.ms", 1)?,

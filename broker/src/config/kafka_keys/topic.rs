@@ -95,6 +95,6 @@ pub(super) static TOPIC: &[Key] = &[
         "The largest random reduction of segment.ms, so that segments do not roll at the same time."),
     key("segment.ms", Long, "604800000", AtLeast(1), Acts, &[("log.roll.ms", 1), ("log.roll.hours", HOUR)],
         "The age at which the active segment is closed and a new one begins."),
-    key("unclean.leader.election.enable", Bool, "false", Any, Ignored, &[("unclean.leader.election.enable", 1)],
+    key("unclean.leader.election.enable", Bool, "false", Any, Acts, &[("unclean.leader.election.enable", 1)],
         "Whether a replica that is not in sync may become leader, which can lose records."),
 ];

@@ -462,3 +462,48 @@ async fn a_batch_that_was_verified_before_a_new_epoch_of_the_same_leader_is_sent
     assert!(matches!(refused, Err(AppendError::NotLeader)), "{refused:?}");
     leader.append_with(batch, Origin::Client, verified()).await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_refuses_batches_whose_offset_or_epoch_is_too_large() {
+    let cluster = Cluster::new(2, &[]).await;
+    append(cluster.replica(1), "a").await;
+    // The checksum covers neither the base offset nor the leader epoch.
+    for last_byte in [7, 15] {
+        let mut bytes = cluster.bytes(1).to_vec();
+        bytes[last_byte] = 9;
+        let leader = LeaderState { leader_epoch: LeaderEpoch::new(0), high_watermark: Offset::ZERO };
+        assert!(matches!(
+            cluster.replica(2).append_replicated(bytes.into(), leader),
+            Err(ReplicaError::Invalid { .. })
+        ));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn records_are_committed_while_the_log_is_locked() {
+    let cluster = Cluster::new(2, &[]).await;
+    let leader = cluster.replica(1);
+    let Appended { last_offset, leader_epoch, log_start, .. } = append(leader, "a").await;
+    let _writer = leader.inner().lock();
+    leader.follower_fetched(FollowerFetch {
+        follower: cluster.broker(2),
+        leader_epoch,
+        offset: last_offset.next(),
+        log_start,
+    });
+    assert_eq!([leader.high_watermark(), leader.last_stable_offset()], [last_offset.next(); 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_small_compressed_batch_cannot_claim_billions_of_offsets() {
+    let cluster = Cluster::new(1, &[("compression.type", "gzip")]).await;
+    append(cluster.replica(1), "a").await;
+    let mut bytes = cluster.bytes(1).to_vec();
+    // The last offset delta, the number of records, and the checksum.
+    bytes[23..27].copy_from_slice(&(i32::MAX - 1).to_be_bytes());
+    bytes[57..61].copy_from_slice(&i32::MAX.to_be_bytes());
+    let checksum = crc32c::crc32c(&bytes[21..]);
+    bytes[17..21].copy_from_slice(&checksum.to_be_bytes());
+    let claiming = millrace_model::Batch::split_from(&mut bytes.into()).unwrap();
+    assert!(cluster.replica(1).append(claiming, Origin::Client).await.is_err());
+}

@@ -94,7 +94,7 @@ fn describe(image: &Image, topic: &Topic, page: &[(PartitionId, &Partition)]) ->
             .with_replica_nodes(ids(&partition.replicas))
             .with_isr_nodes(ids(&partition.isr))
             .with_eligible_leader_replicas(Some(ids(&partition.elr)))
-            .with_last_known_elr(Some(Vec::new()))
+            .with_last_known_elr(Some(ids(&Vec::from_iter(partition.last_known_elr.keys().copied()))))
             .with_offline_replicas(ids(&gone))
     });
     DescribeTopicPartitionsResponseTopic::default()

@@ -94,8 +94,7 @@ fn oldest_coordinator_epoch(asked: &Asked) -> i32 {
 /// Returns the coordinator epoch of the producer's last marker in a partition, or −1 if there is none.
 fn last_coordinator_epoch(asked: &Asked, topic: &str, index: PartitionId, producer: ProducerId) -> i32 {
     let partition = asked.context.partitions.topic_named(topic).and_then(|topic| topic.get(index).cloned());
-    let producers = partition.and_then(|partition| partition.producers().ok()).unwrap_or_default();
-    producers.iter().find(|known| known.id == producer).map_or(-1, |known| known.coordinator_epoch)
+    partition.map_or(-1, |partition| partition.coordinator_epoch(producer))
 }
 
 fn code(outcome: MarkerOutcome) -> ErrorCode {

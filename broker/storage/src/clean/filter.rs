@@ -57,6 +57,7 @@ pub(super) struct Filter<'a> {
     pub(super) map: &'a OffsetMap,
     pub(super) producers: &'a LastOfProducers,
     pub(super) now: Timestamp,
+    pub(super) retains_expired: bool,
     pub(super) delete_retention_ms: i64,
     pub(super) decompressed_limit: usize,
 }
@@ -87,7 +88,7 @@ impl Filter<'_> {
             transactions.is_aborted(header)
         };
         let horizon = header.attributes.has_delete_horizon().then_some(header.base_timestamp);
-        let is_over = horizon.is_some_and(|horizon| horizon <= self.now);
+        let is_over = !self.retains_expired && horizon.is_some_and(|horizon| horizon <= self.now);
         let all_go = idle && (!control || is_over);
         let keep = keep || self.is_last_of_producer(header);
 
@@ -95,7 +96,7 @@ impl Filter<'_> {
         let mut tombstones = false;
         for record in Records::new(section, header.records_count) {
             let record = record?;
-            let stays = !all_go && (control || self.stays(header, &record, horizon));
+            let stays = !all_go && (control || self.stays(header, &record, is_over));
             tombstones |= stays && record.value().is_none();
             stay.push(stays);
         }
@@ -112,13 +113,13 @@ impl Filter<'_> {
         Ok((kept, entry))
     }
 
-    fn stays(&self, header: &BatchHeader, record: &RecordView<'_>, horizon: Option<Timestamp>) -> bool {
+    fn stays(&self, header: &BatchHeader, record: &RecordView<'_>, is_over: bool) -> bool {
         let offset = header.base_offset.plus(record.offset_delta().into());
         if offset > self.map.latest() {
             return true;
         }
         let Some(key) = record.key() else { return false };
-        let readable = record.value().is_some() || horizon.is_none_or(|horizon| self.now < horizon);
+        let readable = record.value().is_some() || !is_over;
         readable && !self.map.supersedes(key, offset)
     }
 

@@ -41,7 +41,7 @@ use millrace_model::{Offset, Timestamp};
 use plan::Part;
 use std::sync::Arc;
 
-/// The options of all rounds of a node.
+/// The options of a round.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CleanOptions {
     /// `log.cleaner.dedupe.buffer.size`: the size of the offset map in bytes. Each key needs 24 bytes.
@@ -52,11 +52,19 @@ pub struct CleanOptions {
     pub io_bytes: usize,
     /// The largest size of a batch's decompressed records in bytes.
     pub decompressed_limit: usize,
+    /// Whether tombstones and transaction markers are retained beyond their delete horizons.
+    pub retains_expired: bool,
 }
 
 impl Default for CleanOptions {
     fn default() -> Self {
-        Self { table_bytes: 128 << 20, table_load: 0.9, io_bytes: 512 << 10, decompressed_limit: 128 << 20 }
+        Self {
+            table_bytes: 128 << 20,
+            table_load: 0.9,
+            io_bytes: 512 << 10,
+            decompressed_limit: 128 << 20,
+            retains_expired: false,
+        }
     }
 }
 

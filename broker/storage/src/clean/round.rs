@@ -285,6 +285,7 @@ impl Round {
             map: &self.map,
             producers: &self.producers,
             now: self.now,
+            retains_expired: self.options.retains_expired,
             delete_retention_ms: self.config.compaction.delete_retention_ms,
             decompressed_limit: self.options.decompressed_limit,
         };

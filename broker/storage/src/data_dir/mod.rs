@@ -344,6 +344,11 @@ impl DataDir {
         self.high_watermarks.get(&(topic.to_owned(), partition)).copied()
     }
 
+    /// Returns the offset that the partition's log had reached according to the checkpoints.
+    pub fn reached(&self, topic: &str, partition: PartitionId) -> Option<Offset> {
+        self.recovery_points.get(&(topic.to_owned(), partition)).copied().max(self.high_watermark(topic, partition))
+    }
+
     /// Returns the offset up to which the partition's log is clean, from the checkpoint.
     pub fn cleaned(&self, topic: &str, partition: PartitionId) -> Option<Offset> {
         self.cleaned.get(&(topic.to_owned(), partition)).copied()

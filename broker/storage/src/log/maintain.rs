@@ -255,7 +255,9 @@ impl Log {
 
     /// Returns the offset from which on a follower's log differs from that of the leader. See [`Epochs::truncation`](crate::Epochs::truncation).
     pub fn diverges_at(&self, epoch: LeaderEpoch, end: Offset) -> Offset {
-        self.epochs.truncation(epoch, end, self.end).max(self.start_offset())
+        let offset = self.epochs.truncation(epoch, end, self.end);
+        // After an unclean election, even deleted records can differ.
+        if end < self.start_offset() { offset.min(end) } else { offset.max(self.start_offset()) }
     }
 
     /// Removes all records. The next record gets `offset`.

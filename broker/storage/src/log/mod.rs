@@ -34,7 +34,7 @@ use crate::walk::{HEADER_ONLY, Step, Walk};
 use crate::{LogConfig, ProducerError, StorageError};
 use millrace_model::batch::ASSIGNED_LEN;
 use millrace_model::control::Marker;
-use millrace_model::{Batch, BatchError, BatchHeader, Clock, LeaderEpoch, Offset, Timestamp};
+use millrace_model::{Batch, BatchError, BatchHeader, Clock, LeaderEpoch, Offset, ProducerId, Timestamp};
 use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::path::PathBuf;
@@ -200,9 +200,20 @@ impl Log {
         self.producers.first_unstable(committed)
     }
 
+    /// Returns the transactions from [`Self::first_unstable`] on, in order: the first offset of each, and that of its marker unless it is open.
+    pub fn undecided(&mut self, committed: Offset) -> impl Iterator<Item = (Offset, Option<Offset>)> {
+        self.first_unstable(committed);
+        self.producers.transactions().undecided()
+    }
+
     /// Returns the producers whose state the log has.
     pub fn producers(&self) -> impl Iterator<Item = ProducerFacts> {
         self.producers.facts()
+    }
+
+    /// Returns the coordinator epoch of a producer's last marker, or −1 if there is none.
+    pub fn coordinator_epoch(&self, producer: ProducerId) -> i32 {
+        self.producers.coordinator_epoch(producer).unwrap_or(-1)
     }
 
     /// Records that the leader epoch `epoch` begins at the end of the log.

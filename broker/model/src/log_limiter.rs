@@ -1,6 +1,6 @@
-//! Limits log lines that each batch could cause.
+//! Limits log lines that each batch or request could cause.
 
-use millrace_model::Timestamp;
+use crate::Timestamp;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 /// Admits one log line a second.

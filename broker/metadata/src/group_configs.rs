@@ -1,0 +1,46 @@
+//! The configs of groups. Clients can set them for any number of groups, so a change must not copy all of them.
+
+use crate::{Order, Sorted};
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+type Entry = Arc<(String, BTreeMap<String, String>)>;
+
+#[derive(Debug)]
+struct ByName;
+
+impl Order<Entry> for ByName {
+    type Key = str;
+
+    fn compare(value: &Entry, key: &str) -> Ordering {
+        value.0.as_str().cmp(key)
+    }
+
+    fn key(value: &Entry) -> &str {
+        &value.0
+    }
+}
+
+/// The configs of all groups that have any. Cheap to clone.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct GroupConfigs(Sorted<Entry, ByName>);
+
+impl Eq for GroupConfigs {}
+
+impl GroupConfigs {
+    pub(crate) fn get(&self, group: &str) -> Option<&BTreeMap<String, String>> {
+        self.0.get(group).map(|entry| &entry.1)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&String, &BTreeMap<String, String>)> {
+        self.0.iter().map(|entry| (&entry.0, &entry.1))
+    }
+
+    pub(crate) fn set(&mut self, group: String, configs: BTreeMap<String, String>) {
+        match configs.is_empty() {
+            true => self.0.remove(&group),
+            false => self.0.insert(Arc::new((group, configs))),
+        };
+    }
+}

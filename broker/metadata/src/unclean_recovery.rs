@@ -1,0 +1,88 @@
+//! Elects a leader when every replica that could lead may have lost records, for example after a power loss of all machines (KIP-966).
+//!
+//! Such a replica becomes one of the last known eligible leader replicas. If only these remain, the partition has no leader, so its logs do not
+//! change. Each broker reports where its log ends, and the most complete log wins. No committed record is lost if one of them is intact.
+//!
+//! The election waits for all of them. An unclean election, or unregistering a broker, ends the wait.
+
+use crate::election::{ElectionRules, Restart};
+use crate::replicas::Drafts;
+use crate::{ApplyError, BrokerEpoch, Image, Partition, Response};
+use millrace_model::{LeaderEpoch, NodeId, Offset, TopicPartition};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The end of a log. The greater one belongs to the more complete log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct LogEnd {
+    /// The newest leader epoch in the log.
+    pub epoch: LeaderEpoch,
+    /// The log end offset.
+    pub offset: Offset,
+}
+
+impl Partition {
+    /// Returns true if a replica is known to have every committed record.
+    pub fn can_elect(&self, replica: NodeId) -> bool {
+        self.isr.contains(&replica) || self.elr.contains(&replica)
+    }
+
+    /// Returns true if no leader can be elected until this broker has reported the end of its log.
+    pub fn awaits_log_end(&self, broker: NodeId) -> bool {
+        self.isr.is_empty() && self.elr.is_empty() && self.last_known_elr.get(&broker) == Some(&None)
+    }
+}
+
+impl ElectionRules<'_> {
+    /// Returns the replica with the most complete log, if all ends are known. Among equals, it is the first one that runs.
+    pub fn most_complete(&self, partition: &Partition, ends: &BTreeMap<NodeId, Option<LogEnd>>) -> Option<NodeId> {
+        let replicas = partition.replicas.iter().rev().copied().filter(|id| ends.contains_key(id));
+        replicas.max_by_key(|id| (ends.get(id), self.is_live(*id))).filter(|_| ends.values().all(Option::is_some))
+    }
+}
+
+impl Image {
+    pub(crate) fn report_lost_records(
+        &mut self,
+        broker: BrokerEpoch,
+        partitions: &[TopicPartition],
+    ) -> Result<Response, ApplyError> {
+        self.registered(broker)?;
+        let mut drafts = Drafts::default();
+        for at in partitions {
+            let Ok((topic, partition)) = drafts.partition(self, *at) else { continue };
+            let mut partition = partition.clone();
+            if [&partition.isr[..], &partition.elr].concat() == [broker.id] {
+                // Even a replica that was not in sync may have more than this one.
+                partition.last_known_elr.extend(partition.replicas.iter().map(|id| (*id, None)));
+            }
+            let restart = Restart { broker: broker.id, lost_records: true };
+            if let Some(next) = self.election_rules(topic).after_change(&partition, Some(restart)) {
+                drafts.replace(self, *at, next);
+            }
+        }
+        self.put_drafts(drafts);
+        Ok(Response::Done)
+    }
+
+    pub(crate) fn report_log_ends(
+        &mut self,
+        broker: BrokerEpoch,
+        ends: &[(TopicPartition, LeaderEpoch, LogEnd)],
+    ) -> Result<Response, ApplyError> {
+        self.registered(broker)?;
+        let mut drafts = Drafts::default();
+        for (at, leader_epoch, end) in ends {
+            let Ok((topic, partition)) = drafts.partition(self, *at) else { continue };
+            if partition.leader_epoch == *leader_epoch && partition.awaits_log_end(broker.id) {
+                let mut next = partition.clone();
+                next.last_known_elr.insert(broker.id, Some(*end));
+                next.partition_epoch = next.partition_epoch.saturating_add(1);
+                let elected = self.election_rules(topic).after_change(&next, None);
+                drafts.replace(self, *at, elected.unwrap_or(next));
+            }
+        }
+        self.put_drafts(drafts);
+        Ok(Response::Done)
+    }
+}

@@ -1,0 +1,75 @@
+//! Keeps a replica that has lost records from leading while another one has more.
+
+use crate::cluster::{ClusterHandle, ProposeError};
+use crate::partition::{PartitionHandle, Partitions};
+use millrace_metadata::{Command, LogEnd, MetadataVersion};
+use millrace_model::TopicPartition;
+use std::time::Duration;
+
+/// How often the partitions without a leader are examined.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The most partitions in one command.
+const MOST: usize = 2_000;
+
+/// Reports the replicas of a broker that starts for which `has_lost` returns true. It gets the name of the topic and the partition.
+///
+/// # Errors
+/// Fails if the controller refuses the report.
+pub async fn report_lost_records(
+    cluster: &ClusterHandle,
+    has_lost: impl Fn(&str, TopicPartition) -> bool,
+) -> Result<(), ProposeError> {
+    let (image, broker, mut lost) = (cluster.image(), cluster.broker_epoch(), Vec::new());
+    for topic in image.topics() {
+        for (index, partition) in topic.numbered() {
+            let is_candidate = partition.can_elect(broker.id) || partition.last_known_elr.contains_key(&broker.id);
+            if is_candidate && partition.replicas.len() > 1 && has_lost(&topic.name, topic.at(index)) {
+                tracing::warn!(topic = topic.name, partition = %index, "the log of a replica is missing or has lost records");
+                lost.push(topic.at(index));
+            }
+        }
+    }
+    if image.version() >= MetadataVersion::V3 {
+        for part in lost.chunks(MOST) {
+            cluster.propose_at_start(Command::ReportLostRecords { broker, partitions: part.to_vec() }).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Reports where logs end whenever an election waits for that. Runs until it is dropped.
+pub(super) async fn report_log_ends(cluster: ClusterHandle, partitions: Partitions) {
+    let mut examined = None;
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let (image, broker) = (cluster.image(), cluster.broker_epoch());
+        if examined == Some(image.index()) {
+            continue;
+        }
+        // From here on the replicas know that they have no leader, so their logs do not change.
+        partitions.in_line_with(image.index()).await;
+        let (mut ends, mut is_awaited) = (Vec::new(), false);
+        for topic in image.topics() {
+            for (index, partition) in topic.numbered().filter(|(_, partition)| partition.awaits_log_end(broker.id)) {
+                is_awaited = true;
+                ends.extend(
+                    partitions.replica(topic.at(index)).map(|it| (it.id(), partition.leader_epoch, log_end(&it))),
+                );
+            }
+        }
+        examined = (!is_awaited).then_some(image.index());
+        for part in ends.chunks(MOST) {
+            match cluster.propose(Command::ReportLogEnds { broker, ends: part.to_vec() }).await {
+                Ok(_) => tracing::warn!(
+                    partitions = part.len(),
+                    "all replicas that could lead may have lost records; when all of them run, the most complete log is elected",
+                ),
+                Err(error) => tracing::warn!(%error, "the ends of logs were not reported; trying again"),
+            }
+        }
+    }
+}
+
+fn log_end(replica: &PartitionHandle) -> LogEnd {
+    LogEnd { epoch: replica.reader().latest_epoch(), offset: replica.reader().end_offset() }
+}
