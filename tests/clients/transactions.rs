@@ -75,6 +75,15 @@ fn insist(what: &str, mut call: impl FnMut() -> Result<(), KafkaError>) -> Verdi
 /// The producer handles delivery reports in its own thread.
 type Producer = Closing<ThreadedProducer<DefaultProducerContext>>;
 
+fn commit(producer: &Producer) -> Result<(), KafkaError> {
+    // The crate rdkafka would wait for these records in a busy loop.
+    let deadline = Instant::now() + PATIENCE / 2;
+    while producer.in_flight_count() > 0 && Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    producer.commit_transaction(Duration::from_secs(5))
+}
+
 struct Worker {
     bootstrap: String,
     id: String,
@@ -138,7 +147,7 @@ impl Worker {
                 self.outcomes.aborted.insert(name.to_owned());
                 false
             }
-            _ => match insist("commit", || producer.commit_transaction(Duration::from_secs(5))) {
+            _ => match insist("commit", || commit(producer)) {
                 Verdict::Done => self.outcomes.committed.insert(name.to_owned()),
                 Verdict::MustAbort => self.abort(producer, name),
                 Verdict::Lost => {

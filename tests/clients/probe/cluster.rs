@@ -19,6 +19,7 @@ use millrace_tests::broker::{Kind, Options};
 use millrace_tests::cluster::{Cluster, Layout};
 use millrace_tests::patience::until;
 use millrace_tests::wire::ask;
+use rustix::process::Signal;
 use uuid::Uuid;
 
 use super::batch::Raw;
@@ -52,6 +53,7 @@ impl Script {
         script.ask_nodes("it is back", &[1, 2, 3], (2, 2));
         script.elect();
         script.ask_nodes("it leads again", &[1, 2, 3], (1, 2));
+        script.lose_the_follower_after_an_append();
         script.answers
     }
 
@@ -156,6 +158,19 @@ impl Script {
         let topic = describe_producers_request::TopicRequest::default().with_name(name(TOPIC));
         let request = DescribeProducersRequest::default().with_topics(vec![topic.with_partition_indexes(vec![0])]);
         self.ask(node, "DescribeProducers", &request, |_| {});
+    }
+
+    /// The in-sync set becomes smaller than `min.insync.replicas` while a batch waits for its commit.
+    fn lose_the_follower_after_an_append(&mut self) {
+        let mut request = produce_to(TOPIC, 0, Some(Raw::default().bytes()), -1).with_timeout_ms(9_500);
+        request.topic_data[0].topic_id = self.topic;
+        self.cluster.signal(2, Signal::STOP);
+        // Its session ends in the middle of the request.
+        std::thread::sleep(Duration::from_secs(5));
+        let code =
+            ask(self.cluster.address(1), &request).expect("an answer").responses[0].partition_responses[0].error_code;
+        self.answers
+            .insert(("Produce; the follower is lost after the append".to_owned(), 0), format!("error_code: {code}"));
     }
 
     fn elect(&mut self) {
