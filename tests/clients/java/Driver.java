@@ -22,6 +22,7 @@ import org.apache.kafka.clients.admin.Config;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.admin.OffsetSpec;
 import org.apache.kafka.clients.admin.TopicDescription;
+import org.apache.kafka.clients.consumer.ConsumerGroupMetadata;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
@@ -152,10 +153,8 @@ public final class Driver {
                 return send(producer, command);
             }
             case "offsets" -> {
-                KafkaConsumer<byte[], byte[]> member = member(command);
-                Map<TopicPartition, OffsetAndMetadata> positions = new HashMap<>();
-                member.assignment().forEach(at -> positions.put(at, new OffsetAndMetadata(member.position(at))));
-                producer.sendOffsetsToTransaction(positions, member.groupMetadata());
+                Polled last = polled.remove(command.get("member").asText());
+                producer.sendOffsetsToTransaction(last.offsets(), last.group());
             }
             case "end" -> {
                 if (command.get("commit").asBoolean()) {
@@ -326,15 +325,28 @@ public final class Driver {
         return members.get(command.get("member").asText());
     }
 
+    /**
+     * What a transaction commits for the records that a member has polled. With the consumer protocol, a member can lose its
+     * partitions between two polls. Its positions are then gone, and a transaction without offsets would duplicate the records.
+     */
+    private record Polled(Map<TopicPartition, OffsetAndMetadata> offsets, ConsumerGroupMetadata group) {}
+
+    private final Map<String, Polled> polled = new HashMap<>();
+
     private JsonNode poll(JsonNode command) {
         KafkaConsumer<byte[], byte[]> member = member(command);
         ObjectNode answer = JSON.createObjectNode();
         ArrayNode records = answer.putArray("records");
-        for (ConsumerRecord<byte[], byte[]> record : member.poll(Duration.ofMillis(command.path("timeout_ms").asLong(300)))) {
-            records.add(seen(record));
-        }
+        var fetched = member.poll(Duration.ofMillis(command.path("timeout_ms").asLong(300)));
+        fetched.forEach(record -> records.add(seen(record)));
+        String name = command.get("member").asText();
+        Polled now = new Polled(polled.containsKey(name) ? polled.get(name).offsets() : new HashMap<>(), member.groupMetadata());
+        Set<TopicPartition> assignment = member.assignment();
+        now.offsets().putAll(fetched.nextOffsets());
+        now.offsets().keySet().retainAll(assignment);
+        polled.put(name, now);
         ArrayNode assigned = answer.putArray("assigned");
-        member.assignment().stream().map(TopicPartition::partition).sorted().forEach(assigned::add);
+        assignment.stream().map(TopicPartition::partition).sorted().forEach(assigned::add);
         return answer;
     }
 
