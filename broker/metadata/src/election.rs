@@ -68,6 +68,10 @@ impl ElectionRules<'_> {
         let mut isr: Vec<_> = old.isr.iter().filter(is_complete).copied().collect();
         let elr: Vec<_> = old.elr.iter().filter(is_complete).copied().collect();
         if isr.is_empty() && elr.is_empty() {
+            if !last_known.is_empty() && !old.isr.iter().chain(&old.elr).all(|id| is_known(&id)) {
+                // The last complete replica was unregistered. Any of the others may have the most.
+                last_known.extend(old.replicas.iter().filter(is_known).map(|id| (*id, None)));
+            }
             isr.extend(self.most_complete(old, &last_known));
         }
         let elected = self.elect(old, self.remaining(&isr, restarted), &elr);

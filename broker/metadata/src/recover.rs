@@ -6,6 +6,7 @@
 use crate::{Image, Partition, Topic};
 use millrace_model::{LeaderEpoch, NodeId};
 use serde::Serialize;
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -35,13 +36,14 @@ impl Image {
         let brokers: Vec<_> = image.brokers.keys().copied().collect();
         let mut spare = brokers.iter().copied().cycle();
         for mut topic in image.topics().map(|topic| Topic::clone(topic)).collect::<Vec<_>>() {
-            for (index, partition) in topic.partitions.iter_mut().enumerate() {
+            let former = self.topic_by_id(topic.id).into_iter().flat_map(|topic| &topic.partitions);
+            for (index, (partition, before)) in topic.partitions.iter_mut().zip(former).enumerate() {
                 partition.leader_epoch = LeaderEpoch::new(partition.leader_epoch.get().saturating_add(SKIPPED_EPOCHS));
                 partition.partition_epoch = partition.partition_epoch.saturating_add(SKIPPED_EPOCHS);
                 partition.last_known_elr.clear();
-                if !partition.isr.is_empty() || !partition.elr.is_empty() {
+                if brokers.iter().any(|id| before.can_elect(*id) && partition.can_elect(*id)) {
                     cost.complete += 1;
-                } else if let Some(stale) = partition.best_survivor(&brokers) {
+                } else if let Some(stale) = before.best_survivor(&brokers) {
                     partition.isr = vec![stale];
                     cost.truncated.push(format!("{}/{index}", topic.name));
                 } else {
@@ -58,9 +60,13 @@ impl Image {
 }
 
 impl Partition {
-    /// Returns a replica on one of these brokers. One that a move adds may be nearly empty, so it comes last.
+    /// Returns a replica on one of these brokers. Those that could lead until a power loss come first. One that a move adds may be nearly empty, so it comes last.
     fn best_survivor(&self, brokers: &[NodeId]) -> Option<NodeId> {
-        self.replicas.iter().copied().filter(|id| brokers.contains(id)).min_by_key(|id| self.adding.contains(id))
+        self.replicas
+            .iter()
+            .copied()
+            .filter(|id| brokers.contains(id))
+            .min_by_key(|id| (Reverse(self.last_known_elr.get(id)), self.adding.contains(id)))
     }
 
     /// Replaces the first replica by an empty one, which counts as in sync.

@@ -91,17 +91,25 @@ impl Quorum {
         let brokers = suspects.into_iter().filter_map(|node| image.broker(node)).map(|broker| broker.broker_epoch());
         let probes = brokers.map(async |broker| {
             let address = self.address(broker.id)?;
-            let refused = self.client.peers.connect_now(&address, PROBE_TIMEOUT).await.err()?.is_refused();
-            refused.then_some(broker)
+            let refused = async {
+                // A process that is ending can still accept a connection, and then resets it.
+                while !self.client.peers.connect_now(&address, PROBE_TIMEOUT).await.err()?.is_refused() {
+                    tokio::time::sleep(PROBE_TIMEOUT / 20).await;
+                }
+                Some(broker)
+            };
+            tokio::time::timeout(PROBE_TIMEOUT, refused).await.ok()?
         });
         join_all(probes).await.into_iter().flatten().collect()
     }
 
     /// Returns what the cluster needs now, if anything.
     fn next_command(&self, dead: &BTreeSet<BrokerEpoch>) -> Option<Command> {
+        // After a restart, the image is empty until the journal is applied again.
+        let applied = self.group.raft.metrics().borrow().last_applied;
         let image = self.image();
         if image.cluster_id().is_none() {
-            return Some(self.form_cluster());
+            return (applied >= self.group.log.last()).then(|| self.form_cluster());
         }
         // This node sends no heartbeats to itself.
         let can_lead = self.can_lead.load(Ordering::Relaxed);

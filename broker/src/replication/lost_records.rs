@@ -48,16 +48,22 @@ pub(super) async fn report_log_ends(cluster: ClusterHandle, partitions: Partitio
         }
         // From here on the replicas know that they have no leader, so their logs do not change.
         partitions.in_line_with(image.index()).await;
-        let (mut ends, mut is_awaited) = (Vec::new(), false);
+        let (mut ends, mut awaited) = (Vec::new(), 0);
         for topic in image.topics() {
             for (index, partition) in topic.numbered().filter(|(_, partition)| partition.awaits_log_end(broker.id)) {
-                is_awaited = true;
+                awaited += 1;
                 ends.extend(
                     partitions.replica(topic.at(index)).map(|it| (it.id(), partition.leader_epoch, log_end(&it))),
                 );
             }
         }
-        examined = (!is_awaited).then_some(image.index());
+        examined = (awaited == 0).then_some(image.index());
+        if awaited > ends.len() {
+            tracing::error!(
+                partitions = awaited - ends.len(),
+                "elections wait for logs that this node cannot open; repair or remove their directories",
+            );
+        }
         for part in ends.chunks(MOST) {
             match cluster.propose(Command::ReportLogEnds { broker, ends: part.to_vec() }).await {
                 Ok(_) => tracing::warn!(

@@ -114,7 +114,8 @@ impl Transactions {
     }
 
     pub(crate) fn undecided(&self) -> impl Iterator<Item = (Offset, Option<Offset>)> {
-        self.undecided.iter().map(|(first, marker)| (*first, *marker))
+        let ended = self.undecided.values().take_while(|marker| marker.is_some()).count();
+        self.undecided.iter().take(ended + 1).map(|(first, marker)| (*first, *marker))
     }
 
     /// Returns the smallest first offset of the open transactions, except the one that begins at `own`.
@@ -350,6 +351,9 @@ mod tests {
         transactions.end(Offset::new(5), Offset::new(10));
         assert_eq!(transactions.first_unstable(Offset::new(10)), Some(Offset::new(5)), "its marker is not committed");
         assert_eq!(transactions.first_unstable(Offset::new(11)), None);
+        transactions.begin(Offset::new(11));
+        transactions.end(Offset::new(12), Offset::new(13));
+        assert_eq!(transactions.undecided().count(), 1, "any number of transactions can end behind an open one");
         assert_eq!(transactions, Transactions::default());
     }
 }

@@ -366,3 +366,13 @@ fn after_a_power_loss_of_all_brokers_the_most_complete_log_leads() {
     report(&mut again, 2, 1, 30);
     assert_eq!(again.state().0, 3, "a report from before another power loss does not count");
 }
+
+#[test]
+fn an_empty_log_is_compared_with_all_others_if_the_last_complete_replica_is_unregistered() {
+    let mut cluster = Cluster::new(3, &[&[1, 2, 3]], config("min.insync.replicas", "2"));
+    cluster.run(Command::Upgrade(MetadataVersion::V3));
+    [3, 2, 1].into_iter().for_each(|id| cluster.fence(&[id]));
+    cluster.run(Command::ReportLostRecords { broker: cluster.epoch(1), partitions: vec![at(0)] });
+    cluster.run(Command::UnregisterBroker { id: NodeId::new(2) });
+    assert!(nodes(&[1, 3]).into_iter().all(|id| cluster.partition(0).awaits_log_end(id)));
+}

@@ -344,9 +344,10 @@ impl DataDir {
         self.high_watermarks.get(&(topic.to_owned(), partition)).copied()
     }
 
-    /// Returns the offset that the partition's log had reached according to the checkpoints.
+    /// Returns the offset that the partition's log must reach according to the checkpoints. After a power loss, only what was synced counts.
     pub fn reached(&self, topic: &str, partition: PartitionId) -> Option<Offset> {
-        self.recovery_points.get(&(topic.to_owned(), partition)).copied().max(self.high_watermark(topic, partition))
+        let committed = self.high_watermark(topic, partition).filter(|_| self.same_boot);
+        self.recovery_points.get(&(topic.to_owned(), partition)).copied().max(committed)
     }
 
     /// Returns the offset up to which the partition's log is clean, from the checkpoint.

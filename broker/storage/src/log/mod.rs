@@ -200,7 +200,7 @@ impl Log {
         self.producers.first_unstable(committed)
     }
 
-    /// Returns the transactions from [`Self::first_unstable`] on, in order: the first offset of each, and that of its marker unless it is open.
+    /// Returns the transactions from [`Self::first_unstable`] to the first open one: the first offset of each, and that of its marker unless it is open.
     pub fn undecided(&mut self, committed: Offset) -> impl Iterator<Item = (Offset, Option<Offset>)> {
         self.first_unstable(committed);
         self.producers.transactions().undecided()
