@@ -18,7 +18,7 @@
 //!   returns becomes the leader.
 //! - The in-sync set is empty only if the brokers of all its replicas were unregistered or lost records. See `unclean_recovery` for the latter.
 
-use crate::{Broker, LogEnd, NO_LEADER, Partition};
+use crate::{Broker, LogEnd, MetadataVersion, NO_LEADER, Partition};
 use millrace_model::{LeaderEpoch, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,8 +31,7 @@ pub(crate) struct ElectionRules<'a> {
     pub min_insync: usize,
     /// Whether a replica that may miss committed records can lead if no other can.
     pub unclean: bool,
-    /// Whether the metadata version has the unclean recovery.
-    pub compares_logs: bool,
+    pub version: MetadataVersion,
 }
 
 /// A broker that has just registered.
@@ -56,9 +55,10 @@ impl ElectionRules<'_> {
         let restarted = restart.map(|restart| restart.broker);
         let lost = restart.filter(|restart| restart.lost_records).map(|restart| restart.broker);
         let is_known = |id: &&NodeId| self.brokers.contains_key(*id);
+        let compares_logs = self.version >= MetadataVersion::V3;
         let mut last_known = old.last_known_elr.clone();
         last_known.retain(|id, _| is_known(&id));
-        if let Some(id) = lost.filter(|id| self.compares_logs && (old.can_elect(*id) || last_known.contains_key(id))) {
+        if let Some(id) = lost.filter(|id| compares_logs && (old.can_elect(*id) || last_known.contains_key(id))) {
             last_known.insert(id, None);
         }
         // The last replica remains although it lost records, because no other is known to have more.

@@ -8,7 +8,8 @@
 //! ```
 //!
 //! Invariants:
-//! - A replica is removed only when another in-sync replica stays, so no committed record is lost.
+//! - A replica is removed only when another in-sync replica stays, so no committed record is lost. Nor do fewer copies of them
+//!   remain than `min.insync.replicas`, so a power loss of one machine still loses none.
 //! - The leader epoch increases when a replica is removed, as in Kafka. The broker then deletes its log. If it gets a replica again soon, the leader
 //!   must not count what the former one had.
 //! - A replica that is being added does not count towards `min.insync.replicas`, so the partition remains writable while it copies the log. Kafka
@@ -84,10 +85,18 @@ fn without(ids: &[NodeId], others: &[NodeId]) -> Vec<NodeId> {
 impl ElectionRules<'_> {
     /// Ends the move of a partition that has just changed, if it can end.
     pub fn settle(&self, partition: Partition) -> Partition {
-        match partition.moved() {
+        match partition.moved().filter(|moved| self.keeps_enough_copies(&partition, moved)) {
             Some(moved) => Partition { partition_epoch: partition.partition_epoch, ..self.led(moved) },
             None => partition,
         }
+    }
+
+    /// Returns false if a replica with all committed records is removed, and too few such replicas remain.
+    fn keeps_enough_copies(&self, old: &Partition, next: &Partition) -> bool {
+        let copies = |partition: &Partition| partition.isr.len() + partition.elr.len();
+        self.version < MetadataVersion::V3
+            || self.unclean
+            || copies(next) >= copies(old).min(next.min_insync(self.min_insync))
     }
 
     /// Returns a partition whose replicas were changed, with its leader and its epoch.
@@ -129,8 +138,11 @@ impl Image {
             let can_have = |id: &NodeId| before.contains(id) || self.broker(*id).is_some_and(|it| it.takes_replicas());
             let is_valid = |id: &NodeId| can_have(id) && after.iter().filter(|other| *other == id).count() == 1;
             if partition.target() == *before && !after.is_empty() && after.iter().all(is_valid) {
-                let moved = self.election_rules(topic).changed(partition, partition.moving_to(after));
-                drafts.replace(self, *at, moved);
+                let (rules, next) = (self.election_rules(topic), partition.moving_to(after));
+                if rules.keeps_enough_copies(partition, &next) {
+                    let moved = rules.changed(partition, next);
+                    drafts.replace(self, *at, moved);
+                }
             }
         }
         self.put_drafts(drafts);
@@ -171,6 +183,13 @@ impl Image {
                 partition.with_replicas(former, Vec::new(), Vec::new())
             }
         };
+        if !rules.keeps_enough_copies(partition, &next) {
+            let reason = format!(
+                "Fewer replicas of {}:{} than min.insync.replicas would have all committed records. Try again when more replicas are in sync.",
+                topic.name, wanted.at.partition
+            );
+            return Err(ApplyError::ReplicaAssignment { reason });
+        }
         Ok(rules.changed(partition, next))
     }
 }

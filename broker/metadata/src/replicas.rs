@@ -1,10 +1,7 @@
 //! Changes leaders and in-sync sets of many partitions with one command.
 
 use crate::election::{ElectionRules, Restart};
-use crate::{
-    AlterPartition, ApplyError, BrokerEpoch, ElectionKind, Image, MetadataVersion, NO_LEADER, Partition, Response,
-    Topic,
-};
+use crate::{AlterPartition, ApplyError, BrokerEpoch, ElectionKind, Image, NO_LEADER, Partition, Response, Topic};
 use millrace_model::{NodeId, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -66,7 +63,7 @@ impl Image {
     pub(crate) fn election_rules(&self, topic: &Topic) -> ElectionRules<'_> {
         ElectionRules {
             brokers: &self.brokers,
-            compares_logs: self.version >= MetadataVersion::V3,
+            version: self.version,
             min_insync: self.min_insync_replicas(topic),
             unclean: self.config_of(topic, UNCLEAN_ELECTION).is_some_and(|value| value.eq_ignore_ascii_case("true")),
         }

@@ -18,7 +18,8 @@ pub enum MetadataVersion {
     /// Brokers can be drained, partitions are pinned, and the controller spreads replicas when brokers join or leave.
     /// Plugins can have state and tables, and can be paused, reset and rolled back.
     V2 = 2,
-    /// If all replicas that could lead may have lost records, the one with the most complete log is elected.
+    /// If all replicas that could lead may have lost records, the one with the most complete log is elected. A move does not leave fewer
+    /// copies of the committed records than `min.insync.replicas`.
     V3 = 3,
 }
 

@@ -376,3 +376,15 @@ fn an_empty_log_is_compared_with_all_others_if_the_last_complete_replica_is_unre
     cluster.run(Command::UnregisterBroker { id: NodeId::new(2) });
     assert!(nodes(&[1, 3]).into_iter().all(|id| cluster.partition(0).awaits_log_end(id)));
 }
+
+#[test]
+fn a_move_is_neither_ended_nor_cancelled_if_too_few_copies_of_the_committed_records_would_remain() {
+    let mut cluster = Cluster::new(3, &[&[3, 2]], config("min.insync.replicas", "2"));
+    cluster.run(Command::Upgrade(MetadataVersion::V3));
+    cluster.reassign(Some(&[1, 2]), false).unwrap();
+    cluster.fence(&[2]);
+    assert!(cluster.alter_isr(&[1, 3]).unwrap().is_reassigned());
+    assert!(cluster.reassign(None, false).is_err());
+    cluster.unfence(2);
+    assert_eq!(cluster.alter_isr(&[1, 2, 3]).unwrap().replicas, nodes(&[1, 2]));
+}
