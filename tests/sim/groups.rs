@@ -174,6 +174,8 @@ impl Member {
         let step = 1 + i64::try_from(self.client.random.below(9)).unwrap();
         let next: BTreeMap<_, _> =
             self.partitions.iter().map(|(partition, offset)| (*partition, offset + step)).collect();
+        // Until the response arrives, the next owner can commit more.
+        let before: Vec<_> = next.keys().map(|partition| self.committed.of(*partition).acknowledged).collect();
         let mut asked = Vec::new();
         for (partition, offset) in &next {
             self.committed.change(*partition, |it| it.attempted = it.attempted.max(*offset));
@@ -198,13 +200,12 @@ impl Member {
             self.client.pause().await;
             return Ok(false);
         }
-        for (partition, offset) in &next {
-            let Progress { acknowledged, .. } = self.committed.of(*partition);
+        for ((partition, offset), acknowledged) in next.iter().zip(before) {
             if acknowledged > *offset {
                 let name = &self.client.name;
                 return Err(format!("{name}: committed {offset} of partition {partition} after {acknowledged}"));
             }
-            self.committed.change(*partition, |it| it.acknowledged = *offset);
+            self.committed.change(*partition, |it| it.acknowledged = it.acknowledged.max(*offset));
         }
         self.partitions = next;
         Ok(true)

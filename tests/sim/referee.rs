@@ -74,6 +74,7 @@ impl Referee {
             }
         }
         if index > self.newest.index() {
+            log_partitions(&self.newest, &image);
             self.newest = image;
         }
         let term = view.cluster.term();
@@ -214,6 +215,17 @@ impl Referee {
         let Some(broker) = image.broker(victim).filter(|_| is_whole) else { return false };
         self.lossy = Some((victim, broker.epoch));
         true
+    }
+}
+
+/// Logs the partitions that have changed.
+fn log_partitions(before: &Image, after: &Image) {
+    for topic in after.topics() {
+        for (index, partition) in topic.numbered() {
+            if before.partition(topic.at(index)).is_none_or(|(_, before)| before != partition) {
+                tracing::info!(target: "millrace", "{}-{index}: {}", topic.name, serde_json::json!(partition));
+            }
+        }
     }
 }
 

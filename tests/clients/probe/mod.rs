@@ -345,6 +345,7 @@ fn overdue_offsets_expire_as_in_kafka_field_by_field() {
     let config = [("offsets.retention.minutes", "1"), ("offsets.retention.check.interval.ms", "500")];
     let Some(mut pair) = Pair::start(&config) else { return };
     topics::create(&mut pair);
+    groups::coordinators(&mut pair);
     transactions::prepare(&mut pair);
     txn_scripts::expiry(&mut pair);
     pair.comparison.conclude();
