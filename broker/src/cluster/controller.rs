@@ -38,11 +38,11 @@ impl Quorum {
     async fn lead(&self) {
         self.sessions.begin(self.session_timeout);
         let mut probed = BTreeSet::from([self.me]);
-        let mut told = Instant::now();
+        let mut last_heartbeat = Instant::now();
         let mut balanced = Instant::now();
         while self.is_controller() {
-            if self.behind.swap(false, Ordering::Relaxed) || told.elapsed() >= RAFT_HEARTBEAT {
-                told = Instant::now();
+            if self.behind.swap(false, Ordering::Relaxed) || last_heartbeat.elapsed() >= RAFT_HEARTBEAT {
+                last_heartbeat = Instant::now();
                 // This fails only if Raft has stopped, which ends this node's leadership.
                 drop(self.group.raft.trigger().heartbeat().await);
             }

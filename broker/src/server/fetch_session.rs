@@ -181,6 +181,8 @@ impl Session {
                 None => self.entries.iter().position(|it| it.is_same(&entry)),
             };
             match at.and_then(|at| self.entries.get_mut(at)) {
+                // A follower drops a response if the leader epoch has changed meanwhile.
+                Some(old) if old.leader_epoch != entry.leader_epoch => *old = entry,
                 Some(old) => *old = Entry { last_sent: old.last_sent, ..entry },
                 None => self.entries.push(entry),
             }

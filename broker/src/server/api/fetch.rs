@@ -488,7 +488,9 @@ impl FetchOperation {
             return;
         }
         for (entry, PartitionResult { head, .. }) in session.entries.iter_mut().zip(&results.partitions) {
-            entry.last_sent = head.error.is_none().then_some((head.high_watermark, head.log_start));
+            // A follower whose log diverges ignores the high watermark.
+            entry.last_sent =
+                (head.error.is_none() && head.diverging.is_none()).then_some((head.high_watermark, head.log_start));
         }
         let had_records: Vec<bool> = results.partitions.iter().map(PartitionResult::has_records).collect();
         if had_records.contains(&true) {

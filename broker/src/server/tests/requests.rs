@@ -251,6 +251,10 @@ async fn a_session_answers_only_what_is_new() {
     unknown.session_id += 1;
     let fifth = read(&mut client, 17, &unknown).await;
     assert_eq!(fifth.error_code, ErrorCode::FetchSessionIdNotFound.code());
+
+    let mut other_epoch = next(4, &[(0, 1)]);
+    other_epoch.topics[0].partitions[0].current_leader_epoch = 0;
+    assert_eq!(only(&read(&mut client, 17, &other_epoch).await).high_watermark, 1, "it is sent again");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
