@@ -28,7 +28,8 @@ pub(super) fn decode(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let rest = bytes.strip_prefix(MARK)?;
     let (len, rest) = rest.split_first_chunk::<4>()?;
     let (crc, rest) = rest.split_first_chunk::<4>()?;
-    let len = usize::try_from(u32::from_le_bytes(*len)).ok().filter(|len| *len <= MAX_PAYLOAD)?;
+    // The checksum of nothing is 0, so the mark and the zeros of an interrupted write would be an empty frame.
+    let len = usize::try_from(u32::from_le_bytes(*len)).ok().filter(|len| (1..=MAX_PAYLOAD).contains(len))?;
     let (payload, rest) = rest.split_at_checked(len)?;
     (crc32c::crc32c(payload) == u32::from_le_bytes(*crc)).then_some((payload, rest))
 }
@@ -78,7 +79,7 @@ mod tests {
             assert!(!is_damaged(&frame[..len]), "cut to {len}");
             let mut torn = frame.clone();
             torn[len..].fill(0);
-            assert!(!is_damaged(&torn), "zeros from {len} on");
+            assert!(decode(&torn).is_none() && !is_damaged(&torn), "zeros from {len} on");
         }
         for bit in 0..frame.len() * 8 {
             let mut bad = frame.clone();
