@@ -11,9 +11,8 @@ use crate::librdkafka::Librdkafka;
 use crate::{patience, session};
 
 const KILL_EVERY: &str = "MILLRACE_KILL_EVERY";
-/// How a poll of librdkafka or Sarama reports a connection to a killed node. The libraries connect again, and applications continue to poll.
-const LOST: [&str; 6] =
-    ["BrokerTransportFailure", "AllBrokersDown", "EOF", "connection refused", "connection reset", "broken pipe"];
+/// How a poll of librdkafka reports a connection to a killed node. The library connects again, and applications continue to poll.
+const LOST: [&str; 2] = ["BrokerTransportFailure", "AllBrokersDown"];
 
 type Slot = Mutex<Option<Box<dyn Client>>>;
 
