@@ -351,9 +351,9 @@ mod tests {
         transactions.end(Offset::new(5), Offset::new(10));
         assert_eq!(transactions.first_unstable(Offset::new(10)), Some(Offset::new(5)), "its marker is not committed");
         assert_eq!(transactions.first_unstable(Offset::new(11)), None);
+        assert_eq!(transactions, Transactions::default());
         transactions.begin(Offset::new(11));
         transactions.end(Offset::new(12), Offset::new(13));
         assert_eq!(transactions.undecided().count(), 1, "any number of transactions can end behind an open one");
-        assert_eq!(transactions, Transactions::default());
     }
 }
