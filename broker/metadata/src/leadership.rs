@@ -11,7 +11,8 @@
 //!   version.
 //! - *A proposed replica does not count towards `min.insync.replicas`.* As long as the controller has not accepted it, it may elect an
 //!   eligible leader replica instead.
-//! - *A follower that keeps pace can join*, however fast the leader appends: the high watermark waits for it for a moment.
+//! - *A follower that keeps pace can join*, however fast the leader appends: the high watermark waits for it for a moment. It does not wait for
+//!   one that the controller has just removed or would not accept, because that one is usually dead.
 //! - *A follower joins with what its current process has.* Records that a former process had may be lost (KIP-903).
 
 use crate::{Assignment, BrokerEpoch};
@@ -47,12 +48,18 @@ struct Follower {
     caught_up: Duration,
     /// When it fetched last, and the end of the leader's log then.
     last_fetch: (Duration, Offset),
+    /// Whether the controller would accept it, as of the last look since it left the in-sync set.
+    is_eligible: bool,
 }
 
 impl Follower {
     /// Returns true if it had every record of the leader a moment ago. `start` is the first offset of the leadership.
     fn keeps_pace(&self, start: Offset, now: Duration) -> bool {
         self.position.is_some_and(|position| position.end >= start) && now.saturating_sub(self.caught_up) <= JOIN_WAIT
+    }
+
+    fn is_awaited(&self, start: Offset, now: Duration) -> bool {
+        self.is_eligible && self.keeps_pace(start, now)
     }
 }
 
@@ -86,7 +93,7 @@ pub struct Progress {
     pub has_deleted: bool,
     /// The follower can join the in-sync set.
     pub can_join: bool,
-    /// The high watermark waits for the follower, because it is about to join.
+    /// The follower is about to join. The high watermark waits for it after the next [`Leadership::propose`].
     pub is_joining: bool,
 }
 
@@ -130,8 +137,9 @@ impl Leadership {
         self.followers.retain(|node, _| assignment.others.contains(node));
         for node in &assignment.others {
             // It gets the whole lag time before it counts as lagging.
-            let unknown = Follower { position: None, caught_up: now, last_fetch: (now, self.start) };
-            self.followers.entry(*node).or_insert(unknown);
+            let unknown =
+                Follower { position: None, caught_up: now, last_fetch: (now, self.start), is_eligible: false };
+            self.followers.entry(*node).or_insert(unknown).is_eligible &= !self.isr.contains(node);
         }
     }
 
@@ -180,7 +188,7 @@ impl Leadership {
         // A follower that has not fetched yet holds the high watermark where it is.
         let end_of = |follower: &Follower| follower.position.map_or(current, |position| position.end);
         let counts =
-            |(node, follower): &(&NodeId, &Follower)| self.may_be_elected(node) || follower.keeps_pace(self.start, now);
+            |(node, follower): &(&NodeId, &Follower)| self.may_be_elected(node) || follower.is_awaited(self.start, now);
         let ends = self.followers.iter().filter(counts).map(|(_, follower)| end_of(follower));
         ends.fold(end, Offset::min).max(current)
     }
@@ -197,9 +205,7 @@ impl Leadership {
 
     /// Returns true if the high watermark waits for a replica that is not in sync. That can end without a fetch or an append.
     pub fn waits_for_others(&self, now: Duration) -> bool {
-        let is_joining =
-            |(node, follower): (&NodeId, &Follower)| !self.isr.contains(node) && follower.keeps_pace(self.start, now);
-        !self.unsettled.is_empty() || self.followers.iter().any(is_joining)
+        !self.unsettled.is_empty() || self.followers.values().any(|follower| follower.is_awaited(self.start, now))
     }
 
     /// Returns the in-sync set that is due, if the controller has to be asked for one: followers that lag for longer than `lag` leave, and
@@ -217,17 +223,19 @@ impl Leadership {
         if self.proposed.is_some() {
             return None;
         }
+        for (id, follower) in self.followers.iter_mut().filter(|(id, _)| !self.isr.contains(id)) {
+            follower.is_eligible =
+                follower.position.is_some_and(|it| is_eligible(BrokerEpoch { id: *id, epoch: it.process }));
+        }
         let is_recent = |time: Duration| now.saturating_sub(time) <= lag;
         let stays = |node: &NodeId| {
             let Some(follower) = self.followers.get(node) else { return true };
             follower.position.map_or(Offset::ZERO, |position| position.end) >= end || is_recent(follower.caught_up)
         };
         let joins = |(node, follower): (&NodeId, &Follower)| {
-            let position =
-                follower.position.filter(|position| position.end >= committed && position.end >= self.start)?;
-            let process = BrokerEpoch { id: *node, epoch: position.process };
-            let is_due = !self.isr.contains(node) && is_recent(follower.last_fetch.0) && is_eligible(process);
-            is_due.then_some(*node)
+            let has_all =
+                follower.position.is_some_and(|position| position.end >= committed && position.end >= self.start);
+            (has_all && follower.is_eligible && is_recent(follower.last_fetch.0)).then_some(*node)
         };
         let staying = self.isr.iter().copied().filter(stays);
         let isr: Vec<_> = staying.chain(self.followers.iter().filter_map(joins)).collect();
@@ -369,6 +377,20 @@ mod tests {
         bench.now += 2 * JOIN_WAIT;
         assert!(!bench.leadership.waits_for_others(bench.now));
         assert_eq!(bench.committed(committed, end, 1), end, "it may have failed");
+    }
+
+    #[test]
+    fn records_do_not_wait_for_a_follower_whose_broker_was_fenced() {
+        let mut bench = Bench::new(&[ONE, TWO, THREE], 10);
+        bench.fetch(THREE, 10, 10, 10);
+        bench.fetch(TWO, 11, 11, 10);
+        bench.update(1, &[ONE, TWO]);
+        assert_eq!(bench.committed(10, 11, 2), 11);
+        // A broker that shuts down fetches a little longer.
+        bench.fetch(THREE, 11, 11, 11);
+        assert_eq!(bench.leadership.propose(at(11), at(11), LAG, bench.now, |_| false), None);
+        bench.fetch(TWO, 12, 12, 11);
+        assert_eq!(bench.committed(11, 12, 2), 12);
     }
 
     #[test]

@@ -191,7 +191,11 @@ impl PartitionHandle {
 
     /// Returns true if the high watermark waits for a replica that is not in sync. Then [`Self::in_sync_change`] must be called again soon.
     pub fn waits_for_others(&self) -> bool {
-        self.inner().leadership.with(|leadership, now| leadership.waits_for_others(now)).unwrap_or(false)
+        let partition = self.inner();
+        let waits = partition.leadership.with(|leadership, now| leadership.waits_for_others(now));
+        // The wait may have ended a moment ago, by time or by a refusal, and no append or fetch may follow.
+        partition.advance(&partition.tail());
+        waits.unwrap_or(false)
     }
 
     /// Records that the controller refused the last change.
