@@ -90,7 +90,7 @@ fn metadata(address: &str, topic: &str) -> Option<(MetadataResponse, MetadataRes
 }
 
 /// Writes to each partition as soon as a node names another leader, and returns when all writes have succeeded.
-fn write(asked: &str, topic: &str, partitions: &[i32], failed: NodeId) {
+pub fn write(asked: &str, topic: &str, partitions: &[i32], failed: NodeId) {
     let (mut missing, deadline) = (BTreeSet::from_iter(partitions.iter().copied()), Instant::now() + PATIENCE);
     while !missing.is_empty() {
         assert!(Instant::now() < deadline, "{topic}: the partitions {missing:?} take no records");

@@ -57,7 +57,7 @@ fn offsets_lag_and_request_times_have_the_names_of_kafkas_exporters() {
     ] {
         assert!(metrics.lines().any(|it| it.trim_end() == line), "{line} in {metrics}");
     }
-    for name in ["millrace_build_info{", "millrace_disk_free_bytes ", "millrace_log_bytes ", "kafka_log_log_size{"] {
+    for name in ["millrace_build_info{", "millrace_disk_free_bytes{", "millrace_log_bytes ", "kafka_log_log_size{"] {
         assert!(metrics.lines().any(|line| line.starts_with(name)), "{name} in {metrics}");
     }
 }

@@ -4,19 +4,30 @@
 //! `.ci/campaign operate` runs several rounds.
 
 use crate::cluster_admin::{run, tool};
+use crate::events::fail_directory;
 use crate::faults::{INPUT, PARTITIONS, Workload};
 use millrace_tests::broker::{Options, skipped_on_kafka};
 use millrace_tests::client::Library;
-use millrace_tests::cluster::Cluster;
+use millrace_tests::cluster::{Cluster, Layout};
 use millrace_tests::leash::Leashed;
-use millrace_tests::network::Network;
 use millrace_tests::patience::until;
 use millrace_tests::tools;
 use serde_json::{Value, json};
 use std::time::Instant;
 
+/// Returns options with few partitions in the internal topics.
+pub fn options() -> Options {
+    let internal = ["offsets.topic.num.partitions", "transaction.state.log.num.partitions"];
+    Options { config: internal.map(|key| (key.to_owned(), "6".to_owned())).to_vec(), ..Options::default() }
+}
+
+/// Returns producers of three libraries with this many records per second each.
+pub fn producers(rate: u32) -> [(&'static str, Library, u32, u32); 3] {
+    [Library::Librdkafka, Library::Java, Library::Go].map(|library| (library.name(), library, 200, rate))
+}
+
 /// Runs `millrace cluster …` on node 1.
-fn command(cluster: &Cluster, line: &str) -> Value {
+pub fn command(cluster: &Cluster, line: &str) -> Value {
     let line = format!("cluster {line} --json");
     serde_json::from_str(&run(cluster, 1, &line.split(' ').collect::<Vec<_>>())).expect("JSON")
 }
@@ -27,7 +38,7 @@ fn kafka(cluster: &Cluster, class: &str, line: &str) -> String {
 
 /// Waits until the controller has spread the replicas, and checks that all nodes have their shares.
 fn check_spread(cluster: &mut Cluster) {
-    until(|| command(cluster, "metadata")["spreading-since"].take(), Value::is_null);
+    until(|| run(cluster, 1, &["metadata", "dump"]), |metadata| !metadata.contains("spreading-since"));
     cluster.wait_until_in_sync();
     let status = command(cluster, "status");
     let nodes = status["nodes"].as_array().unwrap().iter().filter(|node| node["state"] == "running");
@@ -111,14 +122,12 @@ fn clients_see_no_error_while_the_cluster_is_restarted_grown_shrunk_and_repaired
         return;
     }
     let rounds = std::env::var("MILLRACE_ROUNDS").map_or(1, |text| text.parse().expect("a number of rounds"));
-    let internal = ["offsets.topic.num.partitions", "transaction.state.log.num.partitions"];
-    let config = internal.map(|key| (key.to_owned(), "6".to_owned())).to_vec();
-    let mut cluster = Cluster::with(&Options { config, ..Options::default() }, Network::Loopback);
-    let producers = [Library::Librdkafka, Library::Java, Library::Go].map(|library| (library.name(), library, 200, 30));
-    let work = Workload::start(&cluster, &producers);
+    let mut cluster = Cluster::launch(&options(), Layout { has_two_disks: true, ..Layout::default() });
+    let work = Workload::start(&cluster, &producers(30));
     until(|| work.copied(), |now| *now > 0);
     let steps = [
         ("rolling restart", restart_all as fn(&mut Cluster)),
+        ("failed directory", |cluster| fail_directory(cluster, cluster.members()[1])),
         ("3 to 5 nodes", grow),
         ("reassignments", reassign),
         ("replication factor", change_factor),
@@ -167,4 +176,32 @@ fn kafkas_tools_compare_replicas_and_list_degraded_partitions() {
     assert_eq!(listed("at-min-isr"), [true, false, false]);
     assert_eq!(listed("under-min-isr"), [false, true, true]);
     assert_eq!(listed("unavailable"), [false, false, true]);
+}
+
+#[test]
+fn kafkas_tools_remove_and_add_a_controller_and_list_the_brokers() {
+    if skipped_on_kafka("its quorum is static in these tests") || tools::java().is_none() {
+        return;
+    }
+    let cluster = Cluster::start();
+    let meta = std::fs::read_to_string(cluster.data_dir(3).join("meta.properties")).unwrap();
+    let directory = meta.lines().find_map(|line| line.strip_prefix("directory.id=")).unwrap();
+    let role = || command(&cluster, "status")["nodes"][2]["metadata"].take();
+    let line = format!("remove-controller --controller-id 3 --controller-directory-id={directory}");
+    assert!(kafka(&cluster, "MetadataQuorumCommand", &line).contains("Removed  KRaft controller 3"));
+    until(role, |role| role == "observer");
+
+    // The tool reads the node id and the directory from a file in the form of Kafka's `server.properties`.
+    let (file, dir) = (cluster.file(3).with_extension("properties"), cluster.data_dir(3));
+    let listener = "controller.listener.names=C\nlisteners=C://localhost:1";
+    std::fs::write(&file, format!("node.id=3\nprocess.roles=controller\nlog.dirs={}\n{listener}", dir.display()))
+        .unwrap();
+    let added =
+        kafka(&cluster, "MetadataQuorumCommand", &format!("--command-config {} add-controller", file.display()));
+    assert!(added.contains("Added controller 3"), "{added}");
+    until(role, |role| role == "voter");
+
+    let mut list = tools::java().unwrap().tool("org.apache.kafka.tools.ClusterTool");
+    let listed = tools::stdout(list.args(["list-endpoints", "--bootstrap-server", cluster.address(1)]));
+    assert_eq!(listed.matches("unfenced").count(), 3, "{listed}");
 }

@@ -36,6 +36,8 @@ pub struct Layout {
     pub network: Network,
     /// True if each node has a file system of its own.
     pub has_volumes: bool,
+    /// True if each node has a second data directory.
+    pub has_two_disks: bool,
     /// A further line in the table `[cluster]` of each of the first nodes.
     pub lines: Vec<&'static str>,
 }
@@ -47,6 +49,7 @@ impl Default for Layout {
             roles: vec![BOTH; 3],
             network: Network::Loopback,
             has_volumes: false,
+            has_two_disks: false,
             lines: Vec::new(),
         }
     }
@@ -60,12 +63,26 @@ pub struct Cluster {
     seeds: Vec<String>,
     network: Network,
     volumes: Vec<Volume>,
+    has_two_disks: bool,
     dir: tempfile::TempDir,
     /// The node that [`Self::kill_next`] has killed last.
     victim: usize,
     /// The nodes that have left for good.
     retired: Vec<usize>,
     options: Options,
+}
+
+/// What a process uses.
+#[derive(Clone, Copy, Debug)]
+pub struct Usage {
+    /// Its resident memory.
+    pub resident_kb: u64,
+    /// The same without mapped files.
+    pub heap_kb: u64,
+    /// Its open file descriptors.
+    pub descriptors: u64,
+    /// Its processor time since its start.
+    pub cpu: Duration,
 }
 
 /// One of its nodes.
@@ -101,7 +118,7 @@ impl Cluster {
 
     /// Starts any cluster, and waits until each broker lists all brokers.
     pub fn launch(options: &Options, layout: Layout) -> Self {
-        let Layout { kind, roles, network, has_volumes, lines } = layout;
+        let Layout { kind, roles, network, has_volumes, has_two_disks, lines } = layout;
         let dir = tempfile::Builder::new().prefix("millrace-cluster-").tempdir().expect("a temporary directory");
         let ids = 1..=roles.len();
         let listeners: Vec<_> = ids.clone().map(|id| format!("{}:{}", network.host(id), ports::free())).collect();
@@ -115,6 +132,7 @@ impl Cluster {
             seeds,
             network,
             volumes,
+            has_two_disks,
             dir,
             victim: 0,
             retired: Vec::new(),
@@ -136,7 +154,10 @@ impl Cluster {
         let (id, http) = (self.nodes.len() + 1, ports::free());
         let address = format!("{}:{}", self.network.host(id), ports::free());
         if self.kind == Kind::Kafka {
-            let file = kafka::format_node(&self.data_dir(id), id, &address, &self.seeds, &options.config);
+            let dirs = format!("{},{}", kafka::data_dir(&self.data_dir(id)).display(), self.second_dir(id).display());
+            let config =
+                options.config.iter().cloned().chain(self.has_two_disks.then(|| ("log.dirs".to_owned(), dirs)));
+            let file = kafka::format_node(&self.data_dir(id), id, &address, &self.seeds, &Vec::from_iter(config));
             return self.nodes.push(Node { file, address, http, process: None });
         }
         // Further nodes begin with the file of the third one.
@@ -154,6 +175,10 @@ impl Cluster {
         ] {
             assert!(text.contains(&old), "{} has no {old}", example.display());
             text = text.replace(&old, &new);
+        }
+        if self.has_two_disks {
+            text = text
+                .replace(&format!("\"data/node-{id}\""), &format!("{:?}", [self.data_dir(id), self.second_dir(id)]));
         }
         if let Some(topics) = &options.topics {
             text = format!("topics = {topics:?}\n{text}");
@@ -223,6 +248,34 @@ impl Cluster {
     /// Returns the directory of the partitions of a node.
     pub fn data_dir(&self, id: usize) -> PathBuf {
         self.dir.path().join(format!("data/node-{id}"))
+    }
+
+    /// Returns the second data directory of a node; see [`Layout::has_two_disks`].
+    pub fn second_dir(&self, id: usize) -> PathBuf {
+        self.dir.path().join(format!("data/second-{id}"))
+    }
+
+    /// Replaces that directory of a stopped node by an empty one.
+    pub fn replace_second_dir(&self, id: usize) {
+        std::fs::remove_dir_all(self.second_dir(id)).expect("the directory");
+        if self.kind == Kind::Kafka {
+            kafka::format_storage(self.file(id));
+        }
+    }
+
+    /// Returns what the process of a node uses.
+    pub fn usage(&mut self, id: usize) -> Usage {
+        let dir = PathBuf::from(format!("/proc/{}", self.node(id).process.as_mut().expect("it runs").child().id()));
+        let [status, stat] = ["status", "stat"].map(|name| std::fs::read_to_string(dir.join(name)).expect("it runs"));
+        let kb =
+            |name| status.split_whitespace().skip_while(|word| *word != name).nth(1).and_then(|it| it.parse().ok());
+        let ticks = stat.split(' ').skip(13).take(2).map(|ticks| ticks.parse::<u64>().expect("user and system time"));
+        Usage {
+            resident_kb: kb("VmRSS:").expect("a size"),
+            heap_kb: kb("RssAnon:").expect("a size"),
+            descriptors: dir.join("fd").read_dir().expect("it runs").count() as u64,
+            cpu: Duration::from_millis(10 * ticks.sum::<u64>()),
+        }
     }
 
     /// Starts the process of a node.
@@ -323,7 +376,8 @@ impl Cluster {
     pub fn stop(&mut self, id: usize) {
         let Some(process) = self.node(id).process.take() else { return };
         let status = process.end(Signal::TERM, &format!("node {id}"));
-        assert!(status.success(), "node {id} ended with {status}");
+        // The JVM reports the signal in its exit code.
+        assert!(status.success() || self.kind == Kind::Kafka, "node {id} ended with {status}");
     }
 
     /// Returns the node that became the controller last, according to the logs. Kafka is asked, so its first node must run.

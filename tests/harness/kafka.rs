@@ -7,7 +7,6 @@ use crate::{ports, tools};
 
 /// Writes the configuration of a single node and formats its storage. Returns the path of the configuration. `config` takes precedence.
 pub fn format(dir: &Path, port: u16, config: &[(String, String)]) -> PathBuf {
-    let java = tools::java().expect("the referee is Kafka, which needs Java");
     let controller = ports::free();
     let file = dir.join("server.properties");
     let mut text = format!(
@@ -24,18 +23,25 @@ pub fn format(dir: &Path, port: u16, config: &[(String, String)]) -> PathBuf {
         text.push_str(&format!("{key}={value}\n"));
     }
     std::fs::write(&file, text).expect("the configuration can be written");
-    let mut format = java.tool("kafka.tools.StorageTool");
-    tools::stdout(format.args(["format", "-t", "bWlsbHJhY2UtcmVmZXJlZQ", "-c"]).arg(&file));
+    format_storage(&file);
     file
 }
 
-/// Does the same for a node of a cluster. `voters` are the addresses of all nodes for each other.
+/// Formats the directories of a node that are not formatted yet.
+pub fn format_storage(properties: &Path) {
+    let mut format = tools::java().expect("the referee is Kafka, which needs Java").tool("kafka.tools.StorageTool");
+    tools::stdout(format.args(["format", "--ignore-formatted", "-t", "bWlsbHJhY2UtcmVmZXJlZQ", "-c"]).arg(properties));
+}
+
+/// Does the same for a node of a cluster. `voters` are the addresses of the controllers; further nodes are only brokers.
 pub fn format_node(dir: &Path, id: usize, address: &str, voters: &[String], config: &[(String, String)]) -> PathBuf {
     let quorum: Vec<String> = (1..).zip(voters).map(|(id, address)| format!("{id}@{address}")).collect();
-    let own: [(&str, &str); 9] = [
+    let controller = voters.get(id - 1).map(|address| format!(",CONTROLLER://{address}"));
+    let own: [(&str, &str); 10] = [
+        ("process.roles", if controller.is_some() { "broker,controller" } else { "broker" }),
         ("node.id", &id.to_string()),
         ("controller.quorum.voters", &quorum.join(",")),
-        ("listeners", &format!("PLAINTEXT://{address},CONTROLLER://{}", voters[id - 1])),
+        ("listeners", &format!("PLAINTEXT://{address}{}", controller.unwrap_or_default())),
         ("advertised.listeners", &format!("PLAINTEXT://{address}")),
         ("offsets.topic.replication.factor", "3"),
         ("transaction.state.log.replication.factor", "3"),
@@ -56,7 +62,7 @@ pub fn data_dir(dir: &Path) -> PathBuf {
 /// Returns the command that runs a formatted node.
 pub fn run(properties: &Path) -> Command {
     let java = tools::java().expect("the referee is Kafka, which needs Java");
-    let mut command = java.class(&["-Xmx512m", "-XX:+UseG1GC"], "kafka.Kafka");
+    let mut command = java.class(&["-Xmx1g", "-XX:+UseG1GC"], "kafka.Kafka");
     command.arg(properties);
     command
 }

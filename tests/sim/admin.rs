@@ -1,15 +1,18 @@
-//! A client that creates and deletes topics, changes configs, moves partitions to other nodes, and takes and gives votes. It causes reconfigurations of
+//! A client that creates and deletes topics, changes configs, moves partitions to other nodes and directories, and takes and gives votes. It causes reconfigurations of
 //! partitions that other clients use, and makes the metadata log grow until snapshots replace it.
 
+use crate::cleaning::CLEANED;
 use crate::client::{Client, Outcome, Role};
-use crate::node::TOPIC;
+use crate::node::{DATA_DIRS, TOPIC};
 use millrace_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+use millrace_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use millrace_protocol::messages::create_topics_request::CreatableTopic;
 use millrace_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use millrace_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use millrace_protocol::messages::{
-    AddRaftVoterRequest, AlterPartitionReassignmentsRequest, BrokerId, CreateTopicsRequest, DeleteTopicsRequest,
-    DescribeQuorumRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest, RemoveRaftVoterRequest, TopicName,
+    AddRaftVoterRequest, AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, BrokerId, CreateTopicsRequest,
+    DeleteTopicsRequest, DescribeQuorumRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest,
+    RemoveRaftVoterRequest, TopicName,
 };
 use millrace_protocol::{ErrorCode, StrBytes};
 use std::time::Duration;
@@ -18,7 +21,7 @@ const CHANGES: u64 = 5;
 const TIMEOUT_MS: i32 = 1_500;
 const TOPIC_RESOURCE: i8 = 2;
 
-pub async fn administrate(mut client: Client) -> Outcome<()> {
+pub async fn administrate(mut client: Client, has_two_disks: bool) -> Outcome<()> {
     let (mut created, mut changes) = (0, 0);
     // Snapshots need many changes, but failovers are tested better on partitions that stay where they are. So the seed decides.
     let (is_busy, moves) = (client.random.below(8) == 0, client.random.below(2) == 0);
@@ -35,7 +38,11 @@ pub async fn administrate(mut client: Client) -> Outcome<()> {
             1 => delete(&mut client, name).await,
             2..5 if moves => reassign(&mut client).await,
             // With fewer nodes, two voters would remain, and no metadata could change while one of them is down.
-            5..7 if client.nodes.len() > 3 => change_voter(&mut client).await,
+            5..7 if client.nodes.len() > 3 => {
+                let node = i32::try_from(client.random.below(client.nodes.len() as u64) + 1).unwrap();
+                set_vote(&mut client, node, None).await
+            }
+            5..9 if has_two_disks => move_logs(&mut client).await,
             7..11 => elect_preferred(&mut client).await,
             _ => alter(&mut client, changes).await,
         };
@@ -97,8 +104,20 @@ async fn reassign(client: &mut Client) -> Outcome<i16> {
     Ok(partition.map_or(answer.error_code, |partition| partition.error_code))
 }
 
-/// Takes a node's vote in elections of the controller, or gives it back. At least three nodes keep theirs.
-async fn change_voter(client: &mut Client) -> Outcome<i16> {
+/// Moves one partition of each topic to one of the directories of a node, as far as the node has them.
+async fn move_logs(client: &mut Client) -> Outcome<i16> {
+    let topics = [TOPIC, CLEANED, "__consumer_offsets", "__transaction_state"].map(|name| {
+        let topic = AlterReplicaLogDirTopic::default().with_name(TopicName(StrBytes::from_static_str(name)));
+        topic.with_partitions(vec![client.random.one_of(&[0, 1])])
+    });
+    let dir = AlterReplicaLogDir::default().with_path(StrBytes::from_static_str(client.random.one_of(&DATA_DIRS)));
+    let request = AlterReplicaLogDirsRequest::default().with_dirs(vec![dir.with_topics(topics.into())]);
+    let role = client.random.one_of(&[Role::Any, Role::Leader(0), Role::Leader(1)]);
+    client.ask(role, 2, &request).await.map(|_| 0)
+}
+
+/// Takes a node's vote in elections of the controller, or gives it back. `None` does whichever is a change. At least three nodes keep theirs.
+pub async fn set_vote(client: &mut Client, node: i32, wanted: Option<bool>) -> Outcome<i16> {
     let partition = PartitionData::default().with_partition_index(0);
     let topic = TopicData::default().with_topic_name(TopicName(StrBytes::from_static_str("__cluster_metadata")));
     let request = DescribeQuorumRequest::default().with_topics(vec![topic.with_partitions(vec![partition])]);
@@ -106,13 +125,12 @@ async fn change_voter(client: &mut Client) -> Outcome<i16> {
     let Some(quorum) = answer.topics.into_iter().flat_map(|topic| topic.partitions).next() else {
         return Ok(answer.error_code);
     };
-    let node = i32::try_from(client.random.below(client.nodes.len() as u64) + 1).unwrap();
     let voters = quorum.current_voters.len();
     let votes = quorum.current_voters.iter().any(|voter| voter.replica_id.0 == node);
     let mut members = quorum.current_voters.into_iter().chain(quorum.observers);
     let Some(member) = members.find(|member| member.replica_id.0 == node) else { return Ok(quorum.error_code) };
     let directory = member.replica_directory_id;
-    if !votes {
+    if wanted.unwrap_or(!votes) {
         let request = AddRaftVoterRequest::default().with_cluster_id(None).with_timeout_ms(TIMEOUT_MS);
         let request = request.with_voter_id(node).with_voter_directory_id(directory);
         return Ok(client.ask(Role::Any, 0, &request).await?.error_code);

@@ -5,11 +5,12 @@
 
 use crate::machine::Time;
 use crate::network::{Link, Network, Stop};
+use crate::node::DATA_DIRS;
 use crate::seeded::Seeded;
 use millrace_model::{Clock, Offload, Timestamp};
 use millrace_storage::io::sim::{Operation, SimDisk, Verdict};
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -31,6 +32,8 @@ pub enum Fault {
     FullDisk,
     /// The disk of a leader is full until other nodes lead all partitions.
     FullDiskOfLeader,
+    /// The second disk of a node fails. The node is restarted when it works again.
+    FailedDisk,
     /// Blocking work, such as disk operations, takes longer.
     SlowDisk,
     /// Segments are not delivered between two machines, or between a node and all others, in one or both directions.
@@ -177,12 +180,17 @@ impl PlannedStop {
         disk: &SimDisk,
         network: &Network,
         machine: IpAddr,
+        hardware: Hardware,
         note: impl Fn(String) + Send + Sync + 'static,
     ) {
         let (planned_stop, network) = (self.clone(), network.clone());
         disk.set_hook(move |Operation { number, what, path }| {
             note(format!("{machine} disk: {number} {what} {}", path.display()));
             if *number < planned_stop.lock().operation {
+                if hardware.has_failed_disk.load(Ordering::Relaxed) && path.starts_with(DATA_DIRS[1]) {
+                    hardware.harm.fetch_add(1, Ordering::Relaxed);
+                    return Verdict::Fail(std::io::ErrorKind::Other);
+                }
                 return Verdict::Proceed;
             }
             note(format!("{machine}: {:?} stops here", planned_stop.stop()));
@@ -198,7 +206,8 @@ pub struct Hardware {
     pub time: Time,
     pub clock_error_ms: Arc<AtomicI64>,
     pub disk_delay_ms: Arc<AtomicU64>,
-    /// The number of times that a wrong clock was read, a job was delayed or a connection was reset.
+    pub has_failed_disk: Arc<AtomicBool>,
+    /// The number of times that a wrong clock was read, a disk failed, a job was delayed or a connection was reset.
     pub harm: Arc<AtomicU64>,
 }
 

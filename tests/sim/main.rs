@@ -23,8 +23,10 @@ mod history;
 mod machine;
 mod network;
 mod node;
+mod operator;
 mod producers;
 mod referee;
+mod scale;
 mod seeded;
 mod transactions;
 mod world;
@@ -37,11 +39,18 @@ use world::{Scenario, World};
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let run = match &arguments[..] {
+        [command, partitions] if command == "scale" => {
+            scale::run(partitions.parse().unwrap()).unwrap();
+            return ExitCode::SUCCESS;
+        }
         [scenario, seed] => Scenario::parse(scenario).zip(seed.parse().ok()),
         _ => None,
     };
     let Some((scenario, seed)) = run else {
-        eprintln!("usage: simulation SCENARIO SEED\nscenarios: {}", Scenario::names().join(", "));
+        eprintln!(
+            "usage: simulation SCENARIO SEED, or simulation scale PARTITIONS\nscenarios: {}",
+            Scenario::names().join(", ")
+        );
         return ExitCode::from(2);
     };
     let panicked = watch_for_panics();

@@ -19,12 +19,15 @@ use millrace_storage::io::sim::{Crash, SimDisk};
 use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
 
 /// The topic to which clients produce.
 pub const TOPIC: &str = "cards";
+/// The data directories. Only some runs have the second one.
+pub const DATA_DIRS: [&str; 2] = ["/data", "/more"];
 /// The ports for clients and for other nodes.
 const PORTS: [u16; 2] = [9092, 9192];
 /// The delay before a node that has ended is started again.
@@ -39,6 +42,7 @@ pub struct Setup {
     pub flush: bool,
     /// True if a plugin copies records of the topic to another one.
     pub copies: bool,
+    pub has_two_disks: bool,
     pub network: Network,
     pub history: History,
 }
@@ -59,7 +63,7 @@ impl Setup {
     }
 
     fn node_file(&self, number: u8) -> String {
-        let mut text = format!("node-id = {number}\n");
+        let mut text = format!("node-id = {number}\ndata-dir = {:?}\n", &DATA_DIRS[..=self.has_two_disks.into()]);
         // Internal topics use the broker's configs.
         let mut config = "[config]\n\"log.segment.bytes\" = 1048576\n\"log.index.interval.bytes\" = 256\n".to_owned();
         if self.flush {
@@ -67,13 +71,14 @@ impl Setup {
         }
         if self.nodes > 1 {
             let address = |number| format!("\"{}\"", SocketAddr::new(Self::machine(number), PORTS[1]));
-            let seeds: Vec<_> = (1..=self.nodes).map(address).collect();
+            let seeds: Vec<_> = (1..=self.nodes.min(5)).map(address).collect();
             writeln!(text, "[cluster]\nlisten = {}\nseeds = [{}]", address(number), seeds.join(", ")).unwrap();
             config.push_str(
                 "\"min.insync.replicas\" = 2\n\"broker.session.timeout.ms\" = 3000\n\"replica.lag.time.max.ms\" = 4000\n\
                  \"group.consumer.min.session.timeout.ms\" = 3000\n\"group.consumer.session.timeout.ms\" = 3000\n\
                  \"group.consumer.min.heartbeat.interval.ms\" = 500\n\"group.consumer.heartbeat.interval.ms\" = 500\n\
                  \"log.cleaner.backoff.ms\" = 1000\n\"log.retention.check.interval.ms\" = 2000\n\
+                 \"reassignment.throttled.rate\" = 50000\n\"replica.alter.log.dirs.io.max.bytes.per.second\" = 20000\n\
                  \"log.flush.offset.checkpoint.interval.ms\" = 5000\n\
                  \"offsets.topic.num.partitions\" = 2\n\"transaction.state.log.num.partitions\" = 2\n",
             );
@@ -120,6 +125,21 @@ pub struct View {
     pub disk: SimDisk,
 }
 
+/// What an operator sees of a machine and can do with it.
+#[derive(Clone)]
+pub struct Console {
+    view: Arc<Mutex<Option<View>>>,
+    /// False before the machine is added to the cluster, and after it is lost.
+    pub is_member: Arc<AtomicBool>,
+}
+
+impl Console {
+    /// Returns the parts of the node, if it is running.
+    pub fn view(&self) -> Option<View> {
+        self.view.lock().unwrap().clone()
+    }
+}
+
 /// A machine with its disk, and the node on it if one is running.
 pub struct Server {
     setup: Setup,
@@ -131,7 +151,11 @@ pub struct Server {
     /// True from the request for a shutdown until the machine has stopped.
     pub shutdown: watch::Sender<bool>,
     machine: Option<Machine>,
-    view: Arc<Mutex<Option<View>>>,
+    pub console: Console,
+    /// Whether the machine has followed `is_member`.
+    was_member: bool,
+    /// True if the process is to be killed and started at once.
+    pub must_restart: bool,
     start_at_ms: Option<u64>,
 }
 
@@ -146,7 +170,9 @@ impl Server {
             planned_stop: PlannedStop::none(),
             shutdown: watch::Sender::new(false),
             machine: None,
-            view: Arc::default(),
+            console: Console { view: Arc::default(), is_member: Arc::new((number <= setup.nodes).into()) },
+            was_member: number <= setup.nodes,
+            must_restart: false,
             start_at_ms: None,
         }
     }
@@ -161,7 +187,7 @@ impl Server {
 
     /// Returns the parts of the node, if it is running.
     pub fn view(&self) -> Option<View> {
-        self.view.lock().unwrap().clone()
+        self.console.view()
     }
 
     /// Returns true if the machine has stopped.
@@ -175,17 +201,22 @@ impl Server {
     }
 
     pub fn start(&mut self) {
-        self.start_at_ms = None;
+        (self.start_at_ms, self.must_restart) = (None, false);
+        if !self.was_member {
+            return;
+        }
         self.setup.network.power_on(self.address());
         let history = self.setup.history.clone();
-        self.planned_stop.watch(&self.disk, &self.setup.network, self.address(), move |line| history.note(line));
+        self.planned_stop.watch(&self.disk, &self.setup.network, self.address(), self.hardware.clone(), move |line| {
+            history.note(line)
+        });
         let start = Start {
             setup: self.setup.clone(),
             number: self.number,
             disk: self.disk.clone(),
             hardware: self.hardware.clone(),
             random: self.random.branch(),
-            view: Arc::clone(&self.view),
+            view: Arc::clone(&self.console.view),
             shutdown: self.shutdown.subscribe(),
         };
         self.machine = Some(Machine::start(start.serve()));
@@ -193,6 +224,14 @@ impl Server {
 
     /// Advances the machine by one millisecond.
     pub fn tick(&mut self, now_ms: u64) -> Result<(), String> {
+        let is_member = self.console.is_member.load(Ordering::Relaxed);
+        let is_switched = std::mem::replace(&mut self.was_member, is_member) != is_member;
+        if is_switched || self.must_restart && !self.is_stopping_or_down() {
+            self.setup.network.stop(self.address(), Stop::Process);
+            self.console.view.lock().unwrap().take();
+            self.disk = self.disk.restart(Crash::Process);
+            (self.machine, self.start_at_ms) = (None, Some(now_ms));
+        }
         if self.start_at_ms.is_some_and(|at| at <= now_ms) {
             self.start();
         }
@@ -203,7 +242,7 @@ impl Server {
         if self.disk.is_crashed() || self.planned_stop.is_overdue(now_ms) {
             // The machine may have stopped without a disk operation.
             self.planned_stop.carry_out(&self.setup.network, self.address());
-            self.view.lock().unwrap().take();
+            self.console.view.lock().unwrap().take();
             drop(machine);
             let crash = if self.planned_stop.stop() == Stop::Power { Crash::Power } else { Crash::Process };
             self.disk = self.disk.restart(crash);
@@ -211,11 +250,14 @@ impl Server {
             let reason = machine.outcome();
             self.note(&format!("the node ended: {reason:?}"));
             // A supervisor would restart the process. Only a failed disk operation may end it.
-            if reason.is_err() && self.disk.damage().failed_operations == 0 {
+            if reason.is_err()
+                && self.disk.damage().failed_operations == 0
+                && !self.hardware.has_failed_disk.load(Ordering::Relaxed)
+            {
                 return Err(format!("node {} ended: {reason:?}", self.number));
             }
             self.setup.network.stop(self.address(), Stop::Process);
-            self.view.lock().unwrap().take();
+            self.console.view.lock().unwrap().take();
             // A node that has shut down in order has nothing to lose with its power.
             let is_switched_off = reason.is_ok() && self.random.below(2) == 0;
             self.disk = self.disk.restart(if is_switched_off { Crash::Power } else { Crash::Process });
@@ -249,9 +291,8 @@ impl Start {
     /// Runs a node until its machine stops.
     async fn serve(self) -> Result<(), String> {
         let Self { setup, number, disk, hardware, random, view, mut shutdown } = self;
-        let overrides = Overrides { data_dir: Some("/data".into()), ..Overrides::default() };
         let text = setup.node_file(number);
-        let options = NodeOptions::from_text(Some(("node.toml", text.as_str(), "/".as_ref())), &overrides)
+        let options = NodeOptions::from_text(Some(("node.toml", text.as_str(), "/".as_ref())), &Overrides::default())
             .map_err(|problems| problems.to_string())?;
         let (network, machine) = (setup.network.clone(), Setup::machine(number));
         let seams = Seams {
@@ -277,7 +318,7 @@ impl Start {
             Some(View { cluster: node.cluster().clone(), partitions: node.partitions().clone(), disk });
         // The replicas of the topic need all brokers.
         let mut images = node.cluster().watch();
-        drop(images.wait_for(|image| image.brokers().len() == usize::from(setup.nodes)).await);
+        drop(images.wait_for(|image| image.brokers().len() >= usize::from(setup.nodes)).await);
         let files = setup.topic_files();
         loop {
             // The simulated administrator can have created its topics first. A start then only compares the files.

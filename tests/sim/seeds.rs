@@ -161,6 +161,11 @@ fn a_cluster_of_five_nodes_loses_and_duplicates_nothing() {
 }
 
 #[test]
+fn a_cluster_loses_and_duplicates_nothing_while_nodes_join_are_drained_and_get_lost() {
+    every_seed_passes("operated-cluster", 20);
+}
+
+#[test]
 #[ignore = "compiles the broker again and runs many seeds; see `.ci/campaign variants`"]
 fn every_broken_variant_is_noticed() {
     let program = variants::build(Path::new(SIMULATION));

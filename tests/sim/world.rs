@@ -10,6 +10,7 @@ use crate::history::History;
 use crate::machine::{Machine, Time};
 use crate::network::{Cut, Link, Network, Stop};
 use crate::node::{Server, Setup, TOPIC, View};
+use crate::operator::Operator;
 use crate::producers::produce_and_check;
 use crate::referee::Referee;
 use crate::seeded::{Seeded, hash_order};
@@ -32,6 +33,8 @@ const HEALING_MS: u64 = 60_000;
 /// The steps of the simulation between two comparisons of the nodes.
 const COMPARED_EVERY: u32 = 50;
 
+const OPERATOR: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 2, 0));
+
 /// The work of the clients, and the faults that occur meanwhile.
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
@@ -53,6 +56,8 @@ enum Work {
     Clean,
     /// Each client has different work.
     Everything,
+    /// The same, while two more nodes join and leave.
+    Operate,
 }
 
 /// The work of the clients of a cluster, in the order in which they are started.
@@ -76,6 +81,7 @@ const CLUSTER: &[&[Fault]] = &[
         Fault::CutLink,
         Fault::Pause,
         Fault::FullDisk,
+        Fault::FailedDisk,
         Fault::SlowDisk,
         Fault::WrongClock,
     ],
@@ -89,7 +95,7 @@ const fn together(name: &'static str, nodes: u8, work: Work, lanes: &'static [&'
     Scenario { name, nodes, work, lanes, copies: false }
 }
 
-const SCENARIOS: [Scenario; 13] = [
+const SCENARIOS: [Scenario; 14] = [
     alone("producers-crash", Work::Produce, &[&[Fault::Crash]]),
     alone("producers-full-disk", Work::Produce, &[&[Fault::FullDisk]]),
     alone("producers-cut-link", Work::Produce, &[&[Fault::CutLink]]),
@@ -100,6 +106,7 @@ const SCENARIOS: [Scenario; 13] = [
     together("cluster", 3, Work::Everything, CLUSTER),
     together("cluster-full-disk", 3, Work::Everything, &[&[Fault::FullDiskOfLeader]]),
     together("cluster-power-loss", 3, Work::Produce, &[&[Fault::PowerLoss]]),
+    together("operated-cluster", 3, Work::Operate, CLUSTER),
     together("large-cluster", 5, Work::Everything, CLUSTER),
     Scenario { copies: true, ..alone("copies-crash", Work::Transact, &[&[Fault::Crash]]) },
     Scenario { copies: true, ..together("copies-cluster", 3, Work::Everything, CLUSTER) },
@@ -140,11 +147,12 @@ impl World {
             nodes: scenario.nodes,
             flush: scenario.loses_power() || scenario.nodes == 1 && power_fails(seed),
             copies: scenario.copies,
+            has_two_disks: scenario.nodes > 1 && seed.is_multiple_of(3),
             network: Network::new(random.branch()),
             history: History::new(time.clone()),
         };
         let server = |number| Server::new(&setup, number, random.branch(), Hardware::new(time.clone()));
-        let servers = (1..=scenario.nodes).map(server).collect();
+        let servers = (1..=if scenario.work == Work::Operate { 5 } else { scenario.nodes }).map(server).collect();
         let (clients, referee, is_disturbed) = (Vec::new(), Referee::default(), Arc::default());
         Self { scenario, seed, random, time, setup, servers, clients, referee, is_disturbed }
     }
@@ -173,7 +181,9 @@ impl World {
             }
             lanes.iter_mut().for_each(|lane| self.disturb(lane));
             self.referee.in_transition = None;
-            self.is_disturbed.store(!lanes.iter().all(|lane| lane.schedule.is_over()), Ordering::Relaxed);
+            let is_operated = self.clients.iter().any(|(address, _)| *address == OPERATOR);
+            self.is_disturbed
+                .store(is_operated || !lanes.iter().all(|lane| lane.schedule.is_over()), Ordering::Relaxed);
         }
         self.heal()?;
         self.write_down_the_disks().map_err(|error| error.to_string())?;
@@ -214,7 +224,7 @@ impl World {
             let views = self.views();
             let is_whole = match self.scenario.nodes {
                 1 => Ok(()),
-                _ => self.referee.compare(&views, self.servers.len()),
+                _ => self.referee.compare(&views, self.scenario.nodes.into()),
             };
             match is_whole.and_then(|()| if self.scenario.copies { copies::compare(&views) } else { Ok(()) }) {
                 Ok(()) => break,
@@ -233,8 +243,8 @@ impl World {
         let is_cluster = self.scenario.nodes > 1;
         let count = if is_cluster { 4 + self.random.below(4) } else { 1 + self.random.below(3) };
         let committed = Committed::default();
-        for n in 0..u8::try_from(count).unwrap() {
-            let address = Ipv4Addr::new(10, 0, 1, n).into();
+        let addresses = (0..u8::try_from(count).unwrap()).map(|n| Ipv4Addr::new(10, 0, 1, n).into());
+        for (n, address) in (0_u8..).zip(addresses.chain((self.scenario.work == Work::Operate).then_some(OPERATOR))) {
             let client = Client {
                 name: format!("client{n}"),
                 random: self.random.branch(),
@@ -252,13 +262,18 @@ impl World {
                 connections: Default::default(),
             };
             let work = match self.scenario.work {
-                Work::Everything => EVERYTHING[usize::from(n) % EVERYTHING.len()],
+                Work::Everything | Work::Operate if address != OPERATOR => {
+                    EVERYTHING[usize::from(n) % EVERYTHING.len()]
+                }
                 work => work,
             };
             let machine = match work {
                 Work::Transact => Machine::start(transact_and_check(client)),
                 Work::CommitOffsets => Machine::start(commit_and_check(client, committed.clone())),
-                Work::Administrate => Machine::start(administrate(client)),
+                Work::Administrate => Machine::start(administrate(client, self.setup.has_two_disks)),
+                Work::Operate => Machine::start(
+                    Operator { client, nodes: self.servers.iter().map(|it| it.console.clone()).collect() }.run(),
+                ),
                 Work::Clean => Machine::start(clean_and_check(client)),
                 _ => Machine::start(produce_and_check(client)),
             };
@@ -307,6 +322,7 @@ impl World {
     }
 
     fn begin_fault(&mut self, fault: Fault, aim: Option<NodeId>) -> ActiveFault {
+        let fault = if fault == Fault::FailedDisk && !self.setup.has_two_disks { Fault::CutLink } else { fault };
         let can_be_victim = |victim: &usize| fault != Fault::FullDiskOfLeader || self.is_leading(*victim);
         let victims: Vec<_> = (0..self.servers.len()).filter(can_be_victim).collect();
         let victim = aim.map_or(self.random.one_of(&victims), |node| usize::try_from(node.get() - 1).unwrap());
@@ -347,6 +363,7 @@ impl World {
                 }
             }
             Fault::FullDisk | Fault::FullDiskOfLeader => server.disk.set_capacity(Some(0)),
+            Fault::FailedDisk => server.hardware.has_failed_disk.store(true, Ordering::Relaxed),
             Fault::SlowDisk => server.hardware.disk_delay_ms.store(1 + self.random.below(400), Ordering::Relaxed),
             Fault::CutLink => {
                 let flapping = self.scenario.nodes > 1 && self.random.below(4) == 0;
@@ -382,6 +399,9 @@ impl World {
             match fault {
                 Fault::Crash | Fault::PowerLoss | Fault::Shutdown => server.start(),
                 Fault::Reset => {}
+                Fault::FailedDisk => {
+                    server.must_restart = server.hardware.has_failed_disk.swap(false, Ordering::Relaxed)
+                }
                 Fault::FullDisk | Fault::FullDiskOfLeader => server.disk.set_capacity(None),
                 Fault::SlowDisk => server.hardware.disk_delay_ms.store(0, Ordering::Relaxed),
                 Fault::CutLink => links.iter().for_each(|link| self.setup.network.mend(*link)),
@@ -402,6 +422,8 @@ impl World {
     fn stop(&mut self, victim: usize) -> Stop {
         let power_fails = match self.scenario.nodes {
             1 => power_fails(self.seed),
+            // The other replica of a record may be on the disk that gets lost.
+            _ if self.scenario.work == Work::Operate => false,
             _ => self.random.below(2) == 0 && self.referee.may_lose_power(victim, &self.views()),
         };
         if power_fails { Stop::Power } else { Stop::Process }
@@ -432,7 +454,9 @@ impl World {
             Fault::FullDiskOfLeader if self.is_leading(victim) => 0,
             Fault::FullDiskOfLeader => server.disk.damage().failed_operations,
             Fault::CutLink | Fault::Pause => self.setup.network.held_back(),
-            Fault::SlowDisk | Fault::WrongClock | Fault::Reset => server.hardware.harm.load(Ordering::Relaxed),
+            Fault::SlowDisk | Fault::FailedDisk | Fault::WrongClock | Fault::Reset => {
+                server.hardware.harm.load(Ordering::Relaxed)
+            }
         }
     }
 

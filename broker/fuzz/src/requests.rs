@@ -80,6 +80,7 @@ served!(
     DescribeConfigsRequest,
     AlterConfigsRequest,
     IncrementalAlterConfigsRequest,
+    AlterReplicaLogDirsRequest,
     DescribeLogDirsRequest,
     ListConfigResourcesRequest,
     CreatePartitionsRequest,

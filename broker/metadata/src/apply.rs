@@ -65,6 +65,12 @@ impl Image {
             Command::ReportLostRecords { .. } | Command::ReportLogEnds { .. } if self.version < MetadataVersion::V3 => {
                 Err(ApplyError::Request { reason: "the command needs metadata version 3".to_owned() })
             }
+            Command::SetReplicasOffline { .. } if self.version < MetadataVersion::V4 => {
+                Err(ApplyError::Request { reason: "the command needs metadata version 4".to_owned() })
+            }
+            Command::SetReplicasOffline { broker, partitions, offline } => {
+                self.set_replicas_offline(*broker, partitions, *offline)
+            }
             Command::ReportLostRecords { broker, partitions } => self.report_lost_records(*broker, partitions),
             Command::ReportLogEnds { broker, ends } => self.report_log_ends(*broker, ends),
             Command::ControlFollower { topic, name, action } => self.control_follower(*topic, name, *action),

@@ -147,6 +147,15 @@ pub enum Command {
         /// The partitions.
         partitions: Vec<TopicPartition>,
     },
+    /// Records that logs of a broker cannot be used, or can be used again. Needs metadata version 4.
+    SetReplicasOffline {
+        /// The broker with the logs.
+        broker: BrokerEpoch,
+        /// The partitions.
+        partitions: Vec<TopicPartition>,
+        /// False if the logs can be used again.
+        offline: bool,
+    },
     /// Reports the logs that [`Partition::awaits_log_end`] asks for. The last report of a partition elects its leader. Needs metadata version 3.
     ReportLogEnds {
         /// The broker with the logs.

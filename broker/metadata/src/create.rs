@@ -170,6 +170,7 @@ impl Image {
             isr: if live.is_empty() { replicas.clone() } else { live },
             elr: Vec::new(),
             last_known_elr: Default::default(),
+            offline: Vec::new(),
             replicas,
             adding: Vec::new(),
             removing: Vec::new(),

@@ -14,6 +14,7 @@
 //!
 //! Invariants:
 //! - A leader is in sync, and its broker is not fenced. All other in-sync replicas are on brokers that are not fenced either.
+//!   An offline replica counts like one on a fenced broker.
 //! - If there is no leader, no replica can be elected cleanly. The in-sync set then keeps its last replicas, and the first of them whose broker
 //!   returns becomes the leader.
 //! - The in-sync set is empty only if the brokers of all its replicas were unregistered or lost records. See `unclean_recovery` for the latter.
@@ -74,7 +75,7 @@ impl ElectionRules<'_> {
             }
             isr.extend(self.most_complete(old, &last_known));
         }
-        let elected = self.elect(old, self.remaining(&isr, restarted), &elr);
+        let elected = self.elect(old, self.remaining(old, &isr, restarted), &elr);
         let complete = if elected.clean { [isr, elr].concat() } else { Vec::new() };
         self.replaced(old, elected.leader, elected.isr, &complete, last_known, lost)
             .map(|partition| self.settle(partition))
@@ -94,26 +95,26 @@ impl ElectionRules<'_> {
 
     /// Returns the partition with its preferred leader, or `None` if that replica is not in sync.
     pub fn with_preferred_leader(&self, old: &Partition) -> Option<Partition> {
-        let preferred = *old.replicas.first().filter(|id| old.isr.contains(id) && self.is_live(**id))?;
+        let preferred = *old.replicas.first().filter(|id| old.isr.contains(id) && self.is_live(old, **id))?;
         self.replaced(old, preferred, old.isr.clone(), &old.elr, old.last_known_elr.clone(), None)
     }
 
-    pub fn is_live(&self, id: NodeId) -> bool {
-        self.brokers.get(&id).is_some_and(|broker| !broker.fenced)
+    pub fn is_live(&self, partition: &Partition, id: NodeId) -> bool {
+        !partition.offline.contains(&id) && self.brokers.get(&id).is_some_and(|broker| !broker.fenced)
     }
 
     /// Returns the replicas that remain in the in-sync set. A replica on a fenced broker leaves it if another one remains. So does a replica
     /// whose broker has restarted, because the others would wait until it has caught up.
-    fn remaining(&self, isr: &[NodeId], restarted: Option<NodeId>) -> Vec<NodeId> {
-        let live: Vec<_> = isr.iter().copied().filter(|id| self.is_live(*id)).collect();
+    fn remaining(&self, old: &Partition, isr: &[NodeId], restarted: Option<NodeId>) -> Vec<NodeId> {
+        let live: Vec<_> = isr.iter().copied().filter(|id| self.is_live(old, *id)).collect();
         let running: Vec<_> = live.iter().copied().filter(|id| Some(*id) != restarted).collect();
         [running, live].into_iter().find(|set| !set.is_empty()).unwrap_or_else(|| isr.to_vec())
     }
 
     /// Elects a leader unless the current one can stay. Replicas at the front of the replica list are preferred.
     fn elect(&self, old: &Partition, isr: Vec<NodeId>, elr: &[NodeId]) -> Elected {
-        let first_live = |ids: &[NodeId]| ids.iter().copied().find(|id| self.is_live(*id));
-        if isr.contains(&old.leader) && self.is_live(old.leader) {
+        let first_live = |ids: &[NodeId]| ids.iter().copied().find(|id| self.is_live(old, *id));
+        if isr.contains(&old.leader) && self.is_live(old, old.leader) {
             Elected { leader: old.leader, isr, clean: true }
         } else if let Some(leader) = first_live(&isr) {
             Elected { leader, isr, clean: true }

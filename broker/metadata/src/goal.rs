@@ -73,7 +73,8 @@ impl Image {
         for one in image.placed().filter(|one| one.partition.is_reassigned() && goal.concerns(one)) {
             let awaited = if one.partition.adding.is_empty() { &one.partition.replicas } else { &one.partition.adding };
             plan.moving += 1;
-            plan.stalled += usize::from(!one.has_leader() || !awaited.iter().all(|id| image.is_live(*id)));
+            plan.stalled +=
+                usize::from(!one.has_leader() || !awaited.iter().all(|id| image.is_online(one.partition, *id)));
         }
         if batch.is_some() && plan.moving > plan.stalled {
             return Ok(plan);

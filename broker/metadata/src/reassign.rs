@@ -48,6 +48,7 @@ impl Partition {
         Self {
             isr: kept(&self.isr),
             elr: kept(&self.elr),
+            offline: kept(&self.offline),
             last_known_elr,
             replicas,
             adding,

@@ -74,6 +74,33 @@ impl Image {
         self.broker(id).is_some_and(|broker| !broker.fenced)
     }
 
+    /// Returns true if a replica can lead or be in sync: its broker is registered and not fenced, and its log works.
+    pub fn is_online(&self, partition: &Partition, replica: NodeId) -> bool {
+        self.is_live(replica) && !partition.offline.contains(&replica)
+    }
+
+    pub(crate) fn set_replicas_offline(
+        &mut self,
+        broker: BrokerEpoch,
+        partitions: &[TopicPartition],
+        offline: bool,
+    ) -> Result<Response, ApplyError> {
+        self.registered(broker)?;
+        let mut drafts = Drafts::default();
+        for at in partitions {
+            let Ok((topic, old)) = drafts.partition(self, *at) else { continue };
+            let is_offline = |id: &NodeId| if *id == broker.id { offline } else { old.offline.contains(id) };
+            let next = Partition { offline: old.replicas.iter().copied().filter(is_offline).collect(), ..old.clone() };
+            if next != *old {
+                let next = self.election_rules(topic).after_change(&next, None).unwrap_or(next);
+                let partition_epoch = old.partition_epoch.saturating_add(1);
+                drafts.replace(self, *at, Partition { partition_epoch, ..next });
+            }
+        }
+        self.put_drafts(drafts);
+        Ok(Response::Done)
+    }
+
     /// Updates the partitions that a change of brokers or configs `affects`: their in-sync sets, and their leaders if these cannot stay.
     pub(crate) fn update_partitions(&mut self, affects: impl Fn(&Partition) -> bool, restart: Option<Restart>) {
         let mut drafts = Drafts::default();
@@ -147,7 +174,7 @@ impl Image {
         if !is_subset || !isr.contains(&broker) {
             return Err(ApplyError::InSyncReplicas { isr: isr.clone(), replicas: partition.replicas.clone() });
         }
-        match isr.iter().find(|id| !self.is_live(**id)) {
+        match isr.iter().find(|id| !self.is_online(partition, **id)) {
             Some(replica) => Err(ApplyError::IneligibleReplica { replica: *replica }),
             None => Ok(()),
         }

@@ -24,6 +24,9 @@ pub struct Partition {
     /// where these logs end.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub last_known_elr: BTreeMap<NodeId, Option<LogEnd>>,
+    /// The replicas whose logs cannot be opened or written. They count like replicas on a fenced broker.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub offline: Vec<NodeId>,
     /// All replicas, the preferred leader first.
     pub replicas: Vec<NodeId>,
     /// The replicas that a reassignment adds. They are also in `replicas`.

@@ -37,7 +37,9 @@ impl ElectionRules<'_> {
     /// Returns the replica with the most complete log, if all ends are known. Among equals, it is the first one that runs.
     pub fn most_complete(&self, partition: &Partition, ends: &BTreeMap<NodeId, Option<LogEnd>>) -> Option<NodeId> {
         let replicas = partition.replicas.iter().rev().copied().filter(|id| ends.contains_key(id));
-        replicas.max_by_key(|id| (ends.get(id), self.is_live(*id))).filter(|_| ends.values().all(Option::is_some))
+        replicas
+            .max_by_key(|id| (ends.get(id), self.is_live(partition, *id)))
+            .filter(|_| ends.values().all(Option::is_some))
     }
 }
 

@@ -21,11 +21,13 @@ pub enum MetadataVersion {
     /// If all replicas that could lead may have lost records, the one with the most complete log is elected. A move does not leave fewer
     /// copies of the committed records than `min.insync.replicas`.
     V3 = 3,
+    /// Single replicas can be offline, so a failed data directory does not fence its broker.
+    V4 = 4,
 }
 
 impl MetadataVersion {
     /// The newest version that this release knows.
-    pub const NEWEST: Self = Self::V3;
+    pub const NEWEST: Self = Self::V4;
 
     /// Returns its number, which Kafka's tools call the level of a feature.
     pub const fn level(self) -> i16 {
@@ -47,6 +49,7 @@ impl TryFrom<i16> for MetadataVersion {
             1 => Ok(Self::V1),
             2 => Ok(Self::V2),
             3 => Ok(Self::V3),
+            4 => Ok(Self::V4),
             _ => Err(format!("metadata version {level} is not among the known versions 1 to {}", Self::NEWEST)),
         }
     }

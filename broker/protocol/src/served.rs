@@ -98,6 +98,7 @@ served! {
     DescribeTransactionsRequest = DescribeTransactions,
     ListTransactionsRequest = ListTransactions,
     DescribeConfigsRequest = DescribeConfigs,
+    AlterReplicaLogDirsRequest = AlterReplicaLogDirs,
     DescribeLogDirsRequest = DescribeLogDirs,
     ListConfigResourcesRequest = ListConfigResources,
     AlterConfigsRequest = AlterConfigs,

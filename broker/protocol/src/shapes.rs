@@ -51,6 +51,7 @@ pub const fn shape_of(key: ApiKey) -> Option<Shape> {
         ApiKey::DeleteAcls => DELETE_ACLS,
         ApiKey::DescribeConfigs => DESCRIBE_CONFIGS,
         ApiKey::AlterConfigs => ALTER_CONFIGS,
+        ApiKey::AlterReplicaLogDirs => ALTER_REPLICA_LOG_DIRS,
         ApiKey::DescribeLogDirs => DESCRIBE_LOG_DIRS,
         ApiKey::ListConfigResources => LIST_CONFIG_RESOURCES,
         ApiKey::IncrementalAlterConfigs => INCREMENTAL_ALTER_CONFIGS,
@@ -250,6 +251,8 @@ const OFFSET_FOR_LEADER_EPOCH: Fields =
     fields(&[from(3, Fixed(4)), all(Structs(&fields(&[TEXT, all(Structs(&fields(&[I32, I32, I32])))])))]);
 
 const DESCRIBE_CONFIGS: Fields = fields(&[all(Structs(&fields(&[I8, TEXT, TEXTS]))), BOOL, from(3, Fixed(1))]);
+
+const ALTER_REPLICA_LOG_DIRS: Fields = fields(&[all(Structs(&fields(&[TEXT, all(Structs(&fields(&[TEXT, I32S])))])))]);
 
 const DESCRIBE_LOG_DIRS: Fields = fields(&[all(Structs(&fields(&[TEXT, I32S])))]);
 

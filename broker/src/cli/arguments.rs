@@ -95,6 +95,9 @@ Examples:
     /// Show the nodes of a cluster, move partitions between them, and change the voters.
     #[command(subcommand)]
     Cluster(ClusterCommand),
+    /// Read the metadata of the cluster.
+    #[command(subcommand)]
+    Metadata(MetadataCommand),
     /// Produce a record from the command line, or one for each line of stdin.
     #[command(after_help = "\
 Examples:
@@ -207,6 +210,16 @@ pub enum GroupCommand {
     Describe(GroupOptions),
 }
 
+/// `millrace metadata …`
+#[derive(Debug, Subcommand)]
+pub enum MetadataCommand {
+    /// Print all metadata of the cluster as JSON: brokers, topics, partitions, configs, and plugins without their secrets.
+    #[command(after_help = "\
+Example:
+  millrace metadata dump | jq '.topics[].name'")]
+    Dump(Connection),
+}
+
 /// `millrace cluster …`
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
@@ -227,11 +240,6 @@ Example, to replace node 3, which is lost:
     AddVoter(ClusterNodeOptions),
     /// Take the vote of a node. It remains in the cluster.
     RemoveVoter(ClusterNodeOptions),
-    /// Print all metadata of the cluster as JSON: brokers, topics, partitions, configs, and plugins without their secrets.
-    #[command(after_help = "\
-Example:
-  millrace cluster metadata | jq '.topics[].name'")]
-    Metadata(Connection),
     /// Remove a broker that has been stopped for good.
     #[command(after_help = "\
 Example, to remove node 3:
@@ -291,7 +299,7 @@ impl Command {
             Self::Group(GroupCommand::Describe(options)) => &options.connection.http,
             Self::Cluster(ClusterCommand::Status(options)) => &options.connection.http,
             Self::Cluster(ClusterCommand::Recover(options)) => return options.json,
-            Self::Cluster(ClusterCommand::Metadata(connection)) => connection,
+            Self::Metadata(MetadataCommand::Dump(connection)) => connection,
             Self::Cluster(
                 ClusterCommand::AddVoter(options)
                 | ClusterCommand::RemoveVoter(options)

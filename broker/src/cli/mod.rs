@@ -70,6 +70,7 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
         Command::DeadLetters(command) => attached::dead_letters::run(&command, output),
         Command::State(command) => attached::state::run(&command, output),
         Command::Group(command) => groups::run(&command, output),
+        Command::Metadata(arguments::MetadataCommand::Dump(connection)) => cluster::dump_metadata(&connection, output),
         Command::Cluster(command) => return cluster::run(&command, output),
         Command::Produce(options) => produce::run(&options, output),
         Command::Consume(options) => consume::run(&options, output),

@@ -113,7 +113,7 @@ struct Producer<'a> {
 impl<'a> Producer<'a> {
     async fn new(mut kafka: Kafka, options: &'a ProduceOptions) -> Result<Self, CliError> {
         let partitions = kafka.partition_count(&options.topic, options.partition).await?;
-        let limit = kafka.max_message_bytes(&options.topic).await?;
+        let limit = kafka.topic_config(&options.topic, "max.message.bytes").await?;
         let clock = SystemClock::default();
         // Records of several commands are spread, too.
         let next = i32::try_from(clock.now().get() % i64::from(partitions.max(1))).unwrap_or_default();

@@ -116,6 +116,7 @@ pub fn request_seeds() -> Vec<Vec<u8>> {
         max_version: Some(2),
     };
     let status = NodeStatus {
+        release: Default::default(),
         node: NodeId::new(1),
         directory: uuid::Uuid::from_u128(1),
         seeds: vec!["127.0.0.1:9192".into()],

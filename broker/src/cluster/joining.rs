@@ -286,6 +286,7 @@ mod tests {
 
     fn status(node: i32) -> NodeStatus {
         NodeStatus {
+            release: Default::default(),
             node: NodeId::new(node),
             directory: Uuid::from_u128(node.unsigned_abs().into()),
             seeds: SEEDS.map(str::to_owned).to_vec(),

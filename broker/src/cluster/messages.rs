@@ -138,6 +138,9 @@ pub(super) struct NodeStatus {
     /// The newest metadata version that the node accepts.
     #[serde(default)]
     pub(super) max_version: Option<i16>,
+    /// The version of its program.
+    #[serde(default)]
+    pub(super) release: Option<String>,
     /// The members of the Raft group, as far as the node knows them.
     #[serde(default)]
     pub(super) members: BTreeMap<u64, Member>,

@@ -70,5 +70,5 @@ pub use recovery::{Recovery, RecoveryError, recover};
 pub use requests::{NodeConnection, NodeRequests};
 pub use spreading::spread_replicas;
 pub use start::{Cluster, ClusterOptions, OtherNodes, Seams};
-pub use versions::UpgradeError;
+pub use versions::{NodeVersion, UpgradeError};
 pub use voters::{VoterChange, VoterError};

@@ -239,6 +239,7 @@ fn stopped(error: impl ToString) -> RequestError {
 impl Quorum {
     fn status(&self) -> NodeStatus {
         NodeStatus {
+            release: Some(super::versions::RELEASE.to_owned()),
             node: self.me,
             directory: self.member.directory.unwrap_or_default(),
             seeds: self.seeds.clone(),

@@ -418,6 +418,7 @@ async fn joined(
     node: u64,
 ) -> Result<State, ClusterError> {
     let status = NodeStatus {
+        release: Some(super::versions::RELEASE.to_owned()),
         node: options.node_id,
         directory: others.directory,
         seeds: others.sorted_seeds(),

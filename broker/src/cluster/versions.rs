@@ -10,12 +10,25 @@ use super::quorum::Quorum;
 use futures::future::join_all;
 use millrace_metadata::{Command, MetadataVersion};
 use millrace_model::NodeId;
-use std::collections::BTreeSet;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use thiserror::Error;
 
 /// The time in which a node must say which versions it knows.
 const LIMIT: Duration = Duration::from_secs(3);
+
+/// The version of this program.
+pub(super) const RELEASE: &str = env!("CARGO_PKG_VERSION");
+
+/// The versions of a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeVersion {
+    /// The version of its program, if it states that.
+    pub release: Option<String>,
+    /// The newest metadata version that it accepts.
+    pub max_metadata_version: i16,
+}
 
 /// Why the metadata version cannot be raised.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -45,10 +58,36 @@ impl ClusterHandle {
     /// # Errors
     /// Fails with the first node that does not, or that does not answer.
     pub async fn check_upgrade(&self, version: MetadataVersion) -> Result<(), UpgradeError> {
-        let Some(quorum) = self.quorum() else { return Ok(()) };
+        for (node, found) in self.versions().await {
+            let level = found.ok_or(UpgradeError::NoAnswer(node))?.max_metadata_version;
+            if level < version.level() {
+                return Err(UpgradeError::TooOld(node, level));
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks all voters and brokers for their versions. `None` stands for a node that does not answer.
+    pub async fn versions(&self) -> BTreeMap<NodeId, Option<NodeVersion>> {
         let nodes: BTreeSet<_> = self.image().brokers().map(|broker| broker.id()).chain(self.voters()).collect();
-        let checks: Vec<_> = nodes.into_iter().map(|node| quorum.check_version(node, version)).collect();
-        join_all(checks).await.into_iter().collect()
+        let asked: Vec<_> = nodes.iter().map(|node| self.version_of(*node)).collect();
+        nodes.into_iter().zip(join_all(asked).await).collect()
+    }
+
+    async fn version_of(&self, node: NodeId) -> Option<NodeVersion> {
+        if node == self.node_id() {
+            return Some(NodeVersion {
+                release: Some(RELEASE.to_owned()),
+                max_metadata_version: self.max_version().level(),
+            });
+        }
+        let quorum = self.quorum()?;
+        let status = quorum
+            .proposals
+            .ask::<NodeStatus>((node, &quorum.address(node)?), &NodeRequest::Status, LIMIT)
+            .await
+            .ok()?;
+        Some(NodeVersion { release: status.release, max_metadata_version: max_level(status.max_version) })
     }
 
     /// Returns when this node learns that it does not accept the version of its cluster.
@@ -64,18 +103,6 @@ impl ClusterHandle {
 }
 
 impl Quorum {
-    async fn check_version(&self, node: NodeId, version: MetadataVersion) -> Result<(), UpgradeError> {
-        let stated = if node == self.me {
-            self.member.max_version
-        } else {
-            let address = self.address(node).ok_or(UpgradeError::NoAnswer(node))?;
-            let status = self.proposals.ask::<NodeStatus>((node, &address), &NodeRequest::Status, LIMIT).await;
-            status.map_err(|_| UpgradeError::NoAnswer(node))?.max_version
-        };
-        let level = max_level(stated);
-        if level < version.level() { Err(UpgradeError::TooOld(node, level)) } else { Ok(()) }
-    }
-
     /// Returns the first command of a new cluster.
     pub(super) fn form_cluster(&self) -> Command {
         let form = Command::FormCluster { cluster_id: self.cluster.clone() };

@@ -144,6 +144,16 @@ impl<'s, 'a> Section<'s, 'a> {
         })
     }
 
+    /// Reads a string, or a list of at least one.
+    pub fn one_or_more_texts(&self, key: &'static str) -> Option<Located<Vec<String>>> {
+        self.read(key, "a string, or a list of at least one", |value| match value.as_array() {
+            Some(items) if !items.is_empty() => {
+                items.iter().map(|item| item.get_ref().as_str().map(str::to_owned)).collect()
+            }
+            _ => Some(vec![value.as_str()?.to_owned()]),
+        })
+    }
+
     /// Reads a list of lists of integers.
     pub fn integer_lists(&self, key: &'static str) -> Option<Located<Vec<Vec<i32>>>> {
         self.read(key, "a list of lists of integers, such as [[1, 2], [2, 3]]", |value| {

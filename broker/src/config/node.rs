@@ -6,7 +6,7 @@
 //! advertised = "broker.example:9092"   # the address that clients connect to; the default is `listen`
 //! http = "127.0.0.1:8092"              # health, metrics, plan, apply, push
 //! http-token-file = "token"            # required if `http` is not a loopback address
-//! data-dir = "data"                    # relative paths are relative to this file
+//! data-dir = "data"                    # or a list, one on each disk; relative paths are relative to this file
 //! topics = "topics"
 //! [cluster]                            # see `config/cluster.rs`; without it, the node is a single-node cluster
 //! seeds = ["127.0.0.1:9192"]
@@ -135,6 +135,8 @@ pub struct NodeOptions {
     pub http_token_file: Option<PathBuf>,
     /// The directory of the logs and the cluster metadata.
     pub data_dir: PathBuf,
+    /// More directories for logs.
+    pub further_data_dirs: Vec<PathBuf>,
     /// The directory of the topic files, with the place that names it.
     pub topics: Option<Located<PathBuf>>,
     /// The `[cluster]` table. `None` means a single-node cluster.
@@ -205,12 +207,13 @@ impl NodeOptions {
     /// Returns the values of the Kafka configs that options of the node determine, for DescribeConfigs.
     pub fn kafka_configs(&self) -> BTreeMap<&'static str, String> {
         let rack = self.cluster.as_ref().and_then(|cluster| cluster.rack.clone());
+        let dirs = std::iter::once(&self.data_dir).chain(&self.further_data_dirs);
         let mut configs = BTreeMap::from([
             ("node.id", self.node_id.to_string()),
             ("broker.id", self.node_id.to_string()),
             ("listeners", format!("PLAINTEXT://{}", self.listen)),
             ("advertised.listeners", format!("PLAINTEXT://{}", self.advertised)),
-            ("log.dirs", self.data_dir.display().to_string()),
+            ("log.dirs", dirs.map(|dir| dir.display().to_string()).collect::<Vec<_>>().join(",")),
             ("log.dir", self.data_dir.display().to_string()),
             ("process.roles", self.roles().name().to_owned()),
         ]);
@@ -327,6 +330,7 @@ impl Raw {
             http_required,
             http_token_file: self.paths.http_token_file.map(|path| path.value),
             data_dir: self.paths.data_dir.map_or_else(|| DEFAULT_DATA_DIR.into(), |path| path.value),
+            further_data_dirs: self.paths.further_data_dirs,
             topics: self.paths.topics,
             cluster: self.cluster.and_then(|(_, table)| table),
             plugin_memory: self.plugin_memory,

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 pub(super) struct Paths {
     pub(super) http_token_file: Option<Located<PathBuf>>,
     pub(super) data_dir: Option<Located<PathBuf>>,
+    pub(super) further_data_dirs: Vec<PathBuf>,
     pub(super) topics: Option<Located<PathBuf>>,
 }
 
@@ -21,7 +22,18 @@ impl Paths {
             let text: Located<String> = root.text(key)?;
             Some(Located { value: base.join(text.value), place: text.place })
         };
-        Self { http_token_file: path("http-token-file"), data_dir: path("data-dir"), topics: path("topics") }
+        let (http_token_file, dirs) = (path("http-token-file"), root.one_or_more_texts("data-dir"));
+        let mut further_data_dirs: Vec<_> =
+            dirs.iter().flat_map(|dirs| &dirs.value).map(|dir| base.join(dir)).collect();
+        let nested = |dir: &&PathBuf| further_data_dirs.iter().filter(|other| dir.starts_with(other)).count() > 1;
+        if let Some(dir) = further_data_dirs.iter().find(nested) {
+            root.complain(
+                "data-dir",
+                format!("{} is listed twice, or is inside another data directory", dir.display()),
+            );
+        }
+        let data_dir = dirs.map(|dirs| Located { value: further_data_dirs.remove(0), place: dirs.place });
+        Self { http_token_file, data_dir, further_data_dirs, topics: path("topics") }
     }
 
     /// Replaces the paths that are also given on the command line.
@@ -33,6 +45,7 @@ impl Paths {
         Self {
             http_token_file: choose(&command_line.http_token_file, "--http-token-file", self.http_token_file),
             data_dir: choose(&command_line.data_dir, "--data-dir", self.data_dir),
+            further_data_dirs: if command_line.data_dir.is_some() { Vec::new() } else { self.further_data_dirs },
             topics: choose(&command_line.topics, "--topics", self.topics),
         }
     }

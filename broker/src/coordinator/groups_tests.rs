@@ -14,7 +14,7 @@ use millrace_metadata::{BrokerEpoch, BrokerRegistration, Command, NewTopic, Plac
 use millrace_model::{
     Clock, LeaderEpoch, Offload, Offset, PartitionId, Random, SystemClock, SystemRandom, Timestamp, TopicId,
 };
-use millrace_storage::data_dir::DataDir;
+use millrace_storage::data_dir::DataDirs;
 use millrace_storage::io::{Disk, OsDisk};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -53,7 +53,7 @@ impl Node {
             (Arc::new(SystemClock::default()), Arc::new(SystemRandom));
         let offload: Arc<dyn Offload> = Arc::new(InPlace);
         let node = NodeId::new(1);
-        let data_dir = Arc::new(DataDir::open(Arc::clone(&disk), dir.to_path_buf()).unwrap());
+        let dirs = Arc::new(DataDirs::open(Arc::clone(&disk), dir.to_path_buf(), &[]).unwrap());
         let broker = BrokerRegistration {
             id: node,
             host: "127.0.0.1".into(),
@@ -69,7 +69,7 @@ impl Node {
         let keys = BrokerKeys::default();
         let options = Options {
             disk,
-            data_dir,
+            dirs,
             clock: Arc::clone(&clock),
             offload: Arc::clone(&offload),
             defaults: TopicSettings::resolve(&BTreeMap::new(), &keys).unwrap(),

@@ -1,9 +1,11 @@
 //! The JSON responses of the HTTP port. The command line parses them with the same types.
 
+use crate::cluster::NodeVersion;
 use crate::config::plan::{Difference, Plan};
 use crate::config::secrets;
 use crate::plugins::{Effect, Refusal};
 use millrace_metadata::{Attachment, FaultPolicy, Follow, Image, Plugin, Stage, Topic};
+use millrace_model::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -252,4 +254,13 @@ pub struct StatusAnswer {
     pub partitions: usize,
     /// The number of plugins in the registry.
     pub plugins: usize,
+}
+
+/// The versions in a cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VersionsAnswer {
+    /// The metadata version that is in force.
+    pub metadata_version: i16,
+    /// The versions of each node; null for one that does not answer.
+    pub nodes: BTreeMap<NodeId, Option<NodeVersion>>,
 }

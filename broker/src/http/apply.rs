@@ -8,7 +8,7 @@ mod operate;
 
 use super::answer::RefusalsAnswer;
 use super::error::ControlError;
-use crate::cluster::{PluginError, ProposeError};
+use crate::cluster::{NodeVersion, PluginError, ProposeError};
 use crate::config::bundle::{ApplyRequest, Bundle};
 use crate::config::plan::{self, Defaults, Desired, Plan};
 use crate::config::topic::{PluginUse, SourceFile, check_plugin_name, check_plugin_version, named_topic, parse_all};
@@ -34,6 +34,9 @@ pub trait ClusterMetadata: Send + Sync + fmt::Debug {
 
     /// Returns the controller, unless it is silent.
     fn controller(&self) -> Option<NodeId>;
+
+    /// Asks all nodes for their versions.
+    fn versions(&self) -> BoxFuture<'_, BTreeMap<NodeId, Option<NodeVersion>>>;
 
     /// Proposes a command. Returns when this node has applied the command and updated its partitions.
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), ProposeError>>;

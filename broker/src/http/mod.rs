@@ -5,6 +5,7 @@
 //! GET  /ready, /readyz               200 if Kafka requests are served, else 503
 //! GET  /metrics                      Prometheus' text form
 //! GET  /v1/status                    node, cluster, brokers
+//! GET  /v1/versions                  the versions of all nodes
 //! GET  /v1/metadata                  all metadata of the cluster, without the secrets of plugins
 //! GET  /v1/topics                    topics with configs and plugins
 //! GET  /v1/topics/NAME/refusals      the last records that the topic's plugins refused on all brokers
@@ -40,7 +41,7 @@ mod uploads;
 
 pub use answer::{
     AttachmentInfo, BrokerInfo, GenerationInfo, LimitsInfo, PlanAnswer, PluginInfo, RefusalInfo, RefusalsAnswer,
-    StatusAnswer, TopicInfo, UnansweredBroker,
+    StatusAnswer, TopicInfo, UnansweredBroker, VersionsAnswer,
 };
 pub use apply::{Applier, AtStart, ClusterMetadata, PluginStore};
 pub use connections::{HttpPort, serve};

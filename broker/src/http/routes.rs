@@ -1,6 +1,6 @@
 //! The paths of the HTTP port and their handlers.
 
-use super::answer::{BrokerInfo, PlanAnswer, PluginInfo, RefusalsAnswer, StatusAnswer, TopicInfo};
+use super::answer::{BrokerInfo, PlanAnswer, PluginInfo, RefusalsAnswer, StatusAnswer, TopicInfo, VersionsAnswer};
 use super::error::{ErrorAnswer, ErrorKind};
 use super::{HttpContext, MAX_REQUEST, MovesAnswer, MovesRequest, connections, guard, uploads};
 use crate::cluster::StartProgress;
@@ -39,6 +39,7 @@ pub(super) fn router(context: HttpContext) -> Router {
         .route("/readyz", get(ready))
         .route("/metrics", get(metrics))
         .route("/v1/status", get(status))
+        .route("/v1/versions", get(versions))
         .route("/v1/metadata", get(metadata))
         .route("/v1/topics", get(topics))
         .route("/v1/topics/{name}/refusals", get(refusals))
@@ -123,6 +124,11 @@ async fn status(State(context): State<HttpContext>) -> Json<StatusAnswer> {
         partitions: image.partition_count(),
         plugins: image.plugins().len(),
     })
+}
+
+async fn versions(State(context): State<HttpContext>) -> Json<VersionsAnswer> {
+    let metadata = &context.applier.metadata;
+    Json(VersionsAnswer { nodes: metadata.versions().await, metadata_version: metadata.image().version().level() })
 }
 
 async fn metadata(State(context): State<HttpContext>) -> Answer<Value> {

@@ -40,6 +40,10 @@ impl ClusterMetadata for Memory {
         Some(NodeId::new(1))
     }
 
+    fn versions(&self) -> BoxFuture<'_, std::collections::BTreeMap<NodeId, Option<crate::cluster::NodeVersion>>> {
+        Box::pin(async { [].into() })
+    }
+
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), ProposeError>> {
         Box::pin(async move {
             if let Some(controller) = *self.controller.lock().unwrap() {

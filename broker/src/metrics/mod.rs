@@ -73,6 +73,7 @@ pub struct LogMetrics {
     /// Batches that plugins made larger than `max.message.bytes`.
     pub grown: Counter,
     refused: Family<ReasonLabel, Counter>,
+    phases: Family<PhaseLabel, Durations>,
 }
 
 /// Changes of in-sync sets that this node proposed as the leader. They have the names of Kafka's JMX exporter. Replicas of
@@ -86,6 +87,11 @@ pub struct InSyncMetrics {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ReasonLabel {
     reason: &'static str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct PhaseLabel {
+    phase: &'static str,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -189,6 +195,11 @@ impl NetworkMetrics {
 }
 
 impl LogMetrics {
+    /// Returns the histogram of a phase of appends.
+    pub fn phase(&self, phase: &'static str) -> Durations {
+        self.phases.get_or_create_owned(&PhaseLabel { phase })
+    }
+
     /// Returns the counter of batches that were refused for this reason. Its series exists from the first call on.
     pub fn refused(&self, reason: &'static str) -> Counter {
         self.refused.get_or_create_owned(&ReasonLabel { reason })
@@ -201,6 +212,8 @@ impl LogMetrics {
         registry.register("millrace_append_failures", "Appends that failed because of the disk", self.failures.clone());
         let help = "Batches appended that plugins made larger than max.message.bytes";
         registry.register("millrace_appended_grown_batches", help, self.grown.clone());
+        let help = "Time of the phases of appends that had to wait: queue, plugins, fsync, replication";
+        registry.register("millrace_append_phase_seconds", help, self.phases.clone());
         let help = "Batches refused because they break the rules of their topic";
         registry.register("millrace_refused_batches", help, self.refused.clone());
     }

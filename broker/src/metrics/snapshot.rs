@@ -24,8 +24,10 @@ pub struct Snapshot {
     pub partitions: Vec<PartitionSample>,
     /// The committed offsets of the groups that this node coordinates.
     pub committed: Vec<CommittedOffset>,
-    /// The size and the free space of the data directory's volume in bytes, if they are known.
-    pub volume: Option<(u64, u64)>,
+    /// Each data directory with the size and the free space of its volume in bytes.
+    pub volumes: Vec<(String, (u64, u64))>,
+    /// The number of data directories that have failed or are full.
+    pub offline_directories: u64,
 }
 
 /// The state of the replication. As in Kafka, every partition is counted by one node, so that operators can add the values
@@ -209,11 +211,18 @@ impl Collector for Snapshot {
         self.encode_replication(&mut encoder)?;
         self.encode_partitions(&mut encoder)?;
         self.encode_groups(&mut encoder)?;
-        if let Some((total, free)) = self.volume {
-            single(&mut encoder, "millrace_disk_bytes", "Size of the data directory's volume", total)?;
-            single(&mut encoder, "millrace_disk_free_bytes", "Free space of the data directory's volume", free)?;
-        }
-        Ok(())
+        let each = |value: fn(&(u64, u64)) -> u64| {
+            self.volumes.iter().map(move |(path, space)| (vec![("directory", Escaped(path))], value(space)))
+        };
+        family(&mut encoder, "millrace_disk_bytes", "Size of a data directory's volume", each(|space| space.0))?;
+        family(
+            &mut encoder,
+            "millrace_disk_free_bytes",
+            "Free space of a data directory's volume",
+            each(|space| space.1),
+        )?;
+        let name = "kafka_log_logmanager_offlinelogdirectorycount";
+        single(&mut encoder, name, "Data directories that have failed or are full", self.offline_directories)
     }
 }
 
@@ -248,7 +257,7 @@ mod tests {
                 committed("g", "elsewhere", 0, 5),
                 committed("\"} 1\nforged 2 \\", "orders", 0, 10),
             ],
-            volume: Some((1000, 400)),
+            volumes: vec![("/data".to_owned(), (1000, 400))],
             ..Snapshot::default()
         });
         for line in [
@@ -262,7 +271,7 @@ mod tests {
             r#"kafka_consumergroup_lag{consumergroup="g",topic="orders-public",partition="0"} 9"#,
             r#"kafka_consumergroup_current_offset{consumergroup="g",topic="elsewhere",partition="0"} 5"#,
             r#"kafka_consumergroup_lag{consumergroup="\"} 1\nforged 2 \\",topic="orders",partition="0"} 0"#,
-            "millrace_disk_free_bytes 400",
+            r#"millrace_disk_free_bytes{directory="/data"} 400"#,
         ] {
             assert!(text.lines().any(|it| it == line), "{line} in {text}");
         }

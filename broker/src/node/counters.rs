@@ -1,7 +1,7 @@
 //! The metrics of the server and of the partitions.
 
 use crate::metrics::{Durations, LogMetrics, Metrics, NetworkMetrics};
-use crate::partition::{Counts, Incident, RefusalReason};
+use crate::partition::{Counts, Incident, Phase, RefusalReason};
 use crate::server::api::TABLE;
 use crate::server::context;
 use millrace_protocol::ApiKey;
@@ -56,12 +56,15 @@ impl context::Metrics for Requests {
 pub(super) struct Appends {
     log: LogMetrics,
     refused: [(RefusalReason, Counter); RefusalReason::ALL.len()],
+    /// In the order of [`Phase`].
+    phases: [Durations; 4],
 }
 
 impl Appends {
     pub(super) fn new(metrics: &Metrics) -> Self {
         let refused = RefusalReason::ALL.map(|reason| (reason, metrics.log.refused(reason.name())));
-        Self { log: metrics.log.clone(), refused }
+        let phases = ["queue", "plugins", "fsync", "replication"].map(|name| metrics.log.phase(name));
+        Self { log: metrics.log.clone(), refused, phases }
     }
 }
 
@@ -70,6 +73,12 @@ impl Counts for Appends {
         self.log.batches.inc_by(batches);
         self.log.records.inc_by(records);
         self.log.bytes.inc_by(bytes);
+    }
+
+    fn waited(&self, phase: Phase, time: Duration) {
+        if let Some(seconds) = self.phases.get(phase as usize) {
+            seconds.observe(time);
+        }
     }
 
     fn incident(&self, incident: Incident) {

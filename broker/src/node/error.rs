@@ -37,6 +37,14 @@ pub enum StartError {
         /// This node.
         asked: i32,
     },
+    /// One of several data directories does not fit the others.
+    #[error("data-dir: {} {reason}", path.display())]
+    Directory {
+        /// The data directory.
+        path: PathBuf,
+        /// What is wrong, and the next step.
+        reason: &'static str,
+    },
     /// The broker configs are not valid.
     #[error("{0}")]
     Config(String),

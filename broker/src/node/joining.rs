@@ -11,26 +11,29 @@ use crate::peer::{Introduction, Peers};
 use millrace_metadata::BrokerRegistration;
 use millrace_model::{Random, TopicId};
 use millrace_storage::StorageError;
-use millrace_storage::data_dir::{DataDir, Meta, decode_uuid, encode_uuid};
+use millrace_storage::data_dir::{DataDir, DataDirs, Meta, decode_uuid, encode_uuid};
 use std::sync::Arc;
 use uuid::Uuid;
 
 /// Opens the cluster of the data directory, forms a new one, or joins that of the other nodes. `advertised` is the
 /// address for clients.
 pub(super) async fn join(
-    dir: &mut DataDir,
+    dirs: &mut DataDirs,
     options: &NodeOptions,
     seams: &Seams,
     advertised: HostPort,
     requests: NodeRequests,
 ) -> Result<ClusterHandle, StartError> {
+    let known = dirs.iter().find_map(|(_, dir)| dir.meta()?.cluster_id.clone());
+    check_further(dirs, options, seams, known.as_ref())?;
+    let lost_unsynced = dirs.iter().any(|(_, dir)| lost_unsynced(dir));
+    let dir = dirs.first_mut();
     let incarnation = incarnation(dir, options, &*seams.random)?;
     let cluster_dir = dir.path().join(CLUSTER_DIR);
     let is_new = seams.disk.stat(&cluster_dir).is_err();
     if !is_new && dir.meta().and_then(|meta| meta.directory_id.as_deref()).and_then(decode_uuid).is_none() {
         return Err(StartError::NoIdentity { path: dir.path().to_owned() });
     }
-    let known = dir.meta().and_then(|meta| meta.cluster_id.clone());
     // In a cluster of several nodes, the node that forms the cluster chooses the id.
     let chooses_id = is_new && options.cluster.is_none();
     let cluster_id = known.or_else(|| chooses_id.then(|| cluster::new_cluster_id(&*seams.random)));
@@ -39,7 +42,7 @@ pub(super) async fn join(
         node_id: Some(options.node_id.get()),
         directory_id: Some(encode_uuid(TopicId::new(incarnation))),
     };
-    let (was_member, lost_unsynced) = (dir.meta().is_some() && !dir.is_foreign(), lost_unsynced(dir));
+    let was_member = dir.meta().is_some() && !dir.is_foreign();
     // The directory's id is stored before the cluster is formed, because it is part of the registration and must not change if this start
     // is interrupted.
     if is_new {
@@ -83,11 +86,16 @@ pub(super) async fn join(
     };
     let cluster = Cluster::start(cluster_options, cluster_seams).await?;
     keep_meta(dir, meta(Some(cluster.cluster_id())))?;
+    dirs.prepare(&|dir| {
+        let known = dir.meta().and_then(|meta| meta.directory_id.as_deref()).and_then(decode_uuid);
+        let directory_id = Some(encode_uuid(known.unwrap_or_else(|| TopicId::new(seams.random.uuid()))));
+        keep_meta(dir, Meta { directory_id, ..meta(Some(cluster.cluster_id())) })
+    })?;
     if table.is_some() {
         shared_configs::share(&cluster, &options.keys).await?;
     }
     let adoption = Adoption {
-        dir,
+        dirs,
         disk: &*seams.disk,
         cluster: &cluster,
         node: options.node_id,
@@ -97,6 +105,33 @@ pub(super) async fn join(
     };
     adoption.run().await?;
     Ok(cluster)
+}
+
+/// Checks that the further data directories belong to the first one.
+fn check_further(
+    dirs: &DataDirs,
+    options: &NodeOptions,
+    seams: &Seams,
+    cluster: Option<&String>,
+) -> Result<(), StartError> {
+    for (index, dir) in dirs.iter().skip(1) {
+        let Some(meta) = dir.meta() else { continue };
+        let reason = if meta.cluster_id.as_ref().is_some_and(|id| Some(id) != cluster) {
+            "belongs to another cluster; empty it, or remove it from the list"
+        } else if meta.node_id.is_some_and(|id| id != options.node_id.get()) {
+            "belongs to another node; empty it, or remove it from the list"
+        } else if !dir.id().is_empty() && dirs.iter().any(|(at, other)| at < index && other.id() == dir.id()) {
+            "is a copy of another data directory; remove one of them from the list"
+        } else if seams.disk.stat(&dir.path().join(CLUSTER_DIR)).is_ok() {
+            "has the metadata of the cluster; put it first in the list"
+        } else if options.cluster.is_none() && dirs.first().meta().is_none() && !dir.is_foreign() {
+            "has logs, but the first data directory is empty; mount its disk, or put this one first if that disk is lost"
+        } else {
+            continue;
+        };
+        return Err(StartError::Directory { path: dir.path().to_owned(), reason });
+    }
+    Ok(())
 }
 
 /// Returns true if the machine lost power while a process used the directory: records that were not synced may be missing.

@@ -2,12 +2,13 @@
 //! node have applied the change. Otherwise a producer that sends immediately after an apply could find no partition, or
 //! the previous plugins.
 
-use crate::cluster::{ClusterHandle, ProposeError};
+use crate::cluster::{ClusterHandle, NodeVersion, ProposeError};
 use crate::http::ClusterMetadata;
 use crate::partition::Partitions;
 use futures::future::BoxFuture;
 use millrace_metadata::{Command, Image, Response};
 use millrace_model::NodeId;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The cluster metadata and the partitions of this node.
@@ -28,6 +29,10 @@ impl ClusterMetadata for AppliedMetadata {
 
     fn controller(&self) -> Option<NodeId> {
         self.cluster.live_controller()
+    }
+
+    fn versions(&self) -> BoxFuture<'_, BTreeMap<NodeId, Option<NodeVersion>>> {
+        Box::pin(self.cluster.versions())
     }
 
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), ProposeError>> {

@@ -3,6 +3,7 @@
 mod adopt;
 mod counters;
 mod descriptors;
+mod directories;
 mod error;
 mod joining;
 mod metadata;
@@ -41,12 +42,11 @@ use futures::future::join_all;
 use metadata::AppliedMetadata;
 use millrace_metadata::Command;
 use millrace_metadata::Image;
-use millrace_model::Offload;
 use millrace_model::validate::Rules;
 use millrace_plugin_host::{Runtime, RuntimeOptions};
 use millrace_storage::StorageError;
 use millrace_storage::clean::CleanOptions;
-use millrace_storage::data_dir::DataDir;
+use millrace_storage::data_dir::DataDirs;
 use plugin_store::SharedPlugins;
 use scrape::Scraper;
 use std::collections::BTreeMap;
@@ -81,14 +81,13 @@ pub struct Listeners<L> {
 /// A running node.
 #[derive(Debug)]
 pub struct Node {
-    data_dir: Arc<DataDir>,
+    dirs: Arc<DataDirs>,
     cluster: ClusterHandle,
     partitions: Partitions,
     groups: GroupCoordinator,
     transactions: TxnCoordinator,
     metrics: Arc<Metrics>,
     applier: Arc<Applier>,
-    offload: Arc<dyn Offload>,
     stop: watch::Sender<bool>,
     server: JoinHandle<()>,
     /// Ends the connections of other nodes.
@@ -121,7 +120,7 @@ impl Node {
         seams: Seams,
         listeners: Listeners<L>,
     ) -> Result<Self, StartError> {
-        let mut data_dir = DataDir::open(Arc::clone(&seams.disk), options.data_dir.clone())?;
+        let mut dirs = DataDirs::open(Arc::clone(&seams.disk), options.data_dir.clone(), &options.further_data_dirs)?;
         // The other nodes are served first, because they are needed to join the cluster.
         let requests = NodeRequests::new(options.node_id);
         let node_api = Arc::new(NodeApi::new(requests.clone()));
@@ -129,36 +128,29 @@ impl Node {
         if let Some(listener) = listeners.nodes {
             tokio::spawn(server::serve(listener, Arc::clone(&node_api), node_server_options(), nodes_stopped));
         }
-        let cluster = joining::join(&mut data_dir, options, &seams, listeners.advertised, requests).await?;
-        adopt::put_in_order(&mut data_dir, &cluster.image())?;
-        let data_dir = Arc::new(data_dir);
+        let cluster = joining::join(&mut dirs, options, &seams, listeners.advertised, requests).await?;
+        dirs.prepare(&|dir| adopt::put_in_order(dir, &cluster.image()))?;
+        let dirs = Arc::new(dirs);
         let is_outdated = cluster.has_outdated_disk();
         if is_outdated {
             tracing::error!("the data directory is an old copy; its replicas must catch up before they can lead");
         }
         // Before the logs are opened, because that creates their directories.
-        report_lost_records(&cluster, |topic, at| {
-            is_outdated || seams.disk.stat(&data_dir.partition_path(topic, at.partition)).is_err()
-        })
-        .await?;
+        let missing = directories::locate(&dirs, &cluster.image(), options.node_id);
+        report_lost_records(&cluster, |_, at| is_outdated || missing.contains(&at)).await?;
 
         seams.progress.set("opening the logs of its partitions");
         let metrics = Arc::new(Metrics::new());
         let plugins = open_plugins(options, &seams, &cluster, &metrics).await?;
         let counts = Arc::new(counters::Appends::new(&metrics));
-        let partitions = open_partitions(&data_dir, options, &seams, &cluster, &plugins, counts).await?;
+        let partitions = open_partitions(&dirs, options, &seams, &cluster, &plugins, counts).await?;
         report_lost_records(&cluster, |topic, at| {
-            partitions
-                .replica(at)
-                .is_some_and(|it| Some(it.reader().end_offset()) < data_dir.reached(topic, at.partition))
+            partitions.replica(at).is_some_and(|it| {
+                Some(it.reader().end_offset()) < dirs.get(it.location().dir).reached(topic, at.partition)
+            })
         })
         .await?;
-        // The recovery points now show which logs were opened. A log that could not be opened, for example because the
-        // disk is full, is checked at the next start. If it is from before Kafka 0.11, it is converted then.
-        if !data_dir.same_boot() && !partitions.all().is_empty() {
-            partitions.write_checkpoints(&data_dir.checkpoint_writer())?;
-        }
-        data_dir.mark_recovered()?;
+        directories::mark_recovered(&dirs, &partitions)?;
         let limits = limits(&options.settings).await.map_err(|error| StartError::Config(error.to_string()))?;
         let limits = Arc::new(limits);
         let tasks = background_tasks(options, &cluster, &partitions, &limits, &plugins, &metrics, &seams);
@@ -227,19 +219,17 @@ impl Node {
                 replication_factor: i16::try_from(options.settings.default_replication_factor).unwrap_or(i16::MAX),
             },
         ));
-        let offload = Arc::clone(&seams.offload);
         // The logs are open and other nodes are served, so this broker can lead partitions.
         seams.progress.set("the controller must let this broker lead partitions");
         cluster.unfence().await;
         Ok(Self {
-            data_dir,
+            dirs,
             cluster,
             partitions,
             groups,
             transactions,
             metrics,
             applier,
-            offload,
             stop,
             server,
             stop_nodes,
@@ -274,7 +264,6 @@ impl Node {
             metrics: Arc::clone(&self.metrics),
             partitions: self.partitions.clone(),
             groups: self.groups.clone(),
-            offload: Arc::clone(&self.offload),
         }
     }
 
@@ -292,11 +281,11 @@ impl Node {
         for task in &self.tasks {
             task.abort();
         }
-        let closed = self.partitions.close().await;
+        let closed = directories::close(&self.dirs, &self.partitions).await;
         self.cluster.shutdown().await;
         self.stop_nodes.send_replace(true);
         closed?;
-        self.data_dir.mark_clean()
+        self.dirs.first().mark_clean()
     }
 }
 
@@ -367,7 +356,7 @@ fn background_tasks(
 }
 
 async fn open_partitions(
-    data_dir: &Arc<DataDir>,
+    dirs: &Arc<DataDirs>,
     options: &NodeOptions,
     seams: &Seams,
     cluster: &ClusterHandle,
@@ -378,7 +367,7 @@ async fn open_partitions(
         .map_err(|error| StartError::Config(error.to_string()))?;
     let partition_options = partition::Options {
         disk: Arc::clone(&seams.disk),
-        data_dir: Arc::clone(data_dir),
+        dirs: Arc::clone(dirs),
         clock: Arc::clone(&seams.clock),
         offload: Arc::clone(&seams.offload),
         keys: options.keys.clone(),

@@ -1,5 +1,5 @@
-//! Collects the metrics that are read for each scrape of `/metrics`. All are in memory, except for the size of the
-//! volume.
+//! Collects the metrics that are read for each scrape of `/metrics`. All are in memory, except for the sizes of the
+//! volumes.
 
 use crate::cluster::ClusterHandle;
 use crate::coordinator::group::OffsetFetch;
@@ -7,7 +7,7 @@ use crate::coordinator::groups::GroupCoordinator;
 use crate::metrics::{CommittedOffset, MOST_SERIES, Metrics, PartitionSample, ReplicationSample, Snapshot};
 use crate::partition::{PartitionHandle, Partitions};
 use millrace_metadata::{Image, NO_LEADER};
-use millrace_model::{NodeId, Offload};
+use millrace_model::NodeId;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,20 +21,20 @@ pub(super) struct Scraper {
     pub(super) metrics: Arc<Metrics>,
     pub(super) partitions: Partitions,
     pub(super) groups: GroupCoordinator,
-    pub(super) offload: Arc<dyn Offload>,
 }
 
 impl Scraper {
     pub(super) async fn scrape(self) -> String {
         let committed = committed(&self.groups, &self.partitions);
         let committed = tokio::time::timeout(GROUPS_WITHIN, committed).await.unwrap_or_default();
-        let partitions = self.partitions.clone();
-        let volume = self.offload.call(move || partitions.volume().1).await.flatten();
+        let directories = self.partitions.directories().await;
+        let offline_directories = directories.iter().filter(|it| !it.is_writable).count() as u64;
+        let volumes = directories.iter().filter_map(|it| Some((it.path.display().to_string(), it.space?))).collect();
         let partitions = self.partitions.all().iter().map(sample).collect();
         let node = self.cluster.node_id();
         let is_controller = self.cluster.live_controller() == Some(node);
         let replication = replication(&self.cluster.image(), node, is_controller);
-        self.metrics.encode_with(Snapshot { replication, partitions, committed, volume })
+        self.metrics.encode_with(Snapshot { replication, partitions, committed, volumes, offline_directories })
     }
 }
 

@@ -9,6 +9,7 @@ use millrace_metadata::{
     Attachment, ContentHash, FaultPolicy, Grants, Limits as StoredLimits, NewTopic, Placement, Plugin, PluginReference,
     Stage,
 };
+use millrace_model::Offload;
 use millrace_model::{PartitionId, TopicId, TopicPartition};
 use tokio::runtime::Handle;
 
@@ -53,7 +54,7 @@ async fn a_change_is_in_force_when_the_logs_of_new_partitions_are_open_and_their
     let overrides = Overrides { data_dir: Some(dir.path().join("data")), ..Overrides::default() };
     let options = NodeOptions::from_text(None, &overrides).unwrap();
     let seams = Seams::of_this_machine(Some(1));
-    let mut data_dir = DataDir::open(Arc::clone(&seams.disk), options.data_dir.clone()).unwrap();
+    let mut data_dir = DataDirs::open(Arc::clone(&seams.disk), options.data_dir.clone(), &[]).unwrap();
     let (address, requests) = (HostPort { host: "localhost".into(), port: 9092 }, NodeRequests::new(options.node_id));
     let cluster = joining::join(&mut data_dir, &options, &seams, address, requests).await.unwrap();
     let metrics = Metrics::new();

@@ -18,6 +18,7 @@ use super::registry::Partitions;
 use millrace_model::Offset;
 use millrace_storage::StorageError;
 use millrace_storage::clean::{CleanOptions, CleanStats, Cleanable, Round, Step};
+use millrace_storage::data_dir::Checkpoint;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -77,7 +78,7 @@ impl Partitions {
                     bytes_before = stats.bytes_before, bytes_after = stats.bytes_after, "log cleaned",
                 );
                 inner.cleaning.set_clean(upto);
-                self.checkpoint_cleaned().await;
+                self.keep_everywhere(&[Checkpoint::Cleaned]).await;
                 true
             }
             // Its segments or the partition were deleted in the meantime, or the log is truncated.
@@ -93,7 +94,10 @@ impl Partitions {
         let now = self.options().clock.now();
         // A log that has failed stays dirty, and would be chosen again and again.
         let compacted = |partition: &PartitionHandle| {
-            partition.settings().compact && partition.inner().cleaning.is_free(now) && !partition.reader().is_failed()
+            partition.settings().compact
+                && partition.inner().cleaning.is_free(now)
+                && !partition.reader().is_failed()
+                && partition.location().future.is_none()
         };
         let partitions: Vec<_> = self.all().into_iter().filter(compacted).collect();
         if partitions.is_empty() {
@@ -109,14 +113,6 @@ impl Partitions {
                 due.max_by(|(_, a), (_, b)| a.dirty_ratio.total_cmp(&b.dirty_ratio))
             })
             .await?
-    }
-
-    async fn checkpoint_cleaned(&self) {
-        let (partitions, writer) = (self.clone(), self.options().data_dir.checkpoint_writer());
-        let written = self.options().offload.call(move || partitions.write_cleaned(&writer)).await;
-        if let Some(Err(error)) = written {
-            tracing::warn!(%error, "the checkpoint of the cleaner could not be written");
-        }
     }
 }
 
@@ -142,7 +138,8 @@ impl Partition {
         cleanable: &Cleanable,
         options: &CleanerOptions,
     ) -> Result<Option<(Offset, CleanStats)>, AppendError> {
-        let _turn = self.cleaning.turn.lock().await;
+        // The other partitions must not wait while this one moves.
+        let Ok(_turn) = self.cleaning.turn.try_lock() else { return Ok(None) };
         self.flush_to(self.log_end()).await?;
         let now = self.options.clock.now();
         // A replica that is not in sync may have a record, but not the tombstone or the marker that follows it. It could never copy that.

@@ -20,8 +20,8 @@ pub(super) struct Cleaning {
     not_before: AtomicI64,
     /// Held during a round.
     pub(super) turn: Mutex<()>,
-    /// Whether a truncation or the removal of the partition waits for the current round.
-    interrupted: watch::Sender<bool>,
+    /// The number of truncations and removals of the partition that wait for the current round.
+    interrupted: watch::Sender<usize>,
     stopped: AtomicBool,
 }
 
@@ -32,7 +32,7 @@ impl Default for Cleaning {
             given_up: AtomicBool::new(false),
             not_before: AtomicI64::new(i64::MIN),
             turn: Mutex::default(),
-            interrupted: watch::Sender::new(false),
+            interrupted: watch::Sender::new(0),
             stopped: AtomicBool::new(false),
         }
     }
@@ -56,10 +56,16 @@ impl Cleaning {
 
     /// Ends the current round, and prevents others while the guard is held. The next round starts from the beginning.
     pub(super) async fn interrupt(&self) -> MutexGuard<'_, ()> {
-        self.interrupted.send_replace(true);
-        let turn = self.turn.lock().await;
-        self.interrupted.send_replace(false);
-        turn
+        /// The task that waits can be aborted.
+        struct Waiting<'a>(&'a watch::Sender<usize>);
+        impl Drop for Waiting<'_> {
+            fn drop(&mut self) {
+                self.0.send_modify(|count| *count -= 1);
+            }
+        }
+        self.interrupted.send_modify(|count| *count += 1);
+        let _waiting = Waiting(&self.interrupted);
+        self.turn.lock().await
     }
 
     /// Ends the current round and prevents others.
@@ -70,13 +76,13 @@ impl Cleaning {
 
     /// Returns true if the current round must end.
     pub(super) fn is_stopped(&self) -> bool {
-        self.stopped.load(Ordering::Acquire) || *self.interrupted.borrow()
+        self.stopped.load(Ordering::Acquire) || *self.interrupted.borrow() > 0
     }
 
     /// Pauses the current round, unless it must end.
     pub(super) async fn pause(&self, time: Duration) {
         let mut interrupted = self.interrupted.subscribe();
-        drop(tokio::time::timeout(time, interrupted.wait_for(|interrupted| *interrupted)).await);
+        drop(tokio::time::timeout(time, interrupted.wait_for(|count| *count > 0)).await);
     }
 
     pub(super) fn is_free(&self, now: Timestamp) -> bool {

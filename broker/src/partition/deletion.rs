@@ -11,6 +11,8 @@ use super::handle::PartitionHandle;
 use super::registry::Partitions;
 use super::waiters::Waiter;
 use millrace_model::Offset;
+use millrace_storage::data_dir::Checkpoint;
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use thiserror::Error;
 
@@ -114,24 +116,20 @@ impl Partitions {
         let _turn = self.registry().deletions.lock().await;
         let plan = |(start, partition)| PlannedDeletion::new(partition, start);
         let planned: Vec<_> = starts.into_iter().map(|checked| checked.map(plan)).collect();
-        let kept = if planned.iter().any(Result::is_ok) { self.keep_starts().await } else { Ok(()) };
-        if let Err(error) = &kept {
-            tracing::error!(%error, "no records are deleted, because the new starts of the logs cannot be stored");
+        let mut failed = BTreeSet::new();
+        for dir in BTreeSet::from_iter(planned.iter().flatten().map(|planned| planned.0.location().dir)) {
+            if let Err(error) = self.keep(dir, &[Checkpoint::LogStart]).await {
+                tracing::error!(%error, "no records are deleted, because the new starts of the logs cannot be stored");
+                failed.insert(dir);
+            }
         }
         let delete = |planned: Result<PlannedDeletion, _>| {
             let PlannedDeletion(partition, start) = &planned?;
-            match kept {
-                Ok(()) => Ok(partition.delete_before(*start)?),
-                Err(_) => Err(AppendError::from(self.failed()).into()),
+            match failed.get(&partition.location().dir) {
+                None => Ok(partition.delete_before(*start)?),
+                Some(dir) => Err(AppendError::from(self.failed(*dir)).into()),
             }
         };
         planned.into_iter().map(delete).collect()
-    }
-
-    /// Writes the log start offsets to their checkpoint.
-    async fn keep_starts(&self) -> Result<(), AppendError> {
-        let (partitions, writer) = (self.clone(), self.options().data_dir.checkpoint_writer());
-        let written = self.options().offload.call(move || partitions.write_starts(&writer)).await;
-        Ok(written.ok_or(AppendError::NotLeader)??)
     }
 }

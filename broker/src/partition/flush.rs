@@ -5,6 +5,7 @@
 //! appends from then on (Kafka takes the directory offline).
 
 use super::error::AppendError;
+use super::options::Phase;
 use super::state::PartitionState;
 use super::writer::LogLock;
 use millrace_model::{Offset, Timestamp};
@@ -59,11 +60,15 @@ impl Flusher {
             return Ok(());
         };
         let job = move || (task.run(), files);
-        let (flushed, _files) = partition.options.offload.call(job).await.ok_or(AppendError::NotLeader)?;
+        let (flushed, _files) = partition
+            .options
+            .timed(Phase::Fsync, partition.options.offload.call(job))
+            .await
+            .ok_or(AppendError::NotLeader)?;
         let flushed = match flushed {
             Ok(flushed) => flushed,
             Err(error) => {
-                partition.options.data_dir.report_failed_write();
+                partition.report_failed_write();
                 if partition.reader().is_failed() {
                     tracing::error!(partition = %partition.name, %error, "the flush failed; the partition rejects appends until a restart");
                 } else {

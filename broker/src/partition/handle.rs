@@ -9,7 +9,7 @@ use super::cleaning::Cleaning;
 use super::error::{AppendError, RefusalReason};
 use super::flush::Flusher;
 use super::gate::{Admission, Guard};
-use super::options::Incident;
+use super::options::{Incident, Phase};
 use super::stage::StageOutcome;
 use super::state::{AppendCondition, Appended, CurrentSettings, Origin, PartitionState, Start, TopicRules};
 use super::validate;
@@ -339,7 +339,8 @@ impl Partition {
     /// Appends a producer's batch that has to wait for other batches, for the stage, for the disk, or for its check.
     async fn append_in_order(self: Arc<Self>, mut candidate: Candidate) -> Result<Appended, AppendError> {
         // The first poll determines the place in the order. A large batch is checked while earlier ones are appended.
-        let (order, checked) = join(self.order.lock(), self.check(&mut candidate)).await;
+        let (order, checked) =
+            join(self.options.timed(Phase::Queue, self.order.lock()), self.check(&mut candidate)).await;
         let written = match checked {
             Ok(()) => self.write_in_order(&mut candidate).await,
             Err(error) => Err(error),
@@ -366,7 +367,9 @@ impl Partition {
                 }
                 Attempt::NeedsStage(stage, generation) => tokio::select! {
                     biased;
-                    outcome = candidate.run(self, &*stage) => self.finish_stage(candidate, generation, outcome).await?,
+                    outcome = self.options.timed(Phase::Plugins, candidate.run(self, &*stage)) => {
+                        self.finish_stage(candidate, generation, outcome).await?;
+                    }
                     () = interrupted => {}
                 },
             }

@@ -5,6 +5,7 @@
 use super::handle::{Partition, PartitionHandle};
 use super::registry::Partitions;
 use millrace_model::Offset;
+use millrace_storage::data_dir::Checkpoint;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,7 +51,7 @@ impl Partitions {
             }
             if since_closing >= CLOSE_UNUSED_FILES {
                 since_closing = Duration::ZERO;
-                let files = Arc::clone(self.options().data_dir.files());
+                let files = Arc::clone(self.options().dirs.first().files());
                 self.options().offload.run(Box::new(move || files.close_unused()));
             }
             if since_checkpoint >= intervals.checkpoint {
@@ -69,12 +70,8 @@ impl Partitions {
     async fn keep_high_watermarks(&self, written: &mut Vec<Offset>) {
         let replicated = self.all().into_iter().filter(|partition| !partition.inner().assignment().others.is_empty());
         let current: Vec<_> = replicated.map(|partition| partition.high_watermark()).collect();
-        if current != *written {
-            let (partitions, writer) = (self.clone(), self.options().data_dir.checkpoint_writer());
-            // A failure is logged with that of the other checkpoints.
-            if let Some(Ok(())) = self.options().offload.call(move || partitions.write_high_watermarks(&writer)).await {
-                *written = current;
-            }
+        if current != *written && self.keep_everywhere(&[Checkpoint::HighWatermark]).await.is_empty() {
+            *written = current;
         }
     }
 }

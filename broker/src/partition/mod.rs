@@ -3,10 +3,12 @@
 //! The order of a producer's batches is that of the calls of [`PartitionHandle::append`]. Readers take no lock. This module does not
 //! know requests, sockets or plugins: the produce stage is a trait, and the fetcher of followers is in `replication`.
 
+mod checkpoints;
 mod cleaner;
 mod cleaning;
 mod commits;
 mod deletion;
+mod directories;
 mod error;
 mod flush;
 mod gate;
@@ -31,15 +33,16 @@ mod tests;
 
 pub use cleaner::CleanerOptions;
 pub use deletion::DeleteRecordsError;
+pub use directories::Directory;
 pub use error::{AppendError, RefusalReason};
 pub use gate::{Admission, Guard};
 pub use handle::{Append, PartitionHandle, Waiting};
 pub use heavy::HeavyWork;
 pub use housekeeping::Intervals;
-pub use options::{Counts, Incident, NoCounts, Options};
+pub use options::{Counts, Incident, NoCounts, Options, Phase};
 pub use registry::{Partitions, StageProvider, TopicPartitions};
 pub use replica::{JoinRequests, LeaderState, NextFetch, ReplicaError};
 pub use stage::{BatchStage, Generation, RecordRejection, StageContext, StageOutcome, View};
-pub use state::{AppendCondition, Appended, CurrentSettings, Origin};
+pub use state::{AppendCondition, Appended, CurrentSettings, Location, Origin};
 pub use throttle::Throttle;
 pub use waiters::Waiter;

@@ -18,6 +18,7 @@ use super::state::Start;
 use futures::future::join;
 use millrace_metadata::{Assignment, Image};
 use millrace_model::{PartitionId, TopicPartition};
+use millrace_storage::data_dir::DirIndex;
 use millrace_storage::{Log, OpenContext};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -69,10 +70,10 @@ impl Partitions {
         self.open(self.failed_places());
     }
 
-    /// Returns the assignments of the partitions that could not be opened.
-    pub(super) fn unopened(&self) -> Vec<Arc<Assignment>> {
+    /// Returns the partitions that could not be opened, with their assignments.
+    pub(super) fn unopened(&self) -> Vec<(TopicPartition, Arc<Assignment>)> {
         let start = |place: Place| self.registry().start(&place);
-        self.failed_places().into_iter().filter_map(start).map(|start| Arc::new(start.assignment)).collect()
+        self.failed_places().into_iter().filter_map(start).map(|start| (start.id, Arc::new(start.assignment))).collect()
     }
 
     fn failed_places(&self) -> Vec<Place> {
@@ -107,11 +108,15 @@ impl OpeningBatch {
             let (results, mut opened) = mpsc::unbounded_channel();
             let options = Arc::clone(&self.partitions.registry().options);
             let offload = Arc::clone(&options.offload);
-            let work = in_parallel(&*offload, JOBS, std::mem::take(&mut next), move |start| {
-                let (topic, id) = (Arc::clone(&start.topic), start.id);
-                // The receiver is dropped only with the node.
-                let _ = results.send((topic, id, open(&options, start)));
-            });
+            let (dirs, replicas) =
+                (Arc::clone(&options.dirs), Vec::from_iter(next.iter().map(|it| (Arc::clone(&it.topic), it.id))));
+            let Some(placed) = offload.call(move || dirs.place(&replicas)).await else { return };
+            let work =
+                in_parallel(&*offload, JOBS, next.drain(..).zip(placed).collect(), move |(start, dir): (Start, _)| {
+                    let (topic, id) = (Arc::clone(&start.topic), start.id);
+                    // The receiver is dropped only with the node.
+                    let _ = results.send((topic, id, open(&options, start, dir)));
+                });
             let settle = async {
                 while let Some((topic, id, handle)) = opened.recv().await {
                     next.extend(self.settle(topic, id, handle).await);
@@ -181,9 +186,15 @@ impl Drop for OpeningBatch {
 }
 
 /// Opens the log of a partition, and creates its directory if it is new. Blocks.
-fn open(options: &Arc<Options>, mut start: Start) -> Option<PartitionHandle> {
-    let opened = options.data_dir.create_partition(&start.topic, start.id.partition, start.id.topic).and_then(
-        |(dir, context)| {
+fn open(options: &Arc<Options>, mut start: Start, dir: Option<DirIndex>) -> Option<PartitionHandle> {
+    let Some(dir) = dir else {
+        tracing::error!(topic = %start.topic, partition = %start.id.partition, "a partition cannot be opened, because its data directory is missing or offline; see \"Several disks\" in the guide for operators");
+        return None;
+    };
+    start.dir = dir;
+    let data_dir = options.dirs.get(dir);
+    let opened =
+        data_dir.create_partition(&start.topic, start.id.partition, start.id.topic).and_then(|(dir, context)| {
             // The checkpoints may have entries of an earlier topic with this name.
             let context = match context.fresh {
                 true => OpenContext { recovery_point: None, log_start: None, ..context },
@@ -192,16 +203,15 @@ fn open(options: &Arc<Options>, mut start: Start) -> Option<PartitionHandle> {
             let (clean, high_watermark) = match context.fresh {
                 true => (None, None),
                 false => (
-                    options.data_dir.cleaned(&start.topic, start.id.partition),
-                    options.data_dir.high_watermark(&start.topic, start.id.partition),
+                    data_dir.cleaned(&start.topic, start.id.partition),
+                    data_dir.high_watermark(&start.topic, start.id.partition),
                 ),
             };
             start.high_watermark = high_watermark;
             let (disk, clock) = (Arc::clone(&options.disk), Arc::clone(&options.clock));
             let log = Log::open(disk, clock, dir, start.rules.settings.log_config(), context)?;
             Ok((log, clean))
-        },
-    );
+        });
     match opened {
         Ok((log, clean)) => {
             let handle = PartitionHandle::new(Arc::clone(options), start, log);
@@ -212,7 +222,7 @@ fn open(options: &Arc<Options>, mut start: Start) -> Option<PartitionHandle> {
         }
         Err(error) => {
             tracing::error!(topic = %start.topic, partition = %start.id.partition, %error, "a partition cannot be opened");
-            options.data_dir.report_failed_write();
+            data_dir.report_failed_write();
             None
         }
     }

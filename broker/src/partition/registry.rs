@@ -3,7 +3,6 @@
 //! Lookups take no lock, because the table is replaced as a whole when topics are created or deleted. A metadata change affects only
 //! the partitions that it changes. Logs are opened in the background (`opening`), so no change waits for the log of another partition.
 
-use super::Options;
 use super::handle::PartitionHandle;
 use super::heavy::HeavyWork;
 use super::opening::{Openings, Place};
@@ -11,16 +10,17 @@ use super::parallel::in_parallel;
 use super::replica::JoinRequests;
 use super::stage::{BatchStage, Generation, View};
 use super::state::{Start, TopicRules};
+use super::{Options, checkpoints};
 use crate::config::kafka_keys::{BrokerKeys, TopicSettings};
 use arc_swap::ArcSwap;
 use millrace_metadata::{Assignment, Change, Delta, Image, Order, Partition, Sorted, Stage, Topic};
-use millrace_model::{NodeId, Offset, PartitionId, TopicId, TopicPartition};
-use millrace_storage::data_dir::{Checkpoint, CheckpointWriter};
+use millrace_model::{NodeId, PartitionId, TopicId, TopicPartition};
+use millrace_storage::data_dir::DirIndex;
 use millrace_storage::{ClosedLog, DeletedDir, Log, StorageError};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::{Arc, OnceLock, atomic};
+use std::sync::{Arc, OnceLock};
 use tokio::sync::{Mutex, MutexGuard, watch};
 
 /// The number of partitions that are opened, closed or deleted at the same time. Their files are small and usually in the page cache.
@@ -117,7 +117,7 @@ pub struct Partitions(Arc<Registry>);
 
 #[derive(Debug)]
 pub(super) struct Registry {
-    node: NodeId,
+    pub(super) node: NodeId,
     pub(super) options: Arc<Options>,
     heavy: HeavyWork,
     stages: Arc<dyn StageProvider>,
@@ -129,6 +129,10 @@ pub(super) struct Registry {
     pub(super) openings: Openings,
     /// One request deletes records at a time.
     pub(super) deletions: Mutex<()>,
+    /// One log moves to another data directory at a time.
+    pub(super) moves: Mutex<()>,
+    /// The data directories with an operation that does not end.
+    pub(super) hung: watch::Sender<BTreeSet<DirIndex>>,
     /// The topics of partitions that were removed since the checkpoints were written.
     removed: Mutex<BTreeSet<Arc<str>>>,
     applied: watch::Sender<u64>,
@@ -147,6 +151,8 @@ impl Partitions {
             turn: Mutex::default(),
             openings: Openings::default(),
             deletions: Mutex::default(),
+            moves: Mutex::default(),
+            hung: watch::Sender::default(),
             removed: Mutex::default(),
             applied: watch::Sender::new(0),
         }))
@@ -202,13 +208,6 @@ impl Partitions {
         self.0.table.load().topics.iter().flat_map(|topic| topic.iter().cloned()).collect()
     }
 
-    /// Returns the path of the data directory, and the total and free bytes of its volume if the system reports them.
-    pub fn volume(&self) -> (String, Option<(u64, u64)>) {
-        let path = self.0.options.data_dir.path();
-        let shown = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-        (shown.display().to_string(), self.0.options.disk.space(path).ok())
-    }
-
     /// Returns when the metadata up to this index has been applied to the partitions that are open. See [`Self::opened`] for the others.
     pub async fn in_line_with(&self, index: u64) {
         // The sender lives as long as the registry.
@@ -249,18 +248,22 @@ impl Partitions {
             topics.insert(Arc::new(entry));
         }
         self.0.table.store(Arc::new(Table { image: Arc::clone(image), topics }));
-        self.0.removed.lock().await.extend(moved.iter().map(|partition| Arc::clone(partition.topic())));
-        self.0.remove(moved).await;
+        if !moved.is_empty() {
+            self.0.removed.lock().await.extend(moved.iter().map(|partition| Arc::clone(partition.topic())));
+            self.0.remove(moved).await;
+        }
+        self.0.forget_directories(&delta.topics);
         self.open(missing);
         self.0.applied.send_replace(image.index());
     }
 
-    /// Closes and syncs all partitions, for a clean shutdown. Later appends fail.
+    /// Closes and syncs the partitions of a data directory, for a clean shutdown. Later appends fail.
     ///
     /// # Errors
     /// Returns the error of one log if any fails. The others are closed nevertheless.
-    pub async fn close(&self) -> Result<(), StorageError> {
-        let (offload, partitions) = (&self.0.options.offload, self.all());
+    pub async fn close(&self, dir: DirIndex) -> Result<(), StorageError> {
+        let (offload, mut partitions) = (&self.0.options.offload, self.all());
+        partitions.retain(|partition| partition.location().dir == dir);
         let count = partitions.len();
         let close = |partition: PartitionHandle| {
             let closed = partition.inner().close();
@@ -268,7 +271,7 @@ impl Partitions {
         };
         let closed = in_parallel(&**offload, JOBS, partitions, close).await;
         // The result of a job that panicked is missing.
-        let mut outcome = if closed.len() == count { Ok(()) } else { Err(self.failed()) };
+        let mut outcome = if closed.len() == count { Ok(()) } else { Err(self.failed(dir)) };
         let (mut partitions, mut logs) = (Vec::new(), Vec::new());
         for (partition, closed) in closed {
             match closed {
@@ -280,19 +283,15 @@ impl Partitions {
                 Err(error) => outcome = outcome.and(Err(not_closed(&partition, error))),
             }
         }
-        let synced = offload.call(move || ClosedLog::sync_all(logs)).await.ok_or_else(|| self.failed())?;
+        let synced = offload.call(move || ClosedLog::sync_all(logs)).await.ok_or_else(|| self.failed(dir))?;
         for (partition, synced) in partitions.iter().zip(synced) {
             match synced {
                 Ok(end) => partition.inner().set_flushed(end),
                 Err(error) => outcome = outcome.and(Err(not_closed(partition, error))),
             }
         }
-        self.write_checkpoints(&self.0.options.data_dir.checkpoint_writer())?;
+        self.write_checkpoints(dir)?;
         outcome
-    }
-
-    pub(super) fn failed(&self) -> StorageError {
-        StorageError::Failed { path: self.0.options.data_dir.path().to_owned() }
     }
 
     /// Writes the checkpoints if they may have entries of removed partitions of these topics. After a crash, the entries would be taken for those of the
@@ -310,60 +309,9 @@ impl Partitions {
     }
 
     async fn keep_checkpoints(&self, mut removed: MutexGuard<'_, BTreeSet<Arc<str>>>) {
-        let (partitions, writer) = (self.clone(), self.0.options.data_dir.checkpoint_writer());
-        match self.0.options.offload.call(move || partitions.write_checkpoints(&writer)).await {
-            Some(Ok(())) => removed.clear(),
-            Some(Err(error)) => tracing::warn!(%error, "the checkpoints could not be written"),
-            None => {}
+        if self.keep_everywhere(checkpoints::ALL).await.is_empty() {
+            removed.clear();
         }
-    }
-
-    /// Writes the recovery points, on a thread that may block.
-    pub(super) async fn keep_recovery_points(&self) -> Result<(), StorageError> {
-        let (partitions, writer) = (self.clone(), self.0.options.data_dir.checkpoint_writer());
-        let written = self.0.options.offload.call(move || partitions.write_recovery_points(&writer)).await;
-        written.unwrap_or_else(|| Err(self.failed()))
-    }
-
-    /// Writes the checkpoints: recovery points, log start offsets, high watermarks and the progress of the cleaner. Blocks.
-    ///
-    /// # Errors
-    /// Fails if the disk fails.
-    pub fn write_checkpoints(&self, writer: &CheckpointWriter) -> Result<(), StorageError> {
-        self.write_recovery_points(writer)?;
-        self.write_starts(writer)?;
-        self.write_high_watermarks(writer)?;
-        self.write_cleaned(writer)
-    }
-
-    pub(super) fn write_high_watermarks(&self, writer: &CheckpointWriter) -> Result<(), StorageError> {
-        writer.write(Checkpoint::HighWatermark, || self.each(|partition| Some(partition.high_watermark())))
-    }
-
-    fn write_recovery_points(&self, writer: &CheckpointWriter) -> Result<(), StorageError> {
-        writer.write(Checkpoint::RecoveryPoint, || self.each(|partition| Some(partition.inner().flushed())))
-    }
-
-    /// Writes the log start offsets.
-    pub(super) fn write_starts(&self, writer: &CheckpointWriter) -> Result<(), StorageError> {
-        let start = |partition: &PartitionHandle| {
-            let planned = Offset::new(partition.inner().planned_start.load(atomic::Ordering::Relaxed));
-            Some(partition.log_start().max(planned))
-        };
-        writer.write(Checkpoint::LogStart, || self.each(start))
-    }
-
-    /// Writes the first uncleaned offsets that are known.
-    pub(super) fn write_cleaned(&self, writer: &CheckpointWriter) -> Result<(), StorageError> {
-        writer.write(Checkpoint::Cleaned, || self.each(|partition| partition.inner().cleaning.clean()))
-    }
-
-    fn each(&self, of: impl Fn(&PartitionHandle) -> Option<Offset>) -> Vec<(Arc<str>, PartitionId, Offset)> {
-        let line = |partition: PartitionHandle| {
-            let offset = of(&partition)?;
-            Some((Arc::clone(partition.topic()), partition.index(), offset))
-        };
-        self.all().into_iter().filter_map(line).collect()
     }
 }
 
@@ -376,6 +324,18 @@ impl Registry {
             self.keys.store(Arc::new(keys));
         }
         changed
+    }
+
+    /// Forgets where the replicas were that this node does not have any more.
+    fn forget_directories(&self, changes: &[Change<Arc<Topic>>]) {
+        for change in changes {
+            for (at, _) in change.before().into_iter().flat_map(|topic| self.assigned(topic)) {
+                let now = change.after().and_then(|topic| topic.partition(at.partition));
+                if now.is_none_or(|partition| !partition.replicas.contains(&self.node)) {
+                    self.options.dirs.forget(at);
+                }
+            }
+        }
     }
 
     /// Returns the rules of a topic. If its configs are not valid any more, because this version is stricter than the one that accepted
@@ -444,6 +404,7 @@ impl Registry {
             id: topic.at(*index),
             topic: Arc::clone(&entry.name),
             assignment: Assignment::new(partition, self.node),
+            dir: DirIndex::FIRST,
             high_watermark: None,
             rules: Arc::clone(entry.rules.as_ref()?),
             heavy: self.heavy.clone(),

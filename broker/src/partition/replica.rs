@@ -7,12 +7,14 @@
 
 use super::error::AppendError;
 use super::handle::{PartitionHandle, Waiting};
+use super::options::Phase;
 use super::registry::Partitions;
 use super::waiters::Waiter;
 use super::writer::must_flush;
 use bytes::Bytes;
 use millrace_metadata::{AlterPartition, BrokerEpoch, FollowerFetch, Image, Role};
 use millrace_model::{Batch, LeaderEpoch, NodeId, Offset, TopicPartition};
+use millrace_storage::data_dir::Checkpoint;
 use millrace_storage::{Log, StorageError};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -122,7 +124,7 @@ impl PartitionHandle {
         if !self.inner().assignment().leads_at(epoch) {
             return Err(AppendError::NotLeader);
         }
-        reached.await.map_err(|_| AppendError::NotLeader)
+        self.inner().options.timed(Phase::Replication, reached).await.map_err(|_| AppendError::NotLeader)
     }
 
     /// Returns true if everything before `upto` is committed, and this node still leads the partition at this epoch.
@@ -178,7 +180,8 @@ impl PartitionHandle {
         partition.advance(&tail);
         let (assignment, end, committed) = (partition.assignment(), partition.log_end(), self.high_watermark());
         let is_running = |process: BrokerEpoch| {
-            image.broker(process.id).is_some_and(|broker| broker.broker_epoch() == process && !broker.fenced)
+            image.broker(process.id).is_some_and(|broker| broker.broker_epoch() == process)
+                && image.partition(partition.id).is_some_and(|(_, known)| image.is_online(known, process.id))
         };
         let isr = partition.leadership.with(|leadership, now| leadership.propose(end, committed, lag, now, is_running));
         Some(AlterPartition {
@@ -206,24 +209,6 @@ impl PartitionHandle {
     /// Records that it is not known whether the controller makes the last change.
     pub fn in_sync_unanswered(&self) {
         self.inner().leadership.with(|leadership, _| leadership.unanswered());
-    }
-}
-
-impl Partitions {
-    /// Returns false if the disk has failed or is full.
-    pub async fn are_writable(&self) -> bool {
-        let data_dir = Arc::clone(&self.options().data_dir);
-        let is_writable = move || data_dir.is_writable();
-        !self.options().data_dir.has_failed_write() || self.options().offload.call(is_writable).await.unwrap_or(false)
-    }
-
-    /// Returns true if a replica on this node cannot be opened or written and others are in sync, so that they could do without it. `is_writable` is
-    /// the result of [`Self::are_writable`].
-    pub fn hold_up_others(&self, is_writable: bool) -> bool {
-        let is_unusable = |handle: &PartitionHandle| !is_writable || handle.reader().is_failed();
-        let unopened = self.unopened();
-        let mut unusable = self.all().into_iter().filter(is_unusable).map(|handle| handle.assignment()).chain(unopened);
-        unusable.any(|assignment| assignment.is_in_sync_with_others())
     }
 }
 
@@ -353,7 +338,8 @@ impl PartitionHandle {
         // appended later and are not synced.
         self.inner().prepare_truncation(end);
         self.inner().cleaning.prepare_truncation(end);
-        partitions.keep_recovery_points().await?;
+        let dir = self.location().dir;
+        partitions.keep(dir, &[Checkpoint::RecoveryPoint]).await?;
         let (partition, partitions) = (self.clone(), partitions.clone());
         let job = move || {
             let _files = files;
@@ -361,7 +347,7 @@ impl PartitionHandle {
             partition.as_follower(leader, |log| change(log, end).map(|()| Offset::ZERO))?;
             if end < start {
                 // After a restart, the old log start offset would hide the records that are copied next.
-                partitions.write_starts(&partitions.options().data_dir.checkpoint_writer())?;
+                partitions.write_checkpoint(dir, Checkpoint::LogStart)?;
             }
             Ok(())
         };
@@ -386,7 +372,7 @@ impl PartitionHandle {
         }
         let committed = change(log).inspect_err(|error| {
             if matches!(error, StorageError::Io { .. }) {
-                partition.options.data_dir.report_failed_write();
+                partition.report_failed_write();
             }
         })?;
         let end = log.end_offset();

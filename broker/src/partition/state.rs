@@ -14,6 +14,7 @@ use crate::config::kafka_keys::TopicSettings;
 use arc_swap::ArcSwap;
 use millrace_metadata::Assignment;
 use millrace_model::{LeaderEpoch, LogLimiter, Offset, Timestamp, TopicPartition};
+use millrace_storage::data_dir::DirIndex;
 use millrace_storage::{Log, LogReader};
 use std::fmt;
 use std::ops::Deref;
@@ -83,6 +84,21 @@ impl Deref for CurrentSettings {
     }
 }
 
+/// Where a log is.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Location {
+    /// Its data directory.
+    pub dir: DirIndex,
+    /// The directory to which it moves.
+    pub future: Option<DirIndex>,
+    /// The size of the copy there.
+    pub copied_bytes: u64,
+    /// The directory whose checkpoints must list the log, too, because it is about to continue there.
+    pub(super) arriving: Option<DirIndex>,
+    /// Whether a task looks after `future`.
+    pub(super) has_mover: bool,
+}
+
 /// The state of a partition besides its log.
 #[derive(Debug)]
 pub(super) struct PartitionState {
@@ -102,6 +118,7 @@ pub(super) struct PartitionState {
     pub(super) leadership: CurrentLeadership,
     pub(super) gate: Gate,
     reader: LogReader,
+    location: Mutex<Location>,
     assignment: ArcSwap<Assignment>,
     /// Locked after the log, and before `leadership`.
     tail: Mutex<LogTail>,
@@ -129,6 +146,7 @@ pub(super) struct Start {
     pub(super) id: TopicPartition,
     pub(super) topic: Arc<str>,
     pub(super) assignment: Assignment,
+    pub(super) dir: DirIndex,
     /// The high watermark of the last checkpoint.
     pub(super) high_watermark: Option<Offset>,
     pub(super) rules: Arc<TopicRules>,
@@ -160,6 +178,7 @@ impl PartitionState {
             leadership,
             gate,
             reader,
+            location: Mutex::new(Location { dir: start.dir, ..Location::default() }),
             assignment: ArcSwap::from_pointee(start.assignment.clone()),
             tail: Mutex::new(LogTail { end, undecided: log.undecided(committed).collect() }),
             high_watermark: AtomicI64::new(committed.get()),
@@ -216,6 +235,15 @@ impl PartitionState {
 
     pub(super) fn reader(&self) -> &LogReader {
         &self.reader
+    }
+
+    pub(super) fn location(&self) -> MutexGuard<'_, Location> {
+        self.location.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Lets the data directory of the log be examined.
+    pub(super) fn report_failed_write(&self) {
+        self.options.dirs.get(self.location().dir).report_failed_write();
     }
 
     pub(super) fn log_start(&self) -> Offset {
@@ -290,7 +318,7 @@ impl PartitionState {
     pub(super) fn report(&self, incident: Incident, cause: &dyn fmt::Display, now: Timestamp) {
         self.options.counts.incident(incident);
         if incident == Incident::DiskFailure {
-            self.options.data_dir.report_failed_write();
+            self.report_failed_write();
         }
         let limiter = match incident {
             Incident::DiskFailure => &self.disk_failures,

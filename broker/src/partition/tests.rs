@@ -15,7 +15,7 @@ use millrace_model::{
     TopicId, TopicPartition, rewrite,
 };
 use millrace_storage::ProducerError;
-use millrace_storage::data_dir::DataDir;
+use millrace_storage::data_dir::{DataDir, DataDirs, DirIndex};
 use millrace_storage::io::Disk as _;
 use millrace_storage::io::sim::{Crash, Operation, SimDisk, Verdict};
 use std::collections::BTreeMap;
@@ -135,7 +135,7 @@ impl Bench {
     fn open(disk: &SimDisk, stages: Arc<dyn StageProvider>) -> Partitions {
         let disk = Arc::new(disk.clone());
         let options = Options {
-            data_dir: Arc::new(DataDir::open(Arc::clone(&disk) as _, "/data".into()).unwrap()),
+            dirs: Arc::new(DataDirs::open(Arc::clone(&disk) as _, "/data".into(), &[]).unwrap()),
             disk,
             clock: Arc::new(SystemClock::default()),
             offload: Arc::new(Inline),
@@ -732,8 +732,7 @@ async fn a_topic_that_comes_again_under_the_name_of_a_deleted_one_keeps_its_reco
             bench.append(value).await;
         }
         bench.delete_records(7).await.unwrap();
-        let writer = bench.partitions.options().data_dir.checkpoint_writer();
-        bench.partitions.write_checkpoints(&writer).unwrap();
+        bench.partitions.write_checkpoints(DirIndex::FIRST).unwrap();
         bench.disk.crash_at(bench.disk.operations() + at);
         bench.apply(Command::DeleteTopics { topics: vec![bench.topic] });
         bench.follow().await;

@@ -159,8 +159,12 @@ impl Sources {
 
     /// Returns the leader from which the node has to copy the partition.
     fn leader(&self, partition: Option<&&Partition>) -> Option<NodeId> {
-        let follows =
-            |it: &&&Partition| it.leader != self.node && it.leader.get() >= 0 && it.replicas.contains(&self.node);
+        let follows = |it: &&&Partition| {
+            it.leader != self.node
+                && it.leader.get() >= 0
+                && it.replicas.contains(&self.node)
+                && !it.offline.contains(&self.node)
+        };
         partition.filter(follows).map(|partition| partition.leader)
     }
 }

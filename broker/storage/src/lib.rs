@@ -40,7 +40,9 @@ pub use config::{Cleanup, Compaction, LogConfig};
 pub use epochs::Epochs;
 pub use error::{ProducerError, ReadError, StorageError};
 pub use generations::GenerationStart;
-pub use log::{Appended, ClosedLog, DeletedDir, DeletedFiles, FlushTask, Log, OpenContext, Recovered, Retained};
+pub use log::{
+    Appended, ClosedLog, DeletedDir, DeletedFiles, FlushTask, Log, LogCopy, OpenContext, Recovered, Retained,
+};
 pub use producers::{ProducerFacts, SequenceCheck};
 pub use reader::{FileSlice, LogReader};
 pub use segment::FileCache;

@@ -48,7 +48,7 @@ impl Shared {
     }
 
     pub(crate) fn failed(&self) -> StorageError {
-        StorageError::Failed { path: self.dir.path.clone() }
+        StorageError::Failed { path: self.dir.path() }
     }
 }
 

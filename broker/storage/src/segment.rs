@@ -34,14 +34,23 @@ const PAGE_ENTRIES: u32 = 512;
 #[derive(Debug)]
 pub(crate) struct Dir {
     pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) path: PathBuf,
+    /// It changes when the log moves to another data directory.
+    pub(crate) path: Mutex<PathBuf>,
     /// Closes the files of segments that are not used.
     pub(crate) cache: Arc<FileCache>,
 }
 
 impl Dir {
+    pub(crate) fn path(&self) -> PathBuf {
+        lock(&self.path).clone()
+    }
+
+    pub(crate) fn set_path(&self, path: PathBuf) {
+        *lock(&self.path) = path;
+    }
+
     pub(crate) fn file(&self, base: Offset, extension: &str) -> PathBuf {
-        self.path.join(format!("{:020}.{extension}", base.get()))
+        lock(&self.path).join(format!("{:020}.{extension}", base.get()))
     }
 }
 
@@ -188,7 +197,7 @@ impl Segment {
 
     /// A hash of the partition's name and the first offset. It is the same after a restart and on every node.
     pub(crate) fn draw(&self) -> u32 {
-        let name = crc(self.dir.path.file_name().unwrap_or_default().as_encoded_bytes());
+        let name = crc(self.dir.path().file_name().unwrap_or_default().as_encoded_bytes());
         let mut bytes = self.base.get().to_be_bytes();
         for (byte, of_name) in bytes.iter_mut().zip(name.to_be_bytes()) {
             *byte ^= of_name;

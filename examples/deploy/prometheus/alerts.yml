@@ -64,6 +64,11 @@ groups:
         labels: { severity: critical }
         annotations: { summary: "{{ $labels.instance }} cannot write its disk" }
 
+      - alert: MillraceDirectoryOffline
+        expr: kafka_log_logmanager_offlinelogdirectorycount > 0
+        labels: { severity: critical }
+        annotations: { summary: "{{ $labels.instance }} cannot use {{ $value }} of its data directories" }
+
       - alert: MillraceFileDescriptors
         expr: process_open_fds{job=~"millrace.*"} / process_max_fds > 0.8
         for: 5m

@@ -8,6 +8,7 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import ConfigResource, ConfigResourceType, KafkaAdminClient, NewTopic
@@ -114,7 +115,6 @@ class Driver:
         self.members = {}
         self.producers = {}
         self.the_load = None
-        self.admin = KafkaAdminClient(bootstrap_servers=bootstrap)
 
     def producer(self, command, **settings):
         codec = command.get("codec", "none")
@@ -172,22 +172,30 @@ class Driver:
         consumer.close()
         return {"records": records}
 
+    def admin(self):
+        """Returns a new admin client. An old one would ask a controller that has been killed for ever."""
+        return closing(KafkaAdminClient(bootstrap_servers=self.bootstrap))
+
     def create(self, command):
         topic = NewTopic(command["topic"], command.get("partitions", 1), -1, topic_configs=command.get("configs", {}))
-        self.admin.create_topics([topic])
+        with self.admin() as admin:
+            admin.create_topics([topic])
         return {}
 
     def delete(self, command):
-        self.admin.delete_topics([command["topic"]])
+        with self.admin() as admin:
+            admin.delete_topics([command["topic"]])
         return {}
 
     def describe(self, command):
-        [topic] = self.admin.describe_topics([command["topic"]])
+        with self.admin() as admin:
+            [topic] = admin.describe_topics([command["topic"]])
         return {"partitions": len(topic["partitions"]), "id": str(topic["topic_id"])}
 
     def configs(self, command):
         resource = ConfigResource(ConfigResourceType.TOPIC, command["topic"])
-        [topics] = self.admin.describe_configs([resource], config_filter="all").values()
+        with self.admin() as admin:
+            [topics] = admin.describe_configs([resource], config_filter="all").values()
         [configs] = topics.values()
         return {"configs": {name: config["value"] for name, config in configs.items()}}
 
@@ -200,7 +208,8 @@ class Driver:
             elif timestamp == -2:
                 offsets.append(consumer.beginning_offsets([partition])[partition])
             elif timestamp == -3:
-                found = self.admin.list_partition_offsets({partition: -3})[partition]
+                with self.admin() as admin:
+                    found = admin.list_partition_offsets({partition: -3})[partition]
                 offsets.append(found.offset if found.offset >= 0 else None)
             else:
                 found = consumer.offsets_for_times({partition: timestamp})[partition]

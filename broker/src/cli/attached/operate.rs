@@ -72,7 +72,7 @@ pub fn run(command: &OperateCommand, output: &mut Output) -> Result<(), CliError
     // The usual advice is to repeat the command, but a second reset or rollback has an effect of its own.
     outcome.map_err(|error| match error.kind {
         Some(ErrorKind::TimedOut | ErrorKind::NotInForce) => {
-            error.next("look at the topic in `millrace cluster metadata` before you repeat the command")
+            error.next("look at the topic in `millrace metadata dump` before you repeat the command")
         }
         _ => error,
     })

@@ -1,18 +1,22 @@
 //! `millrace cluster`: the state of a cluster, its voters, and where its replicas are.
 
+mod details;
 mod moves;
 mod recover;
 
 pub use moves::{DrainOptions, ReassignOptions, RebalanceOptions};
 pub use recover::RecoverOptions;
 
-use super::arguments::{ClusterCommand, ClusterNodeOptions, StatusOptions};
+use super::arguments::{ClusterCommand, ClusterNodeOptions, Connection, StatusOptions};
 use super::client::Client;
 use super::error::CliError;
 use super::kafka::{Kafka, KafkaError, TIMEOUT_MS, check, name};
 use super::output::{Output, Paint};
 use super::remote::DIFFERS;
-use crate::http::StatusAnswer;
+use crate::cluster::NodeVersion;
+use crate::config::units::show_bytes;
+use crate::http::{StatusAnswer, VersionsAnswer};
+use millrace_model::NodeId;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use millrace_protocol::messages::describe_quorum_response::ReplicaState;
@@ -43,7 +47,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 const ELECTION: Duration = Duration::from_secs(5);
 
 /// A node, and what it does in the cluster.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 struct Node {
     id: i32,
     address: Option<String>,
@@ -56,6 +60,8 @@ struct Node {
     metadata_lag: Option<i64>,
     replicas: usize,
     leaders: usize,
+    version: Option<NodeVersion>,
+    directories: Vec<details::Directory>,
 }
 
 /// A partition that is not as it should be.
@@ -66,17 +72,22 @@ struct Degraded {
     leader: Option<i32>,
     replicas: Vec<i32>,
     in_sync_replicas: Vec<i32>,
+    /// The offsets that each of the other replicas lacks, if it and the leader answer.
+    lag: BTreeMap<i32, Option<i64>>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 struct Status {
     cluster_id: String,
+    metadata_version: Option<i16>,
     nodes: Vec<Node>,
     partitions: usize,
     /// Partitions that have no leader.
     offline: usize,
     /// Partitions with replicas that are not in sync.
     under_replicated: usize,
+    /// Partitions that refuse producers with `acks=all`.
+    under_min_isr: usize,
     /// Partitions whose replicas are being moved.
     moving: usize,
     degraded: Vec<Degraded>,
@@ -88,9 +99,6 @@ pub fn run(command: &ClusterCommand, output: &mut Output) -> Result<ExitCode, Cl
         ClusterCommand::Status(options) => return status(options, output),
         ClusterCommand::AddVoter(options) => change_voter(options, true, output),
         ClusterCommand::RemoveVoter(options) => change_voter(options, false, output),
-        ClusterCommand::Metadata(connection) => {
-            Client::new(connection)?.get::<Value>("/v1/metadata").and_then(|metadata| output.json(&metadata))
-        }
         ClusterCommand::Recover(options) => recover::run(options, output),
         ClusterCommand::Unregister(options) => unregister(options, output),
         ClusterCommand::Drain(options) => moves::drain(options, output),
@@ -100,17 +108,34 @@ pub fn run(command: &ClusterCommand, output: &mut Output) -> Result<ExitCode, Cl
     .map(|()| ExitCode::SUCCESS)
 }
 
+/// `millrace metadata dump`
+pub fn dump_metadata(connection: &Connection, output: &mut Output) -> Result<(), CliError> {
+    output.json(&Client::new(connection)?.get::<Value>("/v1/metadata")?)
+}
+
 fn status(options: &StatusOptions, output: &mut Output) -> Result<ExitCode, CliError> {
     let mut is_degraded = false;
-    // Kafka's protocol does not say which brokers are drained. With `--kafka`, the HTTP port is not needed.
-    let brokers = match options.connection.kafka {
-        Some(_) => Vec::new(),
-        None => Client::new(&options.connection.http)?.get::<StatusAnswer>("/v1/status")?.brokers,
+    // Kafka's protocol does not say which brokers are drained, nor their versions. With `--kafka`, the HTTP port is not needed.
+    let (brokers, versions) = match options.connection.kafka {
+        Some(_) => (Vec::new(), None),
+        None => {
+            let client = Client::new(&options.connection.http)?;
+            // A node of an older release does not have the second path.
+            (client.get::<StatusAnswer>("/v1/status")?.brokers, client.get::<VersionsAnswer>("/v1/versions").ok())
+        }
     };
     options.connection.run(async |mut kafka| {
         let mut status = read_status(&mut kafka).await?;
         let is_drained = |id| brokers.iter().any(|broker| broker.id == id && broker.drained && !broker.fenced);
         status.nodes.iter_mut().filter(|node| is_drained(node.id)).for_each(|node| node.state = "drained");
+        if let Some(mut versions) = versions {
+            status.metadata_version = Some(versions.metadata_version);
+            status
+                .nodes
+                .iter_mut()
+                .for_each(|node| node.version = versions.nodes.remove(&NodeId::new(node.id)).flatten());
+        }
+        details::add(&mut kafka, &mut status).await;
         is_degraded = !status.degraded.is_empty();
         if options.connection.http.json { output.json(&status) } else { show(&status, output) }
     })?;
@@ -137,7 +162,7 @@ async fn read_status(kafka: &mut Kafka) -> Result<Status, CliError> {
         };
         let metadata_lag = (member.log_end_offset >= 0).then(|| end - member.log_end_offset);
         let state = "controller only";
-        let node = Node { id, address: None, rack: None, state, metadata, metadata_lag, replicas: 0, leaders: 0 };
+        let node = Node { id, state, metadata, metadata_lag, ..Node::default() };
         nodes.insert(id, node);
     }
     for broker in cluster.brokers {
@@ -147,15 +172,8 @@ async fn read_status(kafka: &mut Kafka) -> Result<Status, CliError> {
         node.state = if broker.is_fenced { "fenced" } else { "running" };
     }
     let metadata = kafka.ask(METADATA, &MetadataRequest::default().with_topics(None)).await?;
-    let mut status = Status {
-        cluster_id: cluster.cluster_id.to_string(),
-        nodes: Vec::new(),
-        partitions: 0,
-        offline: 0,
-        under_replicated: 0,
-        moving: moving(kafka).await?.len(),
-        degraded: Vec::new(),
-    };
+    let mut status =
+        Status { cluster_id: cluster.cluster_id.to_string(), moving: moving(kafka).await?.len(), ..Status::default() };
     for topic in metadata.topics {
         let topic_name = topic.name.map(|name| name.to_string()).unwrap_or_default();
         for one in topic.partitions {
@@ -174,7 +192,14 @@ async fn read_status(kafka: &mut Kafka) -> Result<Status, CliError> {
             status.under_replicated += usize::from(is_under_replicated);
             if leader.is_none() || is_under_replicated {
                 let (topic, partition) = (topic_name.clone(), one.partition_index);
-                status.degraded.push(Degraded { topic, partition, leader, replicas, in_sync_replicas });
+                status.degraded.push(Degraded {
+                    topic,
+                    partition,
+                    leader,
+                    replicas,
+                    in_sync_replicas,
+                    lag: BTreeMap::new(),
+                });
             }
         }
     }
@@ -209,9 +234,11 @@ async fn quorum(kafka: &mut Kafka) -> Result<(i32, Vec<(ReplicaState, bool)>), C
 }
 
 fn show(status: &Status, output: &mut Output) -> Result<(), CliError> {
-    output.line(format!("cluster {}", output.paint(Paint::Bold, &status.cluster_id)));
+    let version = status.metadata_version.map(|level| format!(", metadata version {level}")).unwrap_or_default();
+    output.line(format!("cluster {}{version}", output.paint(Paint::Bold, &status.cluster_id)));
     let counts = [
         (status.offline, "without a leader", Paint::Red),
+        (status.under_min_isr, "below min.insync.replicas", Paint::Red),
         (status.under_replicated, "under-replicated", Paint::Yellow),
         (status.moving, "moving", Paint::Yellow),
     ];
@@ -224,18 +251,41 @@ fn show(status: &Status, output: &mut Output) -> Result<(), CliError> {
         let (id, lag) = (node.id.to_string(), or_dash(node.metadata_lag.map(|lag| lag.to_string())));
         let (address, rack) = (or_dash(node.address.clone()), or_dash(node.rack.clone()));
         let (state, metadata) = (node.state.to_owned(), node.metadata.to_owned());
-        vec![id, address, rack, state, metadata, lag, node.leaders.to_string(), node.replicas.to_string()]
+        let version = or_dash(node.version.as_ref().and_then(|version| version.release.clone()));
+        vec![id, address, rack, version, state, metadata, lag, node.leaders.to_string(), node.replicas.to_string()]
     });
-    let head = ["node", "address", "rack", "state", "metadata", "metadata lag", "leaders", "replicas"];
+    let head = ["node", "address", "rack", "version", "state", "metadata", "metadata lag", "leaders", "replicas"];
     output.table(&head, rows);
+    output.line("");
+    let directories = status.nodes.iter().flat_map(|node| node.directories.iter().map(|dir| (node.id, dir)));
+    let rows = directories.map(|(node, dir)| {
+        let (state, free) =
+            (if dir.online { "online" } else { "failed or full" }, or_dash(dir.free_bytes.map(show_bytes)));
+        vec![
+            node.to_string(),
+            dir.path.clone(),
+            state.to_owned(),
+            dir.replicas.to_string(),
+            show_bytes(dir.log_bytes),
+            free,
+        ]
+    });
+    output.table(&["node", "data directory", "state", "replicas", "logs", "free"], rows);
     if !status.degraded.is_empty() {
         output.line("");
         let rows = status.degraded.iter().take(MOST_LISTED).map(|one| {
             let leader = or_dash(one.leader.map(|leader| leader.to_string()));
             let name = format!("{}/{}", one.topic, one.partition);
-            vec![name, leader, joined(&one.replicas), joined(&one.in_sync_replicas)]
+            let lag = one.lag.iter().filter_map(|(node, lag)| Some(format!("{} on {node}", (*lag)?)));
+            vec![
+                name,
+                leader,
+                joined(&one.replicas),
+                joined(&one.in_sync_replicas),
+                or_dash(lag.reduce(|a, b| a + ", " + &b)),
+            ]
         });
-        output.table(&["partition", "leader", "replicas", "in sync"], rows);
+        output.table(&["partition", "leader", "replicas", "in sync", "lag"], rows);
         if let Some(more @ 1..) = status.degraded.len().checked_sub(MOST_LISTED) {
             output.line(format!("and {more} more"));
         }

@@ -244,6 +244,19 @@ impl Kafka {
         self.brokers.ask(version, request).await
     }
 
+    /// Sends a request to the broker at an address.
+    ///
+    /// # Errors
+    /// Fails with [`KafkaError::Connection`].
+    pub async fn ask_at<R: Request>(
+        &mut self,
+        address: &str,
+        version: i16,
+        request: &R,
+    ) -> Result<R::Response, KafkaError> {
+        self.brokers.ask_at(address, version, request).await
+    }
+
     /// Sends a request to every running broker and returns all responses.
     ///
     /// # Errors
@@ -289,21 +302,21 @@ impl Kafka {
         Ok(count)
     }
 
-    /// Returns the `max.message.bytes` of a topic.
+    /// Returns a numeric config of a topic.
     ///
     /// # Errors
     /// Fails with [`KafkaError::Refused`].
-    pub async fn max_message_bytes(&mut self, topic: &str) -> Result<usize, KafkaError> {
+    pub async fn topic_config(&mut self, topic: &str, key: &'static str) -> Result<usize, KafkaError> {
         let resource = DescribeConfigsResource::default()
             .with_resource_type(TOPIC_RESOURCE)
             .with_resource_name(StrBytes::from_string(topic.to_owned()))
-            .with_configuration_keys(Some(vec![StrBytes::from_static_str("max.message.bytes")]));
+            .with_configuration_keys(Some(vec![StrBytes::from_static_str(key)]));
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
         let answer = self.ask(DESCRIBE_CONFIGS, &request).await?;
         let result = answer.results.into_iter().next().ok_or_else(|| KafkaError::Incomplete(topic.to_owned()))?;
         check(result.error_code, result.error_message.as_ref())?;
         let value = result.configs.first().and_then(|config| config.value.as_ref()?.parse().ok());
-        value.ok_or_else(|| KafkaError::Incomplete(format!("max.message.bytes of {topic}")))
+        value.ok_or_else(|| KafkaError::Incomplete(format!("{key} of {topic}")))
     }
 
     /// Returns the partitions of a topic. A topic that does not exist is not created.

@@ -30,7 +30,7 @@ pub(super) static DYNAMIC_ONLY: &[Key] = &[
     key("follower.replication.throttled.rate", Long, None, AtLeast(0), Medium, Acts, true, "The most bytes per second that the broker copies for replicas that are listed in follower.replication.throttled.replicas and not in sync."),
     key("leader.replication.throttled.rate", Long, None, AtLeast(0), Medium, Acts, true, "The most bytes per second that the broker sends to followers that are not in sync, from replicas that are listed in leader.replication.throttled.replicas."),
     key("reassignment.throttled.rate", Long, Some("104857600"), AtLeast(1), Medium, Acts, true, "The most bytes per second that the broker copies for replicas that move to it, unless follower.replication.throttled.rate applies to them."),
-    key("replica.alter.log.dirs.io.max.bytes.per.second", Long, None, AtLeast(0), Medium, Ignored, true, ""),
+    key("replica.alter.log.dirs.io.max.bytes.per.second", Long, None, AtLeast(0), Medium, Acts, true, "The most bytes per second that the broker copies between its data directories."),
 ];
 
 #[rustfmt::skip]
@@ -163,7 +163,7 @@ pub(super) static BROKER: &[Key] = &[
     key("log.cleanup.policy", List, Some("delete"), ListOf(&["compact", "delete"]), Medium, Acts, true, "How old segments are cleaned: delete, compact, or both."),
     key("log.dir", List, Some("/tmp/kafka-logs"), Any, High, Acts, false, "The data directory if log.dirs is not set."),
     key("log.dir.failure.timeout.ms", Long, Some("30000"), AtLeast(1), Low, Ignored, false, ""),
-    key("log.dirs", List, None, Any, High, Acts, false, "The data directory. There is one for each node."),
+    key("log.dirs", List, None, Any, High, Acts, false, "The data directories."),
     key("log.flush.interval.messages", Long, Some("9223372036854775807"), AtLeast(1), High, Acts, true, "An fsync is due after this many records."),
     key("log.flush.interval.ms", Long, None, Any, High, Acts, true, "An fsync is due once a record has waited this long."),
     key("log.flush.offset.checkpoint.interval.ms", Int, Some("60000"), AtLeast(0), High, Acts, false, "How often the recovery points are written to their checkpoint."),

@@ -97,6 +97,8 @@ pub struct TopicSettings {
     pub leader_rate: Option<u64>,
     /// `reassignment.throttled.rate` in bytes per second, a broker config that can change while the broker runs.
     pub reassignment_rate: Option<u64>,
+    /// `replica.alter.log.dirs.io.max.bytes.per.second`, likewise.
+    pub directory_rate: Option<u64>,
     /// `index.interval.bytes`.
     pub index_interval_bytes: u32,
     /// `max.compaction.lag.ms`.
@@ -158,6 +160,7 @@ impl TopicSettings {
             follower_rate: rate(broker, "follower.replication.throttled.rate")?,
             throttled_leaders: ThrottledReplicas::read(&values.list("leader.replication.throttled.replicas")?),
             leader_rate: rate(broker, "leader.replication.throttled.rate")?,
+            directory_rate: rate(broker, "replica.alter.log.dirs.io.max.bytes.per.second")?,
             reassignment_rate: rate(broker, "reassignment.throttled.rate")?,
             index_interval_bytes: values.u32("index.interval.bytes")?,
             max_compaction_lag: limit(values.integer("max.compaction.lag.ms")?).map(Duration::from_millis),

@@ -28,7 +28,7 @@ use kafka::{KAFKA_METADATA, KAFKA_METADATA_DIR, KafkaMetadata};
 use millrace_metadata::{Command, Image, MAX_PARTITIONS_PER_COMMAND, NewTopic, Placement, Response};
 use millrace_model::{NodeId, Random};
 use millrace_storage::StorageError;
-use millrace_storage::data_dir::{DataDir, PartitionDir};
+use millrace_storage::data_dir::{DataDir, DataDirs, PartitionDir};
 use millrace_storage::io::Disk;
 use survey::Found;
 use uuid::Uuid;
@@ -39,7 +39,7 @@ const RETENTION: [&str; 3] = ["log.retention.ms", "log.retention.minutes", "log.
 /// The adoption of one data directory.
 #[derive(Debug)]
 pub(super) struct Adoption<'a> {
-    pub(super) dir: &'a DataDir,
+    pub(super) dirs: &'a DataDirs,
     pub(super) disk: &'a dyn Disk,
     pub(super) cluster: &'a ClusterHandle,
     pub(super) node: NodeId,
@@ -70,8 +70,13 @@ impl Adoption<'_> {
         if image.has_adopted(self.directory) {
             return Ok(());
         }
+        if let Some(path) = self.dirs.offline().first() {
+            let reason =
+                "cannot be used, and a first start needs all data directories; repair it, or remove it from the list";
+            return Err(StartError::Directory { path: path.clone(), reason });
+        }
         let kafka = self.kafka_metadata();
-        let mut found = survey::topics(self.dir, kafka.as_ref())?;
+        let mut found = survey::topics(self.dirs, kafka.as_ref())?;
         found.retain(|found| image.topic_by_id(found.id).is_none() && !image.was_deleted(found.id));
         if !found.is_empty() {
             tracing::info!(topics = found.len(), "adopting the topics that are in the data directory");
@@ -88,7 +93,7 @@ impl Adoption<'_> {
 
     /// Reads Kafka's metadata log. Returns `None` if it is missing, damaged or out of date.
     fn kafka_metadata(&self) -> Option<KafkaMetadata> {
-        let path = self.dir.path().join(KAFKA_METADATA_DIR);
+        let path = self.dirs.first().path().join(KAFKA_METADATA_DIR);
         let kafka = match KafkaMetadata::read(self.disk, &path) {
             Ok(kafka) => kafka?,
             Err(reason) => {
@@ -96,7 +101,7 @@ impl Adoption<'_> {
                 return None;
             }
         };
-        if !self.dir.is_foreign() {
+        if !self.dirs.first().is_foreign() {
             tracing::warn!("the cluster's metadata was lost; Kafka's metadata log is older than that and is ignored");
             return None;
         }

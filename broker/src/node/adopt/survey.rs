@@ -3,7 +3,7 @@
 use super::kafka::{KAFKA_METADATA, KafkaMetadata, KafkaTopic};
 use millrace_metadata::MAX_PARTITIONS_PER_COMMAND;
 use millrace_model::{LeaderEpoch, TopicId};
-use millrace_storage::data_dir::{DataDir, PartitionDir};
+use millrace_storage::data_dir::{DataDirs, PartitionDir};
 use millrace_storage::{GenerationStart, StorageError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,10 +28,14 @@ type Epochs = BTreeMap<i32, i32>;
 
 /// Returns the topics whose partitions are in the directory. Those in Kafka's metadata log come first, so that they
 /// keep their names if another topic has the same name.
-pub(super) fn topics(dir: &DataDir, kafka: Option<&KafkaMetadata>) -> Result<Vec<Found>, StorageError> {
+pub(super) fn topics(dirs: &DataDirs, kafka: Option<&KafkaMetadata>) -> Result<Vec<Found>, StorageError> {
     let mut found: BTreeMap<(String, TopicId), Epochs> = BTreeMap::new();
     let mut newest: BTreeMap<TopicId, GenerationStart> = BTreeMap::new();
-    for partition in dir.partitions()? {
+    let mut partitions = Vec::new();
+    for (_, dir) in dirs.iter() {
+        partitions.extend(dir.partitions()?.into_iter().map(|partition| (dir, partition)));
+    }
+    for (dir, partition) in partitions {
         if partition.topic == KAFKA_METADATA {
             continue;
         }

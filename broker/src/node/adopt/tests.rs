@@ -16,7 +16,7 @@ use millrace_model::{
     BatchBuilder, LeaderEpoch, NodeId, Offload, Offset, PartitionId, Random, SystemClock, Timestamp, TopicId,
 };
 use millrace_plugin_host::{Compiler, InlineThreads, Interruption};
-use millrace_storage::data_dir::{DataDir, encode_uuid};
+use millrace_storage::data_dir::{DataDir, DataDirs, encode_uuid};
 use millrace_storage::io::sim::{Crash, SimDisk};
 use millrace_storage::io::{Disk, Open};
 use millrace_storage::{Log, LogConfig};
@@ -191,11 +191,12 @@ fn start(disk: &SimDisk, commands: Vec<Command>) -> Result<Started, StartError> 
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
     runtime.block_on(async {
-        let mut dir = DataDir::open(Arc::new(disk.clone()), DATA.into())?;
+        let mut dirs = DataDirs::open(Arc::new(disk.clone()), DATA.into(), &[])?;
         let address = HostPort { host: "localhost".to_owned(), port: 9092 };
         let requests = NodeRequests::new(options.node_id);
-        let cluster = joining::join(&mut dir, &options, &seams, address, requests).await?;
-        put_in_order(&mut dir, &cluster.image())?;
+        let cluster = joining::join(&mut dirs, &options, &seams, address, requests).await?;
+        let dir = dirs.first_mut();
+        put_in_order(dir, &cluster.image())?;
         let mut ends = BTreeMap::new();
         for topic in cluster.image().topics() {
             for (partition, _) in topic.numbered() {

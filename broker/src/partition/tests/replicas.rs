@@ -333,7 +333,7 @@ async fn no_recovery_point_vouches_for_what_comes_after_a_truncation() {
         String::from_utf8(text).unwrap().split_whitespace().last().unwrap().to_owned()
     };
     handle.inner().flush_to(Offset::new(2)).await.unwrap();
-    partitions.write_checkpoints(&partitions.options().data_dir.checkpoint_writer()).unwrap();
+    partitions.write_checkpoints(DirIndex::FIRST).unwrap();
     assert_eq!(recovery_point(), "2");
     cluster.elect(2, &[2]);
     append(cluster.replica(2), "new").await;
@@ -347,7 +347,7 @@ async fn a_node_that_cannot_write_its_disk_holds_up_others_until_it_leaves_the_i
     append(cluster.replica(1), "a").await;
     let holds_up_others = async |node: usize| {
         let partitions = &cluster.nodes[node - 1].partitions;
-        partitions.hold_up_others(partitions.are_writable().await)
+        hold_up_others(&partitions).await
     };
     cluster.nodes[0].disk.set_capacity(Some(0));
     assert!(!holds_up_others(1).await, "nothing was written");
@@ -368,7 +368,7 @@ async fn a_node_that_cannot_write_its_disk_holds_up_others_until_it_leaves_the_i
     disk.clear_hook();
     assert!(holds_up_others(1).await);
     cluster.elect(2, &[2]);
-    assert!(cluster.nodes[0].partitions.are_writable().await);
+    assert!(cluster.nodes[0].partitions.directories().await[0].is_writable);
     assert_eq!(cluster.replica(1).next_fetch(), None, "it would join the in-sync set again");
 }
 
@@ -385,17 +385,17 @@ async fn a_node_that_cannot_open_a_log_holds_up_others_until_it_leaves_the_in_sy
         }],
     });
     let partitions = cluster.nodes[0].partitions.clone();
-    assert!(!partitions.hold_up_others(true));
+    assert!(!hold_up_others(&partitions).await);
     cluster.nodes[0].disk.set_hook(|operation| match operation.what {
         "create dir" => Verdict::Fail(ErrorKind::PermissionDenied),
         _ => Verdict::Proceed,
     });
     assert!(!partitions.follow(&Arc::new(cluster.image.clone())).await);
-    assert!(partitions.hold_up_others(partitions.are_writable().await));
+    assert!(hold_up_others(&partitions).await);
     // The controller fences the broker.
     cluster.apply(Command::FenceBrokers { brokers: vec![cluster.broker(1)] });
     partitions.apply(&Arc::new(cluster.image.clone())).await;
-    assert!(!partitions.hold_up_others(partitions.are_writable().await), "the broker may lead other partitions again");
+    assert!(!hold_up_others(&partitions).await, "the broker may lead other partitions again");
 }
 
 #[tokio::test(start_paused = true)]
@@ -506,4 +506,8 @@ async fn a_small_compressed_batch_cannot_claim_billions_of_offsets() {
     bytes[17..21].copy_from_slice(&checksum.to_be_bytes());
     let claiming = millrace_model::Batch::split_from(&mut bytes.into()).unwrap();
     assert!(cluster.replica(1).append(claiming, Origin::Client).await.is_err());
+}
+
+async fn hold_up_others(partitions: &Partitions) -> bool {
+    partitions.unusable(&partitions.directories().await).iter().any(|(_, it)| it.is_in_sync_with_others())
 }

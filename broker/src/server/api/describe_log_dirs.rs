@@ -1,16 +1,17 @@
-//! DescribeLogDirs (35), versions 1 to 5: returns the sizes of the logs in the data directory.
+//! DescribeLogDirs (35), versions 1 to 5: returns the sizes of the logs in each data directory.
 //!
-//! A node has one data directory. Version 4 adds the size of its volume (KIP-827). Version 5 adds whether the directory is
+//! A directory that has failed or is full has the error KAFKA_STORAGE_ERROR. Version 4 adds the size of its volume (KIP-827). Version 5 adds whether the directory is
 //! cordoned, which is always false.
 
 use super::{Asked, Context, refuse, text};
+use crate::partition::{Directory, Location, PartitionHandle};
 use crate::server::service::{Answer, Call, Outcome};
-use millrace_protocol::decode;
 use millrace_protocol::log_dirs::encode_log_dirs;
 use millrace_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use millrace_protocol::messages::{DescribeLogDirsRequest, TopicName};
+use millrace_protocol::{ErrorCode, decode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -39,27 +40,52 @@ async fn describe(asked: &Asked, request: DescribeLogDirsRequest) -> DescribeLog
         }
         wanted
     });
-    let mut topics = BTreeMap::<Arc<str>, Vec<DescribeLogDirsPartition>>::new();
-    for handle in asked.context.partitions.all() {
-        let index = handle.index().get();
-        let of_topic = |wanted: &BTreeMap<String, BTreeSet<i32>>| {
-            wanted.get(&**handle.topic()).is_some_and(|partitions| partitions.contains(&index))
-        };
-        if wanted.as_ref().is_none_or(of_topic) {
-            let size = i64::try_from(handle.reader().size()).unwrap_or(i64::MAX);
-            let partition = DescribeLogDirsPartition::default().with_partition_index(index).with_partition_size(size);
-            topics.entry(Arc::clone(handle.topic())).or_default().push(partition);
-        }
+    let mut replicas = asked.context.partitions.all();
+    if let Some(wanted) = wanted {
+        replicas
+            .retain(|it| wanted.get(&**it.topic()).is_some_and(|partitions| partitions.contains(&it.index().get())));
     }
-    let partitions = asked.context.partitions.clone();
-    let (path, space) = asked.context.offload.call(move || partitions.volume()).await.unwrap_or_default();
-    let bytes = |bytes: Option<u64>| bytes.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
+    let directories = asked.context.partitions.directories().await;
+    let replicas: Vec<_> = replicas.into_iter().map(|replica| (replica.location(), replica)).collect();
+    let results = directories.iter().map(|directory| describe_one(directory, &replicas, asked.version));
+    DescribeLogDirsResponse::default().with_results(results.collect())
+}
+
+fn describe_one(
+    directory: &Directory,
+    replicas: &[(Location, PartitionHandle)],
+    version: i16,
+) -> DescribeLogDirsResult {
+    let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+    let mut topics = BTreeMap::<&str, Vec<_>>::new();
+    for (location, replica) in replicas {
+        let (size, partition) = (replica.reader().size(), DescribeLogDirsPartition::default());
+        let partition = if directory.index == Some(location.dir) {
+            partition.with_partition_size(signed(size))
+        } else if location.future.is_some() && directory.index == location.future {
+            // A move copies bytes, so its lag in offsets is an estimate.
+            let (copied, offsets) =
+                (location.copied_bytes.min(size), replica.high_watermark().since(replica.log_start()));
+            let lag = i128::from(offsets) * i128::from(size - copied) / i128::from(size.max(1));
+            partition
+                .with_is_future_key(true)
+                .with_partition_size(signed(copied))
+                .with_offset_lag(lag.try_into().unwrap_or(0))
+        } else {
+            continue;
+        };
+        topics.entry(replica.topic()).or_default().push(partition.with_partition_index(replica.index().get()));
+    }
     let topics = topics.into_iter().map(|(name, partitions)| {
         DescribeLogDirsTopic::default().with_name(TopicName(text(name))).with_partitions(partitions)
     });
-    let mut dir = DescribeLogDirsResult::default().with_log_dir(text(path)).with_topics(topics.collect());
-    if asked.version >= 4 {
-        dir = dir.with_total_bytes(bytes(space.map(|it| it.0))).with_usable_bytes(bytes(space.map(|it| it.1)));
+    let error = if directory.is_writable { ErrorCode::None } else { ErrorCode::KafkaStorageError };
+    let result = DescribeLogDirsResult::default()
+        .with_error_code(error.code())
+        .with_log_dir(text(directory.path.display().to_string()))
+        .with_topics(topics.collect());
+    match directory.space.filter(|_| version >= 4) {
+        Some((total, free)) => result.with_total_bytes(signed(total)).with_usable_bytes(signed(free)),
+        None => result,
     }
-    DescribeLogDirsResponse::default().with_results(vec![dir])
 }

@@ -82,8 +82,8 @@ fn refused(name: &str, error: ErrorCode, operations: i32) -> DescribeTopicPartit
 
 fn describe(image: &Image, topic: &Topic, page: &[(PartitionId, &Partition)]) -> DescribeTopicPartitionsResponseTopic {
     let ids = |nodes: &[NodeId]| nodes.iter().map(|node| BrokerId(node.get())).collect::<Vec<_>>();
-    let offline = |node: &NodeId| image.broker(*node).is_none_or(|broker| broker.fenced);
     let partitions = page.iter().map(|(index, partition)| {
+        let offline = |node: &NodeId| !image.is_online(partition, *node);
         let led = !offline(&partition.leader);
         let gone: Vec<NodeId> = partition.replicas.iter().copied().filter(offline).collect();
         DescribeTopicPartitionsResponsePartition::default()

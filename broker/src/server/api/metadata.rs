@@ -146,7 +146,7 @@ fn describe(image: &Image, topic: &Topic, operations: i32) -> MetadataResponseTo
         let led = image.broker(partition.leader).is_some_and(|broker| !broker.fenced);
         let error = if led { ErrorCode::None } else { ErrorCode::LeaderNotAvailable };
         let offline: Vec<_> =
-            partition.replicas.iter().copied().filter(|node| image.broker(*node).is_none_or(|it| it.fenced)).collect();
+            partition.replicas.iter().copied().filter(|node| !image.is_online(partition, *node)).collect();
         MetadataResponsePartition::default()
             .with_error_code(error.code())
             .with_partition_index(index.get())

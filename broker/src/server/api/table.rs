@@ -2,14 +2,14 @@
 
 use super::{
     Call, Context, add_offsets_to_txn, add_partitions_to_txn, add_raft_voter, alter_configs,
-    alter_partition_reassignments, answer, api_versions, consumer_group_describe, consumer_group_heartbeat,
-    create_acls, create_partitions, create_topics, delete_acls, delete_groups, delete_records, delete_topics,
-    describe_acls, describe_cluster, describe_configs, describe_groups, describe_log_dirs, describe_producers,
-    describe_quorum, describe_topic_partitions, describe_transactions, elect_leaders, end_txn, fetch, find_coordinator,
-    heartbeat, incremental_alter_configs, init_producer_id, join_group, leave_group, list_config_resources,
-    list_groups, list_offsets, list_partition_reassignments, list_transactions, metadata, offset_commit, offset_delete,
-    offset_fetch, offset_for_leader_epoch, produce, remove_raft_voter, sync_group, txn_offset_commit,
-    unregister_broker, update_features, write_txn_markers,
+    alter_partition_reassignments, alter_replica_log_dirs, answer, api_versions, consumer_group_describe,
+    consumer_group_heartbeat, create_acls, create_partitions, create_topics, delete_acls, delete_groups,
+    delete_records, delete_topics, describe_acls, describe_cluster, describe_configs, describe_groups,
+    describe_log_dirs, describe_producers, describe_quorum, describe_topic_partitions, describe_transactions,
+    elect_leaders, end_txn, fetch, find_coordinator, heartbeat, incremental_alter_configs, init_producer_id,
+    join_group, leave_group, list_config_resources, list_groups, list_offsets, list_partition_reassignments,
+    list_transactions, metadata, offset_commit, offset_delete, offset_fetch, offset_for_leader_epoch, produce,
+    remove_raft_voter, sync_group, txn_offset_commit, unregister_broker, update_features, write_txn_markers,
 };
 use crate::server::service::Answer;
 use millrace_protocol::ApiKey;
@@ -177,6 +177,7 @@ pub const TABLE: &[Api] = &[
     api(ApiKey::DeleteAcls, Authenticated, Needs(Operation::Alter, Resource::Cluster), Quota::Request, typed!(delete_acls)),
     api(ApiKey::DescribeConfigs, Authenticated, Needs(Operation::DescribeConfigs, Resource::Config), Quota::Request, typed!(describe_configs)),
     api(ApiKey::AlterConfigs, Authenticated, Needs(Operation::AlterConfigs, Resource::Config), Quota::Request, typed!(alter_configs)),
+    api(ApiKey::AlterReplicaLogDirs, Authenticated, Needs(Operation::Alter, Resource::Cluster), Quota::Request, typed!(alter_replica_log_dirs)),
     api(ApiKey::DescribeLogDirs, Authenticated, Needs(Operation::Describe, Resource::Cluster), Quota::Request, describe_log_dirs::handle),
     api(ApiKey::CreatePartitions, Authenticated, Needs(Operation::Alter, Resource::Topic), Quota::ControllerMutation, typed!(create_partitions)),
     api(ApiKey::DeleteGroups, Authenticated, Needs(Operation::Delete, Resource::Group), Quota::Request, typed!(delete_groups)),

@@ -13,7 +13,7 @@ use crate::server::net::Tcp;
 use crate::server::{Context, KafkaApi, NoMetrics, Options, Parts, serve};
 use millrace_metadata::{BrokerRegistration, Topic};
 use millrace_model::{NodeId, Offload, SystemClock, SystemRandom};
-use millrace_storage::data_dir::DataDir;
+use millrace_storage::data_dir::DataDirs;
 use millrace_storage::io::{Disk, OsDisk};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -139,7 +139,7 @@ async fn context(
     let cluster = Cluster::start(cluster, seams).await.unwrap();
     let options = partition::Options {
         disk: disk.clone(),
-        data_dir: Arc::new(DataDir::open(disk, dir.join("data")).unwrap()),
+        dirs: Arc::new(DataDirs::open(disk, dir.join("data"), &[]).unwrap()),
         clock: clock.clone(),
         offload: offload.clone(),
         keys: keys.clone(),

@@ -192,7 +192,7 @@ impl Round {
             let mut decompressed = Vec::new();
             let limit = self.options.decompressed_limit;
             let section = readable_records(&header, bytes, limit, &mut decompressed).unwrap_or_else(|| {
-                let (dir, offset) = (self.shared.dir.path.display(), header.base_offset);
+                let (dir, offset) = (self.shared.dir.path().display().to_string(), header.base_offset);
                 tracing::warn!(%dir, %offset, "the records of a batch cannot be read, so compaction retains them");
                 &[]
             });
@@ -248,7 +248,7 @@ impl Round {
                 None => {
                     // The renamed files must be durable before the caller writes the offset to the checkpoint.
                     let dir = &self.shared.dir;
-                    dir.disk.sync_dir(&dir.path).map_err(StorageError::io("sync", &dir.path))?;
+                    dir.disk.sync_dir(&dir.path()).map_err(StorageError::io("sync", dir.path()))?;
                     return Ok(Some(Step::Done(self.map.latest().next())));
                 }
             },

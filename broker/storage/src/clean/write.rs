@@ -124,7 +124,7 @@ impl Output {
             disk.rename(&from, &self.path(extension, SWAP)).map_err(StorageError::io("rename", from))?;
         }
         // From here on the swap will be completed, even after a crash.
-        let dir = &self.dir.path;
+        let dir = &self.dir.path();
         disk.sync_dir(dir).map_err(StorageError::io("sync", dir))
     }
 

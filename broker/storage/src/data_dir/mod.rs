@@ -9,6 +9,7 @@
 //! replication-offset-checkpoint      per partition: the high watermark
 //! cleaner-offset-checkpoint          per compacted partition: everything before this offset is clean
 //! boot-id                            the boot of the machine in which all logs were last recovered (not in Kafka)
+//! replica-directories                the directory of each replica, if the node has several (not in Kafka)
 //! <topic>-<partition>/               a log; its `partition.metadata` contains the topic id
 //! <topic>-<partition>.<id>-delete/   a deleted log that will be removed
 //! <topic>-<partition>.<id>-stray/    a log whose topic is not in the cluster; it is neither read nor removed
@@ -19,10 +20,12 @@
 
 mod checkpoints;
 mod meta;
+mod several;
 mod writable;
 
 pub use checkpoints::{Checkpoint, CheckpointWriter};
 pub use meta::{Meta, decode_uuid, encode_uuid};
+pub use several::{DataDirs, DirIndex};
 
 use checkpoints::{LIMIT as CHECKPOINT_LIMIT, Offsets, read_checkpoint, read_text};
 use meta::{parse_partition_meta, partition_meta};
@@ -80,6 +83,8 @@ pub struct DataDir {
     files: Arc<FileCache>,
     checkpoint_turn: Arc<Mutex<()>>,
     write_failed: AtomicBool,
+    probe_failed: AtomicBool,
+    probe_turn: Mutex<()>,
 }
 
 impl DataDir {
@@ -108,6 +113,8 @@ impl DataDir {
             cleaned: offsets(Checkpoint::Cleaned)?,
             checkpoint_turn: Arc::default(),
             write_failed: AtomicBool::new(false),
+            probe_failed: AtomicBool::new(false),
+            probe_turn: Mutex::default(),
             _lock: lock,
             clean,
             same_boot,
@@ -412,6 +419,12 @@ impl DataDir {
 
 /// Renames a partition's directory to `<topic>-<partition>.<unique><suffix>`, as Kafka does.
 fn set_aside(disk: &dyn Disk, path: &Path, suffix: &str) -> Result<PathBuf, StorageError> {
+    let aside = free_name(disk, path, suffix);
+    disk.rename(path, &aside).map_err(StorageError::io("rename", path))?;
+    Ok(aside)
+}
+
+fn free_name(disk: &dyn Disk, path: &Path, suffix: &str) -> PathBuf {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let mut names = (0_u64..).map(|unique| {
         let suffix = format!(".{unique:032x}{suffix}");
@@ -419,9 +432,7 @@ fn set_aside(disk: &dyn Disk, path: &Path, suffix: &str) -> Result<PathBuf, Stor
         path.with_file_name(format!("{kept}{suffix}"))
     });
     // A free number is always found, because there are more numbers than directories.
-    let aside = names.find(|name| disk.stat(name).is_err()).unwrap_or_default();
-    disk.rename(path, &aside).map_err(StorageError::io("rename", path))?;
-    Ok(aside)
+    names.find(|name| disk.stat(name).is_err()).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Whether the data directory can be written.
 
-use super::DataDir;
+use super::{DataDir, META};
 use crate::io::Open;
+use crate::segment::lock;
 use std::io::IoSlice;
 use std::sync::atomic::Ordering;
 
@@ -18,22 +19,28 @@ impl DataDir {
 
     /// Returns true if a write has failed since [`Self::is_writable`] last returned true.
     pub fn has_failed_write(&self) -> bool {
-        self.write_failed.load(Ordering::Acquire)
+        self.write_failed.load(Ordering::Acquire) || self.probe_failed.load(Ordering::Acquire)
     }
 
-    /// Writes a file to see whether the disk works and has space. Blocks.
+    /// Returns true if the directory is still there, works and has space. After a failed write, this writes a file. Blocks.
     pub fn is_writable(&self) -> bool {
+        // Open files can still be written after their directory was removed or unmounted.
+        if self.meta.is_some() && self.disk.stat(&self.path.join(META)).is_err() {
+            self.report_failed_write();
+            return false;
+        }
+        let _turn = lock(&self.probe_turn);
         // A write that fails from here on is reported again.
-        self.write_failed.store(false, Ordering::Release);
+        if !self.write_failed.swap(false, Ordering::AcqRel) && !self.probe_failed.load(Ordering::Acquire) {
+            return true;
+        }
         let path = self.path.join(PROBE);
         let written = self.disk.open(&path, Open::Truncate).and_then(|file| {
             file.write_all_at(0, &mut [IoSlice::new(&vec![0; PROBE_BYTES])])?;
             file.sync_data()
         });
         let written = written.and(self.disk.remove_file(&path));
-        if written.is_err() {
-            self.report_failed_write();
-        }
+        self.probe_failed.store(written.is_err(), Ordering::Release);
         written.is_ok()
     }
 }

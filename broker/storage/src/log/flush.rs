@@ -72,10 +72,10 @@ impl FlushTask {
             }
         }
         if self.checkpoints {
-            CHECKPOINTS.iter().try_for_each(|name| sync_file(disk, &self.shared.dir.path.join(name)))?;
+            CHECKPOINTS.iter().try_for_each(|name| sync_file(disk, &self.shared.dir.path().join(name)))?;
         }
         if self.dir {
-            let path = &self.shared.dir.path;
+            let path = &self.shared.dir.path();
             disk.sync_dir(path).map_err(StorageError::io("sync", path))?;
         }
         Ok(())
@@ -117,7 +117,7 @@ impl ClosedLog {
     /// # Errors
     /// If the disk fails.
     pub fn sync(self) -> Result<Offset, StorageError> {
-        let (disk, dir) = (&*self.shared.dir.disk, &self.shared.dir.path);
+        let (disk, dir) = (&*self.shared.dir.disk, &self.shared.dir.path());
         self.unsynced.iter().try_for_each(|path| sync_file(disk, path))?;
         if self.dir_unsynced {
             disk.sync_dir(dir).map_err(StorageError::io("sync", dir))?;
@@ -131,7 +131,7 @@ impl ClosedLog {
         let files: usize = logs.iter().map(|log| log.unsynced.len()).sum();
         let together = logs.first().filter(|_| files > Self::SYNCED_ONE_BY_ONE).is_some_and(|log| {
             let dir = &log.shared.dir;
-            let synced = dir.disk.sync_volume(&dir.path);
+            let synced = dir.disk.sync_volume(&dir.path());
             if let Err(error) = &synced {
                 tracing::warn!(%error, "the volume cannot be synced; each file is synced instead");
             }
@@ -224,7 +224,7 @@ impl Log {
         ];
         let changed = changed.into_iter().filter(|(_, changed)| *changed).map(|(kind, _)| active.segment.path(kind));
         let checkpoints = CHECKPOINTS.iter().filter(|_| self.checkpoints_unsynced);
-        let checkpoints = checkpoints.map(|name| self.shared.dir.path.join(name));
+        let checkpoints = checkpoints.map(|name| self.shared.dir.path().join(name));
         Ok(ClosedLog {
             unsynced: sealed.chain(changed).chain(checkpoints).collect(),
             dir_unsynced: self.dir_unsynced || active.index_unsynced,
@@ -242,7 +242,7 @@ impl Log {
         self.has_generations_file |= !self.generations.is_empty();
         let generations = self.has_generations_file.then(|| (GENERATIONS_FILE, self.generations.to_text()));
         for (name, text) in std::iter::once((EPOCHS_FILE, self.epochs.to_text())).chain(generations) {
-            let path = self.shared.dir.path.join(name);
+            let path = self.shared.dir.path().join(name);
             self.shared.dir.disk.replace(&path, text.as_bytes()).map_err(StorageError::io("write", path))?;
         }
         (self.checkpoints_changed, self.dir_unsynced) = (false, true);

@@ -39,7 +39,7 @@ impl Retained {
     /// If the disk fails. The next start then finds the files that are left, and retention removes them again.
     pub fn rename_files(&self) -> Result<Vec<PathBuf>, StorageError> {
         if self.sync_first {
-            self.dir.disk.sync_dir(&self.dir.path).map_err(StorageError::io("sync", &self.dir.path))?;
+            self.dir.disk.sync_dir(&self.dir.path()).map_err(StorageError::io("sync", self.dir.path()))?;
         }
         let mut renamed = Vec::new();
         for segment in &self.expired {
@@ -151,7 +151,7 @@ impl Log {
         })?;
         // Otherwise nobody would notice why the log grows (KAFKA-18929).
         if let Some(timestamp) = oldest.filter(|newest| count == 0 && segments.len() > 1 && *newest > now) {
-            let path = self.shared.dir.path.display();
+            let path = self.shared.dir.path().display().to_string();
             tracing::warn!(%path, timestamp = timestamp.get(), "a record with a timestamp in the future prevents the deletion by retention.ms");
         }
         Ok(count)
@@ -193,7 +193,7 @@ impl Log {
     }
 
     pub(super) fn sync_names(&self) -> Result<(), StorageError> {
-        let path = &self.shared.dir.path;
+        let path = &self.shared.dir.path();
         self.shared.dir.disk.sync_dir(path).map_err(StorageError::io("sync", path))
     }
 
@@ -348,20 +348,20 @@ impl Log {
     pub fn delete(self) -> Result<DeletedDir, StorageError> {
         self.fail();
         let dir = &self.shared.dir;
-        let name = dir.path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+        let name = dir.path().file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
         // Kafka uses a random UUID here. The time and a counter are unique too.
         let now = self.clock.now().get();
         let mut unique = 0_u32;
         let path = loop {
             let suffix = format!(".{now:016x}{unique:016x}-delete");
             let kept: String = name.chars().take(255_usize.saturating_sub(suffix.len())).collect();
-            let path = dir.path.with_file_name(format!("{kept}{suffix}"));
+            let path = dir.path().with_file_name(format!("{kept}{suffix}"));
             if dir.disk.stat(&path).is_err() {
                 break path;
             }
             unique += 1;
         };
-        dir.disk.rename(&dir.path, &path).map_err(StorageError::io("rename", &dir.path))?;
+        dir.disk.rename(&dir.path(), &path).map_err(StorageError::io("rename", dir.path()))?;
         for segment in self.shared.segments.load().iter() {
             segment.close_files();
         }

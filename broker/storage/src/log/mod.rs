@@ -14,12 +14,14 @@ mod flush;
 mod legacy;
 mod maintain;
 mod open;
+mod relocate;
 mod swap;
 
 pub use flush::{ClosedLog, FlushTask};
 pub(crate) use flush::{EPOCHS_FILE, GENERATIONS_FILE};
 pub use maintain::{DeletedDir, DeletedFiles, Retained};
 pub use open::{OpenContext, Recovered};
+pub use relocate::LogCopy;
 
 use crate::epochs::Epochs;
 use crate::generations::Generations;

@@ -135,15 +135,15 @@ impl Log {
         config: LogConfig,
         context: OpenContext,
     ) -> Result<Self, StorageError> {
-        let dir = Arc::new(Dir { disk, path: dir, cache: Arc::clone(&context.files) });
-        let list = || dir.disk.list(&dir.path).map(Names::sort_out).map_err(StorageError::io("list", &dir.path));
+        let dir = Arc::new(Dir { disk, path: dir.into(), cache: Arc::clone(&context.files) });
+        let list = || dir.disk.list(&dir.path()).map(Names::sort_out).map_err(StorageError::io("list", dir.path()));
         let mut names = if context.fresh { Names::default() } else { list()? };
         if !names.swaps.is_empty() {
             super::swap::finish(&dir, &names.swaps, &names.segments)?;
             names = list()?;
         }
         for name in &names.leftovers {
-            let path = dir.path.join(name);
+            let path = dir.path().join(name);
             if let Err(error) = dir.disk.remove_file(&path) {
                 tracing::warn!(path = %path.display(), %error, "a temporary file cannot be removed");
             }
@@ -469,7 +469,7 @@ impl Log {
     }
 
     fn load_epochs(&mut self) -> Result<(), StorageError> {
-        let path = self.shared.dir.path.join(EPOCHS_FILE);
+        let path = self.shared.dir.path().join(EPOCHS_FILE);
         match self.shared.dir.disk.read(&path, EPOCHS_LIMIT) {
             Ok(bytes) => match std::str::from_utf8(&bytes).ok().and_then(Epochs::from_text) {
                 Some(epochs) => self.epochs = epochs,
@@ -485,7 +485,7 @@ impl Log {
     }
 
     fn load_generations(&mut self) -> Result<(), StorageError> {
-        let path = self.shared.dir.path.join(GENERATIONS_FILE);
+        let path = self.shared.dir.path().join(GENERATIONS_FILE);
         match self.shared.dir.disk.read(&path, generations::LARGEST as u64) {
             Ok(bytes) => {
                 self.has_generations_file = true;
@@ -577,7 +577,7 @@ impl Log {
                 header.base_offset == first && header.producer_id == id && header.attributes.is_transactional()
             });
             if !is_there {
-                tracing::info!(path = %self.shared.dir.path.display(), producer = %id, %first, "the snapshot has an open transaction that has ended; its marker was removed by compaction");
+                tracing::info!(path = %self.shared.dir.path().display(), producer = %id, %first, "the snapshot has an open transaction that has ended; its marker was removed by compaction");
                 self.producers.forget_transaction(id);
             }
         }

@@ -71,7 +71,7 @@ fn put_in_place(dir: &Dir, base: Offset) -> Result<(), StorageError> {
 pub(super) fn finish(dir: &Dir, swaps: &[Offset], segments: &[Offset]) -> Result<(), StorageError> {
     for &base in swaps {
         let end = end_of(dir, base)?;
-        tracing::info!(path = %dir.path.display(), %base, %end, "a rewritten segment replaces the old ones");
+        tracing::info!(path = %dir.path().display(), %base, %end, "a rewritten segment replaces the old ones");
         for &covered in segments.iter().filter(|other| **other > base && **other < end) {
             for extension in EXTENSIONS {
                 let path = dir.file(covered, extension);
@@ -84,10 +84,10 @@ pub(super) fn finish(dir: &Dir, swaps: &[Offset], segments: &[Offset]) -> Result
             }
         }
         // A power loss must not restore the replaced segments.
-        dir.disk.sync_dir(&dir.path).map_err(StorageError::io("sync", &dir.path))?;
+        dir.disk.sync_dir(&dir.path()).map_err(StorageError::io("sync", dir.path()))?;
         put_in_place(dir, base)?;
     }
-    dir.disk.sync_dir(&dir.path).map_err(StorageError::io("sync", &dir.path))
+    dir.disk.sync_dir(&dir.path()).map_err(StorageError::io("sync", dir.path()))
 }
 
 /// Returns the end offset of a cleaned segment, which is that of its last batch.

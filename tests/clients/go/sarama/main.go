@@ -33,13 +33,6 @@ func main() {
 		members:   map[string]*member{},
 		producers: map[string]sarama.SyncProducer{},
 	}
-	var err error
-	if d.client, err = sarama.NewClient(d.bootstrap, settings()); err != nil {
-		panic(err)
-	}
-	if d.admin, err = sarama.NewClusterAdminFromClient(d.client); err != nil {
-		panic(err)
-	}
 	lines.Serve(func(c *lines.Command) (answer, error) {
 		ok, err := d.act(c)
 		return ok, coded(err)
@@ -67,6 +60,18 @@ func settings() *sarama.Config {
 }
 
 func (d *driver) act(c *lines.Command) (answer, error) {
+	// sarama's admin client does not replace a connection to a broker that was restarted.
+	switch c.Op {
+	case "create", "delete", "describe", "configs", "times", "committed":
+		var err error
+		if d.client, err = sarama.NewClient(d.bootstrap, settings()); err != nil {
+			return nil, err
+		}
+		defer d.client.Close()
+		if d.admin, err = sarama.NewClusterAdminFromClient(d.client); err != nil {
+			return nil, err
+		}
+	}
 	switch c.Op {
 	case "produce":
 		return d.produce(c)

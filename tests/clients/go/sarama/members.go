@@ -3,6 +3,9 @@ package main
 import (
 	"context"
 	"errors"
+	"io"
+	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -59,14 +62,27 @@ func (d *driver) join(c *lines.Command) (answer, error) {
 func (m *member) run(ctx context.Context) {
 	defer close(m.done)
 	for ctx.Err() == nil {
-		if err := m.group.Consume(ctx, []string{m.topic}, m); err != nil {
+		if err := m.group.Consume(ctx, []string{m.topic}, m); isOfFailover(err) {
+			time.Sleep(100 * time.Millisecond)
+		} else if err != nil {
 			m.fail(err)
 			return
 		}
 	}
 }
 
+// isOfFailover returns true for the errors that sarama reports while it looks for another broker. Applications log them and continue.
+func isOfFailover(err error) bool {
+	var network net.Error
+	known := []error{io.EOF, sarama.ErrNotConnected, sarama.ErrNotCoordinatorForConsumer, sarama.ErrOffsetsLoadInProgress,
+		sarama.ErrConsumerCoordinatorNotAvailable, sarama.ErrLeaderNotAvailable, sarama.ErrNotLeaderForPartition}
+	return errors.As(err, &network) || slices.ContainsFunc(known, func(one error) bool { return errors.Is(err, one) })
+}
+
 func (m *member) fail(err error) {
+	if isOfFailover(err) {
+		return
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.failed = err
@@ -156,6 +172,8 @@ func (m *member) commit() (answer, error) {
 	m.mu.Unlock()
 	// The lock is released, because errors arrive on a channel whose reader needs it.
 	session.Commit()
+	// This sends only what the former coordinator has not taken.
+	session.Commit()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return answer{}, m.failed
@@ -164,5 +182,8 @@ func (m *member) commit() (answer, error) {
 func (m *member) leave() error {
 	m.stop()
 	<-m.done
-	return m.group.Close()
+	if err := m.group.Close(); !isOfFailover(err) {
+		return err
+	}
+	return nil
 }

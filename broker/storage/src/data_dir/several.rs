@@ -1,0 +1,261 @@
+//! The data directories of a node, usually one on each disk (JBOD), and which replica is in which.
+//!
+//! The first directory has the file `replica-directories`, with the facts that Kafka's brokers send to the controller by AssignReplicasToDirs
+//! (KIP-858). It has the form of a checkpoint, with one line `<topic id> <partition> <directory id>` for each replica. A node that has always had one
+//! directory does not need it.
+//!
+//! Invariants:
+//! - The file is synced before a log is created or continued in a directory. So a log in a missing directory is never mistaken for a new one.
+//! - The only complete replica of a partition is never created again, or replaced by an old copy, because its directory is missing.
+
+use super::checkpoints::{LIMIT, read_text};
+use super::{DELETED, DataDir, STRAY, decode_uuid, encode_uuid, free_name, set_aside};
+use crate::io::Disk;
+use crate::segment::lock;
+use crate::{DeletedDir, StorageError, checkpoint_text};
+use millrace_model::{PartitionId, TopicId, TopicPartition};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+const FILE: &str = "replica-directories";
+
+/// The position of an open directory among those of the node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DirIndex(usize);
+
+impl DirIndex {
+    /// The directory that also has the metadata of the cluster.
+    pub const FIRST: Self = Self(0);
+}
+
+/// The data directories of a node.
+#[derive(Debug)]
+pub struct DataDirs {
+    first: DataDir,
+    further: Vec<DataDir>,
+    /// Those that could not be opened. They are not tried again before the next start.
+    offline: Vec<PathBuf>,
+    placement: Mutex<Placement>,
+}
+
+#[derive(Debug, Default)]
+struct Placement {
+    /// The id of the directory of each replica.
+    replicas: BTreeMap<TopicPartition, String>,
+    is_unwritten: bool,
+}
+
+impl DataDirs {
+    /// Opens directories. One of the `further` ones that cannot be opened is offline.
+    ///
+    /// # Errors
+    /// Fails if the first directory cannot be opened, or if any is in use.
+    pub fn open(disk: Arc<dyn Disk>, first: PathBuf, further: &[PathBuf]) -> Result<Self, StorageError> {
+        let (path, first) = (first.join(FILE), DataDir::open(Arc::clone(&disk), first)?);
+        let replicas = read_text(&*disk, &path, LIMIT)?.map_or(Some(BTreeMap::new()), |text| parse(&text));
+        let reason = "the file is damaged; make sure that all data directories are present, and remove it".to_owned();
+        let replicas = replicas.ok_or(StorageError::Corrupt { path, position: 0, reason })?;
+        let placement = Mutex::new(Placement { replicas, is_unwritten: false });
+        let mut dirs = Self { first, further: Vec::new(), offline: Vec::new(), placement };
+        for path in further {
+            match DataDir::open(Arc::clone(&disk), path.clone()) {
+                Ok(dir) => dirs.further.push(DataDir { files: Arc::clone(&dirs.first.files), ..dir }),
+                Err(error @ StorageError::InUse { .. }) => return Err(error),
+                Err(error) => dirs.set_offline(path.clone(), &error),
+            }
+        }
+        Ok(dirs)
+    }
+
+    fn set_offline(&mut self, path: PathBuf, error: &StorageError) {
+        tracing::error!(directory = %path.display(), %error, "a data directory is offline until the next start");
+        self.offline.push(path);
+    }
+
+    /// Returns the directory that also has the metadata of the cluster.
+    pub const fn first(&self) -> &DataDir {
+        &self.first
+    }
+
+    /// Returns the same for changes at the start.
+    pub const fn first_mut(&mut self) -> &mut DataDir {
+        &mut self.first
+    }
+
+    /// Returns a directory.
+    pub fn get(&self, index: DirIndex) -> &DataDir {
+        index.0.checked_sub(1).and_then(|at| self.further.get(at)).unwrap_or(&self.first)
+    }
+
+    /// Returns the open directories.
+    pub fn iter(&self) -> impl Iterator<Item = (DirIndex, &DataDir)> {
+        (0..).map(DirIndex).zip(std::iter::once(&self.first).chain(&self.further))
+    }
+
+    /// Returns the directories that could not be opened.
+    pub fn offline(&self) -> &[PathBuf] {
+        &self.offline
+    }
+
+    /// Prepares each directory at the start. A further one for which that fails is offline.
+    ///
+    /// # Errors
+    /// Returns the error of the first directory.
+    pub fn prepare(&mut self, act: &dyn Fn(&mut DataDir) -> Result<(), StorageError>) -> Result<(), StorageError> {
+        act(&mut self.first)?;
+        for mut dir in std::mem::take(&mut self.further) {
+            match act(&mut dir) {
+                Ok(()) => self.further.push(dir),
+                Err(error) => self.set_offline(dir.path, &error),
+            }
+        }
+        Ok(())
+    }
+
+    fn with_id(&self, id: &str) -> Option<DirIndex> {
+        self.iter().find(|(_, dir)| dir.id() == id).map(|(index, _)| index)
+    }
+
+    /// Finds the logs of all replicas of the node at its start. Each comes with the name of its topic, and with whether it is the only complete
+    /// replica. Returns those that are not where they were, and so may have lost records.
+    pub fn locate(&self, replicas: &[(&str, TopicPartition, bool)]) -> BTreeSet<TopicPartition> {
+        let mut placement = lock(&self.placement);
+        let (before, mut lost) = (std::mem::take(&mut placement.replicas), BTreeSet::new());
+        for &(topic, at, is_only) in replicas {
+            let recorded = before.get(&at).map_or(self.first.id(), String::as_str);
+            let expected = self.with_id(recorded);
+            let mut found: Vec<_> = self.iter().filter(|(_, dir)| dir.has(topic, at.partition)).collect();
+            found.sort_by_key(|(index, _)| Some(*index) != expected);
+            // With an empty directory for the partition, the operator accepts the loss.
+            let is_empty = |(_, dir): &(_, &DataDir)| {
+                dir.disk.list(&dir.partition_path(topic, at.partition)).is_ok_and(|names| names.is_empty())
+            };
+            if expected.is_none() && (!self.offline.is_empty() || is_only && !found.iter().any(is_empty)) {
+                placement.replicas.insert(at, recorded.to_owned());
+                continue;
+            }
+            if found.first().is_none_or(|(index, _)| Some(*index) != expected) {
+                lost.insert(at);
+            }
+            if let Some((_, dir)) = found.first().filter(|_| !self.further.is_empty()) {
+                placement.replicas.insert(at, dir.id().to_owned());
+            }
+            for (_, dir) in found.iter().skip(1) {
+                if let Err(error) = dir.make_room_for(topic, at.partition) {
+                    tracing::warn!(%error, "a second copy of a log remains; it is not used");
+                }
+            }
+        }
+        placement.is_unwritten = placement.replicas != before;
+        lost
+    }
+
+    /// Returns the directories of replicas, or `None` for one whose directory is missing. A new replica gets the working directory with the
+    /// fewest replicas, as in Kafka. Blocks.
+    pub fn place(&self, replicas: &[(Arc<str>, TopicPartition)]) -> Vec<Option<DirIndex>> {
+        let mut placement = lock(&self.placement);
+        let count = |dir: &DataDir| placement.replicas.values().filter(|id| *id == dir.id()).count();
+        let mut loads: Vec<_> = self.iter().map(|(index, dir)| (dir.has_failed_write(), count(dir), index)).collect();
+        let mut place = |(_, at): &(Arc<str>, TopicPartition)| {
+            if let Some(id) = placement.replicas.get(at) {
+                return self.with_id(id);
+            }
+            let (_, count, index) = loads.iter_mut().min()?;
+            if !self.further.is_empty() {
+                *count += 1;
+                placement.replicas.insert(*at, self.get(*index).id().to_owned());
+                placement.is_unwritten = true;
+            }
+            Some(*index)
+        };
+        let mut placed: Vec<_> = replicas.iter().map(&mut place).collect();
+        if let Err(error) = self.write(&mut placement) {
+            tracing::error!(%error, "the directories of new replicas cannot be stored");
+            for (index, (topic, at)) in placed.iter_mut().zip(replicas) {
+                index.take_if(|index| !self.get(*index).has(topic, at.partition));
+            }
+        }
+        placed
+    }
+
+    /// Stores that a replica is in another directory from now on. Blocks.
+    ///
+    /// # Errors
+    /// Fails if the disk fails. The file may have the change nevertheless.
+    pub fn commit_move(&self, at: TopicPartition, from: DirIndex, to: DirIndex) -> Result<(), StorageError> {
+        let mut placement = lock(&self.placement);
+        placement.replicas.insert(at, self.get(to).id().to_owned());
+        placement.is_unwritten = true;
+        self.write(&mut placement).inspect_err(|_| drop(placement.replicas.insert(at, self.get(from).id().to_owned())))
+    }
+
+    /// Forgets a replica that the node does not have any more.
+    pub fn forget(&self, at: TopicPartition) {
+        lock(&self.placement).replicas.remove(&at);
+    }
+
+    fn write(&self, placement: &mut Placement) -> Result<(), StorageError> {
+        if placement.is_unwritten {
+            let line = |(at, id): (&TopicPartition, _)| format!("{} {} {id}\n", encode_uuid(at.topic), at.partition);
+            let lines: String = placement.replicas.iter().map(line).collect();
+            let (path, text) = (self.first.path.join(FILE), format!("0\n{}\n{lines}", placement.replicas.len()));
+            self.first.disk.replace_synced(&path, text.as_bytes()).map_err(StorageError::io("write", path))?;
+            placement.is_unwritten = false;
+        }
+        Ok(())
+    }
+}
+
+fn parse(text: &str) -> Option<BTreeMap<TopicPartition, String>> {
+    let entry = |line: &str| {
+        let mut fields = line.split_ascii_whitespace();
+        let topic: TopicId = decode_uuid(fields.next()?)?;
+        let partition = PartitionId::new(fields.next()?.parse().ok()?);
+        Some((TopicPartition { topic, partition }, fields.next()?.to_owned()))
+    };
+    checkpoint_text::lines(text)?.into_iter().map(entry).collect()
+}
+
+impl DataDir {
+    /// Returns its `directory.id`, which is empty before the first start.
+    pub fn id(&self) -> &str {
+        self.meta.as_ref().and_then(|meta| meta.directory_id.as_deref()).unwrap_or_default()
+    }
+
+    /// Returns false if it certainly has no directory of a partition.
+    fn has(&self, topic: &str, partition: PartitionId) -> bool {
+        let found = self.disk.stat(&self.partition_path(topic, partition));
+        !found.is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
+    }
+
+    /// Renames a directory of a partition whose log is elsewhere.
+    fn make_room_for(&self, topic: &str, partition: PartitionId) -> Result<(), StorageError> {
+        if self.has(topic, partition) {
+            let aside = set_aside(&*self.disk, &self.partition_path(topic, partition), STRAY)?;
+            tracing::warn!(aside = %aside.display(), "a second copy of a log is not used and was renamed");
+        }
+        Ok(())
+    }
+
+    /// Creates the directory for the copy of a log that moves here. Like that of a deleted log, it is removed at the next start.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn create_copy(&self, topic: &str, partition: PartitionId) -> Result<DeletedDir, StorageError> {
+        self.make_room_for(topic, partition)?;
+        let path = free_name(&*self.disk, &self.partition_path(topic, partition), &format!("-future{DELETED}"));
+        self.create_dir(&path)?;
+        Ok(DeletedDir::new(Arc::clone(&self.disk), path))
+    }
+
+    /// Renames the directory of a log that has moved away.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn moved_away(&self, topic: &str, partition: PartitionId) -> Result<DeletedDir, StorageError> {
+        let path = set_aside(&*self.disk, &self.partition_path(topic, partition), DELETED)?;
+        self.disk.sync_dir(&self.path).map_err(StorageError::io("sync", &self.path))?;
+        Ok(DeletedDir::new(Arc::clone(&self.disk), path))
+    }
+}

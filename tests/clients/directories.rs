@@ -1,0 +1,157 @@
+//! Nodes with two data directories: moves between them, and a directory that fails, is missing or is replaced.
+
+use crate::aggregates::read;
+use crate::cluster_admin::{run, tool};
+use crate::operate::command;
+use millrace_protocol::messages::DescribeLogDirsRequest;
+use millrace_tests::broker::{Options, skipped_on_kafka};
+use millrace_tests::cluster::{Cluster, Layout};
+use millrace_tests::patience::until;
+use millrace_tests::tools;
+use millrace_tests::wire::ask;
+use serde_json::json;
+use std::fs;
+
+/// Starts three nodes. Node 1 leads all topics. It has `first` and `third` in its first directory, and `copied` and `only` in the second.
+fn start() -> Option<Cluster> {
+    if skipped_on_kafka("it has no topic files") {
+        return None;
+    }
+    let cluster = Cluster::launch(&Options::default(), Layout { has_two_disks: true, ..Layout::default() });
+    let file = cluster.file(1).with_file_name("t.toml");
+    for (topic, replicas) in [("first", "1, 2, 3"), ("copied", "1, 2, 3"), ("third", "1"), ("only", "1")] {
+        let config = "config = { 'min.insync.replicas' = 1 }";
+        fs::write(&file, format!("[topic]\nname = '{topic}'\nreplica-assignment = [[{replicas}]]\n{config}")).unwrap();
+        run(&cluster, 1, &["apply", file.to_str().unwrap()]);
+        write(&cluster, topic, "a");
+    }
+    assert_eq!(directories(&cluster), ["first third", "copied only"]);
+    Some(cluster)
+}
+
+fn write(cluster: &Cluster, topic: &str, key: &str) {
+    run(cluster, 1, &["produce", topic, "value", "--key", key]);
+}
+
+fn keys(cluster: &Cluster, topic: &str) -> String {
+    read(cluster.address(1), topic).into_iter().map(|(key, _)| key).collect()
+}
+
+/// Returns the topics in each directory of node 1, without internal ones.
+fn directories(cluster: &Cluster) -> Vec<String> {
+    let described = ask(cluster.address(1), &DescribeLogDirsRequest::default().with_topics(None)).unwrap();
+    let topics = described.results.into_iter().map(|dir| {
+        let names = dir.topics.iter().map(|topic| topic.name.as_str()).filter(|name| !name.starts_with("__"));
+        if dir.error_code == 0 { names.collect::<Vec<_>>().join(" ") } else { "offline".to_owned() }
+    });
+    topics.collect()
+}
+
+/// Waits until a topic has this leader and this number of offline replicas, and all brokers run.
+fn becomes(cluster: &mut Cluster, topic: &str, leader: i32, offline: usize) {
+    cluster.wait(1, &format!("leader {leader} for {topic}"), |response| {
+        let found = response.topics.iter().find(|it| it.name.as_ref().unwrap().as_str() == topic);
+        let partition = &found.unwrap().partitions[0];
+        (response.brokers.len(), partition.leader_id.0, partition.offline_replicas.len()) == (3, leader, offline)
+    });
+}
+
+#[test]
+fn a_failed_directory_takes_only_its_own_replicas_offline_until_it_returns() {
+    let Some(mut cluster) = start() else { return };
+    let (dir, away) = (cluster.second_dir(1), cluster.second_dir(9));
+    fs::rename(&dir, &away).unwrap();
+    becomes(&mut cluster, "copied", 2, 1);
+    becomes(&mut cluster, "first", 1, 0);
+    assert_eq!(directories(&cluster), ["first third", "offline"]);
+    write(&cluster, "copied", "b");
+    let status = command(&cluster, "status");
+    assert_eq!(status["nodes"][0]["directories"][1]["online"], false, "{status}");
+    assert_eq!(status["nodes"][1]["version"]["release"], env!("CARGO_PKG_VERSION"), "{status}");
+    assert_eq!(status["degraded"][0]["lag"], json!({"1": 1}), "{status}");
+
+    // The node also starts without it.
+    cluster.stop(1);
+    fs::write(&dir, "no directory").unwrap();
+    cluster.spawn(1);
+    becomes(&mut cluster, "only", -1, 1);
+    assert_eq!(command(&cluster, "status")["under_min_isr"], 1);
+    write(&cluster, "third", "b");
+    cluster.stop(1);
+    fs::remove_file(&dir).and_then(|()| fs::rename(&away, &dir)).unwrap();
+    cluster.spawn(1);
+    cluster.wait_until_in_sync();
+    assert_eq!(["copied", "third", "only"].map(|topic| keys(&cluster, topic)), ["ab", "ab", "a"]);
+}
+
+#[test]
+fn replicas_of_an_emptied_directory_are_copied_again_and_an_only_replica_waits_for_the_operator() {
+    let Some(mut cluster) = start() else { return };
+    cluster.kill(1);
+    // A copy that a move has left behind can be old, so it must not be used.
+    let left = cluster.data_dir(1).join("only-0");
+    fs::rename(cluster.second_dir(1).join("only-0"), &left).unwrap();
+    fs::remove_dir_all(cluster.second_dir(1)).unwrap();
+    cluster.spawn(1);
+    becomes(&mut cluster, "only", -1, 1);
+    until(|| command(&cluster, "status"), |status| status["under_replicated"] == 0);
+    assert_eq!(directories(&cluster), ["first third", "copied"]);
+    cluster.stop(1);
+    fs::remove_dir_all(left).unwrap();
+    fs::create_dir(cluster.second_dir(1).join("only-0")).unwrap();
+    cluster.spawn(1);
+    cluster.wait_until_in_sync();
+    command(&cluster, "rebalance");
+    write(&cluster, "only", "b");
+    assert_eq!(["copied", "only"].map(|topic| keys(&cluster, topic)), ["a", "b"]);
+
+    cluster.stop(1);
+    fs::copy(cluster.second_dir(2).join("meta.properties"), cluster.second_dir(1).join("meta.properties")).unwrap();
+    assert!(cluster.refused_start(1).contains("belongs to another node"));
+}
+
+#[test]
+fn the_last_complete_replica_is_not_created_again_while_its_disk_is_not_mounted() {
+    let Some(mut cluster) = start() else { return };
+    let (dir, away) = (cluster.second_dir(1), cluster.second_dir(9));
+    // The other replicas are offline, but their nodes still vote.
+    let others = [2, 3].map(|node| (cluster.second_dir(node), cluster.second_dir(node + 5)));
+    others.iter().for_each(|(dir, away)| fs::rename(dir, away).unwrap());
+    becomes(&mut cluster, "copied", 1, 2);
+    write(&cluster, "copied", "b");
+    cluster.stop(1);
+    others.iter().for_each(|(dir, away)| fs::rename(away, dir).unwrap());
+    fs::rename(&dir, &away).unwrap();
+    cluster.spawn(1);
+    becomes(&mut cluster, "copied", -1, 1);
+    cluster.stop(1);
+    fs::remove_dir_all(&dir).and_then(|()| fs::rename(&away, &dir)).unwrap();
+    cluster.spawn(1);
+    cluster.wait_until_in_sync();
+    assert_eq!(keys(&cluster, "copied"), "ab");
+}
+
+#[test]
+fn kafkas_tool_moves_a_replica_to_another_directory_at_a_limited_rate() {
+    let Some(mut cluster) = tools::java().and_then(|_| start()) else { return };
+    let file = cluster.file(1).with_file_name("moves.json");
+    let moved = json!({"topic": "only", "partition": 0, "replicas": [1], "log_dirs": [cluster.data_dir(1)]});
+    fs::write(&file, json!({"version": 1, "partitions": [moved]}).to_string()).unwrap();
+    let reassign = |line: &str| {
+        let line = format!("--reassignment-json-file {} {line}", file.display());
+        tool(&cluster, "reassign.ReassignPartitionsCommand", &line.split(' ').collect::<Vec<_>>()).unwrap()
+    };
+    reassign("--execute --replica-alter-log-dirs-throttle 1");
+    write(&cluster, "only", "b");
+    assert_eq!(directories(&cluster), ["first only third", "copied only"]);
+    reassign("--execute --additional --replica-alter-log-dirs-throttle 1000000");
+    until(|| directories(&cluster), |found| found == &["first only third", "copied"]);
+    let verified = reassign("--verify");
+    assert!(verified.contains("Reassignment of replica only-0-1 completed successfully"), "{verified}");
+    write(&cluster, "only", "c");
+    cluster.kill(1);
+    assert!(!cluster.second_dir(1).join("only-0").exists());
+    cluster.spawn(1);
+    cluster.wait_until_in_sync();
+    assert_eq!(keys(&cluster, "only"), "abc");
+}

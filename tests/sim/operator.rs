@@ -1,0 +1,78 @@
+//! An operator who grows a cluster from three nodes to five and shrinks it again while faults occur. One node is drained; the other one loses
+//! its disk. Each step is repeated until the metadata shows its effect.
+
+use crate::admin::set_vote;
+use crate::client::{Client, Outcome};
+use crate::node::{Console, View};
+use millrace_metadata::{Command, Goal, Image};
+use millrace_model::NodeId;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+const PAUSE: Duration = Duration::from_millis(200);
+
+pub struct Operator {
+    pub client: Client,
+    pub nodes: Vec<Console>,
+}
+
+impl Operator {
+    pub async fn run(mut self) -> Outcome<()> {
+        let [drained, lost] = [4, 5].map(NodeId::new);
+        let is_settled = |image: &Image| {
+            !image.needs_spreading() && image.topics().flat_map(|topic| &topic.partitions).all(|it| !it.is_reassigned())
+        };
+        self.until(|image| (image.partition_count() < 5).then(Vec::new)).await;
+        for node in [drained, lost] {
+            self.switch(node, true);
+            self.until(|image| image.broker(node).is_none().then(Vec::new)).await;
+            self.vote(node, true).await;
+        }
+        self.until(|image| (!is_settled(image)).then(Vec::new)).await;
+        self.until(|image| match image.plan_moves(&Goal::Drain(drained), Some(100)) {
+            Ok(plan) => (plan.moving > 0 || !plan.commands.is_empty()).then_some(plan.commands),
+            Err(_) => Some(Vec::new()),
+        })
+        .await;
+        self.vote(drained, false).await;
+        for node in [drained, lost] {
+            self.switch(node, false);
+            self.vote(node, false).await;
+            self.until(|image| image.broker(node).map(|_| vec![Command::UnregisterBroker { id: node }])).await;
+        }
+        self.until(|image| (!is_settled(image)).then(Vec::new)).await;
+        Ok(())
+    }
+
+    fn switch(&self, node: NodeId, on: bool) {
+        self.client.note(format!("node {node} is a member: {on}"));
+        self.nodes[usize::try_from(node.get() - 1).unwrap()].is_member.store(on, Ordering::Relaxed);
+    }
+
+    /// Returns the running node with the newest metadata.
+    fn newest(&self) -> Option<View> {
+        self.nodes.iter().filter_map(Console::view).max_by_key(|view| view.cluster.image().index())
+    }
+
+    /// Proposes what `next` returns, until that is `None`.
+    async fn until(&mut self, next: impl Fn(&Image) -> Option<Vec<Command>>) {
+        loop {
+            sleep(PAUSE).await;
+            let Some(view) = self.newest() else { continue };
+            let Some(commands) = next(&view.cluster.image()) else { return };
+            for command in commands {
+                drop(timeout(10 * PAUSE, view.cluster.propose(command)).await);
+            }
+        }
+    }
+
+    async fn vote(&mut self, node: NodeId, votes: bool) {
+        // A node also knows changes that are not committed, so all must agree.
+        let knows = |console: &Console| console.view().is_some_and(|it| it.cluster.voters().contains(&node) == votes);
+        while !self.nodes[..3].iter().all(knows) {
+            drop(set_vote(&mut self.client, node.get(), Some(votes)).await);
+            sleep(PAUSE).await;
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Measures the processor time of a metadata change in a cluster of twenty nodes, while the number of its partitions grows.
+
+use crate::client::Outcome;
+use crate::faults::Hardware;
+use crate::history::History;
+use crate::machine::{Machine, Time};
+use crate::network::Network;
+use crate::node::{Server, Setup};
+use crate::seeded::Seeded;
+use millrace_metadata::{Command, NewTopic, Placement};
+use millrace_model::{Random, TopicId};
+use rustix::time::{ClockId, clock_gettime};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const NODES: u8 = 20;
+const PARTITIONS_OF_TOPIC: usize = 100;
+/// The number of changes in a measurement.
+const CHANGES: u32 = 200;
+
+struct Cluster {
+    time: Time,
+    network: Network,
+    servers: Vec<Server>,
+    /// The processor time of each step of the simulation since this was cleared.
+    steps: Vec<Duration>,
+}
+
+impl Cluster {
+    fn tick(&mut self) -> Outcome<()> {
+        let clock = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
+        let (now_ms, began) = (self.time.ms() + 1, clock());
+        self.time.set(now_ms);
+        self.network.deliver(now_ms);
+        self.servers.iter_mut().try_for_each(|server| server.tick(now_ms))?;
+        self.steps.push(clock() - began);
+        Ok(())
+    }
+
+    /// Proposes commands one after the other.
+    fn propose(&mut self, commands: Vec<Command>) -> Outcome<()> {
+        let cluster = self.servers[0].view().unwrap().cluster;
+        let mut proposer = Machine::start(async move {
+            for command in commands {
+                cluster.propose(command).await.map_err(|error| error.to_string())?;
+            }
+            Ok(())
+        });
+        while !proposer.is_finished() {
+            proposer.tick(true);
+            self.tick()?;
+        }
+        proposer.outcome()
+    }
+
+    /// Returns the processor time of all nodes until all have applied the command.
+    fn measure(&mut self, command: Command) -> Outcome<Duration> {
+        self.steps.clear();
+        self.propose(vec![command])?;
+        let index = |server: &Server| server.view().unwrap().cluster.image().index();
+        while self.servers.iter().any(|server| index(server) < index(&self.servers[0])) {
+            self.tick()?;
+        }
+        Ok(self.steps.iter().sum())
+    }
+}
+
+/// Prints a table for a hundredth, a tenth and all of the partitions. Each has three replicas.
+pub fn run(partitions: usize) -> Outcome<()> {
+    let (random, time) = (Seeded::new(1), Time::default());
+    let (network, history) = (Network::new(random.branch()), History::new(time.clone()));
+    let setup =
+        Setup { nodes: NODES, flush: false, copies: false, has_two_disks: false, network: network.clone(), history };
+    let servers = (1..=NODES).map(|number| Server::new(&setup, number, random.branch(), Hardware::new(time.clone())));
+    let mut cluster = Cluster { servers: servers.collect(), time, network, steps: Vec::new() };
+    cluster.servers.iter_mut().for_each(Server::start);
+    while cluster.servers.iter().any(|server| server.view().is_none()) {
+        cluster.tick()?;
+    }
+    println!(
+        "| partitions | replicas open | µs of a node for a change: lowest tenth, median | ms of an idle node per second |\n|--:|--:|--:|--:|"
+    );
+    let mut topics = Vec::new();
+    for size in [partitions / 100, partitions / 10, partitions] {
+        let new: Vec<_> = (topics.len()..size.div_ceil(PARTITIONS_OF_TOPIC)).map(|it| topic(it, &random)).collect();
+        topics.extend(new.iter().map(|topic| topic.id));
+        cluster.propose(new.chunks(100).map(|topics| Command::CreateTopics { topics: topics.to_vec() }).collect())?;
+        (0..2_000).try_for_each(|_| cluster.tick())?;
+        cluster.steps.clear();
+        (0..2_000).try_for_each(|_| cluster.tick())?;
+        let idle = cluster.steps.iter().sum::<Duration>() / 2 / NODES.into();
+        let change = |number: u32| {
+            let set = BTreeMap::from([("retention.ms".to_owned(), Some((1_000_000 + number).to_string()))]);
+            cluster.measure(Command::SetTopicConfig { topic: random.one_of(&topics), set, replace: false })
+        };
+        let mut times = (0..CHANGES).map(change).collect::<Outcome<Vec<_>>>()?;
+        times.sort_unstable();
+        let [low, median] = [10, 2].map(|part| (times[times.len() / part] / NODES.into()).as_micros());
+        let open: usize = cluster.servers.iter().map(|server| server.view().unwrap().partitions.all().len()).sum();
+        println!("| {size} | {open} | {low}, {median} | {:.1} |", idle.as_secs_f64() * 1e3);
+    }
+    Ok(())
+}
+
+fn topic(number: usize, random: &Seeded) -> NewTopic {
+    NewTopic {
+        id: TopicId::new(random.uuid()),
+        name: format!("topic-{number}"),
+        placement: Placement::Spread {
+            partitions: PARTITIONS_OF_TOPIC.try_into().unwrap(),
+            factor: 3,
+            seed: random.next(),
+        },
+        config: BTreeMap::new(),
+        attachments: Vec::new(),
+    }
+}
