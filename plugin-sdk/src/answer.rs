@@ -13,7 +13,8 @@ pub(crate) const KEEP: u8 = 0;
 pub(crate) const DROP: u8 = 1;
 pub(crate) const REJECT: u8 = 2;
 pub(crate) const VALUE: u8 = 3;
-const RECORD: u8 = 4;
+pub(crate) const RECORD: u8 = 4;
+const RECORDS: u8 = 5;
 
 /// The types that a filter may return for a record: `bool`, or `Result<bool, E>` to reject records with a reason.
 pub trait IntoKeep {
@@ -92,6 +93,8 @@ pub enum Change {
     Value(Vec<u8>),
     /// Stores the record with several changes.
     Record(NewRecord),
+    /// Stores these records instead, in this order. In a view, more than one is a fault, because it has no offsets for them.
+    Records(Vec<NewRecord>),
 }
 
 /// Changes to a record's key, value, headers and timestamp. Parts that are not set stay unchanged.
@@ -223,6 +226,7 @@ impl Changes {
             Change::Reject(reason) => self.reject(reason),
             Change::Value(value) => self.value(&value),
             Change::Record(record) => self.record(&record),
+            Change::Records(records) => self.records(&records),
         }
     }
 
@@ -290,6 +294,13 @@ impl Changes {
     pub fn record(&mut self, record: &NewRecord) {
         record.encode(&mut self.data, &mut self.spans);
         self.verdict(RECORD);
+    }
+
+    /// Stores these records instead of the next one.
+    pub fn records(&mut self, records: &[NewRecord]) {
+        self.spans.push(records.len() as u32);
+        records.iter().for_each(|record| record.encode(&mut self.data, &mut self.spans));
+        self.verdict(RECORDS);
     }
 
     #[inline]

@@ -32,7 +32,7 @@
 //! assert_eq!(by_size(&batch.record(1)), None);
 //! ```
 
-use crate::answer::{AS_IT_WAS, DROP, KEEP, NULL, REJECT, VALUE, put_bytes};
+use crate::answer::{AS_IT_WAS, DROP, KEEP, NULL, RECORD, REJECT, VALUE, put_bytes};
 use crate::{Batch, Change, Changes, IntoEmitted, Keep, NewRecord, Output, Record, Routes, State};
 
 /// Sets the topics in the `outputs` of the attachment. They are those of this thread, so each test has its own.
@@ -192,6 +192,16 @@ impl TestBatch {
             NULL => Some(None),
             _ => Some(Some(bytes(from, len))),
         };
+        let record = |spans: &mut &[u32]| {
+            let span = spans.split_off(..8).expect("eight words for a record");
+            let timestamp = (u64::from(span[6]) | u64::from(span[7]) << 32).cast_signed();
+            NewRecord {
+                key: field(span[0], span[1]),
+                value: field(span[2], span[3]),
+                headers: field(span[4], span[5]).flatten(),
+                timestamp: (timestamp != i64::MIN).then_some(timestamp),
+            }
+        };
         let mut spans = answer.spans.as_slice();
         let mut reasons = answer.rejected.into_iter().map(|rejection| rejection.reason);
         let change = |i| match answer.verdicts.get(i).copied().unwrap_or(KEEP) {
@@ -203,16 +213,10 @@ impl TestBatch {
                 spans = rest;
                 Change::Value(bytes(span[0], span[1]))
             }
+            RECORD => Change::Record(record(&mut spans)),
             _ => {
-                let (span, rest) = spans.split_first_chunk::<8>().expect("eight words for a record");
-                spans = rest;
-                let timestamp = (u64::from(span[6]) | u64::from(span[7]) << 32).cast_signed();
-                Change::Record(NewRecord {
-                    key: field(span[0], span[1]),
-                    value: field(span[2], span[3]),
-                    headers: field(span[4], span[5]).flatten(),
-                    timestamp: (timestamp != i64::MIN).then_some(timestamp),
-                })
+                let count = *spans.split_off_first().expect("the number of records");
+                Change::Records((0..count).map(|_| record(&mut spans)).collect())
             }
         };
         (0..batch.len()).map(change).collect()

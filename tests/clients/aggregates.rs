@@ -72,6 +72,7 @@ use = "count-by-window"
 stage = "follow"
 outputs = ["counts"]
 state = "1MiB"
+standby = true
 config = { window = { tumbling = "3s", grace = "100ms" } }
 "#;
 
@@ -197,6 +198,11 @@ fn records_at_fault_do_not_change_the_state_and_a_full_or_lost_state_stops_the_p
     produce("loop");
     expect_values(&broker, "in-dead-letters", "reject poison invalid huge loop");
 
+    assert_eq!(
+        run(&broker, &["produce", "__state.in.tally", "9", "--key", "key/count"], "").0,
+        1,
+        "only nodes write it"
+    );
     produce("d grow");
     refusal("raise `state`");
     assert_eq!(done(&broker, &["state", "scan", "in"], ""), "0\tcount\t4\n");
@@ -256,7 +262,7 @@ fn the_example_works_and_a_look_up_sees_the_last_change_of_the_table() {
     until(|| broker.log(), |log| log.contains("the table users exceeds 1024 bytes"));
 
     for (text, reason) in [
-        (FLIGHTS.replace("state =", "#"), "this plugin is an aggregate"),
+        (FLIGHTS.replace("state =", "#").replace("standby", "#"), "this plugin is an aggregate"),
         (FLIGHTS.replace("1MiB", "5GiB"), "not between 1KiB and 4GiB"),
         (format!("{FLIGHTS}on-fault = \"pass\""), "an aggregate has no fault policy pass"),
         (format!("{FLIGHTS}table.topic = \"users\""), "does not look up keys"),

@@ -1,10 +1,14 @@
 //! The commands for attached plugins, and `keep = false`.
 
-use crate::aggregates::{TALLY, apply, expect_values, files};
+use crate::aggregates::{TALLY, apply, expect_values, files, read};
 use crate::commands::{done, run};
+use crate::guests::guest;
 use millrace_tests::broker::{Broker, skipped_on_kafka};
+use millrace_tests::cluster::Cluster;
 use millrace_tests::patience::until;
+use millrace_tests::rest;
 use serde_json::{Value, json};
+use std::time::{Duration, Instant};
 
 /// Runs a command line that must succeed.
 fn millrace(broker: &Broker, line: &str) -> String {
@@ -137,7 +141,7 @@ fn replay_and_shadow_show_the_results_of_plugins_without_effect() {
     done(&broker, &["produce", "in", "--separator", ":"], "0:reject\n1:double\n1:poison\n2:double\n");
     expect_values(&broker, "out", "1 1 2 2");
 
-    let results = &ask("replay in 0:2")["results"];
+    let results = &ask("replay in/0@2")["results"];
     assert!(results[0]["result"]["fault"].to_string().contains("asked to"), "{results}");
     assert_eq!(results[1]["result"]["emitted"][0]["value"], "poison");
     assert!(results[2]["result"]["not run"].to_string().contains("has a secret"), "{results}");
@@ -155,4 +159,76 @@ fn replay_and_shadow_show_the_results_of_plugins_without_effect() {
         assert_eq!(["records", "kept", "refused", "failed"].map(|name| tally[name].clone()), [4, 4, 1, 1]);
         assert!(tally["seconds"].as_f64() > Some(0.0));
     }
+}
+
+#[test]
+fn a_live_shadow_sees_only_arriving_records_and_a_rate_delays_a_plugin() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let broker = Broker::start();
+    apply(&broker, &[("in", &format!("{}rate = 2", dedupe("value"))), ("unique", ""), ("in-dead-letters", "")]);
+    let began = Instant::now();
+    done(&broker, &["produce", "in"], "a\nb\nc\nd\ne\n");
+    expect_values(&broker, "unique", "a b c d e");
+    assert!(began.elapsed() >= Duration::from_secs(2));
+
+    let changed = files(&[("in", &dedupe("key"))]);
+    let line = format!("plugin shadow {}/in.toml --live 3s --json", changed.path().display());
+    let report: Value = std::thread::scope(|scope| {
+        let shadow = scope.spawn(|| millrace(&broker, &line));
+        until(
+            || millrace(&broker, &format!("produce in {} --key k", began.elapsed().as_nanos())),
+            |_| shadow.is_finished(),
+        );
+        serde_json::from_str(&shadow.join().unwrap()).unwrap()
+    });
+    // The new config keeps only the first record with the key, so its state lasts from one fetch to the next.
+    assert_eq!(report[0]["different"], report[0]["records"].as_u64().unwrap() - 1, "{report}");
+    assert_eq!(report[0]["new"]["rejected"], 0, "the stored records have no key");
+}
+
+#[test]
+fn every_node_shows_the_logs_and_the_state_and_a_standby_takes_over() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let mut cluster = Cluster::start();
+    let on = |cluster: &Cluster, node, line: &str| {
+        crate::cluster_admin::run(cluster, node, &line.split('|').collect::<Vec<_>>())
+    };
+    let printing = "[[plugin]]\npath = 'dynamic.wasm'\nstage = 'produce'\nlimits = { time = '1s' }";
+    let text = format!("replica-assignment = [[1, 2, 3]]\n{printing}\n{TALLY}standby = true");
+    let dir = files(&[("in", &text), ("out", ""), ("in-dead-letters", "")]);
+    std::fs::write(dir.path().join("dynamic.wasm"), guest("dynamic")).unwrap();
+    on(&cluster, 1, &format!("apply|{}", dir.path().display()));
+    assert_eq!(on(&cluster, 3, "plugin|logs|in"), "");
+    on(&cluster, 1, "produce|in|print hello");
+    let logs = until(|| on(&cluster, 3, "plugin|logs|in"), |logs| logs.lines().count() == 2);
+    assert!(logs.contains("Z node 1 info  dynamic@0.0.0+") && logs.contains(": hello\n"), "{logs}");
+    assert_eq!(on(&cluster, 3, "plugin|logs|out"), "");
+
+    let state = |node, query: &str| {
+        rest::call(cluster.http(node), "GET", &format!("/v1/topics/in/plugins/{query}"), None).unwrap()
+    };
+    let expected =
+        json!({"complete": true, "entries": [{"partition": 0, "key": "count", "value": "1", "expires": null}]});
+    for (node, query) in (1..).zip(["", "?key=count&partition=0", "?prefix=co&after=c"]) {
+        until(
+            || state(node, &format!("tally/state{query}")),
+            |(_, text)| text.parse::<Value>().is_ok_and(|it| it == expected),
+        );
+    }
+    assert!(state(2, "tally/state?key=co").1.contains(r#""entries":[]"#));
+    assert_eq!((state(2, "other/state").0, state(2, "tally/state?kye=count").0), (404, 400));
+
+    // A standby reads once a second.
+    std::thread::sleep(Duration::from_secs(3));
+    cluster.kill(1);
+    on(&cluster, 2, "produce|in|print again");
+    let counts = until(|| read(cluster.address(2), "out"), |found| found.len() >= 2);
+    assert_eq!(counts.into_iter().map(|(_, count)| count).collect::<Vec<_>>(), ["1", "2"]);
+    let log = cluster.log(2);
+    assert!(!log.lines().find(|line| line.contains("is restored")).unwrap().contains("from=0 "), "{log}");
+    until(|| on(&cluster, 3, "plugin|logs|in|--last|1"), |logs| logs.contains("node 2") && logs.lines().count() == 1);
 }

@@ -155,6 +155,23 @@ fn plugin_faults_are_handled_by_the_policy_and_do_not_stop_the_broker() {
 }
 
 #[test]
+fn every_fault_costs_only_its_record_at_the_stages_fetch_and_follow() {
+    let Some((broker, topics)) = start() else { return };
+    let at = |stage| attached("drop").replace("produce", stage).replace("\"4MiB\"", "\"4MiB\", time = \"200ms\"");
+    topic_file(topics.path(), "source", &format!("{}outputs = [\"plain\"]", at("follow")));
+    let view = format!("[topic]\nname = \"view\"\nkind = \"view\"\nof = \"source\"\n{}", at("fetch"));
+    std::fs::write(topics.path().join("view.toml"), view).expect("a topic file");
+    done(&broker, &["apply", topics.path().to_str().expect("UTF-8")], "");
+    let further = ["connect", "log 1000000000", "bad-headers", "wrong-verdict", "many-rejections"];
+    for word in FAULTS.map(|(word, _)| word).into_iter().chain(further) {
+        assert_eq!(produce(broker.port(), "source", 0, &["a", word, "b"]).error, 0);
+    }
+    for topic in ["view", "plain"] {
+        super::aggregates::expect_values(&broker, topic, "a b ".repeat(FAULTS.len() + further.len()).trim_end());
+    }
+}
+
+#[test]
 fn a_batch_that_plugins_cannot_decompress_within_their_limit_is_too_large_and_not_invalid() {
     let Some((broker, _topics)) = start() else { return };
     // A few kilobytes in the request.
@@ -181,7 +198,7 @@ fn repeated_plugin_faults_are_logged_once_a_second_with_plugin_topic_and_reason(
     let log = broker.log();
     let lines: Vec<&str> = log.lines().filter(|line| line.contains("a plugin refused or failed on records")).collect();
     assert!((1..=seconds + 2).contains(&lines.len()), "{} lines in {seconds} seconds", lines.len());
-    for word in ["dynamic@", "reject", "the plugin trapped", "batch-refused"] {
+    for word in ["dynamic@", "reject", "the plugin trapped", "batch-refused", "records=1"] {
         assert!(lines[0].contains(word), "{word}: {}", lines[0]);
     }
 }
@@ -267,6 +284,7 @@ fn plugins_in_endless_loops_do_not_block_other_topics() {
     assert!(beside[0][50] < Duration::from_millis(60), "plain: {:?}", beside[0][50]);
     assert!(beside[1][50] < Duration::from_millis(250), "honest: {:?}", beside[1][50]);
     let metrics = metrics(broker.http());
+    assert!(metrics.contains("millrace_plugin_seconds_bucket{"), "{metrics}");
     let is_time = |line: &&str| line.contains("topic=\"reject\"") && line.contains("kind=\"time\"");
     let faults = metrics.lines().filter(|line| line.starts_with("millrace_plugin_faults_total")).find(is_time);
     assert!(faults.is_some_and(|line| !line.ends_with(" 0")), "{faults:?} in {metrics}");

@@ -12,6 +12,7 @@
     reason = "a test fails by panicking, and says why on standard error"
 )]
 
+mod added;
 mod admin;
 mod adoption;
 mod aggregates;
@@ -38,6 +39,7 @@ mod groups;
 #[path = "../harness/guests.rs"]
 mod guests;
 mod hostile;
+mod jobs;
 mod kcat;
 mod large;
 mod main_job;
@@ -58,6 +60,7 @@ mod scale;
 mod spring;
 mod stock;
 mod streams;
+mod swap;
 mod times;
 mod transactions;
 mod upgrade;

@@ -36,6 +36,11 @@ impl Application {
         self.process = Some(Leashed::spawn(&mut self.command));
     }
 
+    /// Returns the id of the process, if it runs.
+    pub fn pid(&mut self) -> Option<u32> {
+        self.process.as_mut().map(|process| process.child().id())
+    }
+
     /// Sends SIGKILL.
     pub fn kill(&mut self) {
         self.process = None;

@@ -21,7 +21,7 @@ const CHANGES: u64 = 5;
 const TIMEOUT_MS: i32 = 1_500;
 const TOPIC_RESOURCE: i8 = 2;
 
-pub async fn administrate(mut client: Client, has_two_disks: bool) -> Outcome<()> {
+pub async fn administrate(mut client: Client, has_two_disks: bool, is_operated: bool) -> Outcome<()> {
     let (mut created, mut changes) = (0, 0);
     // Snapshots need many changes, but failovers are tested better on partitions that stay where they are. So the seed decides.
     let (is_busy, moves) = (client.random.below(8) == 0, client.random.below(2) == 0);
@@ -36,7 +36,8 @@ pub async fn administrate(mut client: Client, has_two_disks: bool) -> Outcome<()
         let answer = match done {
             0 => create(&mut client, name).await,
             1 => delete(&mut client, name).await,
-            2..5 if moves => reassign(&mut client).await,
+            // The operator waits until no partition moves.
+            2..5 if moves && !is_operated => reassign(&mut client).await,
             // With fewer nodes, two voters would remain, and no metadata could change while one of them is down.
             5..7 if client.nodes.len() > 3 => {
                 let node = i32::try_from(client.random.below(client.nodes.len() as u64) + 1).unwrap();

@@ -1,7 +1,7 @@
 //! A plugin at the stage follow copies some of the records to another topic, whatever faults occur. Finally the other topic must have the
-//! committed ones of these records, each once and in order.
+//! committed ones of these records, each once and in order. A second plugin with state counts all of them, and must emit each number once.
 
-use crate::client::Outcome;
+use crate::client::{Outcome, RECORD_TIME};
 use crate::node::{TOPIC, View};
 use millrace::partition::PartitionHandle;
 use millrace_model::control::Marker;
@@ -10,11 +10,13 @@ use millrace_model::{Batch, PartitionId, ProducerId, rewrite};
 
 /// The topic to which the plugin writes. It has as many partitions as the other one.
 pub const COPIES: &str = "copies";
+/// The topic with the counts.
+pub const COUNTS: &str = "counts";
 /// The condition of the filter, and the text that it is about.
 pub const CONDITION: &str = "$value contains '1'";
 const TEXT: &str = "1";
 
-/// Compares the committed records of both topics.
+/// Compares the committed records of the topics.
 pub fn compare(views: &[View]) -> Outcome<()> {
     let image = views.first().ok_or("no node serves")?.cluster.image();
     let partitions = image.topic(TOPIC).ok_or("the topic does not exist")?.partitions.len();
@@ -24,14 +26,19 @@ pub fn compare(views: &[View]) -> Outcome<()> {
             let leader = views.iter().find_map(|view| view.partitions.get(at));
             committed(&leader.ok_or_else(|| format!("{topic}-{index} has no leader"))?)
         };
-        let expected: Vec<_> = find(TOPIC)?.into_iter().filter(|value| value.contains(TEXT)).collect();
-        let copied = find(COPIES)?;
-        if copied != expected {
-            let first = copied.iter().zip(&expected).position(|(copied, expected)| copied != expected);
-            let (copied, expected) = (copied.len(), expected.len());
-            return Err(format!(
-                "{COPIES}-{index} has {copied} of {expected} records; the first other one is {first:?}"
-            ));
+        let (all, start) = (find(TOPIC)?, RECORD_TIME.get());
+        let count = |count| format!(r#"{{"start":{start},"end":{},"count":{count}}}"#, start + 1000);
+        let counts: Vec<_> = (1..=all.len()).map(count).collect();
+        let copies = all.into_iter().filter(|value| value.contains(TEXT)).collect();
+        for (topic, expected) in [(COPIES, copies), (COUNTS, counts)] {
+            let found = find(topic)?;
+            if found != expected {
+                let first = found.iter().zip(&expected).find(|(found, expected)| found != expected);
+                let (found, expected) = (found.len(), expected.len());
+                return Err(format!(
+                    "{topic}-{index} has {found} of {expected} records; the first other one is {first:?}"
+                ));
+            }
         }
     }
     Ok(())

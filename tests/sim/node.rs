@@ -1,7 +1,7 @@
 //! The nodes, each on its own simulated machine.
 
 use crate::cleaning::{CLEANED, CONFIGS};
-use crate::copies::{CONDITION, COPIES};
+use crate::copies::{CONDITION, COPIES, COUNTS};
 use crate::faults::{Hardware, PlannedStop};
 use crate::history::History;
 use crate::machine::Machine;
@@ -43,6 +43,7 @@ pub struct Setup {
     /// True if a plugin copies records of the topic to another one.
     pub copies: bool,
     pub has_two_disks: bool,
+    pub is_operated: bool,
     pub network: Network,
     pub history: History,
 }
@@ -78,10 +79,13 @@ impl Setup {
                  \"group.consumer.min.session.timeout.ms\" = 3000\n\"group.consumer.session.timeout.ms\" = 3000\n\
                  \"group.consumer.min.heartbeat.interval.ms\" = 500\n\"group.consumer.heartbeat.interval.ms\" = 500\n\
                  \"log.cleaner.backoff.ms\" = 1000\n\"log.retention.check.interval.ms\" = 2000\n\
-                 \"reassignment.throttled.rate\" = 50000\n\"replica.alter.log.dirs.io.max.bytes.per.second\" = 20000\n\
+                 \"replica.alter.log.dirs.io.max.bytes.per.second\" = 20000\n\
                  \"log.flush.offset.checkpoint.interval.ms\" = 5000\n\
                  \"offsets.topic.num.partitions\" = 2\n\"transaction.state.log.num.partitions\" = 2\n",
             );
+            // The moves of an operator must end while clients write.
+            config +=
+                &format!("\"reassignment.throttled.rate\" = {}\n", if self.is_operated { 500_000 } else { 50_000 });
         }
         text + &config
     }
@@ -105,11 +109,14 @@ impl Setup {
         if self.copies {
             let plugin = format!(
                 "\n[[plugin]]\nuse = \"filter-fields@1\"\nstage = \"follow\"\noutputs = [\"{COPIES}\"]\n\
-                 config = {{ where = \"{CONDITION}\" }}\n"
+                 config = {{ where = \"{CONDITION}\" }}\n\
+                 [[plugin]]\nuse = \"count-by-window@1\"\nstage = \"follow\"\noutputs = [\"{COUNTS}\"]\nstate = \"1MiB\"\n\
+                 standby = true\nconfig = {{ window = {{ tumbling = \"1s\" }}, updates = true }}\n"
             );
-            let copies = text.replace(TOPIC, COPIES);
-            let copies = copies.split("[[plugin]]").next().unwrap_or_default().to_owned();
-            files.push(SourceFile { file: "copies.toml".to_owned(), text: copies });
+            for output in [COPIES, COUNTS] {
+                let text = text.split("[[plugin]]").next().unwrap_or_default().replace(TOPIC, output);
+                files.push(SourceFile { file: format!("{output}.toml"), text });
+            }
             text.push_str(&plugin);
         }
         files.push(SourceFile { file: "cards.toml".to_owned(), text });

@@ -69,13 +69,23 @@ impl Cluster {
 pub fn run(partitions: usize) -> Outcome<()> {
     let (random, time) = (Seeded::new(1), Time::default());
     let (network, history) = (Network::new(random.branch()), History::new(time.clone()));
-    let setup =
-        Setup { nodes: NODES, flush: false, copies: false, has_two_disks: false, network: network.clone(), history };
+    let setup = Setup {
+        nodes: NODES,
+        flush: false,
+        copies: false,
+        has_two_disks: false,
+        is_operated: false,
+        network: network.clone(),
+        history,
+    };
     let servers = (1..=NODES).map(|number| Server::new(&setup, number, random.branch(), Hardware::new(time.clone())));
     let mut cluster = Cluster { servers: servers.collect(), time, network, steps: Vec::new() };
-    cluster.servers.iter_mut().for_each(Server::start);
-    while cluster.servers.iter().any(|server| server.view().is_none()) {
-        cluster.tick()?;
+    // The seeds form the cluster before the others join it.
+    for nodes in [0..5, 5..NODES.into()] {
+        cluster.servers[nodes.clone()].iter_mut().for_each(Server::start);
+        while cluster.servers[nodes.clone()].iter().any(|server| server.view().is_none()) {
+            cluster.tick()?;
+        }
     }
     println!(
         "| partitions | replicas open | µs of a node for a change: lowest tenth, median | ms of an idle node per second |\n|--:|--:|--:|--:|"

@@ -148,6 +148,7 @@ impl World {
             flush: scenario.loses_power() || scenario.nodes == 1 && power_fails(seed),
             copies: scenario.copies,
             has_two_disks: scenario.nodes > 1 && seed.is_multiple_of(3),
+            is_operated: scenario.work == Work::Operate,
             network: Network::new(random.branch()),
             history: History::new(time.clone()),
         };
@@ -270,7 +271,9 @@ impl World {
             let machine = match work {
                 Work::Transact => Machine::start(transact_and_check(client)),
                 Work::CommitOffsets => Machine::start(commit_and_check(client, committed.clone())),
-                Work::Administrate => Machine::start(administrate(client, self.setup.has_two_disks)),
+                Work::Administrate => {
+                    Machine::start(administrate(client, self.setup.has_two_disks, self.setup.is_operated))
+                }
                 Work::Operate => Machine::start(
                     Operator { client, nodes: self.servers.iter().map(|it| it.console.clone()).collect() }.run(),
                 ),

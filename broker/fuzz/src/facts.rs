@@ -47,7 +47,7 @@ fn commands() -> Vec<Command> {
         plugin: PluginReference { name: "mask".into(), version: "1.0.0".into(), hash },
         stage: Stage::Produce,
         config: r#"{"fields":["email"]}"#.into(),
-        limits: Limits { memory_bytes: 16 << 20, time_ms: 20 },
+        limits: Limits { memory_bytes: 16 << 20, time_ms: 20, failures: None },
         on_fault: FaultPolicy::Reject,
         grants: Grants::default(),
         outputs: Vec::new(),

@@ -203,10 +203,10 @@ impl Image {
     }
 
     pub(crate) fn check_attachments(&self, attachments: &[Attachment]) -> Result<(), ApplyError> {
-        let mut follows = attachments.iter().filter_map(|attachment| attachment.follow.as_ref());
-        if follows.any(|follow| follow.version() > self.version) {
-            let reason = "state, table, keep, and a start at an offset or a time need metadata version 2".to_owned();
-            return Err(ApplyError::Request { reason });
+        if let Some((needed, options)) =
+            attachments.iter().map(Attachment::version).find(|(needed, _)| *needed > self.version)
+        {
+            return Err(ApplyError::Request { reason: format!("{options} need metadata version {needed}") });
         }
         let known = |attachment: &&Attachment| {
             let plugin = &attachment.plugin;

@@ -1,6 +1,7 @@
 //! The plugin registry, and the attachments of plugins to topics.
 //! The WebAssembly components themselves are stored in files named after the hash of their content.
 
+use crate::names::CHANGELOGS;
 use crate::{Image, MetadataVersion};
 use millrace_model::ContentHash;
 use serde::{Deserialize, Serialize};
@@ -102,13 +103,16 @@ impl fmt::Display for FaultPolicy {
     }
 }
 
-/// The limits of one call of a plugin.
+/// The limits of a plugin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
     /// Guest memory in bytes.
     pub memory_bytes: u64,
     /// The time limit of a call in milliseconds.
     pub time_ms: u32,
+    /// After this many failures without a success, the plugin counts as broken, and its fault policy does not apply.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failures: Option<u32>,
 }
 
 /// What an attachment has access to. By default it has access to nothing.
@@ -154,6 +158,20 @@ pub struct Attachment {
 }
 
 impl Attachment {
+    /// Returns the first metadata version that has its options, and the names of those. Older nodes would ignore them.
+    pub(crate) fn version(&self) -> (MetadataVersion, &'static str) {
+        let has = |option: fn(&Follow) -> bool| self.follow.as_ref().is_some_and(option);
+        if self.limits.failures.is_some() || has(|it| it.rate.is_some() || it.standby) {
+            (MetadataVersion::V4, "rate, standby and limits.failures")
+        } else if has(|it| it.state_bytes.is_some() || it.table.is_some() || it.deletes_processed)
+            || has(|it| matches!(it.from, StartAt::Offset(_) | StartAt::Time(_)))
+        {
+            (MetadataVersion::V2, "state, table, keep, and a start at an offset or a time")
+        } else {
+            (MetadataVersion::V1, "")
+        }
+    }
+
     /// Returns all topics to which it can write.
     pub fn targets(&self) -> impl Iterator<Item = &str> {
         let dead_letters = self.follow.as_ref().and_then(|follow| follow.dead_letter_topic.as_ref());
@@ -180,6 +198,12 @@ pub struct Follow {
     /// Whether records are deleted when all attachments at this stage have processed them (`keep = false`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deletes_processed: bool,
+    /// The most offsets per second that it reads from each partition.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rate: Option<u32>,
+    /// Whether the followers of a partition keep a copy of its state.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub standby: bool,
 }
 
 /// A compacted topic whose last values a plugin can read.
@@ -195,14 +219,6 @@ pub struct LookupTable {
 const GROUPS: &str = "millrace-follow/";
 
 impl Follow {
-    /// Returns the first metadata version that has these options. Older nodes would ignore them.
-    pub(crate) const fn version(&self) -> MetadataVersion {
-        match (self.from, self.state_bytes, &self.table, self.deletes_processed) {
-            (StartAt::Beginning | StartAt::Now, None, None, false) => MetadataVersion::V1,
-            _ => MetadataVersion::V2,
-        }
-    }
-
     /// Returns the consumer group that has the position of the attachment to this topic. A topic name contains no slash.
     pub fn group(&self, topic: &str) -> String {
         format!("{GROUPS}{topic}/{}", self.name)
@@ -210,7 +226,7 @@ impl Follow {
 
     /// Returns the topic that has the state of the attachment to this topic. The name of an attachment contains no dot.
     pub fn changelog(&self, topic: &str) -> String {
-        format!("__state.{topic}.{}", self.name)
+        format!("{CHANGELOGS}{topic}.{}", self.name)
     }
 }
 

@@ -63,8 +63,8 @@ pub use image::Image;
 pub use leadership::{FollowerFetch, Leadership, Progress};
 pub use millrace_model::{ContentHash, ContentHashError};
 pub use names::{
-    CONSUMER_OFFSETS, MAX_TOPIC_NAME, NameFault, SHARE_GROUP_STATE, TRANSACTION_STATE, check_topic_name,
-    is_internal_topic,
+    CONSUMER_OFFSETS, MAX_TOPIC_NAME, NameFault, PLUGIN_LOGS, SHARE_GROUP_STATE, TRANSACTION_STATE, check_topic_name,
+    is_internal_topic, is_plugin_topic,
 };
 pub use recover::RecoveryCost;
 pub use sorted::{Order, Sorted};

@@ -10,6 +10,10 @@ pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 pub const TRANSACTION_STATE: &str = "__transaction_state";
 /// The topic that stores the state of share groups.
 pub const SHARE_GROUP_STATE: &str = "__share_group_state";
+/// The topic that stores what plugins log.
+pub const PLUGIN_LOGS: &str = "__plugin_logs";
+/// The names of the topics that store the state of plugins begin with this.
+pub(crate) const CHANGELOGS: &str = "__state.";
 
 /// The largest length of a topic name. It leaves room for `-N` in the name of a partition's directory.
 pub const MAX_TOPIC_NAME: usize = 249;
@@ -17,6 +21,11 @@ pub const MAX_TOPIC_NAME: usize = 249;
 /// Returns true if Metadata responses mark the topic as internal.
 pub fn is_internal_topic(name: &str) -> bool {
     matches!(name, CONSUMER_OFFSETS | TRANSACTION_STATE | SHARE_GROUP_STATE)
+}
+
+/// Returns true if only the nodes may write to the topic, because it has the state or the logs of plugins.
+pub fn is_plugin_topic(name: &str) -> bool {
+    name == PLUGIN_LOGS || name.starts_with(CHANGELOGS)
 }
 
 /// Why a topic name is not valid, in the words of Kafka's own messages.

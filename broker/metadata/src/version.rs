@@ -21,7 +21,8 @@ pub enum MetadataVersion {
     /// If all replicas that could lead may have lost records, the one with the most complete log is elected. A move does not leave fewer
     /// copies of the committed records than `min.insync.replicas`.
     V3 = 3,
-    /// Single replicas can be offline, so a failed data directory does not fence its broker.
+    /// Single replicas can be offline, so a failed data directory does not fence its broker. Plugins can have a rate, standbys and a
+    /// circuit breaker.
     V4 = 4,
 }
 

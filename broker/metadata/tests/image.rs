@@ -52,7 +52,7 @@ fn attachment(name: &str, version: &str, byte: u8) -> Attachment {
         plugin: PluginReference { name: name.into(), version: version.into(), hash: ContentHash::new([byte; 32]) },
         stage: Stage::Produce,
         config: r#"{"fields":["email"]}"#.into(),
-        limits: Limits { memory_bytes: 16 << 20, time_ms: 20 },
+        limits: Limits { memory_bytes: 16 << 20, time_ms: 20, failures: None },
         on_fault: FaultPolicy::Reject,
         grants: Grants::default(),
         outputs: Vec::new(),

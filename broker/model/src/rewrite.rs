@@ -5,7 +5,7 @@
 //! - Base offset, last offset delta, leader epoch, producer id, producer epoch and base
 //!   sequence never change, even if records are removed. So duplicates
 //!   of the batch are still recognized, as after Kafka's log compaction. Only a producer
-//!   sets its id, epoch and sequence, with [`stamp_producer`].
+//!   sets its id, epoch and sequence, with [`stamp_producer`]. A batch that gets more records keeps its last sequence: [`widened`].
 //! - The checksum is that of the new bytes.
 
 use crate::batch::{Batch, BatchHeader, HEADER_LEN};
@@ -54,6 +54,16 @@ pub fn replace_records(
         header.max_timestamp = header.base_timestamp.plus_ms(latest);
     }
     section.seal(header, codec, level)
+}
+
+/// Returns a header with this many more offsets. The base sequence is lowered by as many, so that the last sequence stays the producer's.
+pub fn widened(header: &BatchHeader, added: i32) -> BatchHeader {
+    let base_sequence = match header.base_sequence {
+        none @ ..0 => none,
+        // Sequence numbers wrap at 2³¹.
+        first => first.wrapping_sub(added) & i32::MAX,
+    };
+    BatchHeader { base_sequence, last_offset_delta: header.last_offset_delta.saturating_add(added), ..*header }
 }
 
 /// Compresses a batch with another codec. Returns the same batch if it already uses that codec. Also returns the same

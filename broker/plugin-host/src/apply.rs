@@ -21,6 +21,7 @@ const DROP: u8 = 1;
 const REJECT: u8 = 2;
 const VALUE: u8 = 3;
 const RECORD: u8 = 4;
+const RECORDS: u8 = 5;
 
 /// What happens to a record that the plugin refuses. If the whole batch must fail, the caller discards the result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,6 +67,8 @@ pub struct Applied {
     pub replaced: i32,
     /// True if the records differ from the original ones.
     pub changed: bool,
+    /// Whether a transform may return several records for one. They get its offset delta.
+    pub may_add: bool,
     /// The number of topics to which a router can write.
     pub outputs: usize,
     /// The copies of the records that a router writes, in the order of the records.
@@ -83,6 +86,7 @@ impl Applied {
             max_timestamp: i64::MIN,
             replaced: 0,
             changed: false,
+            may_add: true,
             outputs: 0,
             routes: Vec::new(),
         }
@@ -149,6 +153,30 @@ impl Records {
         for words in self.words.get(range).unwrap_or_default() {
             out.count_in(timestamp(words));
         }
+    }
+
+    /// Returns the number of records that have the same offset delta as the one before them.
+    pub fn added(&self) -> i32 {
+        let repeats = self.places.array_windows().filter(|[before, place]| before.offset_delta == place.offset_delta);
+        i32::try_from(repeats.count()).unwrap_or(i32::MAX)
+    }
+
+    /// Returns the space for the header of a batch, followed by the records, in which each added one has moved all later offsets by one.
+    pub fn renumbered(&self) -> Vec<u8> {
+        let (mut out, mut before, mut added) = (Applied::with_capacity(self.data.len()).bytes, None, 0);
+        for place in &self.places {
+            added += i64::from(before.replace(place.offset_delta) == Some(place.offset_delta));
+            // The offset delta follows the attributes and the timestamp delta.
+            let mut cursor = Cursor::new(&self.data, place.body as usize + 1);
+            let [from, upto] = [(); 2].map(|()| cursor.long().map_or(place.end, |_| cursor.at() as u32));
+            let (front, delta, back) =
+                (self.part(place.body, from), added + i64::from(place.offset_delta), self.part(upto, place.end));
+            put_long(&mut out, (front.len() + long_len(delta) + back.len()) as i64);
+            out.extend_from_slice(front);
+            put_long(&mut out, delta);
+            out.extend_from_slice(back);
+        }
+        out
     }
 
     fn select(
@@ -273,6 +301,18 @@ impl Records {
                     self.new_value(i, words, place, bytes(&changes.data, span, i)?, out)?;
                 }
                 RECORD => self.new_record(i, words, place, &changes.data, take(&mut spans, i)?, out)?,
+                RECORDS => {
+                    let [count] = take(&mut spans, i)?;
+                    if count > 1 && !out.may_add {
+                        return Err(fault(format!(
+                            "record {i} becomes {count} records, but a view has no offsets for them"
+                        )));
+                    }
+                    out.changed = true;
+                    for _ in 0..count {
+                        self.new_record(i, words, place, &changes.data, take(&mut spans, i)?, out)?;
+                    }
+                }
                 other => return Err(fault(format!("record {i} has verdict {other}"))),
             }
         }

@@ -3,6 +3,7 @@
 use crate::budget::Budget;
 use crate::cache::Cache;
 use crate::compiler::Compiler;
+use crate::logs::WaitingLines;
 use crate::shortage::RunningCalls;
 use crate::ticker::{RunningGuard, Ticker};
 use millrace_model::{Clock, Random};
@@ -24,6 +25,7 @@ pub(crate) struct Host {
     pub cache: Option<Cache>,
     pub compiler: Compiler,
     pub calls: RunningCalls,
+    pub logs: Arc<WaitingLines>,
     pub ticker: Option<Ticker>,
 }
 

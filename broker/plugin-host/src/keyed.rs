@@ -64,6 +64,11 @@ impl KeyedStore {
         self.lock().bytes
     }
 
+    /// Returns the first entries.
+    pub fn first(&self, most: usize) -> Vec<(Arc<[u8]>, StoredValue)> {
+        self.lock().values.iter().take(most).map(|(key, value)| (Arc::clone(key), value.clone())).collect()
+    }
+
     /// Applies a change that is already stored elsewhere, regardless of the limit.
     pub fn restore(&self, (key, value): KeyChange) {
         self.lock().replace(key, value);

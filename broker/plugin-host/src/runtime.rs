@@ -117,8 +117,14 @@ impl Runtime {
             cache,
             compiler: options.compiler,
             calls: RunningCalls::default(),
+            logs: Arc::default(),
             ticker,
         })))
+    }
+
+    /// Returns the lines that plugins have logged since the last call.
+    pub fn take_logs(&self) -> crate::LogLines {
+        self.0.logs.take()
     }
 
     /// Compiles a component, or maps the compiled code from the cache. Compiling takes 0.1 to 6 seconds, so call it on a guest thread.

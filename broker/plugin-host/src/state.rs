@@ -6,6 +6,7 @@ use crate::cancel::CancelToken;
 use crate::host::Host;
 use crate::keyed::Stores;
 use crate::limits::AttachmentOptions;
+use crate::logs::{LogLine, WaitingLines};
 use crate::threads::{ThreadTime, computing};
 use millrace_model::{Clock, Random};
 use rustix::time::{ClockId, clock_gettime};
@@ -36,6 +37,7 @@ pub(crate) struct State {
     pub(crate) memory: Memory,
     /// The state and the table of the current call.
     pub(crate) stores: Stores,
+    logs: Arc<WaitingLines>,
     log_second: i64,
     log_lines: u32,
     /// The incomplete last lines that the guest wrote to its standard output and standard error.
@@ -91,6 +93,7 @@ impl State {
             last_error: None,
             memory: Memory { used: 0, limit: options.limits.memory, budget: Arc::clone(&host.budget), refused: None },
             stores: Stores::default(),
+            logs: Arc::clone(&host.logs),
             log_second: 0,
             log_lines: 0,
             written: Default::default(),
@@ -113,6 +116,11 @@ impl State {
                 Level::Warn => tracing::warn!(plugin, topic, line, "message of a plugin"),
                 Level::Error => tracing::error!(plugin, topic, line, "message of a plugin"),
             }
+            let level = ["trace", "debug", "info", "warn", "error"].get(level as usize).copied().unwrap_or_default();
+            self.logs.add(
+                &self.topic,
+                LogLine { time: self.clock.now(), plugin: Arc::clone(&self.plugin), level, line: line.clone() },
+            );
         }
         if level == Level::Error {
             self.last_error = Some(line);

@@ -1,6 +1,7 @@
 //! The commands of `millrace` with their arguments and help texts.
 
 use super::attached::dead_letters::DeadLettersCommand;
+use super::attached::logs::LogsOptions;
 use super::attached::operate::OperateCommand;
 use super::attached::state::StateCommand;
 use super::cluster::{DrainOptions, ReassignOptions, RebalanceOptions, RecoverOptions};
@@ -178,13 +179,18 @@ Examples:
     #[command(flatten)]
     Operate(OperateCommand),
     /// Run each plugin of a topic over one stored record on this machine, and show the results.
-    #[command(after_help = "Example:\n  millrace plugin replay orders 0:17")]
+    #[command(after_help = "Example:\n  millrace plugin replay orders/0@17")]
     Replay(ReplayOptions),
-    /// Compare the plugins of a topic file with those in force, over the last stored records and without effect.
-    #[command(after_help = "Example:\n  millrace plugin shadow topics/orders.toml --last 5000")]
+    /// Compare the plugins of a topic file with those in force, over stored or arriving records and without effect.
+    #[command(
+        after_help = "Examples:\n  millrace plugin shadow topics/orders.toml --last 5000\n  millrace plugin shadow topics/orders.toml --live 30s"
+    )]
     Shadow(ShadowOptions),
     /// List the attached plugins of one node by the time that they have taken since they were started.
     Top(Connection),
+    /// Show what the plugins of a topic have logged, on all nodes.
+    #[command(after_help = "Example:\n  millrace plugin logs orders -f")]
+    Logs(LogsOptions),
 }
 
 /// `millrace topic …`
@@ -311,6 +317,7 @@ impl Command {
             Self::Plugin(PluginCommand::Operate(command)) => command.connection(),
             Self::Plugin(PluginCommand::Replay(options)) => &options.connection.http,
             Self::Plugin(PluginCommand::Shadow(options)) => &options.connection.http,
+            Self::Plugin(PluginCommand::Logs(options)) => &options.connection.http,
             Self::Plugin(PluginCommand::Top(connection)) => connection,
             Self::DeadLetters(command) => &command.topic().connection.http,
             Self::State(StateCommand::Get { of, .. } | StateCommand::Scan { of, .. }) => &of.connection.http,

@@ -4,6 +4,7 @@ use super::arguments::{ConsumeOptions, From};
 use super::error::CliError;
 use super::kafka::{EARLIEST, Kafka, KafkaError, LATEST, Record};
 use super::output::{Output, Paint};
+use crate::http::as_json;
 use millrace_model::{Clock, Offset, SystemClock};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
@@ -245,15 +246,6 @@ pub(super) fn record_as_json(record: &Record) -> Value {
         "value": as_json(record.value.as_deref()),
         "headers": headers.collect::<Vec<_>>(),
     })
-}
-
-/// Returns UTF-8 text as a JSON string, and other bytes as `{"hex": "…"}`.
-pub(super) fn as_json(bytes: Option<&[u8]>) -> Value {
-    let Some(bytes) = bytes else { return Value::Null };
-    std::str::from_utf8(bytes).map_or_else(
-        |_| json!({"hex": bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()}),
-        Value::from,
-    )
 }
 
 /// Escapes control characters, which could end the line, separate columns or control the terminal. Bytes that are not

@@ -66,6 +66,7 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
         Command::Plugin(PluginCommand::Operate(command)) => attached::operate::run(&command, output),
         Command::Plugin(PluginCommand::Replay(options)) => plugin::trial::replay(&options, output),
         Command::Plugin(PluginCommand::Shadow(options)) => plugin::trial::shadow(&options, output),
+        Command::Plugin(PluginCommand::Logs(options)) => attached::logs::run(&options, output),
         Command::Plugin(PluginCommand::Top(connection)) => attached::top::run(&connection, output),
         Command::DeadLetters(command) => attached::dead_letters::run(&command, output),
         Command::State(command) => attached::state::run(&command, output),

@@ -171,6 +171,11 @@ impl<'s, 'a> Section<'s, 'a> {
         None
     }
 
+    /// Reads a positive integer.
+    pub fn count(&self, key: &'static str) -> Option<u32> {
+        self.integer(key, 1, u32::MAX.into())?.value.try_into().ok()
+    }
+
     /// Reads a value of any type as JSON.
     pub fn json(&self, key: &'static str) -> Option<Located<serde_json::Value>> {
         self.read(key, "a value that JSON can express", json)

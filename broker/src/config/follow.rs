@@ -11,6 +11,8 @@
 //! on-fault = "dead-letter"
 //! dead-letter-topic = "orders-faults"  # the default is the topic's name with "-dead-letters"
 //! state = "64MiB"                      # for an aggregate: the limit for each partition
+//! standby = true                       # followers keep a copy of the state
+//! rate = 1000                          # records per second and partition
 //! table = { topic = "customers", memory = "64MiB" }
 //! ```
 
@@ -23,7 +25,7 @@ use millrace_metadata::{FaultPolicy, Follow, Image, LookupTable, MAX_TOPIC_NAME,
 use std::collections::BTreeSet;
 
 /// The keys that only plugins at the stage follow have.
-const KEYS: [&str; 7] = ["outputs", "from", "name", "dead-letter-topic", "state", "table", "keep"];
+const KEYS: [&str; 9] = ["outputs", "from", "name", "dead-letter-topic", "state", "table", "keep", "rate", "standby"];
 /// The memory of a table if the file does not set it.
 const TABLE_MEMORY: u64 = 64 << 20;
 
@@ -44,6 +46,10 @@ pub struct FollowOptions {
     pub table: Option<Located<LookupTable>>,
     /// Whether the topic keeps processed records, if the file says so.
     pub keep: Option<Located<bool>>,
+    /// The most records per second and partition.
+    pub rate: Option<u32>,
+    /// Whether followers keep a copy of the state.
+    pub standby: bool,
 }
 
 /// Adds a problem for each key that has no effect, because the plugin runs at another stage.
@@ -89,7 +95,12 @@ pub(super) fn read(section: &Section<'_, '_>, on_fault: Option<FaultPolicy>) -> 
         section.complain("dead-letter-topic", "this topic gets records only with on-fault = \"dead-letter\"");
     }
     let (state, table) = (size(section, "state"), section.table("table").and_then(read_table));
-    Some(FollowOptions { outputs: outputs?, from, name, dead_letter_topic, state, table, keep: section.flag("keep") })
+    let (keep, rate, standby) =
+        (section.flag("keep"), section.count("rate"), section.flag("standby").is_some_and(|it| it.value));
+    if standby && !section.has("state") {
+        section.complain("standby", "a standby is a copy of the state, so it is for plugins with state");
+    }
+    Some(FollowOptions { outputs: outputs?, from, name, dead_letter_topic, state, table, keep, rate, standby })
 }
 
 /// Parses the record at which a plugin begins.

@@ -214,6 +214,8 @@ fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference) -> At
         state_bytes: options.state.as_ref().map(|state| state.value),
         table: options.table.as_ref().map(|table| table.value.clone()),
         deletes_processed: options.keep.as_ref().is_some_and(|keep| !keep.value),
+        rate: options.rate,
+        standby: options.standby,
     });
     Attachment {
         plugin: reference,
@@ -222,6 +224,7 @@ fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference) -> At
         limits: Limits {
             memory_bytes: plugin.memory,
             time_ms: u32::try_from(plugin.time.as_micros().div_ceil(1000)).unwrap_or(u32::MAX),
+            failures: plugin.failures,
         },
         on_fault: plugin.on_fault,
         grants: Grants::default(),
@@ -307,7 +310,7 @@ impl Plan {
     }
 }
 
-type Step = Result<(Vec<Difference>, Vec<Command>), Problem>;
+type PlannedPart = Result<(Vec<Difference>, Vec<Command>), Problem>;
 
 /// Refuses to turn a topic into a view, a view into a topic, or a view into one of another topic. Its consumers would not notice.
 fn check_kind(file: &TopicFile, image: &Image) -> Result<(), Problem> {
@@ -351,7 +354,7 @@ fn node_ids(lists: &[Vec<i32>]) -> Vec<Vec<NodeId>> {
     lists.iter().map(|ids| ids.iter().copied().map(NodeId::new).collect()).collect()
 }
 
-fn create(topic: &Desired, image: &Image, defaults: Defaults, random: &dyn Random) -> Step {
+fn create(topic: &Desired, image: &Image, defaults: Defaults, random: &dyn Random) -> PlannedPart {
     let name = &topic.file.name.value;
     let mut differences = Differences::of(name);
     let placement = placement(&topic.file, image, defaults, random, &mut differences)?;
@@ -370,7 +373,7 @@ fn create(topic: &Desired, image: &Image, defaults: Defaults, random: &dyn Rando
     Ok((differences.all, commands))
 }
 
-fn change(topic: &Desired, existing: &Topic, image: &Image, random: &dyn Random) -> Step {
+fn change(topic: &Desired, existing: &Topic, image: &Image, random: &dyn Random) -> PlannedPart {
     let mut differences = Differences::of(&topic.file.name.value);
     let mut commands = registrations(topic, image);
     partitions(topic, existing, random, &mut differences, &mut commands)?;
@@ -526,7 +529,7 @@ impl<'a> Differences<'a> {
 type PartOf = fn(&Attachment) -> Option<Value>;
 
 /// The parts of an attachment in the notation of topic files. Empty parts have no value.
-const PARTS: [(&str, PartOf); 12] = [
+const PARTS: [(&str, PartOf); 15] = [
     ("", |one| Some(one.plugin.to_string().into())),
     (".stage", |one| Some(one.stage.name().into())),
     (".on-fault", |one| Some(one.on_fault.name().into())),
@@ -534,12 +537,15 @@ const PARTS: [(&str, PartOf); 12] = [
         let time = format!("{}ms", one.limits.time_ms);
         Some(json!({"memory": exact_bytes(one.limits.memory_bytes), "time": time}))
     }),
+    (".limits.failures", |one| one.limits.failures.map(Into::into)),
     (".grants", |one| serde_json::to_value(&one.grants).ok().filter(|_| one.grants != Grants::default())),
     (".name", |one| one.follow.as_ref().map(|follow| follow.name.as_str().into())),
     (".outputs", |one| one.follow.as_ref().map(|_| one.outputs.clone().into())),
     (".from", |one| one.follow.as_ref().map(|follow| follow.from.to_string().into())),
     (".dead-letter-topic", |one| one.follow.as_ref()?.dead_letter_topic.as_deref().map(Into::into)),
     (".keep", |one| one.follow.as_ref()?.deletes_processed.then_some(false.into())),
+    (".rate", |one| one.follow.as_ref()?.rate.map(Into::into)),
+    (".standby", |one| one.follow.as_ref()?.standby.then_some(true.into())),
     (".state", |one| Some(exact_bytes(one.follow.as_ref()?.state_bytes?).into())),
     (".table", |one| {
         let table = one.follow.as_ref()?.table.as_ref()?;

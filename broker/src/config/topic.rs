@@ -84,6 +84,8 @@ pub struct PluginUse {
     pub memory: u64,
     /// The limit on the CPU time of each call.
     pub time: Duration,
+    /// The number of failures in a row after which the plugin counts as broken.
+    pub failures: Option<u32>,
     /// The place of the limits.
     pub limits: Place,
     /// The options of a plugin at the stage follow.
@@ -353,17 +355,17 @@ fn plugin(section: &Section<'_, '_>, is_view: bool) -> Option<PluginUse> {
         None => Located { value: "{}".to_owned(), place: section.place() },
     };
     let default_time = if section.has("state") { TIME_WITH_STATE } else { TIME.2 };
-    let (memory, time, limits) = match section.table("limits") {
+    let (memory, time, failures, limits) = match section.table("limits") {
         Some(limits) => {
-            let read = (memory(&limits), time(&limits, default_time), limits.place());
+            let read = (memory(&limits), time(&limits, default_time), limits.count("failures"), limits.place());
             limits.finish();
             read
         }
-        None => (MEMORY.2, default_time, section.place()),
+        None => (MEMORY.2, default_time, None, section.place()),
     };
     refuse_what_is_not_there_yet(section);
     let (component, stage, on_fault, follow) = (component?, stage?, on_fault?, follow?);
-    Some(PluginUse { component, stage, on_fault, config, memory, time, limits, follow })
+    Some(PluginUse { component, stage, on_fault, config, memory, time, failures, limits, follow })
 }
 
 fn component(section: &Section<'_, '_>) -> Option<Located<Component>> {

@@ -58,6 +58,9 @@ pub struct LimitsInfo {
     pub memory_bytes: u64,
     /// The CPU time of one call in milliseconds.
     pub time_ms: u32,
+    /// The failures in a row after which the plugin counts as broken.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failures: Option<u32>,
 }
 
 impl From<&Attachment> for AttachmentInfo {
@@ -68,7 +71,11 @@ impl From<&Attachment> for AttachmentInfo {
             stage: attachment.stage,
             on_fault: attachment.on_fault,
             config: secrets::hide(&attachment.config, None),
-            limits: LimitsInfo { memory_bytes: attachment.limits.memory_bytes, time_ms: attachment.limits.time_ms },
+            limits: LimitsInfo {
+                memory_bytes: attachment.limits.memory_bytes,
+                time_ms: attachment.limits.time_ms,
+                failures: attachment.limits.failures,
+            },
             outputs: attachment.outputs.clone(),
             follow: attachment.follow.clone(),
         }

@@ -10,6 +10,7 @@
 //! GET  /v1/topics                    topics with configs and plugins
 //! GET  /v1/topics/NAME/refusals      the last records that the topic's plugins refused on all brokers
 //! POST /v1/topics/NAME/plugins/NAME  pauses, resumes or resets a plugin at the stage follow (`FollowAction`)
+//! GET  /v1/topics/NAME/plugins/NAME/state   its committed state; see `state`
 //! POST /v1/topics/NAME/rollback      attaches the earlier plugins again; the body is `{}`
 //! POST /v1/plan  /v1/apply           compares or applies topic files (`ApplyRequest`, `PlanAnswer`)
 //! POST /v1/moves                     plans or begins moves of replicas (`MovesRequest`, `MovesAnswer`)
@@ -35,6 +36,7 @@ mod error;
 mod guard;
 mod moves;
 mod routes;
+mod state;
 #[cfg(test)]
 pub(crate) mod tests;
 mod uploads;
@@ -47,6 +49,7 @@ pub use apply::{Applier, AtStart, ClusterMetadata, PluginStore};
 pub use connections::{HttpPort, serve};
 pub use error::{ControlError, ErrorAnswer, ErrorKind};
 pub use moves::{MoveInfo, MovesAnswer, MovesRequest};
+pub use state::as_json;
 
 use futures::future::BoxFuture;
 use millrace_model::TopicId;
@@ -61,6 +64,8 @@ const MAX_REQUEST: usize = 8 << 20;
 pub struct HttpContext {
     /// Plans and applies.
     pub applier: Arc<Applier>,
+    /// Reads the state of plugins. Without it, there is none.
+    pub processor: Option<crate::processor::Processor>,
     /// Returns the text of `/metrics`.
     pub metrics: Arc<dyn Fn() -> BoxFuture<'static, String> + Send + Sync>,
     /// Returns the plugins that handled the records of a topic, by range of offsets.

@@ -2,7 +2,7 @@
 
 use super::answer::{BrokerInfo, PlanAnswer, PluginInfo, RefusalsAnswer, StatusAnswer, TopicInfo, VersionsAnswer};
 use super::error::{ErrorAnswer, ErrorKind};
-use super::{HttpContext, MAX_REQUEST, MovesAnswer, MovesRequest, connections, guard, uploads};
+use super::{HttpContext, MAX_REQUEST, MovesAnswer, MovesRequest, connections, guard, state, uploads};
 use crate::cluster::StartProgress;
 use crate::config::ApplyRequest;
 use crate::config::bundle::MAX_COMPONENT;
@@ -44,6 +44,7 @@ pub(super) fn router(context: HttpContext) -> Router {
         .route("/v1/topics", get(topics))
         .route("/v1/topics/{name}/refusals", get(refusals))
         .route("/v1/topics/{name}/plugins/{plugin}", post(control))
+        .route("/v1/topics/{name}/plugins/{plugin}/state", get(state::read))
         .route("/v1/topics/{name}/rollback", post(roll_back))
         .route("/v1/plugins", get(plugins))
         .route("/v1/plan", post(plan))

@@ -169,6 +169,7 @@ impl Port {
             applier: Arc::clone(&applier),
             metrics: Arc::new(|| Box::pin(async { "# EOF\n".to_owned() })),
             generations: Arc::new(|_| Vec::new()),
+            processor: None,
             ready: Arc::new(|| true),
             token: token.map(Arc::from),
             node_id: NodeId::new(1),
@@ -290,7 +291,7 @@ async fn plan_apply_and_topics_hide_the_keys_of_masks_and_show_the_limits() {
     let (_, body) = port.get("/v1/topics").await;
     assert!(body.contains(r#""hash":"(hidden)""#) && !body.contains("paprika"), "{body}");
     let topics: Vec<TopicInfo> = serde_json::from_str(&body).unwrap();
-    assert_eq!(topics[0].plugins[0].limits, LimitsInfo { memory_bytes: 8 << 20, time_ms: 50 });
+    assert_eq!(topics[0].plugins[0].limits, LimitsInfo { failures: None, memory_bytes: 8 << 20, time_ms: 50 });
 }
 
 #[tokio::test]

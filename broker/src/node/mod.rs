@@ -88,6 +88,7 @@ pub struct Node {
     transactions: TxnCoordinator,
     metrics: Arc<Metrics>,
     applier: Arc<Applier>,
+    processor: Processor,
     stop: watch::Sender<bool>,
     server: JoinHandle<()>,
     /// Ends the connections of other nodes.
@@ -153,7 +154,7 @@ impl Node {
         directories::mark_recovered(&dirs, &partitions)?;
         let limits = limits(&options.settings).await.map_err(|error| StartError::Config(error.to_string()))?;
         let limits = Arc::new(limits);
-        let tasks = background_tasks(options, &cluster, &partitions, &limits, &plugins, &metrics, &seams);
+        let mut tasks = background_tasks(options, &cluster, &partitions, &limits, &plugins, &metrics, &seams);
 
         let node_context = NodeContext {
             node: options.node_id,
@@ -190,7 +191,9 @@ impl Node {
         };
         let positions = Positions::default();
         let processor = Processor::new(parts, positions.clone());
-        let following = keep_running("plugins at the stage follow", move || processor.clone().run());
+        let (for_tasks, for_logs) = (processor.clone(), processor.clone());
+        let following = keep_running("plugins at the stage follow", move || for_tasks.clone().run());
+        tasks.push(keep_running("logs of plugins", move || for_logs.clone().store_logs()));
         let (clients, serving) = (listeners.clients, server_options(options, limits));
         let server = tokio::spawn(async move {
             if let Some(listener) = clients {
@@ -230,6 +233,7 @@ impl Node {
             transactions,
             metrics,
             applier,
+            processor,
             stop,
             server,
             stop_nodes,

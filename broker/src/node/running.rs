@@ -172,6 +172,7 @@ fn context(
     HttpContext {
         generations: Arc::new(move |topic| generations(&partitions, topic)),
         applier: Arc::clone(node.applier()),
+        processor: Some(node.processor.clone()),
         metrics: Arc::new(move || Box::pin(scraper.clone().scrape())),
         ready: Arc::new(move || *opened.borrow() && !*stopped.borrow() && takes_part()),
         token,

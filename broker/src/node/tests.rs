@@ -38,7 +38,7 @@ fn topic(id: TopicId) -> NewTopic {
         plugin,
         stage: Stage::Produce,
         config: "{}".to_owned(),
-        limits: StoredLimits { memory_bytes: 16 << 20, time_ms: 20 },
+        limits: StoredLimits { memory_bytes: 16 << 20, time_ms: 20, failures: None },
         on_fault: FaultPolicy::Reject,
         grants: Grants::default(),
         outputs: Vec::new(),

@@ -17,7 +17,7 @@ use super::handle::{Partition, PartitionHandle};
 use super::registry::Partitions;
 use millrace_model::Offset;
 use millrace_storage::StorageError;
-use millrace_storage::clean::{CleanOptions, CleanStats, Cleanable, Round, Step};
+use millrace_storage::clean::{CleanOptions, CleanStats, Cleanable, CleanerStep, Round};
 use millrace_storage::data_dir::Checkpoint;
 use std::sync::Arc;
 use std::time::Duration;
@@ -154,13 +154,13 @@ impl Partition {
             let (back, step) = self.step(round, options).await?;
             round = back;
             match step {
-                Ok(Step::More) => {}
-                Ok(Step::Swap(cleaned)) => {
+                Ok(CleanerStep::More) => {}
+                Ok(CleanerStep::Swap(cleaned)) => {
                     if !self.lock().log()?.swap_in(cleaned, now)? {
                         return Ok(None);
                     }
                 }
-                Ok(Step::Done(upto)) => return Ok(Some((upto, *round.stats()))),
+                Ok(CleanerStep::Done(upto)) => return Ok(Some((upto, *round.stats()))),
                 Err(error) => {
                     self.options.offload.call(move || round.discard()).await;
                     return Err(error.into());
@@ -177,7 +177,7 @@ impl Partition {
         &self,
         mut round: Round,
         options: &CleanerOptions,
-    ) -> Result<(Round, Result<Step, StorageError>), AppendError> {
+    ) -> Result<(Round, Result<CleanerStep, StorageError>), AppendError> {
         let bytes = options.bytes_per_second.map_or(STEP, |limit| {
             let part = u128::from(limit) * THROTTLED_STEP.as_millis() / 1000;
             u64::try_from(part).unwrap_or(STEP).clamp(1, STEP)

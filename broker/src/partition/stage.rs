@@ -32,7 +32,7 @@ pub struct RecordRejection {
 pub enum StageOutcome {
     /// The batch is appended unchanged, with the same checksum and compression.
     Unchanged,
-    /// This batch is appended instead. It has the producer id, epoch, base sequence and last offset delta of the
+    /// This batch is appended instead. It has the producer id, epoch and last sequence of the
     /// original, so a retry of the original is recognised.
     Replaced(Batch),
     /// Nothing is appended. The response lists the rejected records with their reasons (KIP-467).

@@ -235,7 +235,7 @@ fn attachment(name: &str) -> Attachment {
         plugin: PluginReference { name, version, hash },
         stage: Stage::Produce,
         config: "{}".to_owned(),
-        limits: Limits { memory_bytes: 1 << 20, time_ms: 20 },
+        limits: Limits { memory_bytes: 1 << 20, time_ms: 20, failures: None },
         on_fault: FaultPolicy::Reject,
         grants: Grants::default(),
         outputs: Vec::new(),

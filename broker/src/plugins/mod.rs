@@ -9,7 +9,7 @@
 //! - A topic whose plugins cannot run accepts no batch, whatever the fault policy is. Its producers get a retriable error, and so do the
 //!   consumers of a view.
 //! - When the attachments of a topic change, it gets a new pipeline. A batch runs through exactly one pipeline.
-//! - Plugins cannot change the producer id, epoch, sequences and last offset delta of a batch, so a retry is recognised. They do not get
+//! - Plugins cannot change the producer id, epoch and last sequence of a batch, so a retry is recognised. They do not get
 //!   control batches.
 //! - An attachment is accepted only after it was compiled, started and configured once.
 //! - No guest thread waits for another one. Work that other jobs depend on is a future.
@@ -45,7 +45,7 @@ use millrace_metadata::{
 };
 use millrace_model::{Clock, TopicId};
 use millrace_plugin_host::{
-    Attachment as Attached, AttachmentOptions, GuestThreads, Kind, Lane, Limits, Plugin, Runtime,
+    Attachment as Attached, AttachmentOptions, GuestThreads, Kind, Lane, Limits, LogLines, Plugin, Runtime,
 };
 use millrace_plugins::builtins;
 use millrace_storage::io::Disk;
@@ -251,6 +251,11 @@ impl Plugins {
             };
             job::run(&*self.0.threads, &Lane::control(), remove).await;
         }
+    }
+
+    /// Returns the lines that plugins have logged since the last call.
+    pub fn take_logs(&self) -> LogLines {
+        self.0.runtime.take_logs()
     }
 
     /// Returns the last records of a topic that its plugins refused or failed on, oldest first.

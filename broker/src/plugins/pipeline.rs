@@ -8,6 +8,9 @@
 //! The search ends after [`SEARCH`] times the attachment's time limit; the records that remain then count as faulty together. If the host
 //! fails, the batch is refused with a retriable error under every policy.
 //!
+//! With `limits.failures`, so is a batch on all of whose records the plugin fails, if it has failed that often since its last success (a circuit
+//! breaker). The plugin still gets every batch, so its next success ends this.
+//!
 //! A call changes the state of an aggregate only if it succeeds and its answer is valid, so the search counts no record twice.
 
 use super::refusals::{Effect, KEPT, Refusal};
@@ -22,6 +25,7 @@ use millrace_model::codec::{CodecError, Compression};
 use millrace_model::{Batch, LogLimiter, rewrite};
 use millrace_plugin_host::{Applied, Attachment as Attached, CancelToken, Fault, OnRejection, Records, Route, Stores};
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -48,6 +52,8 @@ pub(super) struct AttachmentState {
     plugin: Arc<str>,
     policy: FaultPolicy,
     has_state: bool,
+    /// `limits.failures`, and the records on which the plugin has failed since the last batch with a success.
+    breaker: Option<(u32, AtomicU64)>,
     metrics: Arc<PluginMetrics>,
     /// Limits the log lines about refused records.
     refused: LogLimiter,
@@ -67,6 +73,7 @@ impl AttachmentState {
             let plugin = attachment.plugin.to_string();
             Arc::new(Self {
                 policy: attachment.on_fault,
+                breaker: attachment.limits.failures.map(|most| (most, AtomicU64::new(0))),
                 has_state: attachment.follow.as_ref().is_some_and(|follow| follow.state_bytes.is_some()),
                 metrics: metrics.plugin(&plugin, topic, attachment.stage.name(), before + 1),
                 plugin: plugin.into(),
@@ -247,11 +254,14 @@ impl Pipeline {
             }
         }
         let Some((bytes, count, latest)) = changed else { return Ok(Processed { batch: None, dead_letters, routes }) };
+        let added = if is_produced { records.added() } else { 0 };
+        let bytes = if added > 0 { records.renumbered().into() } else { bytes };
         // Now `bytes` has a single owner, so that the section can take it without a copy.
         records.clear();
         let section = Section::encoded(bytes.into(), count, Some(latest.saturating_sub(base)));
         let codec = Compression::of(header.attributes).map_err(malformed)?;
-        let batch = rewrite::replace_records(header, section, codec, None).map_err(unencodable)?;
+        let batch =
+            rewrite::replace_records(&rewrite::widened(header, added), section, codec, None).map_err(unencodable)?;
         Ok(Processed { batch: Some(batch), dead_letters, routes })
     }
 
@@ -297,6 +307,7 @@ impl<'a> AttachmentRun<'a> {
         records: &'a Records,
     ) -> Self {
         let mut out = Applied::with_capacity(records.data().len());
+        out.may_add = attached.options().stage != Stage::Fetch.name();
         out.outputs = attached.options().outputs.len();
         Self {
             pipeline,
@@ -403,7 +414,10 @@ impl<'a> AttachmentRun<'a> {
         let needs_all = matches!(self.state.effect(), Effect::BatchRefused | Effect::DeadLettered);
         if needs_all || self.refusals.len() < KEPT {
             let index = self.records.offset_delta(index).unwrap_or_default();
-            self.refusals.push(RecordRejection { index, reason: reason.to_owned() });
+            // An earlier plugin may have made several records of one.
+            if self.refusals.last().is_none_or(|last| last.index != index) {
+                self.refusals.push(RecordRejection { index, reason: reason.to_owned() });
+            }
         }
     }
 
@@ -422,6 +436,20 @@ impl<'a> AttachmentRun<'a> {
             Effect::StoredUnchanged => self.records.keep(range, &mut self.out),
             _ => self.out.changed = true,
         }
+    }
+
+    /// Counts this batch for the circuit breaker. Returns the reason if the plugin is broken.
+    fn breakdown(&self) -> Option<RecordRejection> {
+        let (most, failures) = self.state.breaker.as_ref()?;
+        if self.failed < self.records.len() as u64 {
+            failures.store(0, Ordering::Relaxed);
+            return None;
+        }
+        let is_broken = failures.fetch_add(self.failed, Ordering::Relaxed) + self.failed >= u64::from(*most);
+        let RecordRejection { index, reason } = self.refusals.first().filter(|_| is_broken)?;
+        let reason =
+            format!("it has failed on {most} records in a row (limits.failures), so no record passes: {reason}");
+        Some(RecordRejection { index: *index, reason })
     }
 
     fn is_rejected(&self) -> bool {
@@ -447,6 +475,11 @@ impl<'a> AttachmentRun<'a> {
         let name = &self.attached.options().name;
         if let Some(fault) = self.unavailable {
             return Err(StageOutcome::Unavailable { message: format!("{name}: {fault}") });
+        }
+        if let Some(refusal) = self.breakdown() {
+            let message = format!("{name}: {}", refusal.reason);
+            self.state.report(&self.pipeline.plugins, self.context, &[refusal], self.failed, Effect::Halted);
+            return Err(StageOutcome::Unavailable { message });
         }
         let Some(first) = self.refusals.first() else { return Ok((self.out, Vec::new())) };
         let refused = self.refused + self.failed;

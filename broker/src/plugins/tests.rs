@@ -1,6 +1,7 @@
 //! Tests of the whole pipeline with the first-party plugins and the guest `dynamic`. The first word of a record's value tells this guest
 //! what to do.
 
+mod added_and_failed;
 #[path = "../../../tests/harness/guests.rs"]
 mod guests;
 mod whole_batches;
@@ -69,7 +70,7 @@ fn dynamic(on_fault: FaultPolicy) -> Attachment {
     });
     Attachment {
         plugin: PluginReference { name: "dynamic".to_owned(), version: "1.0.0".to_owned(), hash },
-        limits: StoredLimits { memory_bytes: 16 << 20, time_ms: 100 },
+        limits: StoredLimits { memory_bytes: 16 << 20, time_ms: 100, failures: None },
         ..attachment("mask-fields", "{}", on_fault)
     }
 }
@@ -85,7 +86,7 @@ fn attachment(name: &str, config: &str, on_fault: FaultPolicy) -> Attachment {
         plugin,
         stage: Stage::Produce,
         config: config.to_owned(),
-        limits: StoredLimits { memory_bytes: 16 << 20, time_ms: 1000 },
+        limits: StoredLimits { memory_bytes: 16 << 20, time_ms: 1000, failures: None },
         on_fault,
         grants: Grants::default(),
         outputs: Vec::new(),
@@ -266,7 +267,7 @@ fn attachments_are_tried_before_they_are_accepted() {
     let error = check(attachment("mask-fields", r#"{"fields":[]}"#, FaultPolicy::Reject)).unwrap_err();
     assert_eq!(error.part(), AttachmentPart::Config);
     assert_eq!(error.to_string(), "mask-fields@1.0.1: `fields` names no field");
-    let limits = StoredLimits { memory_bytes: 1 << 20, time_ms: 20 };
+    let limits = StoredLimits { memory_bytes: 1 << 20, time_ms: 20, failures: None };
     let error = check(Attachment { limits, ..good.clone() }).unwrap_err();
     assert_eq!(error.part(), AttachmentPart::Limits, "{error}");
     for other in [
@@ -484,7 +485,7 @@ fn two_attachments_of_one_plugin_have_series_of_their_own_with_all_faults_from_t
 
 #[test]
 fn plugins_that_loop_within_a_long_limit_do_not_delay_other_topics_or_checks() {
-    let limits = StoredLimits { memory_bytes: 4 << 20, time_ms: 60_000 };
+    let limits = StoredLimits { memory_bytes: 4 << 20, time_ms: 60_000, failures: None };
     let looping = Attachment { limits, ..dynamic(FaultPolicy::Reject) };
     let stages: Vec<_> = (0..6).map(|_| room().stage(&topic(vec![looping.clone()]))).collect();
     let produced = batch(Compression::None, &[Some("loop")]);
@@ -516,7 +517,7 @@ fn outcomes_beside_a_loop(options: RuntimeOptions) -> Vec<(FaultPolicy, StageOut
     let component = guests::guest("dynamic");
     futures::executor::block_on(room.plugins.store(ContentHash::of(&component), component.into())).unwrap();
     let started = |on_fault| {
-        let limits = StoredLimits { memory_bytes: 16 << 20, time_ms: 60_000 };
+        let limits = StoredLimits { memory_bytes: 16 << 20, time_ms: 60_000, failures: None };
         let topic = topic(vec![Attachment { limits, ..dynamic(on_fault) }]);
         let stage = room.stage(&topic);
         futures::executor::block_on(room.plugins.ready(topic.id)).unwrap();

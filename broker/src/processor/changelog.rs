@@ -21,7 +21,10 @@ use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Compression, Offset, PartitionId, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// What precedes a key of the state in the key of its record.
 pub const ENTRY_PREFIX: &[u8] = b"key/";
@@ -38,6 +41,9 @@ const INHERITED: [&str; 3] = ["min.insync.replicas", "flush.messages", "flush.ms
 const BATCH_BYTES: usize = 512 << 10;
 /// A state that is being restored may exceed twice its limit by this many bytes, because it has keys that later records delete.
 const SLACK: u64 = 64 << 20;
+
+/// A copy that was not complete within this time is read again, because compaction may have removed tombstones that it lacks.
+const STALE: Duration = Duration::from_secs(600);
 
 /// The position to which the entries before it belong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,6 +83,57 @@ pub(super) async fn prepare(parts: &Parts, source: TopicId, name: &str) -> Resul
     parts.cluster.image().topic(name).cloned().ok_or_else(|| FollowError::new(format!("{name} was deleted")))
 }
 
+/// The committed state of a partition, as far as it has been read from the changelog.
+#[derive(Debug)]
+pub(super) struct StateCopy {
+    pub state: KeyedStore,
+    limit: u64,
+    checkpoint: Option<Checkpoint>,
+    topic: TopicId,
+    next: Offset,
+    complete_at: Instant,
+}
+
+impl StateCopy {
+    pub fn new(limit: u64) -> Self {
+        let state = KeyedStore::new(limit);
+        Self { state, limit, checkpoint: None, topic: TopicId::NIL, next: Offset::ZERO, complete_at: Instant::now() }
+    }
+
+    /// Reads the changes of the wanted keys up to a boundary, and returns their offsets. The copy stays valid if this fails or is dropped.
+    pub async fn catch_up(
+        &mut self,
+        parts: &Parts,
+        topic: &Topic,
+        partition: PartitionId,
+        upto: Boundary,
+        is_wanted: &(dyn Fn(&[u8]) -> bool + Sync),
+    ) -> Result<Range<Offset>, FollowError> {
+        let end = leaders::offset(parts, topic, partition, upto).await?;
+        if self.topic != topic.id || self.next > end || self.complete_at.elapsed() > STALE {
+            let next = leaders::offset(parts, topic, partition, Boundary::LogStart).await?;
+            *self = Self { topic: topic.id, next, ..Self::new(self.limit) };
+        }
+        let from = self.next;
+        while self.next < end {
+            if self.state.bytes() > 2 * self.limit + SLACK {
+                return Err(FollowError::new(format!("the state in {} exceeds its limit; raise `state`", topic.name)));
+            }
+            let chunk = leaders::read(parts, topic, partition, self.next..end).await?;
+            chunk.for_each(|record| {
+                if record.key() == Some(CHECKPOINT) {
+                    self.checkpoint = serde_json::from_slice(record.value().unwrap_or_default()).ok();
+                } else if let Some(change) = decode(&record).filter(|(key, _)| is_wanted(key)) {
+                    self.state.restore(change);
+                }
+            })?;
+            self.next = chunk.next;
+        }
+        self.complete_at = Instant::now();
+        Ok(from..end)
+    }
+}
+
 /// The state of a partition. After an error of the task it may be ahead of the committed position, and must be restored again.
 #[derive(Debug)]
 pub(super) struct Changelog {
@@ -86,32 +143,20 @@ pub(super) struct Changelog {
 }
 
 impl Changelog {
-    /// Reads the state at the committed position. Without a position the plugin begins anew, and the first write deletes the state of its
+    /// Completes a copy, and takes the state at the committed position from it.
+    /// Without a position the plugin begins anew, and the first write deletes the state of its
     /// predecessor. The caller must have fenced earlier producers.
     pub async fn restore(
         parts: &Parts,
         topic: Arc<Topic>,
         partition: PartitionId,
-        limit: u64,
+        copy: &mut StateCopy,
         position: Option<Offset>,
     ) -> Result<Self, FollowError> {
-        let (state, name, mut checkpoint) = (KeyedStore::new(limit), &topic.name, None::<Checkpoint>);
-        let end = leaders::offset(parts, &topic, partition, Boundary::HighWatermark).await?;
-        let mut next = leaders::offset(parts, &topic, partition, Boundary::LogStart).await?;
-        while next < end {
-            let chunk = leaders::read(parts, &topic, partition, next..end).await?;
-            chunk.for_each(|record| {
-                if record.key() == Some(CHECKPOINT) {
-                    checkpoint = serde_json::from_slice(record.value().unwrap_or_default()).ok();
-                } else if let Some(change) = decode(&record) {
-                    state.restore(change);
-                }
-            })?;
-            if state.bytes() > 2 * limit + SLACK {
-                return Err(FollowError::new(format!("the state in {name} exceeds its limit; raise `state`")));
-            }
-            next = chunk.next;
-        }
+        let read = copy.catch_up(parts, &topic, partition, Boundary::HighWatermark, &|_| true).await?;
+        let (StateCopy { state, checkpoint, .. }, name) =
+            (std::mem::replace(copy, StateCopy::new(copy.limit)), &topic.name);
+        tracing::info!(changelog = name, %partition, from = %read.start, upto = %read.end, "the state of a plugin is restored");
         match (position, checkpoint) {
             (None, _) => {
                 let state = state.clone();

@@ -23,6 +23,7 @@ mod changelog;
 mod dead_letters;
 mod error;
 mod leaders;
+mod logs;
 mod output;
 mod positions;
 mod producer;
@@ -33,6 +34,7 @@ mod task;
 pub use brokers::{Brokers, LocalBroker};
 pub use changelog::{ENTRY_PREFIX, EXPIRES_HEADER};
 pub use dead_letters::DEAD_LETTER_HEADERS;
+pub use logs::PluginLog;
 pub use positions::Positions;
 pub use source::AbortedProducers;
 
@@ -41,9 +43,11 @@ use crate::config::kafka_keys::BrokerKeys;
 use crate::coordinator::groups::GroupCoordinator;
 use crate::coordinator::transactions::TxnCoordinator;
 use crate::partition::Partitions;
-use crate::plugins::Plugins;
+use crate::plugins::{Plugins, StoredValue};
+use changelog::StateCopy;
 use error::FollowError;
-use millrace_metadata::{Change, Delta, FollowControl, Image, Topic};
+use leaders::Boundary;
+use millrace_metadata::{Change, Delta, FollowControl, Image, Partition, Topic};
 use millrace_model::{Clock, LeaderEpoch, PartitionId, Random, TopicId, TopicPartition};
 use producer::PositionKey;
 use std::collections::BTreeMap;
@@ -91,17 +95,26 @@ impl Parts {
 /// A partition, and the name of an attachment to its topic.
 type TaskKey = (PartitionId, String);
 
+/// The leader epoch (`None` for a standby), the index of the command that added or reset the attachment, and what operators have set.
+type Leadership = (Option<LeaderEpoch>, u64, FollowControl);
+
 /// Runs the attachments at the stage follow for the partitions that this node leads. Clones refer to the same tasks.
 #[derive(Clone, Debug)]
 pub struct Processor {
     parts: Arc<Parts>,
     positions: Positions,
+    reading: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Processor {
     /// Creates a processor without tasks.
     pub fn new(parts: Parts, positions: Positions) -> Self {
-        Self { parts: Arc::new(parts), positions }
+        Self { parts: Arc::new(parts), positions, reading: Arc::default() }
+    }
+
+    /// Stores what the plugins of all stages log, until it is dropped.
+    pub async fn store_logs(self) {
+        logs::store(&self.parts).await;
     }
 
     /// Starts and stops tasks as the metadata changes. The tasks end when this is dropped.
@@ -180,22 +193,16 @@ impl Processor {
                 let stage = self.parts.plugins.follow_stage(topic, attachment);
                 Follower::new(attachment.clone(), follow.clone(), stage)
             });
-            for (index, partition) in topic.numbered().filter(|(_, partition)| partition.leader == node) {
+            let has_task = |it: &Partition| it.leader == node || follow.standby && it.replicas.contains(&node);
+            for (index, partition) in topic.numbered().filter(|(_, partition)| has_task(partition)) {
                 let key = (index, follow.name.clone());
-                let leadership = (partition.leader_epoch, since, topic.control(&follow.name));
-                let running = before
-                    .tasks
-                    .remove(&key)
-                    .filter(|running| running.leadership == leadership && Arc::ptr_eq(&running.follower, &follower));
-                let running = running.unwrap_or_else(|| {
-                    let position = PositionKey {
-                        group: follow.group(&topic.name),
-                        topic: topic.name.as_str().into(),
-                        partition: index.get(),
-                        since,
+                let leadership =
+                    ((partition.leader == node).then_some(partition.leader_epoch), since, topic.control(&follow.name));
+                let running =
+                    match before.tasks.remove(&key).filter(|running| Arc::ptr_eq(&running.follower, &follower)) {
+                        Some(running) if running.leadership == leadership => running,
+                        former => self.start(topic, index, Arc::clone(&follower), leadership, former),
                     };
-                    self.start(topic.at(index), Arc::clone(&follower), leadership, position)
-                });
                 now.tasks.insert(key, running);
             }
             now.followers.push(follower);
@@ -203,25 +210,49 @@ impl Processor {
         now
     }
 
+    /// Starts a task. It takes over the copy of the state from the former one.
     fn start(
         &self,
-        at: TopicPartition,
+        topic: &Topic,
+        index: PartitionId,
         follower: Arc<Follower>,
-        leadership: (LeaderEpoch, u64, FollowControl),
-        position: PositionKey,
+        leadership @ (epoch, since, control): Leadership,
+        former: Option<RunningTask>,
     ) -> RunningTask {
-        let starting = self.positions.start(at.topic);
+        let empty = || Arc::new(StateCopy::new(follower.follow.state_bytes.unwrap_or(0)).into());
+        let (copy, committed) = (former.map_or_else(empty, |former| Arc::clone(&former.copy)), Arc::default());
+        let group = follower.follow.group(&topic.name);
         let task = Task {
             parts: Arc::clone(&self.parts),
             follower: Arc::clone(&follower),
-            at,
-            position,
-            control: leadership.2,
-            committed: Arc::default(),
+            at: topic.at(index),
+            position: PositionKey { group, topic: topic.name.as_str().into(), partition: index.get(), since },
+            control,
+            committed: Arc::clone(&committed),
+            copy: Arc::clone(&copy),
         };
-        let committed = Arc::clone(&task.committed);
-        let task = tokio::spawn(async move { task.run(|| starting.has_position()).await });
-        RunningTask { leadership, follower, committed, task }
+        let task = match epoch.map(|_| self.positions.start(topic.id)) {
+            Some(starting) => tokio::spawn(async move { task.run(|| starting.has_position()).await }),
+            None => tokio::spawn(task.stand_by()),
+        };
+        RunningTask { leadership, follower, committed, copy, task }
+    }
+
+    /// Returns the committed entries of one partition of a changelog whose keys are wanted, in order and at most `most`. It reads the whole
+    /// partition, so one call runs at a time. `limit` is that of the state.
+    ///
+    /// # Errors
+    /// Returns the reason if the changelog cannot be read now.
+    pub async fn read_state(
+        &self,
+        (changelog, limit): (&Topic, u64),
+        partition: PartitionId,
+        is_wanted: &(dyn Fn(&[u8]) -> bool + Sync),
+        most: usize,
+    ) -> Result<Vec<(Arc<[u8]>, StoredValue)>, String> {
+        let (_turn, mut copy) = (self.reading.lock().await, StateCopy::new(limit));
+        let read = copy.catch_up(&self.parts, changelog, partition, Boundary::LastStable, is_wanted).await;
+        read.map(|_| copy.state.first(most)).map_err(|error| error.to_string())
     }
 }
 
@@ -241,8 +272,8 @@ impl FollowedTopic {
 /// A running task, which ends when this is dropped.
 #[derive(Debug)]
 struct RunningTask {
-    /// The leader epoch, the index of the command that added or reset the attachment, and what operators have set.
-    leadership: (LeaderEpoch, u64, FollowControl),
+    leadership: Leadership,
+    copy: Arc<tokio::sync::Mutex<StateCopy>>,
     follower: Arc<Follower>,
     committed: Arc<AtomicI64>,
     task: JoinHandle<()>,

@@ -216,7 +216,11 @@ impl Producer {
 }
 
 /// Returns the leader of a partition and the part of the request for it. Newer versions of the request have the topic's id, older ones its name.
-fn addressed(image: &Image, at: TopicPartition, batch: &Batch) -> Result<(NodeId, TopicProduceData), FollowError> {
+pub(super) fn addressed(
+    image: &Image,
+    at: TopicPartition,
+    batch: &Batch,
+) -> Result<(NodeId, TopicProduceData), FollowError> {
     let found = image.partition(at).filter(|(_, partition)| partition.leader.get() >= 0);
     let (topic, partition) = found.ok_or_else(|| FollowError::new("a partition of the output has no leader"))?;
     let data = PartitionProduceData::default().with_index(at.partition.get()).with_records(Some(batch.bytes().clone()));

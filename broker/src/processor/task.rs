@@ -1,7 +1,7 @@
 //! The task of one attachment for one partition: reads committed records, runs the plugin, and commits what it returns with the new position.
 
 use super::Parts;
-use super::changelog::{self, Changelog};
+use super::changelog::{self, Changelog, StateCopy};
 use super::dead_letters::{self, Origin};
 use super::error::FollowError;
 use super::leaders::{self, Boundary};
@@ -33,6 +33,9 @@ const REPORTED: Duration = Duration::from_millis(500);
 const AT_ONCE: usize = 16;
 /// The most records that an aggregate gets at a time, because all that it emits for them is in memory.
 const RECORDS_OF_AGGREGATE: usize = 4096;
+
+/// How often a standby reads the changelog.
+const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An attachment, which its tasks for all partitions share.
 #[derive(Debug)]
@@ -80,7 +83,7 @@ impl Follower {
     }
 }
 
-/// One attachment and one partition that this node leads.
+/// One attachment and one partition that this node leads, or for which it is a standby.
 #[derive(Debug)]
 pub(super) struct Task {
     pub parts: Arc<Parts>,
@@ -90,6 +93,8 @@ pub(super) struct Task {
     pub control: FollowControl,
     /// The committed position, or 0 while it is not known.
     pub committed: Arc<AtomicI64>,
+    /// What this task and the standby before it have read of the changelog. It is empty while the plugin uses the state.
+    pub copy: Arc<tokio::sync::Mutex<StateCopy>>,
 }
 
 impl Task {
@@ -113,6 +118,20 @@ impl Task {
             }
             sleep(pause).await;
             pause = (pause * 2).min(PAUSE.1);
+        }
+    }
+
+    /// Keeps the copy of the state up to date until it is dropped, so that little is left to read if this node becomes the leader.
+    pub async fn stand_by(self) {
+        let (name, mut copy) = (self.follower.follow.changelog(&self.position.topic), self.copy.lock().await);
+        loop {
+            sleep(STANDBY_INTERVAL).await;
+            let Some(topic) = self.parts.cluster.image().topic(&name).cloned() else { continue };
+            if let Err(error) =
+                copy.catch_up(&self.parts, &topic, self.at.partition, Boundary::LastStable, &|_| true).await
+            {
+                tracing::debug!(changelog = name, partition = %self.at.partition, %error, "a standby is behind");
+            }
         }
     }
 
@@ -148,23 +167,31 @@ impl Task {
                 Some(record) if position == record => record.next(),
                 _ => Offset::new(i64::MAX),
             };
-            let end = end.min(partition.last_stable_offset());
+            // With a rate, a transaction has the records of a tenth of a second.
+            let (from, rate) =
+                (position.max(partition.log_start()), self.follower.follow.rate.map_or(u32::MAX, |rate| rate.max(1)));
+            let end = end.min(partition.last_stable_offset()).min(from.plus(rate.div_ceil(10).into()));
             position = self.transaction(&partition, &mut producer, changelog.as_ref(), position..end).await?;
             self.committed.store(position.get(), Ordering::Relaxed);
             drop(turn);
-            sleep_until(began + TRANSACTION_INTERVAL).await;
+            let due = Duration::from_secs(position.min(end).since(from).max(0).unsigned_abs()) / rate;
+            sleep_until(began + due.max(TRANSACTION_INTERVAL)).await;
         }
     }
 
     /// Reads the state at the committed position, if the plugin has state.
     async fn restore(&self, position: Option<Offset>) -> Result<Option<Changelog>, FollowError> {
         let Follower { follow, creating, turns, .. } = &*self.follower;
-        let Some(limit) = follow.state_bytes else { return Ok(None) };
+        if follow.state_bytes.is_none() {
+            return Ok(None);
+        }
         let creating = creating.lock().await;
         let topic = changelog::prepare(&self.parts, self.at.topic, &follow.changelog(&self.position.topic)).await?;
         drop(creating);
         let _turn = turns.acquire().await.map_err(FollowError::new)?;
-        Changelog::restore(&self.parts, topic, self.at.partition, limit, position).await.map(Some)
+        Changelog::restore(&self.parts, topic, self.at.partition, &mut *self.copy.lock().await, position)
+            .await
+            .map(Some)
     }
 
     /// Commits and returns the first position.

@@ -14,6 +14,7 @@ impl LocalBroker for KafkaApi {
     fn answer(&self, mut request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let answer = RequestHeader::split_from(&mut request).map(|header| {
             let connection = Arc::new(ConnectionInfo::new(0, SocketAddr::from((Ipv4Addr::LOCALHOST, 0))));
+            connection.set_node(self.0.node);
             self.call(Call { header, body: request, out: BytesMut::new(), connection })
         });
         Box::pin(async move {

@@ -176,6 +176,13 @@ impl Producers {
         if got == expected { producer.within_transaction(id, transactional) } else { out_of_order(expected) }
     }
 
+    /// Returns the number of records that plugins have added to this batch, if it is in the log already. It then ends with the same sequence.
+    pub(crate) fn added_to(&self, header: &BatchHeader) -> Option<i32> {
+        let producer = self.0.get(&header.producer_id).filter(|producer| producer.epoch == header.producer_epoch)?;
+        let written = producer.written().iter().rfind(|written| written.last_sequence == header.last_sequence())?;
+        written.offset_delta.checked_sub(header.last_offset_delta).filter(|added| *added > 0)
+    }
+
     /// Checks a batch that a coordinator writes: records of a transaction, or its marker. A `strict` marker must have an epoch
     /// that no record of its producer has (KIP-890). No epoch is higher than the last one, so a transaction with the last epoch is
     /// ended by a marker with the same epoch; otherwise it would stay open for ever.

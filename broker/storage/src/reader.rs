@@ -10,7 +10,7 @@ use crate::generations::GenerationStart;
 use crate::io::DiskFile;
 use crate::segment::{Access, Dir, Kind, Segment};
 use crate::tail::{Border, Tail};
-use crate::walk::{LOOKUP, Step, Walk};
+use crate::walk::{LOOKUP, Walk, WalkStep};
 use crate::{ReadError, StorageError};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -407,9 +407,9 @@ impl LogReader {
         loop {
             let position = walk.position();
             let header = match walk.step()? {
-                Step::Batch(header) => header,
-                Step::End => return Ok(None),
-                Step::Torn(reason) => return Err(StorageError::Corrupt { path, position, reason }),
+                WalkStep::Batch(header) => header,
+                WalkStep::End => return Ok(None),
+                WalkStep::Torn(reason) => return Err(StorageError::Corrupt { path, position, reason }),
             };
             if !may_hold(&header) {
                 continue;

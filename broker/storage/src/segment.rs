@@ -14,7 +14,7 @@ use crate::index::{
     INDEX_ENTRY, IndexBuilder, MaxTimestamp, TIME_ENTRY, padded, parse_index, parse_time, partition_point,
 };
 use crate::io::{Disk, DiskFile, Open, Resident, with_suffix};
-use crate::walk::{HEADER_ONLY, LOOKUP, SCAN, Step, Walk};
+use crate::walk::{HEADER_ONLY, LOOKUP, SCAN, Walk, WalkStep};
 use millrace_model::batch::crc;
 use millrace_model::{BatchHeader, Offset, Timestamp};
 use std::collections::VecDeque;
@@ -330,10 +330,10 @@ impl Segment {
         loop {
             let position = walk.position();
             match walk.step()? {
-                Step::Batch(header) if header.last_offset() >= target => return Ok(Some((position, header))),
-                Step::Batch(_) => {}
-                Step::End => return Ok(None),
-                Step::Torn(reason) => return Err(StorageError::Corrupt { path, position, reason }),
+                WalkStep::Batch(header) if header.last_offset() >= target => return Ok(Some((position, header))),
+                WalkStep::Batch(_) => {}
+                WalkStep::End => return Ok(None),
+                WalkStep::Torn(reason) => return Err(StorageError::Corrupt { path, position, reason }),
             }
         }
     }
@@ -370,10 +370,10 @@ impl Segment {
         loop {
             let border = walk.position();
             match walk.step()? {
-                Step::Batch(_) if walk.position() <= position => {}
-                Step::Batch(_) | Step::End => return Ok(border),
+                WalkStep::Batch(_) if walk.position() <= position => {}
+                WalkStep::Batch(_) | WalkStep::End => return Ok(border),
                 // The index does not match the log. The next search for an offset rebuilds it.
-                Step::Torn(_) => return Ok(position),
+                WalkStep::Torn(_) => return Ok(position),
             }
         }
     }
@@ -427,12 +427,12 @@ impl Segment {
         let position = 0;
         let mut walk = Walk::new(&*file, &path, position, self.size(), self.base, HEADER_ONLY, false);
         match walk.step()? {
-            Step::Batch(header) => {
+            WalkStep::Batch(header) => {
                 self.first_timestamp.store(header.max_timestamp.get(), Ordering::Relaxed);
                 Ok(Some(header.max_timestamp))
             }
-            Step::End => Ok(None),
-            Step::Torn(reason) => Err(StorageError::Corrupt { path, position, reason }),
+            WalkStep::End => Ok(None),
+            WalkStep::Torn(reason) => Err(StorageError::Corrupt { path, position, reason }),
         }
     }
 
@@ -575,9 +575,9 @@ impl Segment {
         loop {
             let position = walk.position();
             match walk.step()? {
-                Step::Batch(header) => builder.batch(&header, header.base_offset, position),
-                Step::End => break,
-                Step::Torn(reason) => return Err(StorageError::Corrupt { path, position, reason }),
+                WalkStep::Batch(header) => builder.batch(&header, header.base_offset, position),
+                WalkStep::End => break,
+                WalkStep::Torn(reason) => return Err(StorageError::Corrupt { path, position, reason }),
             }
         }
         builder.finish();

@@ -15,7 +15,7 @@ pub(crate) const HEADER_ONLY: usize = HEADER_LEN;
 
 /// The result of a step.
 #[derive(Debug)]
-pub(crate) enum Step {
+pub(crate) enum WalkStep {
     /// A complete batch.
     Batch(BatchHeader),
     /// The end, after a complete batch.
@@ -58,25 +58,25 @@ impl<'a> Walk<'a> {
         self.position
     }
 
-    /// Returns the next batch. After [`Step::End`] or [`Step::Torn`], returns the same result again.
-    pub(crate) fn step(&mut self) -> Result<Step, StorageError> {
+    /// Returns the next batch. After [`WalkStep::End`] or [`WalkStep::Torn`], returns the same result again.
+    pub(crate) fn step(&mut self) -> Result<WalkStep, StorageError> {
         let left = self.end.saturating_sub(self.position);
         if left == 0 {
-            return Ok(Step::End);
+            return Ok(WalkStep::End);
         }
         if left < HEADER_LEN as u64 {
-            return Ok(Step::Torn(format!("a batch needs at least {HEADER_LEN} bytes, but only {left} are left")));
+            return Ok(WalkStep::Torn(format!("a batch needs at least {HEADER_LEN} bytes, but only {left} are left")));
         }
         let header = match BatchHeader::parse(self.bytes(HEADER_LEN)?) {
             Ok(header) => header,
-            Err(error) => return Ok(Step::Torn(error.to_string())),
+            Err(error) => return Ok(WalkStep::Torn(error.to_string())),
         };
         let len = header.total_len();
         if len as u64 > left {
-            return Ok(Step::Torn(format!("the batch needs {len} bytes, but only {left} are left")));
+            return Ok(WalkStep::Torn(format!("the batch needs {len} bytes, but only {left} are left")));
         }
         if header.base_offset < self.next {
-            return Ok(Step::Torn(format!(
+            return Ok(WalkStep::Torn(format!(
                 "the base offset is {}, but must be at least {}",
                 header.base_offset, self.next
             )));
@@ -84,7 +84,7 @@ impl<'a> Walk<'a> {
         if self.check
             && let Err(error) = check_crc(&header, self.bytes(len)?)
         {
-            return Ok(Step::Torn(error.to_string()));
+            return Ok(WalkStep::Torn(error.to_string()));
         }
         self.position += len as u64;
         self.next = header.next_offset();
@@ -92,7 +92,7 @@ impl<'a> Walk<'a> {
         if !self.check && len > self.ahead / 2 {
             self.ahead = HEADER_LEN;
         }
-        Ok(Step::Batch(header))
+        Ok(WalkStep::Batch(header))
     }
 
     /// Returns `len` bytes at the current position. They must be before the end.

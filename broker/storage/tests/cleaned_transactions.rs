@@ -19,7 +19,7 @@ use millrace_model::control::Marker;
 use millrace_model::record::Records;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Batch, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp, rewrite};
-use millrace_storage::clean::{CleanOptions, Step};
+use millrace_storage::clean::{CleanOptions, CleanerStep};
 use millrace_storage::io::Disk;
 use millrace_storage::io::sim::{Crash, SimDisk};
 use millrace_storage::{
@@ -312,9 +312,9 @@ impl World {
         loop {
             let bytes = 1 + self.rng.below(4000);
             match round.step(bytes)? {
-                Step::More => {}
-                Step::Swap(cleaned) => assert!(self.log().swap_in(cleaned, now)?),
-                Step::Done(upto) => {
+                CleanerStep::More => {}
+                CleanerStep::Swap(cleaned) => assert!(self.log().swap_in(cleaned, now)?),
+                CleanerStep::Done(upto) => {
                     self.clean = Some(upto);
                     return Ok(());
                 }
@@ -680,9 +680,9 @@ fn round(log: &mut Log, clean: Option<Offset>) -> Option<Offset> {
     let mut round = log.clean(CleanOptions::default(), &cleanable, TIME);
     loop {
         match round.step(u64::MAX).unwrap() {
-            Step::More => {}
-            Step::Swap(cleaned) => assert!(log.swap_in(cleaned, TIME).unwrap()),
-            Step::Done(upto) => return Some(upto),
+            CleanerStep::More => {}
+            CleanerStep::Swap(cleaned) => assert!(log.swap_in(cleaned, TIME).unwrap()),
+            CleanerStep::Done(upto) => return Some(upto),
         }
     }
 }

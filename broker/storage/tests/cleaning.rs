@@ -17,7 +17,7 @@ use millrace_model::codec::Compression;
 use millrace_model::record::Records;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Batch, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp, rewrite};
-use millrace_storage::clean::{CleanOptions, Step};
+use millrace_storage::clean::{CleanOptions, CleanerStep};
 use millrace_storage::io::sim::{Crash, SimDisk};
 use millrace_storage::io::{Disk, Open, OsDisk};
 use millrace_storage::{
@@ -212,14 +212,14 @@ impl World {
         loop {
             let bytes = 1 + self.rng.below(4000);
             match round.step(bytes)? {
-                Step::More => {}
-                Step::Swap(cleaned) => {
+                CleanerStep::More => {}
+                CleanerStep::Swap(cleaned) => {
                     if !self.log().swap_in(cleaned, now)? {
                         round.discard();
                         return Ok(None);
                     }
                 }
-                Step::Done(upto) => {
+                CleanerStep::Done(upto) => {
                     assert!(upto > cleanable.first_dirty && upto <= cleanable.upto, "{upto} of {cleanable:?}");
                     self.clean = Some(upto);
                     return Ok(Some(upto));
@@ -403,9 +403,9 @@ fn clean_all(log: &mut Log, first_dirty: Option<Offset>, now: Timestamp) -> Offs
     let mut round = log.clean(CleanOptions::default(), &cleanable, now);
     loop {
         match round.step(u64::MAX).unwrap() {
-            Step::More => {}
-            Step::Swap(cleaned) => assert!(log.swap_in(cleaned, now).unwrap()),
-            Step::Done(upto) => return upto,
+            CleanerStep::More => {}
+            CleanerStep::Swap(cleaned) => assert!(log.swap_in(cleaned, now).unwrap()),
+            CleanerStep::Done(upto) => return upto,
         }
     }
 }
@@ -643,9 +643,9 @@ fn fifty_million_keys_are_cleaned_in_bounded_memory() {
         let mut round = log.clean(CleanOptions::default(), &cleanable, now);
         clean = loop {
             match round.step(16 << 20).unwrap() {
-                Step::More => most = most.max(resident_kb()),
-                Step::Swap(cleaned) => assert!(log.swap_in(cleaned, now).unwrap()),
-                Step::Done(upto) => break Some(upto),
+                CleanerStep::More => most = most.max(resident_kb()),
+                CleanerStep::Swap(cleaned) => assert!(log.swap_in(cleaned, now).unwrap()),
+                CleanerStep::Done(upto) => break Some(upto),
             }
         };
         log.sweep(now).remove();

@@ -100,6 +100,10 @@ fn show(change: Change) -> String {
         Change::Drop => return "dropped".to_owned(),
         Change::Reject(reason) => return format!("rejected: {reason}"),
         Change::Value(value) => return String::from_utf8(value).unwrap(),
+        Change::Records(records) if records.is_empty() => return show(Change::Drop),
+        Change::Records(records) => {
+            return records.into_iter().map(Change::Record).map(show).collect::<Vec<_>>().join(" + ");
+        }
         change => changes.push(change),
     }
     // The spans of a changed record have the layout of a batch's index.

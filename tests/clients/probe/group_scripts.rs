@@ -99,7 +99,7 @@ const fn enter(who: &'static str) -> Join {
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Step {
+enum MemberStep {
     Beats(Beat),
     Joins(Join),
     /// The response has to wait for other members; `Joined` receives it.
@@ -124,12 +124,12 @@ enum Step {
     DeleteTopic(&'static str),
     Sleep(u64),
 }
-use Step::{
+use MemberStep::{
     Beats, Commits, Commits10, CreateTopic, Delete, DeleteOffsets, DeleteTopic, Describe, DescribeClassic, Fetches,
     Fetches10, Joined, Joins, JoinsLater, Leaves, List, Pulse, Sleep, Synced, Syncs, SyncsLater,
 };
 
-const ALONE: &[Step] = &[
+const ALONE: &[MemberStep] = &[
     Beats(join("a")),
     Describe,
     Beats(stay("a")),
@@ -179,7 +179,7 @@ const ALONE: &[Step] = &[
     DescribeClassic,
 ];
 
-const TWO: &[Step] = &[
+const TWO: &[MemberStep] = &[
     Beats(join("a")),
     Beats(has("a")),
     Beats(join("b")),
@@ -219,7 +219,7 @@ const TWO: &[Step] = &[
     Describe,
 ];
 
-const STATIC: &[Step] = &[
+const STATIC: &[MemberStep] = &[
     Beats(Beat { instance: Some("i"), ..join("a") }),
     Beats(Beat { instance: Some("i"), ..has("a") }),
     Beats(Beat { instance: Some("i"), ..join("b") }),
@@ -245,7 +245,7 @@ const STATIC: &[Step] = &[
     Describe,
 ];
 
-const REGEX: &[Step] = &[
+const REGEX: &[MemberStep] = &[
     Beats(Beat { topics: None, regex: Some("tur.*"), ..join("a") }),
     Sleep(300),
     Beats(has("a")),
@@ -275,7 +275,7 @@ const REGEX: &[Step] = &[
 
 /// Regular expressions that the libraries of the two brokers could handle differently, and a group whose members
 /// subscribe by names and by expressions.
-const EXPRESSIONS: &[Step] = &[
+const EXPRESSIONS: &[MemberStep] = &[
     Beats(Beat { topics: None, regex: Some("turns|alpha"), ..join("a") }),
     Sleep(300),
     Beats(has("a")),
@@ -334,7 +334,7 @@ const EXPRESSIONS: &[Step] = &[
 ];
 
 /// Expressions that at least one of the two libraries refuses. They must have no effect.
-const NO_EXPRESSIONS: &[Step] = &[
+const NO_EXPRESSIONS: &[MemberStep] = &[
     Beats(join("a")),
     Beats(has("a")),
     Beats(Beat { regex: Some("\\d{1,1001}"), ..has("a") }),
@@ -362,7 +362,7 @@ const NO_EXPRESSIONS: &[Step] = &[
     Beats(at("a", Is(-1))),
 ];
 
-const OFFSETS: &[Step] = &[
+const OFFSETS: &[MemberStep] = &[
     Beats(join("a")),
     Beats(has("a")),
     Commits(8, "a", Now(0), 5),
@@ -405,7 +405,7 @@ const OFFSETS: &[Step] = &[
     DeleteOffsets("turns"),
 ];
 
-const CLASSIC: &[Step] = &[
+const CLASSIC: &[MemberStep] = &[
     Joins(enter("a")),
     Joins(enter("a")),
     DescribeClassic,
@@ -452,7 +452,7 @@ const CLASSIC: &[Step] = &[
     DescribeClassic,
 ];
 
-const REBALANCE: &[Step] = &[
+const REBALANCE: &[MemberStep] = &[
     Joins(enter("a")),
     Joins(enter("a")),
     Syncs("a", Now(0), &["a"]),
@@ -480,7 +480,7 @@ const REBALANCE: &[Step] = &[
     DescribeClassic,
 ];
 
-const CLASSIC_STATIC: &[Step] = &[
+const CLASSIC_STATIC: &[MemberStep] = &[
     Joins(Join { instance: Some("i"), ..enter("a") }),
     Syncs("a", Now(0), &["a"]),
     Joins(Join { instance: Some("i"), ..enter("b") }),
@@ -497,7 +497,7 @@ const CLASSIC_STATIC: &[Step] = &[
     List(&["Empty"], &["classic"]),
 ];
 
-const UPGRADE: &[Step] = &[
+const UPGRADE: &[MemberStep] = &[
     Joins(enter("a")),
     Joins(enter("a")),
     Beats(Beat { topics: Some(&["alpha"]), ..join("z") }),
@@ -545,7 +545,7 @@ const UPGRADE: &[Step] = &[
     DescribeClassic,
 ];
 
-const OPAQUE: &[Step] = &[
+const OPAQUE: &[MemberStep] = &[
     Joins(Join { kind: "connect", protocols: &["compatible"], topics: None, ..enter("a") }),
     Joins(Join { kind: "connect", protocols: &["compatible"], topics: None, ..enter("a") }),
     Syncs("a", Now(0), &["a"]),
@@ -561,7 +561,7 @@ const OPAQUE: &[Step] = &[
     Describe,
 ];
 
-const TOPICS: &[Step] = &[
+const TOPICS: &[MemberStep] = &[
     CreateTopic("comes-and-goes"),
     Sleep(1_500),
     Beats(Beat { topics: Some(&["turns", "comes-and-goes"]), ..join("a") }),
@@ -621,7 +621,7 @@ fn epoch(side: &Side, who: &str, at: At) -> i32 {
     }
 }
 
-fn walk(script: &mut Script<'_>, group: &str, what: &str, step: Step) {
+fn walk(script: &mut Script<'_>, group: &str, what: &str, step: MemberStep) {
     match step {
         Beats(beat) => beats(script, group, what, beat),
         Joins(join) => script.step::<JoinGroupRequest>(what, 9, |side| joins(side, group, join), joined(join.who)),
@@ -775,7 +775,7 @@ fn syncs(side: &Side, group: &str, who: &str, at: At, to: &[&str]) -> SyncGroupR
         .with_assignments(to.iter().map(nothing).collect())
 }
 
-fn offsets(script: &mut Script<'_>, group: &str, what: &str, step: Step) {
+fn offsets(script: &mut Script<'_>, group: &str, what: &str, step: MemberStep) {
     match step {
         Commits(version, who, at, offset) => script.step::<OffsetCommitRequest>(
             what,
@@ -891,7 +891,7 @@ fn without_id(answer: &[u8], topic: Uuid) -> String {
     }
 }
 
-fn look(script: &mut Script<'_>, group: &str, what: &str, step: Step) {
+fn look(script: &mut Script<'_>, group: &str, what: &str, step: MemberStep) {
     let groups = || vec![GroupId(text(group))];
     match step {
         Describe => script.step::<ConsumerGroupDescribeRequest>(

@@ -56,7 +56,7 @@ use Identity::{Before, Epoch, Me, Nobody, Stranger};
 
 /// A step of a script.
 #[derive(Debug, Clone, Copy)]
-enum Step {
+enum ProducerStep {
     Init(i32),
     /// Partitions, counted from the first one of the script.
     Add(&'static [i32]),
@@ -93,12 +93,12 @@ enum Step {
     /// A batch for a topic to which clients cannot write.
     Internal,
 }
-use Step::{
+use ProducerStep::{
     Add, Bump, Commit, CommitAs, Committed, Describe, End, EndIn, Expire, Init, Internal, List, Marker, MarkerOf,
     Offsets, Plain, Produce, ProduceIn, Producers, Read, Settle, Skip, Verify, Wait,
 };
 
-const ONCE: &[(Step, Identity)] = &[
+const ONCE: &[(ProducerStep, Identity)] = &[
     (Init(60_000), Nobody),
     (Describe, Me),
     (List, Me),
@@ -126,7 +126,7 @@ const ONCE: &[(Step, Identity)] = &[
     (List, Me),
 ];
 
-const ABORTED: &[(Step, Identity)] = &[
+const ABORTED: &[(ProducerStep, Identity)] = &[
     (Init(60_000), Nobody),
     (Add(&[0]), Me),
     (Produce(0), Me),
@@ -152,7 +152,7 @@ const ABORTED: &[(Step, Identity)] = &[
     (Producers(0), Me),
 ];
 
-const NOTHING: &[(Step, Identity)] = &[
+const NOTHING: &[(ProducerStep, Identity)] = &[
     (Init(60_000), Nobody),
     (End(true), Me),
     (End(false), Me),
@@ -175,7 +175,7 @@ const NOTHING: &[(Step, Identity)] = &[
     (Describe, Me),
 ];
 
-const STRANGERS: &[(Step, Identity)] = &[
+const STRANGERS: &[(ProducerStep, Identity)] = &[
     (Init(60_000), Nobody),
     (Init(60_000), Nobody),
     (Add(&[0]), Epoch(1)),
@@ -214,7 +214,7 @@ const STRANGERS: &[(Step, Identity)] = &[
     (Describe, Me),
 ];
 
-const FENCED: &[(Step, Identity)] = &[
+const FENCED: &[(ProducerStep, Identity)] = &[
     (Init(60_000), Nobody),
     (Init(50_000), Nobody),
     (Describe, Me),
@@ -247,7 +247,7 @@ const FENCED: &[(Step, Identity)] = &[
     (Read(0), Me),
 ];
 
-const GROUP: &[(Step, Identity)] = &[
+const GROUP: &[(ProducerStep, Identity)] = &[
     (Init(60_000), Nobody),
     (Commit(3), Me),
     (Offsets, Me),
@@ -272,7 +272,7 @@ const GROUP: &[(Step, Identity)] = &[
     (Describe, Me),
 ];
 
-const OVERDUE: &[(Step, Identity)] = &[
+const OVERDUE: &[(ProducerStep, Identity)] = &[
     (Init(1_500), Nobody),
     (Init(1_500), Nobody),
     (Add(&[0]), Me),
@@ -296,7 +296,7 @@ const OVERDUE: &[(Step, Identity)] = &[
     (Producers(0), Me),
 ];
 
-const EXHAUSTED: &[(Step, Identity)] = &[
+const EXHAUSTED: &[(ProducerStep, Identity)] = &[
     (Init(60_000), Nobody),
     (Bump(32_762), Me),
     (Describe, Me),
@@ -329,7 +329,7 @@ const EXHAUSTED: &[(Step, Identity)] = &[
     (Read(0), Me),
 ];
 
-const BY_HAND: &[(Step, Identity)] = &[
+const BY_HAND: &[(ProducerStep, Identity)] = &[
     (Init(60_000), Nobody),
     (Init(60_000), Nobody),
     (Add(&[0]), Me),
@@ -360,7 +360,7 @@ const BY_HAND: &[(Step, Identity)] = &[
     (Producers(0), Me),
 ];
 
-const MIXED: &[(Step, Identity)] = &[
+const MIXED: &[(ProducerStep, Identity)] = &[
     (Init(60_000), Nobody),
     (Add(&[0]), Me),
     (ProduceIn(11, 0), Me),
@@ -387,7 +387,7 @@ const MIXED: &[(Step, Identity)] = &[
 ];
 
 /// The first batch of a producer on a partition is lost.
-const FIRST_LOST: &[(Step, Identity)] = &[
+const FIRST_LOST: &[(ProducerStep, Identity)] = &[
     (Init(60_000), Nobody),
     (Add(&[0, 1]), Me),
     (Skip(0), Me),
@@ -412,7 +412,7 @@ const FIRST_LOST: &[(Step, Identity)] = &[
 ];
 
 /// The transaction and its offset exceed `offsets.retention.minutes`.
-const OFFSETS_OVERDUE: &[(Step, Identity)] = &[
+const OFFSETS_OVERDUE: &[(ProducerStep, Identity)] = &[
     (Init(300_000), Nobody),
     (Offsets, Me),
     (Commit(3), Me),
@@ -448,7 +448,7 @@ pub fn all(pair: &mut Pair) {
     walk(pair, &scripts, &CLIENTS);
 }
 
-fn walk(pair: &mut Pair, scripts: &[(&str, &[(Step, Identity)])], clients: &[Client]) {
+fn walk(pair: &mut Pair, scripts: &[(&str, &[(ProducerStep, Identity)])], clients: &[Client]) {
     let mut at = 0;
     for (what, steps) in scripts {
         for client in clients.iter().copied() {
@@ -516,7 +516,7 @@ impl Walk {
         self.first + partition
     }
 
-    fn step(&mut self, script: &mut Script<'_>, what: &str, step: Step, who: Identity) {
+    fn step(&mut self, script: &mut Script<'_>, what: &str, step: ProducerStep, who: Identity) {
         let (client, id) = (self.client, self.id.clone());
         match step {
             Init(timeout) => script.step::<InitProducerIdRequest>(
@@ -658,7 +658,7 @@ impl Walk {
         );
     }
 
-    fn look(&self, script: &mut Script<'_>, what: &str, step: Step) {
+    fn look(&self, script: &mut Script<'_>, what: &str, step: ProducerStep) {
         let id = &self.id;
         let describe = |_: &Side| DescribeTransactionsRequest::default().with_transactional_ids(vec![wire::id(id)]);
         match step {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A step of a random history. The commands are built from the image, so that most of them succeed.
 #[derive(Clone, Debug)]
-enum Step {
+enum Event {
     Fence(BTreeSet<i32>),
     Unfence(i32),
     Register {
@@ -40,36 +40,36 @@ enum Step {
     },
 }
 
-fn steps() -> impl Strategy<Value = Step> {
+fn steps() -> impl Strategy<Value = Event> {
     let id = || 1_i32..=5;
     let some = || prop::collection::btree_set(1_i32..=5, 1..4);
     let kind = prop_oneof![Just(ElectionKind::Preferred), Just(ElectionKind::Unclean)];
     prop_oneof![
-        4 => some().prop_map(Step::Fence),
-        4 => id().prop_map(Step::Unfence),
-        4 => (id(), prop::bool::weighted(0.3), any::<bool>()).prop_map(|(id, lost, fenced)| Step::Register { id, lost, fenced }),
-        1 => id().prop_map(Step::Unregister),
-        8 => (0_i32..6, some(), 0_i32..4).prop_map(|(partition, isr, behind)| Step::Alter { partition, isr, behind: behind / 3 }),
-        2 => (prop::option::of(0_i32..6), kind).prop_map(|(partition, kind)| Step::Elect { partition, kind }),
-        1 => (any::<bool>(), 1_u8..4).prop_map(|(of_topic, value)| Step::MinInsync { of_topic, value }),
-        1 => prop::bool::weighted(0.3).prop_map(Step::Unclean),
-        1 => Just(Step::AddPartitions),
+        4 => some().prop_map(Event::Fence),
+        4 => id().prop_map(Event::Unfence),
+        4 => (id(), prop::bool::weighted(0.3), any::<bool>()).prop_map(|(id, lost, fenced)| Event::Register { id, lost, fenced }),
+        1 => id().prop_map(Event::Unregister),
+        8 => (0_i32..6, some(), 0_i32..4).prop_map(|(partition, isr, behind)| Event::Alter { partition, isr, behind: behind / 3 }),
+        2 => (prop::option::of(0_i32..6), kind).prop_map(|(partition, kind)| Event::Elect { partition, kind }),
+        1 => (any::<bool>(), 1_u8..4).prop_map(|(of_topic, value)| Event::MinInsync { of_topic, value }),
+        1 => prop::bool::weighted(0.3).prop_map(Event::Unclean),
+        1 => Just(Event::AddPartitions),
         3 => (0_i32..6, prop::sample::subsequence(vec![1, 2, 3, 4, 5], 0..4).prop_shuffle(), any::<bool>())
-            .prop_map(|(partition, replicas, keeps_factor)| Step::Reassign { partition, replicas, keeps_factor }),
+            .prop_map(|(partition, replicas, keeps_factor)| Event::Reassign { partition, replicas, keeps_factor }),
     ]
 }
 
-fn command(cluster: &Cluster, step: &Step) -> Option<Command> {
+fn command(cluster: &Cluster, step: &Event) -> Option<Command> {
     let set = |key: &str, value: String| BTreeMap::from([(key.to_owned(), Some(value))]);
     Some(match step {
-        Step::Fence(ids) => Command::FenceBrokers { brokers: ids.iter().map(|id| cluster.epoch(*id)).collect() },
-        Step::Unfence(id) => Command::UnfenceBroker(cluster.epoch(*id)),
-        Step::Register { id, lost, fenced } => {
+        Event::Fence(ids) => Command::FenceBrokers { brokers: ids.iter().map(|id| cluster.epoch(*id)).collect() },
+        Event::Unfence(id) => Command::UnfenceBroker(cluster.epoch(*id)),
+        Event::Register { id, lost, fenced } => {
             let registration = BrokerRegistration { lost_unsynced: *lost, ..registration(*id) };
             if *fenced { Command::StartBroker(registration) } else { Command::RegisterBroker(registration) }
         }
-        Step::Unregister(id) => Command::UnregisterBroker { id: NodeId::new(*id) },
-        Step::Alter { partition, isr, behind } => {
+        Event::Unregister(id) => Command::UnregisterBroker { id: NodeId::new(*id) },
+        Event::Alter { partition, isr, behind } => {
             let current = cluster.image.partition(at(*partition))?.1;
             let leader = current.leader.get();
             let isr: Vec<i32> = isr.iter().copied().chain([leader]).collect::<BTreeSet<_>>().into_iter().collect();
@@ -78,24 +78,24 @@ fn command(cluster: &Cluster, step: &Step) -> Option<Command> {
             change.partition_epoch -= behind;
             Command::AlterPartitions { broker: cluster.epoch(leader), partitions: vec![change] }
         }
-        Step::Elect { partition, kind } => {
+        Event::Elect { partition, kind } => {
             Command::ElectLeaders { partitions: partition.map(|id| vec![at(id)]), kind: *kind }
         }
-        Step::MinInsync { of_topic: true, value } => {
+        Event::MinInsync { of_topic: true, value } => {
             Command::SetTopicConfig { topic: TOPIC, set: set("min.insync.replicas", value.to_string()), replace: false }
         }
-        Step::MinInsync { of_topic: false, value } => {
+        Event::MinInsync { of_topic: false, value } => {
             Command::SetClusterConfig { set: set("min.insync.replicas", value.to_string()), replace: false }
         }
-        Step::Unclean(enable) => {
+        Event::Unclean(enable) => {
             Command::SetClusterConfig { set: set("unclean.leader.election.enable", enable.to_string()), replace: false }
         }
-        Step::Reassign { partition, replicas, keeps_factor } => {
+        Event::Reassign { partition, replicas, keeps_factor } => {
             let replicas = (!replicas.is_empty()).then(|| nodes(replicas));
             let partitions = vec![Reassignment { at: at(*partition), replicas, keeps_factor: *keeps_factor }];
             Command::ReassignPartitions { partitions }
         }
-        Step::AddPartitions => {
+        Event::AddPartitions => {
             let total = i32::try_from(cluster.image.topic_by_id(TOPIC)?.partitions.len()).ok()? + 1;
             let topics = vec![NewPartitions { topic: TOPIC, total: total.min(6), assignment: None, seed: 5 }];
             Command::CreatePartitions { topics }
@@ -104,10 +104,10 @@ fn command(cluster: &Cluster, step: &Step) -> Option<Command> {
 }
 
 /// Checks one partition before and after a step.
-fn check(old: &Partition, new: &Partition, step: &Step, image: &Image, unclean: bool) {
+fn check(old: &Partition, new: &Partition, step: &Event, image: &Image, unclean: bool) {
     let is_live = |id: &NodeId| image.broker(*id).is_some_and(|broker| !broker.fenced);
     let mut complete: BTreeSet<_> = old.isr.iter().chain(&old.elr).copied().collect();
-    if let Step::Alter { isr, .. } = step {
+    if let Event::Alter { isr, .. } = step {
         // A replica that joins can end the move of the partition, and lead it at once.
         complete.extend(isr.iter().copied().map(NodeId::new));
     }
@@ -126,13 +126,13 @@ fn check(old: &Partition, new: &Partition, step: &Step, image: &Image, unclean: 
         assert!(complete.contains(&new.leader), "a clean election of a replica that may miss records");
     }
     match step {
-        Step::Register { id, lost: true, .. } if new.leader.get() == *id && !unclean => {
+        Event::Register { id, lost: true, .. } if new.leader.get() == *id && !unclean => {
             let others = complete.iter().any(|other| other.get() != *id && image.broker(*other).is_some());
             assert!(!others, "a replica that lost records leads although another one has them");
             assert!(new.leader_epoch > old.leader_epoch);
         }
-        Step::Register { lost: true, .. } | Step::Unregister(_) => {}
-        Step::Reassign { .. } if unclean => {}
+        Event::Register { lost: true, .. } | Event::Unregister(_) => {}
+        Event::Reassign { .. } if unclean => {}
         _ => assert!(!new.isr.is_empty() || old.isr.is_empty(), "the in-sync set was emptied"),
     }
     assert!(new.leader_epoch >= old.leader_epoch && new.partition_epoch >= old.partition_epoch);
@@ -156,7 +156,7 @@ proptest! {
             prop_assert_eq!(&replayed.apply(&read), &response);
             prop_assert_eq!(&replayed.image, &cluster.image);
             prop_assert_eq!(&Delta::between(&before, &cluster.image).applied_to(&before), &cluster.image);
-            let unclean = matches!(step, Step::Elect { kind: ElectionKind::Unclean, .. })
+            let unclean = matches!(step, Event::Elect { kind: ElectionKind::Unclean, .. })
                 || cluster.image.cluster_config().get("unclean.leader.election.enable").is_some_and(|on| on == "true");
             let (old, new) = (before.topic_by_id(TOPIC).unwrap(), cluster.image.topic_by_id(TOPIC).unwrap());
             for (old, new) in old.partitions.iter().zip(&new.partitions) {

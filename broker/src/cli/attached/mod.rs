@@ -1,6 +1,7 @@
 //! The commands for plugins that are attached to topics.
 
 pub mod dead_letters;
+pub mod logs;
 pub mod operate;
 pub mod state;
 pub mod top;

@@ -2,10 +2,11 @@
 
 use super::FollowerName;
 use crate::cli::arguments::KafkaConnection;
-use crate::cli::consume::{as_json, on_one_line};
+use crate::cli::consume::on_one_line;
 use crate::cli::error::CliError;
 use crate::cli::kafka::Record;
 use crate::cli::output::Output;
+use crate::http::as_json;
 use crate::processor::{ENTRY_PREFIX, EXPIRES_HEADER};
 use clap::{Args, Subcommand};
 use serde_json::json;

@@ -1,7 +1,7 @@
 //! Records in the JSON that `millrace consume --json` prints.
 
-use crate::cli::consume::as_json;
 use crate::cli::kafka::Record;
+use crate::http::as_json;
 use millrace_model::record::RecordView;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -2,7 +2,8 @@
 //!
 //! Line N of `test/expected.jsonl` is the result of line N of `test/input.jsonl`: the record that is stored, `{"dropped": true}`, or
 //! `{"rejected": "REASON"}`. The record of a router also has the topics to which it is written: `"to": ["TOPIC"]`.
-//! The result of an aggregate is `{"emitted": [RECORD]}`, unless it emits nothing. `test/table.jsonl` has the records of a plugin's table.
+//! The result of an aggregate is `{"emitted": [RECORD]}`, unless it emits nothing. So is that of a transform with several records.
+//! `test/table.jsonl` has the records of a plugin's table.
 
 use super::records::JsonRecord;
 use super::{Project, load};
@@ -13,6 +14,7 @@ use crate::cli::run::start_log;
 use crate::config::Problems;
 use crate::config::bundle::read_component;
 use crate::config::units::show_bytes;
+use millrace_metadata::Stage;
 use millrace_model::record::Records as RecordViews;
 use millrace_model::record::encode::{self, HeaderSource, RecordParts};
 use millrace_plugin_host::{
@@ -133,6 +135,7 @@ pub(super) fn run(
     ranges.reverse();
     while let Some(range) = ranges.pop() {
         let mut applied = Applied::with_capacity(0);
+        applied.may_add = attached.options().stage != Stage::Fetch.name();
         applied.outputs = outputs.len();
         let began = Instant::now();
         let called = attached.call_with(
@@ -160,12 +163,14 @@ pub(super) fn run(
                     result.to = routes.filter_map(|route| outputs.get(route.output).cloned()).collect();
                     let result = serde_json::to_value(result).map_err(|error| CliError::new(error.to_string()))?;
                     let at = usize::try_from(record.offset_delta()).unwrap_or_default();
-                    match attached.kind() {
-                        Kind::Aggregate => emitted.entry(at).or_default().push(result),
-                        _ => set(at, result),
+                    emitted.entry(at).or_default().push(result);
+                }
+                for (at, records) in emitted {
+                    match &records[..] {
+                        [only] if attached.kind() != Kind::Aggregate => set(at, only.clone()),
+                        _ => set(at, json!({"emitted": records})),
                     }
                 }
-                emitted.into_iter().for_each(|(at, records)| set(at, json!({"emitted": records})));
             }
             Err(fault) if range.len() == 1 => set(range.start, json!({"fault": fault.to_string()})),
             Err(_) => ranges.extend(range.rev().map(|at| at..at + 1)),

@@ -10,11 +10,12 @@ use crate::cli::consume::last;
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};
 use crate::cli::output::{Output, Paint, printable};
+use crate::cli::remote::progress;
 use crate::cli::run::start_log;
 use crate::config::bundle::ComponentFile;
 use crate::config::plan::{self, Desired};
 use crate::config::topic::parse_all;
-use crate::config::units::show_bytes;
+use crate::config::units::{duration, show_bytes};
 use crate::config::{Bundle, secrets};
 use crate::http::{AttachmentInfo, PluginInfo};
 use clap::Args;
@@ -23,8 +24,9 @@ use millrace_model::Offset;
 use millrace_plugin_host::{Attachment, AttachmentOptions, CancelToken, KeyedStore, Limits, StoredValue, Stores};
 use serde::Serialize;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The most differences that are shown for a plugin.
 const SHOWN: usize = 10;
@@ -32,14 +34,18 @@ const SHOWN: usize = 10;
 /// `millrace plugin replay`
 #[derive(Clone, Debug, Args)]
 pub struct ReplayOptions {
-    /// The topic or view
-    topic: String,
-    /// The record, as `millrace consume` and `millrace dead-letters list` show it
-    #[arg(value_name = "PARTITION:OFFSET", value_parser = position)]
-    at: (i32, Offset),
+    /// The record of a topic or view
+    #[arg(value_name = "TOPIC/PARTITION@OFFSET", value_parser = record)]
+    record: (String, (i32, Offset)),
     /// How to reach the broker.
     #[command(flatten)]
     pub connection: KafkaConnection,
+}
+
+fn record(text: &str) -> Result<(String, (i32, Offset)), &'static str> {
+    let parsed =
+        text.split_once('/').and_then(|(topic, at)| Some((topic.to_owned(), position(&at.replace('@', ":")).ok()?)));
+    parsed.ok_or("write TOPIC/PARTITION@OFFSET, such as orders/0@17")
 }
 
 /// `millrace plugin shadow`
@@ -50,6 +56,9 @@ pub struct ShadowOptions {
     /// The number of records from the end of each partition
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(i64).range(1..=1_000_000))]
     last: i64,
+    /// Use the records that arrive within this time instead, such as 30s
+    #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "last")]
+    live: Option<Duration>,
     /// How to reach the broker.
     #[command(flatten)]
     pub connection: KafkaConnection,
@@ -68,6 +77,7 @@ struct Trial<'a> {
 struct LocalPlugin {
     attached: Attachment,
     state_bytes: Option<u64>,
+    states: BTreeMap<i32, KeyedStore>,
     table: Option<KeyedStore>,
     totals: Totals,
 }
@@ -85,6 +95,8 @@ struct Totals {
 /// The comparison of the plugins at one position of a topic file. A side without a plugin leaves the records unchanged.
 #[derive(Default, Serialize)]
 struct Comparison {
+    #[serde(skip)]
+    sides: [Option<LocalPlugin>; 2],
     records: usize,
     different: usize,
     in_force: Option<Totals>,
@@ -103,18 +115,18 @@ struct Example {
 pub fn replay(options: &ReplayOptions, output: &mut Output) -> Result<(), CliError> {
     start_log("info");
     let http = &options.connection.http;
-    let topic = find_topic(&options.topic, http)?;
+    let topic = find_topic(&options.record.0, http)?;
     if topic.plugins.is_empty() {
         return Err(CliError::new(format!("{} has no plugins", topic.name)));
     }
     options.connection.run(async |mut kafka| {
         kafka.read_committed();
-        let record = record_at(&mut kafka, topic.view_of.as_ref().unwrap_or(&topic.name), options.at).await?;
+        let record = record_at(&mut kafka, topic.view_of.as_ref().unwrap_or(&topic.name), options.record.1).await?;
         let (input, mut results) = ([JsonRecord::from(record)], Vec::new());
         let mut trial = Trial { kafka, client: Client::new(http)?, topic: &topic.name, files: &[] };
         for plugin in &topic.plugins {
             let result = match trial.start(plugin, None).await {
-                Ok(mut started) => started.run(&input)?.pop().unwrap_or_default(),
+                Ok(mut started) => started.run(0, &input)?.pop().unwrap_or_default(),
                 Err(error) => json!({"not run": error.error}),
             };
             results.push((plugin, result));
@@ -140,7 +152,6 @@ pub fn shadow(options: &ShadowOptions, output: &mut Output) -> Result<(), CliErr
     let source = topic.view_of.as_ref().unwrap_or(&topic.name);
     options.connection.run(async |mut kafka| {
         kafka.read_committed();
-        let partitions = last_records(&mut kafka, source, options.last, output).await?;
         let mut trial = Trial { kafka, client, topic: &topic.name, files: &bundle.components };
         let mut comparisons = Vec::new();
         for at in 0..topic.plugins.len().max(desired.attachments.len()) {
@@ -152,7 +163,16 @@ pub fn shadow(options: &ShadowOptions, output: &mut Output) -> Result<(), CliErr
                     *side = Some(trial.start(&plugin, config.as_ref()).await?);
                 }
             }
-            comparisons.push(Comparison::of(sides, &partitions)?);
+            comparisons.push(Comparison { sides, ..Comparison::default() });
+        }
+        let compare = |records: &[Record]| comparisons.iter_mut().try_for_each(|comparison| comparison.add(records));
+        match options.live {
+            Some(time) => arriving_records(&mut trial.kafka, source, time, compare).await?,
+            None => last_records(&mut trial.kafka, source, options.last, output)
+                .await?
+                .iter()
+                .map(Vec::as_slice)
+                .try_for_each(compare)?,
         }
         if http.json {
             return output.json(&comparisons);
@@ -171,6 +191,25 @@ fn resolve(bundle: &Bundle, client: &Client) -> Result<Desired, CliError> {
     let (image, _) = Image::default().apply(1, &Command::All(register.collect()));
     let mut topics = plan::resolve(parse_all(&bundle.request.files)?, &image, &bundle.request.components)?;
     topics.pop().filter(|_| topics.is_empty()).ok_or_else(|| CliError::new("name one topic file, not a directory"))
+}
+
+/// Calls `visit` with the records that arrive within a time, each time with some of one partition.
+async fn arriving_records(
+    kafka: &mut Kafka,
+    topic: &str,
+    time: Duration,
+    mut visit: impl FnMut(&[Record]) -> Result<(), CliError>,
+) -> Result<(), CliError> {
+    let mut positions = kafka.ranges(topic, None).await?.into_iter().map(|(at, range)| (at, range.end)).collect();
+    let (began, working, mut count) = (Instant::now(), progress(format!("reading {topic} for {time:?}")), 0);
+    while began.elapsed() < time {
+        let records = kafka.fetch(topic, &mut positions).await?;
+        records.chunk_by(|one, next| one.partition == next.partition).try_for_each(&mut visit)?;
+        count += records.len();
+        working.set_message(format!("{count} records compared"));
+    }
+    working.finish_and_clear();
+    Ok(())
 }
 
 /// Returns the last records of each partition.
@@ -221,6 +260,7 @@ impl Trial<'_> {
         Ok(LocalPlugin {
             attached: attached.map_err(|error| failed(&error))?,
             state_bytes: follow.and_then(|follow| follow.state_bytes),
+            states: BTreeMap::new(),
             table: match follow.and_then(|follow| follow.table.as_ref()) {
                 Some(table) => Some(self.read_table(&table.topic).await?),
                 None => None,
@@ -247,8 +287,11 @@ impl Trial<'_> {
 
 impl LocalPlugin {
     /// Returns the results for records of one partition. The state is empty at first.
-    fn run(&mut self, input: &[JsonRecord]) -> Result<Vec<Value>, CliError> {
-        let stores = Stores { state: self.state_bytes.map(KeyedStore::new), table: self.table.clone() };
+    fn run(&mut self, partition: i32, input: &[JsonRecord]) -> Result<Vec<Value>, CliError> {
+        let state = self
+            .state_bytes
+            .map(|limit| self.states.entry(partition).or_insert_with(|| KeyedStore::new(limit)).clone());
+        let stores = Stores { state, table: self.table.clone() };
         let (results, time) = test::run(&self.attached, &stores, input)?;
         let Totals { dropped, rejected, faults, seconds, memory_bytes, .. } = &mut self.totals;
         for (total, name) in [(dropped, "dropped"), (rejected, "rejected"), (faults, "fault")] {
@@ -261,28 +304,27 @@ impl LocalPlugin {
 }
 
 impl Comparison {
-    fn of(mut sides: [Option<LocalPlugin>; 2], partitions: &[Vec<Record>]) -> Result<Self, CliError> {
-        let mut found = Self::default();
-        for records in partitions {
-            let input: Vec<_> = records.iter().cloned().map(JsonRecord::from).collect();
-            let [in_force, new] = sides.each_mut().map(|side| match side {
-                Some(plugin) => plugin.run(&input),
-                None => Ok(input.iter().map(|record| json!(record)).collect()),
-            });
-            found.records += records.len();
-            for ((record, in_force), new) in records.iter().zip(in_force?).zip(new?).filter(|((_, a), b)| a != b) {
-                found.different += 1;
-                if found.examples.len() < SHOWN {
-                    found.examples.push(Example {
-                        record: format!("{}:{}", record.partition, record.offset),
-                        in_force,
-                        new,
-                    });
-                }
+    /// Compares the results for the next records of one partition.
+    fn add(&mut self, records: &[Record]) -> Result<(), CliError> {
+        let Some(first) = records.first() else { return Ok(()) };
+        let input: Vec<_> = records.iter().cloned().map(JsonRecord::from).collect();
+        let [in_force, new] = self.sides.each_mut().map(|side| match side {
+            Some(plugin) => plugin.run(first.partition, &input),
+            None => Ok(input.iter().map(|record| json!(record)).collect()),
+        });
+        self.records += records.len();
+        for ((record, in_force), new) in records.iter().zip(in_force?).zip(new?).filter(|((_, a), b)| a != b) {
+            self.different += 1;
+            if self.examples.len() < SHOWN {
+                self.examples.push(Example {
+                    record: format!("{}:{}", record.partition, record.offset),
+                    in_force,
+                    new,
+                });
             }
         }
-        [found.in_force, found.new] = sides.map(|side| side.map(|plugin| plugin.totals));
-        Ok(found)
+        [self.in_force, self.new] = self.sides.each_ref().map(|side| side.as_ref().map(|plugin| plugin.totals.clone()));
+        Ok(())
     }
 
     fn print(self, at: usize, output: &mut Output) {

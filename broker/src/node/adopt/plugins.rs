@@ -6,7 +6,7 @@
 use millrace_metadata::{Attachment, FaultPolicy, Grants, Limits, Plugin, PluginReference, Stage};
 
 /// The limits do not matter, because the plugins do not start.
-const LIMITS: Limits = Limits { memory_bytes: 16 << 20, time_ms: 20 };
+const LIMITS: Limits = Limits { memory_bytes: 16 << 20, time_ms: 20, failures: None };
 
 /// Returns the attachments of plugins as a log names them: `name@version:hash`, separated by spaces.
 pub(super) fn attachments(plugins: &str) -> Vec<Attachment> {

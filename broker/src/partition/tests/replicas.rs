@@ -347,7 +347,7 @@ async fn a_node_that_cannot_write_its_disk_holds_up_others_until_it_leaves_the_i
     append(cluster.replica(1), "a").await;
     let holds_up_others = async |node: usize| {
         let partitions = &cluster.nodes[node - 1].partitions;
-        hold_up_others(&partitions).await
+        hold_up_others(partitions).await
     };
     cluster.nodes[0].disk.set_capacity(Some(0));
     assert!(!holds_up_others(1).await, "nothing was written");

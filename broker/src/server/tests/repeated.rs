@@ -77,7 +77,7 @@ fn masked(hash: ContentHash) -> Attachment {
         plugin: PluginReference { name: "mask".to_owned(), version: "1.0.0".to_owned(), hash },
         stage: Stage::Produce,
         config: "{}".to_owned(),
-        limits: Limits { memory_bytes: 1 << 20, time_ms: 20 },
+        limits: Limits { memory_bytes: 1 << 20, time_ms: 20, failures: None },
         on_fault: FaultPolicy::Reject,
         grants: Grants::default(),
         outputs: Vec::new(),

@@ -85,7 +85,7 @@ pub struct CleanStats {
 
 /// The result of a step.
 #[derive(Debug)]
-pub enum Step {
+pub enum CleanerStep {
     /// The round is not complete: call [`Round::step`] again.
     More,
     /// A cleaned segment is complete. The caller must pass it to [`crate::Log::swap_in`] before the next step.

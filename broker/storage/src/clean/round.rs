@@ -7,7 +7,7 @@ use super::map::OffsetMap;
 use super::read::Entries;
 use super::transactions::{self, Marker, Transactions};
 use super::write::Output;
-use super::{CleanOptions, CleanStats, Cleanable, Step, parts, plan};
+use super::{CleanOptions, CleanStats, Cleanable, CleanerStep, parts, plan};
 use crate::index::{INDEX_ENTRY, TIME_ENTRY};
 use crate::reader::{LogReader, Shared};
 use crate::segment::{Access, Kind, Segment};
@@ -102,7 +102,7 @@ impl Round {
     /// # Errors
     /// [`StorageError::Corrupt`] if a segment is damaged, [`StorageError::Io`] if the disk fails, [`StorageError::Failed`] if the log
     /// has failed or was deleted. The round cannot continue then.
-    pub fn step(&mut self, bytes: u64) -> Result<Step, StorageError> {
+    pub fn step(&mut self, bytes: u64) -> Result<CleanerStep, StorageError> {
         let until = self.stats.bytes_read.saturating_add(bytes.max(1));
         loop {
             if self.shared.failed.load(Ordering::Acquire) {
@@ -120,7 +120,7 @@ impl Round {
                 return Ok(event);
             }
             if self.stats.bytes_read >= until {
-                return Ok(Step::More);
+                return Ok(CleanerStep::More);
             }
         }
     }
@@ -133,7 +133,7 @@ impl Round {
     }
 
     /// Creates the offset map and reads the aborted transactions of the dirty part.
-    fn begin(&mut self) -> Result<Option<Step>, StorageError> {
+    fn begin(&mut self) -> Result<Option<CleanerStep>, StorageError> {
         let most = u64::try_from(self.upto.since(self.first_dirty)).unwrap_or(0);
         let CleanOptions { table_bytes, table_load, .. } = self.options;
         self.map = OffsetMap::new(table_bytes, table_load, most, self.first_dirty);
@@ -158,7 +158,7 @@ impl Round {
         batches: Option<Entries>,
         mut transactions: Transactions,
         until: u64,
-    ) -> Result<Option<Step>, StorageError> {
+    ) -> Result<Option<CleanerStep>, StorageError> {
         let Some(mut batches) = batches else {
             let Some(segment) = self.segments.get(next).cloned() else {
                 self.map.note(self.upto.plus(-1));
@@ -215,7 +215,7 @@ impl Round {
     }
 
     /// Divides the segments to rewrite into groups.
-    fn end_of_index(&mut self) -> Result<Option<Step>, StorageError> {
+    fn end_of_index(&mut self) -> Result<Option<CleanerStep>, StorageError> {
         let end = self.map.latest().next();
         self.stats.keys = self.map.len();
         self.segments.retain(|segment| segment.base < end);
@@ -240,7 +240,7 @@ impl Round {
         current: Option<Box<Rewrite>>,
         mut transactions: Transactions,
         until: u64,
-    ) -> Result<Option<Step>, StorageError> {
+    ) -> Result<Option<CleanerStep>, StorageError> {
         let mut rewrite = match current {
             Some(rewrite) => rewrite,
             None => match groups.pop_front() {
@@ -249,7 +249,7 @@ impl Round {
                     // The renamed files must be durable before the caller writes the offset to the checkpoint.
                     let dir = &self.shared.dir;
                     dir.disk.sync_dir(&dir.path()).map_err(StorageError::io("sync", dir.path()))?;
-                    return Ok(Some(Step::Done(self.map.latest().next())));
+                    return Ok(Some(CleanerStep::Done(self.map.latest().next())));
                 }
             },
         };
@@ -317,7 +317,7 @@ impl Round {
         Ok(())
     }
 
-    fn end_group(&mut self, rewrite: Box<Rewrite>) -> Result<Option<Step>, StorageError> {
+    fn end_group(&mut self, rewrite: Box<Rewrite>) -> Result<Option<CleanerStep>, StorageError> {
         let before: u64 = rewrite.sources.iter().map(|source| source.size()).sum();
         self.stats.bytes_before += before;
         self.stats.bytes_after += rewrite.output.size();
@@ -325,7 +325,7 @@ impl Round {
             rewrite.output.discard();
             return Ok(None);
         }
-        rewrite.output.finish(rewrite.sources).map(|cleaned| Some(Step::Swap(cleaned)))
+        rewrite.output.finish(rewrite.sources).map(|cleaned| Some(CleanerStep::Swap(cleaned)))
     }
 
     fn batches(&self, segment: &Arc<Segment>, from: u64) -> Result<Entries, StorageError> {

@@ -32,7 +32,7 @@ use crate::reader::{LogReader, Shared};
 use crate::segment::{Access, Kind, Segment};
 use crate::tail::Border;
 use crate::transactions::AbortedTransaction;
-use crate::walk::{HEADER_ONLY, Step, Walk};
+use crate::walk::{HEADER_ONLY, Walk, WalkStep};
 use crate::{LogConfig, ProducerError, StorageError};
 use millrace_model::batch::ASSIGNED_LEN;
 use millrace_model::control::Marker;
@@ -184,7 +184,10 @@ impl Log {
     /// # Errors
     /// If the producer is fenced or the batch does not follow its last one.
     pub fn check_producer(&self, header: &BatchHeader) -> Result<SequenceCheck, ProducerError> {
-        self.producers.check(header)
+        self.producers.check(header).or_else(|error| {
+            let added = self.producers.added_to(header).filter(|_| !self.generations.is_empty()).ok_or(error)?;
+            self.producers.check(&millrace_model::rewrite::widened(header, added))
+        })
     }
 
     /// Checks a coordinator's batch: records of a transaction or its marker. A `strict` marker must have an epoch that no record of its
@@ -518,8 +521,8 @@ impl Log {
         let (file, path) = (segment.open(Kind::Log, Open::Write).ok()?, segment.path(Kind::Log));
         let mut walk = Walk::new(&*file, &path, 0, self.active.size, self.active.base(), HEADER_ONLY, false);
         match walk.step().ok()? {
-            Step::Batch(header) => Some(header.max_timestamp),
-            Step::End | Step::Torn(_) => None,
+            WalkStep::Batch(header) => Some(header.max_timestamp),
+            WalkStep::End | WalkStep::Torn(_) => None,
         }
     }
 

@@ -17,7 +17,7 @@ use crate::reader::Shared;
 use crate::segment::{Access, Dir, FileCache, Kind, Segment};
 use crate::tail::{Border, Tail};
 use crate::transactions::AbortedTransaction;
-use crate::walk::{SCAN, Step, Walk};
+use crate::walk::{SCAN, Walk, WalkStep};
 use crate::{LogConfig, StorageError};
 use arc_swap::ArcSwap;
 use millrace_model::batch::HEADER_LEN;
@@ -394,7 +394,7 @@ impl Log {
         if indexed && let Some(last) = self.last_indexed(segment, &mut index)? {
             let mut probe = Walk::new(&*file, &path, last.1, size, segment.base, SCAN, check);
             match probe.step()? {
-                Step::Batch(header) if header.last_offset() == last.0 => {
+                WalkStep::Batch(header) if header.last_offset() == last.0 => {
                     index.rewalk(&header);
                     written = (index.index_entries, index.time_entries);
                     from = probe.position();
@@ -412,13 +412,13 @@ impl Log {
         let rest = loop {
             let position = walk.position();
             match walk.step()? {
-                Step::Batch(header) => {
+                WalkStep::Batch(header) => {
                     index.batch(&header, header.base_offset, position);
                     end = header.next_offset();
                 }
-                Step::End => break Rest::Nothing,
-                Step::Torn(_) if is_zero(&*file, &path, position, size)? => break Rest::Zeros,
-                Step::Torn(reason) => {
+                WalkStep::End => break Rest::Nothing,
+                WalkStep::Torn(_) if is_zero(&*file, &path, position, size)? => break Rest::Zeros,
+                WalkStep::Torn(reason) => {
                     refuse_legacy(&*file, &path, position, size)?;
                     break Rest::Torn(reason);
                 }
@@ -614,7 +614,7 @@ impl Log {
         loop {
             let position = walk.position();
             match walk.step()? {
-                Step::Batch(header) => {
+                WalkStep::Batch(header) => {
                     self.epochs.assign(header.leader_epoch, header.base_offset);
                     let control = read_control(&header, &*file, &path, position)?;
                     if let Some(generations) =
@@ -631,8 +631,8 @@ impl Log {
                         self.producers.update(&header, header.base_offset, marker.as_ref(), now);
                     }
                 }
-                Step::End => return Ok(()),
-                Step::Torn(reason) => return Err(StorageError::Corrupt { path, position, reason }),
+                WalkStep::End => return Ok(()),
+                WalkStep::Torn(reason) => return Err(StorageError::Corrupt { path, position, reason }),
             }
         }
     }

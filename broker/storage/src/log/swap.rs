@@ -9,7 +9,7 @@ use crate::clean::{CleanOptions, Cleanable, Cleaned, EXTENSIONS, Round, SWAP, re
 use crate::io::{Open, with_suffix};
 use crate::segment::Dir;
 use crate::tail::Border;
-use crate::walk::{SCAN, Step, Walk};
+use crate::walk::{SCAN, Walk, WalkStep};
 use millrace_model::{Offset, Timestamp};
 use std::io;
 use std::sync::Arc;
@@ -100,9 +100,9 @@ fn end_of(dir: &Dir, base: Offset) -> Result<Offset, StorageError> {
     loop {
         let position = walk.position();
         match walk.step()? {
-            Step::Batch(header) => end = header.next_offset(),
-            Step::End => return Ok(end),
-            Step::Torn(reason) => return Err(StorageError::Corrupt { path, position, reason }),
+            WalkStep::Batch(header) => end = header.next_offset(),
+            WalkStep::End => return Ok(end),
+            WalkStep::Torn(reason) => return Err(StorageError::Corrupt { path, position, reason }),
         }
     }
 }

@@ -5,7 +5,7 @@ use crate::partition::{Admission, RefusalReason, TopicPartitions};
 use crate::server::api::{Context, errors, refuse};
 use crate::server::service::{Answer, Call};
 use bytes::Bytes;
-use millrace_metadata::is_internal_topic;
+use millrace_metadata::{is_internal_topic, is_plugin_topic};
 use millrace_model::{Batch, PartitionId, TopicId};
 use millrace_protocol::messages::produce_request::TopicProduceData;
 use millrace_protocol::messages::{ProduceRequest, TransactionalId};
@@ -31,17 +31,20 @@ struct Terms {
     has_transactional_id: bool,
     /// The client may write to internal topics.
     is_admin: bool,
+    /// The request is from a node of the cluster.
+    is_node: bool,
 }
 
 /// Decodes a request. Returns each of its batches as refused, ready or unverified, and the transactional id.
 pub(super) fn read(context: &Arc<Context>, call: Call) -> Result<(Production, Option<TransactionalId>), Answer> {
-    let Call { header, body, out, .. } = call;
+    let Call { header, body, out, connection } = call;
     let version = header.version;
     let request: ProduceRequest =
         decode(body, version).map_err(|error| refuse(format!("Produce version {version}: {error}")))?;
     let has_transactional_id = request.transactional_id.is_some();
     let is_admin = header.client_id.as_deref() == Some(ADMIN_CLIENT);
-    let terms = Terms { version, acks: request.acks, has_transactional_id, is_admin };
+    let terms =
+        Terms { version, acks: request.acks, has_transactional_id, is_admin, is_node: connection.node().is_some() };
     let batches = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     let fatal =
         batches.filter_map(|data| data.records.as_deref()).find_map(|batch| fatal_error(batch, has_transactional_id));
@@ -148,7 +151,8 @@ fn read_partition(
             return BatchState::refused(error);
         }
     };
-    let is_closed = !terms.is_admin && is_internal_topic(handle.topic());
+    let is_closed =
+        !terms.is_admin && is_internal_topic(handle.topic()) || !terms.is_node && is_plugin_topic(handle.topic());
     if !is_closed && terms.acks == ALL && !handle.has_enough_in_sync() {
         handle.expect_again(batch.header());
         let failure = Failure::new(ErrorCode::NotEnoughReplicas, None);

@@ -1,0 +1,41 @@
+//! The lines that plugins have logged, until the broker stores them.
+
+use millrace_model::Timestamp;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// The most lines that wait for each topic. So one plugin does not displace the lines of others.
+const MOST: usize = 200;
+
+/// A line that a plugin has logged.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogLine {
+    /// The broker's time.
+    pub time: Timestamp,
+    /// The plugin as `name@version`.
+    pub plugin: Arc<str>,
+    /// `trace`, `debug`, `info`, `warn` or `error`.
+    pub level: &'static str,
+    /// The text, without control characters.
+    pub line: String,
+}
+
+/// Lines by the topic of their plugin, oldest first.
+pub type LogLines = BTreeMap<Arc<str>, Vec<LogLine>>;
+
+#[derive(Debug, Default)]
+pub(crate) struct WaitingLines(Mutex<LogLines>);
+
+impl WaitingLines {
+    pub(crate) fn add(&self, topic: &Arc<str>, line: LogLine) {
+        let mut topics = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let lines = topics.entry(Arc::clone(topic)).or_default();
+        if lines.len() < MOST {
+            lines.push(line);
+        }
+    }
+
+    pub(crate) fn take(&self) -> LogLines {
+        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}

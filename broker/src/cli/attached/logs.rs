@@ -1,0 +1,78 @@
+//! `millrace plugin logs`: what the plugins of a topic have logged on all nodes.
+
+use super::find_topic;
+use crate::cli::arguments::KafkaConnection;
+use crate::cli::error::CliError;
+use crate::cli::kafka::Record;
+use crate::cli::output::{Output, Paint, printable};
+use crate::processor::PluginLog;
+use clap::Args;
+use millrace_metadata::PLUGIN_LOGS;
+use millrace_model::Offset;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// `millrace plugin logs`
+#[derive(Clone, Debug, Args)]
+pub struct LogsOptions {
+    /// The topic or view
+    topic: String,
+    /// Continue with new lines
+    #[arg(short, long)]
+    follow: bool,
+    /// The number of stored lines
+    #[arg(long, value_name = "N", default_value_t = 100)]
+    last: usize,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: KafkaConnection,
+}
+
+/// `millrace plugin logs`
+pub fn run(options: &LogsOptions, output: &mut Output) -> Result<(), CliError> {
+    let http = &options.connection.http;
+    let topic = find_topic(&options.topic, http)?.name;
+    let mut exists = find_topic(PLUGIN_LOGS, http).is_ok();
+    if !exists {
+        output.note("no plugin has logged anything yet");
+    }
+    options.connection.run(async |mut kafka| {
+        let (mut next, mut most) = (Offset::ZERO, options.last);
+        loop {
+            let mut lines = VecDeque::new();
+            exists = exists || kafka.partitions(PLUGIN_LOGS).await.is_ok();
+            if exists && let Some(stored) = kafka.ranges(PLUGIN_LOGS, Some(0)).await?.remove(&0) {
+                let keep = |record: Record| {
+                    lines.extend(record.value.filter(|_| record.key.as_deref() == Some(topic.as_bytes())));
+                    lines.drain(..lines.len().saturating_sub(most));
+                };
+                kafka.read(PLUGIN_LOGS, 0, stored.start.max(next)..stored.end, keep).await?;
+                next = stored.end;
+            }
+            let logs = lines.iter().filter_map(|line| serde_json::from_slice(line).ok());
+            let text: String = logs.map(|log| shown(&log, http.json, output)).collect();
+            if !output.write(text.as_bytes()) || !options.follow {
+                return Ok(());
+            }
+            most = usize::MAX;
+            tokio::time::sleep(PAUSE).await;
+        }
+    })
+}
+
+fn shown(log: &PluginLog, json: bool, output: &Output) -> String {
+    if json {
+        return format!("{}\n", serde_json::json!(log));
+    }
+    let PluginLog { time_ms, node, plugin, level, line, .. } = log;
+    let [hour, minute, second] = [time_ms / 3_600_000 % 24, time_ms / 60_000 % 60, time_ms / 1000 % 60];
+    let text = printable(&format!("{hour:02}:{minute:02}:{second:02}Z node {node} {level:5} {plugin}: {line}"));
+    let painted = match level.as_str() {
+        "error" => output.paint(Paint::Red, text),
+        "warn" => output.paint(Paint::Yellow, text),
+        _ => text,
+    };
+    painted + "\n"
+}

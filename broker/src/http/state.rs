@@ -1,0 +1,73 @@
+//! `GET /v1/topics/TOPIC/plugins/NAME/state`: the committed state of an aggregate, by partition and key. Every node can answer.
+
+use super::{ErrorAnswer, ErrorKind, HttpContext};
+use axum::Json;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Path, Query, State};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+/// The most entries in a response.
+const MOST: usize = 1000;
+/// A response ends after the entry with which its keys and values have this many bytes.
+const MOST_BYTES: usize = 4 << 20;
+
+/// The entries that a request asks for.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Selection {
+    partition: Option<i32>,
+    key: Option<String>,
+    prefix: Option<String>,
+    /// Only greater keys, to continue after a response that was not complete.
+    after: Option<String>,
+}
+
+impl Selection {
+    fn contains(&self, found: &[u8]) -> bool {
+        self.key.as_ref().is_none_or(|key| found == key.as_bytes())
+            && self.prefix.as_ref().is_none_or(|prefix| found.starts_with(prefix.as_bytes()))
+            && self.after.as_ref().is_none_or(|after| found > after.as_bytes())
+    }
+}
+
+pub(super) async fn read(
+    State(context): State<HttpContext>,
+    Path((topic, name)): Path<(String, String)>,
+    selection: Result<Query<Selection>, QueryRejection>,
+) -> Result<Json<Value>, ErrorAnswer> {
+    let selection = selection.map_err(|error| ErrorAnswer::new(ErrorKind::InvalidRequest, error.body_text()))?;
+    let image = context.applier.image();
+    let find = || {
+        let (_, follow) = image.topic(&topic)?.followers().find(|(_, follow)| follow.name == name)?;
+        Some((context.processor.as_ref()?, image.topic(&follow.changelog(&topic))?, follow.state_bytes?))
+    };
+    let missing = || ErrorAnswer::new(ErrorKind::NotFound, format!("{topic} has no plugin {name} with state"));
+    let (processor, changelog, limit) = find().ok_or_else(missing)?;
+    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let partitions: Vec<_> = changelog.numbered().map(|(index, _)| index).collect();
+    for partition in partitions {
+        if selection.partition.is_some_and(|wanted| wanted != partition.get()) {
+            continue;
+        }
+        let found = processor.read_state((changelog, limit), partition, &|key| selection.contains(key), MOST + 1).await;
+        for (key, value) in found.map_err(|reason| ErrorAnswer::new(ErrorKind::Unavailable, reason))? {
+            if entries.len() == MOST || bytes >= MOST_BYTES {
+                return Ok(Json(json!({"entries": entries, "complete": false})));
+            }
+            bytes += key.len() + value.bytes.len();
+            let (key, shown) = (as_json(Some(&key)), as_json(Some(&value.bytes)));
+            entries.push(json!({"partition": partition, "key": key, "value": shown, "expires": value.expires}));
+        }
+    }
+    Ok(Json(json!({"entries": entries, "complete": true})))
+}
+
+/// Returns UTF-8 text as a JSON string, and other bytes as `{"hex": "…"}`.
+pub fn as_json(bytes: Option<&[u8]>) -> Value {
+    let Some(bytes) = bytes else { return Value::Null };
+    std::str::from_utf8(bytes).map_or_else(
+        |_| json!({"hex": bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()}),
+        Value::from,
+    )
+}

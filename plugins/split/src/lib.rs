@@ -1,0 +1,66 @@
+//! The plugin `split`: replaces a record by one for each element of a JSON array. `README.md` is its reference.
+
+use millrace::{Change, NewRecord, Record};
+use toolkit::{Fallbacks, Json, Kind, Path, Reader, Table, ValueError};
+
+/// The most records that one record becomes. More would not fit the default memory of an instance.
+const MOST: usize = 10_000;
+
+#[derive(serde::Deserialize)]
+#[serde(try_from = "Table")]
+struct Config {
+    field: Option<Path>,
+    fallbacks: Fallbacks,
+}
+
+impl TryFrom<Table> for Config {
+    type Error = String;
+
+    fn try_from(mut table: Table) -> Result<Self, String> {
+        table.allow(&["field", "invalid", "tombstones"])?;
+        let field = table.take("field").map(|field| field.path()).transpose()?;
+        Ok(Self { field, fallbacks: Fallbacks::take(&mut table)? })
+    }
+}
+
+#[millrace::transform]
+fn split(record: &Record, config: &Config) -> Change {
+    config.fallbacks.with_value(record, &|value| {
+        let whole = Json::parse(value)?;
+        let array = config.field.as_ref().map_or(Some(whole), |path| path.find(whole));
+        let array = array.filter(|array| array.kind == Kind::Array);
+        let array = array.ok_or_else(|| ValueError::Invalid("there is no array to split".to_owned()))?;
+        let mut records = Vec::new();
+        Reader::new(array.text)?.elements(&mut |reader| {
+            if records.len() == MOST {
+                return Err(ValueError::Rejected(format!("the array has more than {MOST} elements")));
+            }
+            records.push(NewRecord::new().value(Some(reader.value()?.text.to_vec())));
+            Ok(())
+        })?;
+        Ok(Change::Records(records))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use toolkit::testing::{Tested, objects};
+
+    #[test]
+    fn the_examples_of_the_readme_are_true() {
+        Tested(split).check_readme(include_str!("../README.md"));
+    }
+
+    #[test]
+    fn awkward_elements_are_copied_as_they_were_written() {
+        Tested(split).check_invalid("{}");
+        for (name, value) in objects().into_iter().filter(|(name, _)| !name.contains("nest")) {
+            let value = String::from_utf8(value).unwrap();
+            assert!(Tested(split).run("{}", &format!("[{value},1]")) == format!("{} + 1", value.trim()), "{name}");
+        }
+        assert!(
+            Tested(split).run("{}", &format!("[{}0]", "0,".repeat(MOST))).starts_with("rejected: the array has more")
+        );
+    }
+}

@@ -1,0 +1,128 @@
+//! Measures two exactly-once jobs from topic to topic: as plugins, and with `MILLRACE_REFEREE=kafka` in Kafka Streams (`java/Job.java`).
+
+use crate::aggregates::files;
+use crate::cluster::create_with;
+use crate::commands::done;
+use crate::guests::guest;
+use crate::stock::cpu_seconds;
+use millrace_protocol::StrBytes;
+use millrace_protocol::messages::OffsetFetchRequest;
+use millrace_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use millrace_tests::application::Application;
+use millrace_tests::broker::{Broker, Kind};
+use millrace_tests::librdkafka::config;
+use millrace_tests::patience::Closing;
+use millrace_tests::tools;
+use millrace_tests::wire::ask;
+use rdkafka::consumer::{BaseConsumer, Consumer as _};
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
+use rdkafka::{Message as _, Offset, TopicPartitionList};
+use std::thread::sleep;
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+const RECORDS: i64 = 2_000_000;
+const PATIENCE: Duration = Duration::from_mins(5);
+
+const JOBS: [(&str, &str); 2] = [
+    ("map", "path = 'dynamic.wasm'"),
+    ("count", "use = 'count-by-window'\nstate = '16MiB'\nconfig = { window = { tumbling = '1m' } }"),
+];
+
+fn attach(broker: &Broker, topic: &str, plugin: &str) {
+    let text = format!(
+        "partitions = 2\n[[plugin]]\n{plugin}\nstage = 'follow'\nname = 'job'\nfrom = 'beginning'\noutputs = ['out']\n\
+         limits = {{ time = '1s' }}"
+    );
+    let dir = files(&[(topic, &text)]);
+    std::fs::write(dir.path().join("dynamic.wasm"), guest("dynamic")).unwrap();
+    done(broker, &["apply", dir.path().to_str().unwrap()], "");
+}
+
+/// Produces records of 100 bytes with 1,000 keys, one for each millisecond. The filter keeps half of them.
+fn fill(producer: &BaseProducer) {
+    let first = UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 - RECORDS;
+    for number in 0..RECORDS {
+        let word = if number % 2 == 0 { "drop" } else { "upper" };
+        let (key, value) = ((number % 1000).to_string(), format!("{word:6}{number:x<94}"));
+        producer.send(BaseRecord::to("in").key(&key).payload(&value).timestamp(first + number)).unwrap();
+        if number % 50_000 == 0 {
+            producer.flush(PATIENCE).unwrap();
+        }
+    }
+    producer.flush(PATIENCE).unwrap();
+}
+
+fn committed(broker: &Broker, group: &'static str) -> i64 {
+    let group = OffsetFetchRequestGroup::default().with_group_id(StrBytes::from_static_str(group).into());
+    let request = OffsetFetchRequest::default().with_groups(vec![group.with_topics(None)]);
+    let topics = ask(&broker.bootstrap(), &request).unwrap().groups.remove(0).topics;
+    topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.committed_offset).sum()
+}
+
+/// Returns p50 and p99 from the producer to a consumer of committed results, at 5,000 records a second.
+fn latency(broker: &Broker, producer: &BaseProducer) -> [Duration; 2] {
+    let mut settings = config(&broker.bootstrap());
+    settings.set("group.id", "unused").set("enable.auto.commit", "false").set("isolation.level", "read_committed");
+    let consumer: Closing<BaseConsumer> = settings.create().map(Closing::new).unwrap();
+    let mut assigned = TopicPartitionList::new();
+    (0..2).for_each(|partition| assigned.add_partition_offset("out", partition, Offset::End).unwrap());
+    consumer.assign(&assigned).unwrap();
+    let (began, mut sent, mut times) = (Instant::now(), 0, Vec::new());
+    while began.elapsed() < Duration::from_secs(12) {
+        while sent < began.elapsed().as_micros() / 200 {
+            sent += 1;
+            producer.send(BaseRecord::to("in").key(&sent.to_string()).payload(&format!("upper {sent:094}"))).unwrap();
+            producer.poll(Duration::ZERO);
+        }
+        if let Some(message) = consumer.poll(Duration::from_millis(1)) {
+            let number: u64 = message.unwrap().payload_view::<str>().unwrap().unwrap()[6..].parse().unwrap();
+            // The first two seconds warm up.
+            times.extend((number > 10_000).then(|| began.elapsed() - Duration::from_micros(number * 200)));
+        }
+    }
+    times.sort();
+    [50, 99].map(|percent| times[times.len() * percent / 100])
+}
+
+#[test]
+#[ignore = "a benchmark: .ci/campaign jobs"]
+fn the_cost_of_exactly_once_jobs_from_topic_to_topic() {
+    for (job, plugin) in JOBS {
+        let (mut broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
+        assert_eq!(["in", "out"].map(|topic| create_with(&broker.bootstrap(), topic, 2, 1).unwrap().code()), [0, 0]);
+        let producer = |linger| -> Closing<BaseProducer> {
+            config(&broker.bootstrap()).set("linger.ms", linger).create().map(Closing::new).unwrap()
+        };
+        let prompt = producer("0");
+        fill(&producer("5"));
+        // Neither the start of the JVM nor the compilation of the plugin is measured.
+        let mut streams = (broker.kind() == Kind::Kafka).then(|| {
+            let mut command = tools::java().expect("Kafka runs").class(&[], "Job");
+            command.arg(broker.bootstrap()).arg(dir.path().join("state")).arg(job);
+            let mut streams = Application::start("Streams", dir.path(), command);
+            while !streams.log().contains("state RUNNING") {
+                streams.check();
+                sleep(Duration::from_millis(10));
+            }
+            streams
+        });
+        if streams.is_none() {
+            attach(&broker, "empty", plugin);
+        }
+        let processes = Vec::from_iter(broker.pid().into_iter().chain(streams.as_mut().and_then(Application::pid)));
+        let cpu = || processes.iter().copied().map(cpu_seconds).sum::<f64>();
+        let (began, before) = (Instant::now(), cpu());
+        if streams.is_none() {
+            attach(&broker, "in", plugin);
+        }
+        while committed(&broker, if streams.is_some() { "job" } else { "millrace-follow/in/job" }) < RECORDS {
+            assert!(began.elapsed() < PATIENCE, "the job does not end");
+            sleep(Duration::from_millis(5) + began.elapsed() / 50);
+        }
+        let (rate, cost) = (RECORDS as f64 / began.elapsed().as_secs_f64(), (cpu() - before) * 1e6 / RECORDS as f64);
+        eprintln!("{job}: {rate:.0} records/s, {cost:.2} CPU seconds for a million");
+        if job == "map" {
+            eprintln!("{job}: p50 and p99 {:.1?}", latency(&broker, &prompt));
+        }
+    }
+}
