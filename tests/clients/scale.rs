@@ -27,6 +27,7 @@ fn three_nodes_with_ten_thousand_partitions() {
     let write_all = |failed: usize| {
         topics.iter().for_each(|topic| write(&address, topic, &partitions, NodeId::new(failed.try_into().unwrap())));
     };
+    create_with(&address, "single", 1, 3).unwrap();
     // Kafka can create a topic after the request has timed out.
     timed("create", || topics.iter().for_each(|topic| drop(create_with(&address, topic, count, 3))));
     timed("the first record on all replicas", || write_all(0));
@@ -37,6 +38,9 @@ fn three_nodes_with_ten_thousand_partitions() {
     let after = cluster.usage(victim);
     eprintln!("| memory of a node | {} MB |", after.resident_kb / 1000);
     eprintln!("| CPU of an idle node | {:.1} % |", (after.cpu - before.cpu).as_secs_f64() * 10.0);
+    timed("200 records to one partition, each after a pause of 2 ms", || {
+        (0..200).for_each(|_| write(&address, "single", &[0], NodeId::new(0)));
+    });
     timed("kill -9 of a node, until all partitions have taken a record", || {
         cluster.kill(victim);
         write_all(victim);

@@ -45,4 +45,4 @@ pub use replica::{JoinRequests, LeaderState, NextFetch, ReplicaError};
 pub use stage::{BatchStage, Generation, RecordRejection, StageContext, StageOutcome, View};
 pub use state::{AppendCondition, Appended, CurrentSettings, Location, Origin};
 pub use throttle::Throttle;
-pub use waiters::Waiter;
+pub use waiters::{Changes, Waiter};

@@ -372,6 +372,7 @@ impl PartitionHandle {
         }
         let committed = change(log).inspect_err(|error| {
             if matches!(error, StorageError::Io { .. }) {
+                partition.options.counts.incident(super::Incident::DiskFailure);
                 partition.report_failed_write();
             }
         })?;

@@ -4,7 +4,8 @@
 //! atomic load. A waiter stays woken after the first change, because the fetch reads all of its partitions again
 //! anyway.
 
-use std::collections::BTreeMap;
+use millrace_model::TopicPartition;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
@@ -13,6 +14,31 @@ use tokio::sync::Notify;
 #[derive(Debug, Default)]
 pub struct Waiter {
     notify: Notify,
+    reports_to: Option<(Arc<Changes>, TopicPartition)>,
+}
+
+/// Collects which of many partitions have changed.
+#[derive(Debug, Default)]
+pub struct Changes {
+    notify: Notify,
+    partitions: Mutex<BTreeSet<TopicPartition>>,
+}
+
+impl Changes {
+    /// Returns the waiter to register with a partition.
+    pub fn waiter(self: &Arc<Self>, at: TopicPartition) -> Arc<Waiter> {
+        Arc::new(Waiter { notify: Notify::new(), reports_to: Some((Arc::clone(self), at)) })
+    }
+
+    /// Returns when a partition has changed since the last call.
+    pub async fn woken(&self) {
+        self.notify.notified().await;
+    }
+
+    /// Returns the partitions that have changed since the last call.
+    pub fn take(&self) -> BTreeSet<TopicPartition> {
+        std::mem::take(&mut self.partitions.lock().unwrap_or_else(PoisonError::into_inner))
+    }
 }
 
 impl Waiter {
@@ -70,6 +96,10 @@ impl Waiters {
         }
         for waiter in self.list.lock().unwrap_or_else(PoisonError::into_inner).waiters.values() {
             waiter.notify.notify_one();
+            if let Some((changes, at)) = &waiter.reports_to {
+                changes.partitions.lock().unwrap_or_else(PoisonError::into_inner).insert(*at);
+                changes.notify.notify_one();
+            }
         }
     }
 }

@@ -7,7 +7,10 @@
 //! Partitions are read in the order of the session. Those that returned records move to its end, so that every partition gets
 //! its turn when the size of the response is limited.
 
-use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId};
+mod idle;
+
+use idle::Idle;
+use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId, TopicPartition};
 use millrace_protocol::messages::TopicName;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,6 +41,10 @@ pub(super) struct Entry {
 }
 
 impl Entry {
+    pub(super) const fn at(&self) -> TopicPartition {
+        TopicPartition { topic: self.topic, partition: self.partition }
+    }
+
     fn is_same(&self, other: &Self) -> bool {
         self.partition == other.partition && self.topic == other.topic && self.name == other.name
     }
@@ -109,6 +116,8 @@ pub(super) struct Session {
     /// Topics are identified by id (version 13 and later), not by name.
     pub(super) by_id: bool,
     pub(super) entries: Vec<Entry>,
+    /// The further partitions of a follower.
+    pub(super) idle: Option<Box<Idle>>,
     place: Option<Place>,
 }
 

@@ -260,7 +260,7 @@ fn show(status: &Status, output: &mut Output) -> Result<(), CliError> {
     let directories = status.nodes.iter().flat_map(|node| node.directories.iter().map(|dir| (node.id, dir)));
     let rows = directories.map(|(node, dir)| {
         let (state, free) =
-            (if dir.online { "online" } else { "failed or full" }, or_dash(dir.free_bytes.map(show_bytes)));
+            (if dir.online { "online" } else { "offline: see the log" }, or_dash(dir.free_bytes.map(show_bytes)));
         vec![
             node.to_string(),
             dir.path.clone(),

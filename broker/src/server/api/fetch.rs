@@ -7,7 +7,7 @@
 //! * A request that finds less than `min_bytes` registers one waiter with all of its partitions. It reads again whenever one
 //!   of them changes, until `max_wait_ms` has passed. For consumers, batches without records do not count (`log_read.rs`).
 //! * Followers copy the log with the same request, on the connections between nodes. They also get records that are not
-//!   committed, and the offset of their request shows what they have.
+//!   committed, and the offset of their request shows what they have. Partitions without news cost them nothing (`fetch_session/idle.rs`).
 //! * From version 11 on, a consumer can be sent to a follower in its rack (`replicas`).
 //! * `max_bytes` limits the whole response, but the first batch is always returned as a whole (KIP-74).
 //! * The records of a view are read from its source, and then pass the view's plugins (`view`). Everything else in the response is that of the
@@ -24,8 +24,9 @@ use crate::server::fetch_session::{Entry, Session};
 use crate::server::log_read::{Batches, LogRead};
 use crate::server::service::{Answer, Call, ConnectionInfo, Outcome, Reply};
 use bytes::{Bytes, BytesMut};
+use futures::future::OptionFuture;
 use millrace_metadata::{BrokerEpoch, FollowerFetch};
-use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId, TopicPartition};
 use millrace_protocol::fetch_response::{AbortedTransaction, FetchResponse, FetchedRecords, PartitionHead};
 use millrace_protocol::messages::TopicName;
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest};
@@ -218,8 +219,14 @@ fn session(
             }
             let mut session = kept.take().ok_or(ErrorCode::FetchSessionIdNotFound)?;
             session.advance();
+            let forgotten = forgotten(by_id, request);
+            if let Some(idle) = &mut session.idle {
+                let named = forgotten.iter().map(|&(topic, _, partition)| TopicPartition { topic, partition });
+                idle.resume(&mut session.entries, named.chain(entries.iter().map(Entry::at)));
+                idle.resume_all(&mut session.entries, context.settings.replica_lag);
+            }
             let fits = session.update(entries);
-            session.forget(&forgotten(by_id, request));
+            session.forget(&forgotten);
             if !fits {
                 return Err(ErrorCode::FetchSessionIdNotFound);
             }
@@ -284,7 +291,8 @@ impl FetchResults {
 
 impl FetchOperation {
     fn is_complete(&self, results: &FetchResults) -> bool {
-        results.urgent || results.useful_bytes >= self.min_bytes || self.session.entries.is_empty()
+        let is_empty = self.session.entries.is_empty() && self.session.idle.is_none();
+        results.urgent || results.useful_bytes >= self.min_bytes || is_empty
     }
 
     /// Returns the partition that an entry reads, if this node serves it.
@@ -367,15 +375,15 @@ impl FetchOperation {
 
     async fn wait(mut self, until: Instant) -> Outcome {
         let results = {
-            let waiter = Waiter::new();
-            let handles = self.session.entries.iter().filter_map(|entry| self.handle_of(entry));
-            let wait = |handle: PartitionHandle| {
-                let appends = self.follower.map(|_| handle.wait_as_follower(&waiter));
-                let commits = (self.follower.is_none() || self.announces_commits()).then(|| handle.wait(&waiter));
-                (appends, commits)
-            };
-            let _waiting: Vec<_> = handles.map(wait).collect();
+            let (waiter, mut waiting) = (Waiter::new(), Vec::new());
             loop {
+                let wait = |handle: PartitionHandle| {
+                    let appends = self.follower.map(|_| handle.wait_as_follower(&waiter));
+                    let commits = (self.follower.is_none() || self.announces_commits()).then(|| handle.wait(&waiter));
+                    (appends, commits)
+                };
+                let added = self.session.entries.iter().skip(waiting.len());
+                waiting.extend(added.map(|entry| self.handle_of(entry).map(wait)));
                 let results = self.read_without_blocking().await;
                 if self.is_complete(&results) {
                     break results;
@@ -384,7 +392,11 @@ impl FetchOperation {
                 tokio::select! {
                     biased;
                     () = waiter.woken() => {}
+                    Some(()) = OptionFuture::from(self.session.idle.as_ref().map(|idle| idle.changes.woken())) => {}
                     () = tokio::time::sleep_until(until) => break self.read_without_blocking().await,
+                }
+                if let Some(idle) = &mut self.session.idle {
+                    idle.resume(&mut self.session.entries, []);
                 }
             }
         };
@@ -483,7 +495,7 @@ impl FetchOperation {
 
     /// Stores the session in the connection for the next request.
     fn keep_session(self, results: &FetchResults) {
-        let Self { mut session, connection, .. } = self;
+        let Self { mut session, connection, context, follower, .. } = self;
         if !session.is_kept() {
             return;
         }
@@ -495,6 +507,9 @@ impl FetchOperation {
         let had_records: Vec<bool> = results.partitions.iter().map(PartitionResult::has_records).collect();
         if had_records.contains(&true) {
             session.rotate(&had_records);
+        }
+        if let Some(follower) = follower {
+            session.idle.get_or_insert_default().take_from(&mut session.entries, &context.partitions, follower.id);
         }
         *connection.session.lock().unwrap_or_else(PoisonError::into_inner) = Some(session);
     }

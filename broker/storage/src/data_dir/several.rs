@@ -156,7 +156,7 @@ impl DataDirs {
     pub fn place(&self, replicas: &[(Arc<str>, TopicPartition)]) -> Vec<Option<DirIndex>> {
         let mut placement = lock(&self.placement);
         let count = |dir: &DataDir| placement.replicas.values().filter(|id| *id == dir.id()).count();
-        let mut loads: Vec<_> = self.iter().map(|(index, dir)| (dir.has_failed_write(), count(dir), index)).collect();
+        let mut loads: Vec<_> = self.iter().map(|(index, dir)| (!dir.takes_new_logs(), count(dir), index)).collect();
         let mut place = |(_, at): &(Arc<str>, TopicPartition)| {
             if let Some(id) = placement.replicas.get(at) {
                 return self.with_id(id);

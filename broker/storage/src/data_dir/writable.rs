@@ -17,9 +17,10 @@ impl DataDir {
         self.write_failed.store(true, Ordering::Release);
     }
 
-    /// Returns true if a write has failed since [`Self::is_writable`] last returned true.
-    pub fn has_failed_write(&self) -> bool {
-        self.write_failed.load(Ordering::Acquire) || self.probe_failed.load(Ordering::Acquire)
+    /// Returns false if the disk is full, or if a write has failed since [`Self::is_writable`] last returned true. Blocks.
+    pub(super) fn takes_new_logs(&self) -> bool {
+        let has_failed = self.write_failed.load(Ordering::Acquire) || self.probe_failed.load(Ordering::Acquire);
+        !has_failed && !self.disk.space(&self.path).is_ok_and(|(_, free)| free < PROBE_BYTES as u64)
     }
 
     /// Returns true if the directory is still there, works and has space. After a failed write, this writes a file. Blocks.
