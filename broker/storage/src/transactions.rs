@@ -170,7 +170,8 @@ impl Segment {
             return Ok(());
         }
         let keep = crate::index::partition_point(entries, |at| match self.aborted_entry(at, access) {
-            Ok(entry) => Ok(entry.last_offset < from),
+            // After a power loss, entries at the end can be zeros, which are a valid encoding.
+            Ok(entry) => Ok(entry.first_offset < entry.last_offset && entry.last_offset < from),
             // An incomplete entry that a power loss left at the end.
             Err(StorageError::Corrupt { .. }) => Ok(false),
             Err(error) => Err(error),

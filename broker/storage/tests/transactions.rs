@@ -174,6 +174,24 @@ fn a_truncated_transaction_index_is_restored_from_the_log() {
     }
 }
 
+#[test]
+fn zeros_that_a_power_loss_leaves_in_the_transaction_index_hide_no_aborted_transaction() {
+    let (bench, mut model) = (Bench::new(), Model::default());
+    let mut log = bench.open(LogConfig::default(), OpenContext::default());
+    model.write(&mut log, 1);
+    model.end(&mut log, 1, false);
+    let recovery_point = Some(log.end_offset());
+    log.close().unwrap();
+    let index = bench.dir().join(&bench.names(".txnindex")[0]);
+    let synced = std::fs::read(&index).unwrap();
+    std::fs::write(&index, [&synced[..], &[0; 3 * 34]].concat()).unwrap();
+    let mut log = bench.open(LogConfig::default(), OpenContext { recovery_point, ..OpenContext::default() });
+    assert_eq!(std::fs::read(&index).unwrap(), synced);
+    model.write(&mut log, 1);
+    model.end(&mut log, 1, false);
+    model.check(&mut log, "after the power loss");
+}
+
 /// Compares the last stable offset after DeleteRecords with that of Kafka 4.3.1, for open, committed and aborted transactions and
 /// different starts of the log: before a restart, after it, and after one more record. The records of the transaction have the
 /// offsets 5 to 8.
