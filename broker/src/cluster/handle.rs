@@ -128,7 +128,8 @@ impl ClusterHandle {
 
     /// Returns the registration of this process of the broker. The epoch is 0 if it has not registered.
     pub fn broker_epoch(&self) -> BrokerEpoch {
-        self.inner.broker.get().copied().unwrap_or(BrokerEpoch { id: self.inner.node_id, epoch: 0 })
+        let Some(&own) = self.inner.broker.get() else { return BrokerEpoch { id: self.inner.node_id, epoch: 0 } };
+        self.inner.quorum.as_ref().map_or(own, |quorum| quorum.newest_registration(own))
     }
 
     /// Returns true if an earlier process of this broker had newer metadata than this one found: the data directory was restored from an old copy.
@@ -213,7 +214,7 @@ impl ClusterHandle {
         if !self.image().brokers().any(|other| other.id() != broker.id && !other.fenced) {
             return;
         }
-        let fenced = self.propose(Command::FenceBrokers { brokers: vec![*broker] });
+        let fenced = self.propose(Command::FenceBrokers { brokers: vec![self.broker_epoch()] });
         match tokio::time::timeout(LEAVE_TIMEOUT, fenced).await {
             Ok(Ok(_)) => tracing::info!("the other brokers have taken over"),
             Ok(Err(error)) => tracing::warn!(%error, "the other brokers do not know that this one shuts down"),

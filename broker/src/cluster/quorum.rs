@@ -165,7 +165,17 @@ impl Quorum {
     /// Returns the registration of this broker if it can lead partitions.
     pub(super) fn serving(&self) -> Option<BrokerEpoch> {
         let can_lead = self.can_lead.load(Ordering::Relaxed) && !self.leaving.load(Ordering::Relaxed);
-        self.known().broker.filter(|_| can_lead)
+        let registered = self.known().broker.filter(|_| can_lead)?;
+        Some(self.newest_registration(registered))
+    }
+
+    /// Returns the registration under which this process works. A request of an earlier attempt or process can reach the controller after the one
+    /// that was answered. It has the address at which this process listens, so no other process can use that registration.
+    pub(super) fn newest_registration(&self, answered: BrokerEpoch) -> BrokerEpoch {
+        let image = self.image();
+        let own =
+            image.broker(answered.id).filter(|it| it.registration.node_address.as_ref() == Some(&self.member.addr));
+        BrokerEpoch { epoch: own.map_or(0, |it| it.epoch).max(answered.epoch), ..answered }
     }
 
     /// Returns the last elected controller, which may be dead.

@@ -811,3 +811,14 @@ async fn a_failover_does_not_wait_for_thousands_of_proposals_of_clients() {
     });
     assert!(fencing.await.unwrap() < 1_000);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_registration_that_arrives_late_does_not_fence_a_running_broker_for_ever() {
+    let (_machines, nodes) = form(&MemoryNetwork::default(), 3, seed()).await;
+    for Running { cluster, .. } in &nodes {
+        let known = || Arc::clone(cluster.image().broker(cluster.node_id()).unwrap());
+        cluster.propose(Command::StartBroker(known().registration.clone())).await.unwrap();
+        tokio::time::sleep(SESSION).await;
+        assert_eq!((known().fenced, known().broker_epoch()), (false, cluster.broker_epoch()));
+    }
+}
