@@ -90,11 +90,8 @@ fn the_cost_of_exactly_once_jobs_from_topic_to_topic() {
     for (job, plugin) in JOBS {
         let (mut broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
         assert_eq!(["in", "out"].map(|topic| create_with(&broker.bootstrap(), topic, 2, 1).unwrap().code()), [0, 0]);
-        let producer = |linger| -> Closing<BaseProducer> {
-            config(&broker.bootstrap()).set("linger.ms", linger).create().map(Closing::new).unwrap()
-        };
-        let prompt = producer("0");
-        fill(&producer("5"));
+        let producer: Closing<BaseProducer> = config(&broker.bootstrap()).create().map(Closing::new).unwrap();
+        fill(&producer);
         // Neither the start of the JVM nor the compilation of the plugin is measured.
         let mut streams = (broker.kind() == Kind::Kafka).then(|| {
             let mut command = tools::java().expect("Kafka runs").class(&[], "Job");
@@ -122,7 +119,7 @@ fn the_cost_of_exactly_once_jobs_from_topic_to_topic() {
         let (rate, cost) = (RECORDS as f64 / began.elapsed().as_secs_f64(), (cpu() - before) * 1e6 / RECORDS as f64);
         eprintln!("{job}: {rate:.0} records/s, {cost:.2} CPU seconds for a million");
         if job == "map" {
-            eprintln!("{job}: p50 and p99 {:.1?}", latency(&broker, &prompt));
+            eprintln!("{job}: p50 and p99 {:.1?}", latency(&broker, &producer));
         }
     }
 }

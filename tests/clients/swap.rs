@@ -68,6 +68,8 @@ fn each_record_has_passed_the_recorded_plugin_through_swaps_rollbacks_and_failov
     stop.store(true, Ordering::Relaxed);
     let acked: BTreeMap<_, _> = producers.into_iter().flat_map(|(_, thread)| thread.join().unwrap()).collect();
 
+    // A node writes the file at the latest when it stops.
+    cluster.stop(3);
     let recorded = std::fs::read_to_string(cluster.data_dir(3).join("t-0/plugin-generations")).unwrap();
     let entry = |line: &str| line.split(' ').nth(1).unwrap().parse().unwrap();
     let starts: BTreeMap<i64, _> = recorded.lines().skip(2).map(entry).zip(HEADERS.into_iter().cycle()).collect();

@@ -20,6 +20,7 @@ const TEXT: &str = "1";
 pub fn compare(views: &[View]) -> Outcome<()> {
     let image = views.first().ok_or("no node serves")?.cluster.image();
     let partitions = image.topic(TOPIC).ok_or("the topic does not exist")?.partitions.len();
+    let (mut counts, mut numbers) = (Vec::new(), Vec::new());
     for index in (0..).map(PartitionId::new).take(partitions) {
         let find = |topic: &str| {
             let at = image.locate(topic, index).ok_or("the topic does not exist")?;
@@ -27,21 +28,23 @@ pub fn compare(views: &[View]) -> Outcome<()> {
             committed(&leader.ok_or_else(|| format!("{topic}-{index} has no leader"))?)
         };
         let (all, start) = (find(TOPIC)?, RECORD_TIME.get());
-        let count = |count| format!(r#"{{"start":{start},"end":{},"count":{count}}}"#, start + 1000);
-        let counts: Vec<_> = (1..=all.len()).map(count).collect();
-        let copies = all.into_iter().filter(|value| value.contains(TEXT)).collect();
-        for (topic, expected) in [(COPIES, copies), (COUNTS, counts)] {
-            let found = find(topic)?;
-            if found != expected {
-                let first = found.iter().zip(&expected).find(|(found, expected)| found != expected);
-                let (found, expected) = (found.len(), expected.len());
-                return Err(format!(
-                    "{topic}-{index} has {found} of {expected} records; the first other one is {first:?}"
-                ));
-            }
-        }
+        numbers.extend((1..=all.len()).map(|it| format!(r#"{{"start":{start},"end":{},"count":{it}}}"#, start + 1000)));
+        counts.extend(find(COUNTS)?);
+        let expected: Vec<_> = all.into_iter().filter(|value| value.contains(TEXT)).collect();
+        equal(&format!("{COPIES}-{index}"), &find(COPIES)?, &expected)?;
     }
-    Ok(())
+    // The counts of all partitions have the same key, so they are mixed in one partition.
+    counts.sort();
+    numbers.sort();
+    equal(COUNTS, &counts, &numbers)
+}
+
+fn equal(name: &str, found: &[String], expected: &[String]) -> Outcome<()> {
+    if found == expected {
+        return Ok(());
+    }
+    let first = found.iter().zip(expected).find(|(found, expected)| found != expected);
+    Err(format!("{name} has {} of {} records; the first other one is {first:?}", found.len(), expected.len()))
 }
 
 /// Returns the values of the committed records in order. The markers in the log decide which ones these are.

@@ -75,7 +75,7 @@ impl Setup {
             let seeds: Vec<_> = (1..=self.nodes.min(5)).map(address).collect();
             writeln!(text, "[cluster]\nlisten = {}\nseeds = [{}]", address(number), seeds.join(", ")).unwrap();
             config.push_str(
-                "\"min.insync.replicas\" = 2\n\"broker.session.timeout.ms\" = 3000\n\"replica.lag.time.max.ms\" = 4000\n\
+                "\"min.insync.replicas\" = 2\n\"broker.session.timeout.ms\" = 3000\n\
                  \"group.consumer.min.session.timeout.ms\" = 3000\n\"group.consumer.session.timeout.ms\" = 3000\n\
                  \"group.consumer.min.heartbeat.interval.ms\" = 500\n\"group.consumer.heartbeat.interval.ms\" = 500\n\
                  \"log.cleaner.backoff.ms\" = 1000\n\"log.retention.check.interval.ms\" = 2000\n\
@@ -83,6 +83,10 @@ impl Setup {
                  \"log.flush.offset.checkpoint.interval.ms\" = 5000\n\
                  \"offsets.topic.num.partitions\" = 2\n\"transaction.state.log.num.partitions\" = 2\n",
             );
+            // The measurement with more nodes has no faults and uses the default.
+            if self.nodes <= 5 {
+                config.push_str("\"replica.lag.time.max.ms\" = 4000\n");
+            }
             // The moves of an operator must end while clients write.
             config +=
                 &format!("\"reassignment.throttled.rate\" = {}\n", if self.is_operated { 500_000 } else { 50_000 });
