@@ -22,6 +22,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
+use tokio::time::Instant;
 
 /// An AppendEntries request above this size is split if it has more than one entry.
 const LARGEST_APPEND: usize = 4 << 20;
@@ -29,6 +30,8 @@ const LARGEST_APPEND: usize = 4 << 20;
 const SNAPSHOT_PART: usize = 1 << 20;
 /// The time after which Raft tries an unreachable node again.
 const BACKOFF: Duration = Duration::from_millis(100);
+/// The same for a node that is not registered and has not answered for this long. Removed brokers remain members, so that their ids are not used again.
+const REMOVED_BACKOFF: Duration = Duration::from_secs(10);
 
 type Failure<E = RaftError<u64>> = RPCError<u64, Member, E>;
 
@@ -125,13 +128,15 @@ pub(super) struct Connection {
     client: Option<NodeClient>,
     target: u64,
     member: Member,
+    /// When the member last answered an AppendEntries request, or this was created.
+    answered: Instant,
 }
 
 impl RaftNetworkFactory<Types> for Network {
     type Network = Connection;
 
     async fn new_client(&mut self, target: u64, member: &Member) -> Connection {
-        Connection { client: self.0.clone(), target, member: member.clone() }
+        Connection { client: self.0.clone(), target, member: member.clone(), answered: Instant::now() }
     }
 }
 
@@ -185,6 +190,7 @@ impl RaftNetwork<Types> for Connection {
             return Err(PayloadTooLarge::new_entries_hint((entries / 2) as u64).into());
         }
         let response = self.send(&text, &[], option.soft_ttl()).await?;
+        self.answered = Instant::now();
         Ok(check_appended(response, &vote)?)
     }
 
@@ -220,7 +226,13 @@ impl RaftNetwork<Types> for Connection {
     }
 
     fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(BACKOFF))
+        let broker = self.client.clone().zip(node_id(self.target)).filter(|_| !self.member.only_controller);
+        let answered = self.answered;
+        Backoff::new(std::iter::repeat_with(move || {
+            let is_removed =
+                broker.as_ref().is_some_and(|(client, id)| client.published.current.load().broker(*id).is_none());
+            if is_removed && answered.elapsed() >= REMOVED_BACKOFF { REMOVED_BACKOFF } else { BACKOFF }
+        }))
     }
 }
 
@@ -233,7 +245,6 @@ impl Connection {
         limit: Duration,
     ) -> Result<SnapshotResponse<u64>, StreamingError<Types, Fatal<u64>>> {
         let bytes = snapshot.snapshot.into_inner();
-        tracing::info!(node = self.target, bytes = bytes.len(), "sending a snapshot of the metadata");
         let parts = bytes.len().div_ceil(SNAPSHOT_PART).max(1);
         let mut highest = vote;
         for part in 0..parts {
@@ -247,6 +258,7 @@ impl Connection {
                 break;
             }
         }
+        tracing::info!(node = self.target, bytes = bytes.len(), "a snapshot of the metadata was sent");
         Ok(SnapshotResponse::new(highest))
     }
 }
