@@ -211,10 +211,11 @@ pub mod exports {
                     /// | 2 | reject the record for the reason in `rejected` | 0 |
                     /// | 3 | replace the value | 2 |
                     /// | 4 | replace several parts of the record | 8 |
+                    /// | 5 | replace the record by n records | 1 + 8 n |
                     pub verdicts: _rt::Vec<u8>,
                     /// The bytes of the new keys, values and headers, in any order. `spans` refers to them.
                     pub data: _rt::Vec<u8>,
-                    /// The words of all records with verdict 3 or 4, in the order of the records.
+                    /// The words of all records with verdict 3, 4 or 5, in the order of the records.
                     ///
                     /// Verdict 3 has two words: the offset of the value in `data` and its length in bytes. The length 0xffffffff makes
                     /// the value null.
@@ -222,6 +223,8 @@ pub mod exports {
                     /// Verdict 4 has eight words with the layout of `batch.index`. The length 0xfffffffe leaves the key, the value or
                     /// the headers unchanged. The length 0xffffffff makes the key or the value null. Headers of length 0 remove all
                     /// headers. The timestamp -2^63 leaves the timestamp unchanged.
+                    ///
+                    /// Verdict 5 has the number n, and for each new record eight words as for verdict 4. In a view, n must be 0 or 1.
                     pub spans: _rt::Vec<u32>,
                     /// The rejected records, one for each verdict 2, in ascending order.
                     pub rejected: _rt::Vec<Rejection>,
