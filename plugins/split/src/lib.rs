@@ -55,9 +55,15 @@ mod tests {
     #[test]
     fn awkward_elements_are_copied_as_they_were_written() {
         Tested(split).check_invalid("{}");
-        for (name, value) in objects().into_iter().filter(|(name, _)| !name.contains("nest")) {
+        for (name, value) in objects() {
             let value = String::from_utf8(value).unwrap();
-            assert!(Tested(split).run("{}", &format!("[{value},1]")) == format!("{} + 1", value.trim()), "{name}");
+            let result = Tested(split).run("{}", &format!("[{value},1]"));
+            if name.starts_with("deep") {
+                // They have the greatest depth without the array around them.
+                assert!(result.starts_with("rejected"), "{name}");
+            } else {
+                assert!(result == format!("{} + 1", value.trim()), "{name}");
+            }
         }
         assert!(
             Tested(split).run("{}", &format!("[{}0]", "0,".repeat(MOST))).starts_with("rejected: the array has more")
