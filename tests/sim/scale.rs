@@ -7,8 +7,8 @@ use crate::machine::{Machine, Time};
 use crate::network::Network;
 use crate::node::{Server, Setup};
 use crate::seeded::Seeded;
-use millrace_metadata::{Command, NewTopic, Placement};
-use millrace_model::{Random, TopicId};
+use millrace_metadata::{Command, ElectionKind, NewTopic, Placement, Reassignment};
+use millrace_model::{PartitionId, Random, TopicId, TopicPartition};
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use std::time::Duration;
 const NODES: u8 = 20;
 const PARTITIONS_OF_TOPIC: usize = 100;
 /// The number of changes in a measurement.
-const CHANGES: u32 = 200;
+const CHANGES: u32 = 60;
 
 struct Cluster {
     time: Time,
@@ -88,7 +88,7 @@ pub fn run(partitions: usize) -> Outcome<()> {
         }
     }
     println!(
-        "| partitions | replicas open | µs of a node for a change: lowest tenth, median | ms of an idle node per second |\n|--:|--:|--:|--:|"
+        "| partitions | replicas open | µs of a node for a new config: lowest tenth, median | for a new leader | ms of an idle node per second |\n|--:|--:|--:|--:|--:|"
     );
     let mut topics = Vec::new();
     for size in [partitions / 100, partitions / 10, partitions] {
@@ -99,15 +99,26 @@ pub fn run(partitions: usize) -> Outcome<()> {
         cluster.steps.clear();
         (0..2_000).try_for_each(|_| cluster.tick())?;
         let idle = cluster.steps.iter().sum::<Duration>() / 2 / NODES.into();
-        let change = |number: u32| {
+        let mut times = [Vec::new(), Vec::new()];
+        for number in 0..CHANGES {
+            let topic = random.one_of(&topics);
             let set = BTreeMap::from([("retention.ms".to_owned(), Some((1_000_000 + number).to_string()))]);
-            cluster.measure(Command::SetTopicConfig { topic: random.one_of(&topics), set, replace: false })
-        };
-        let mut times = (0..CHANGES).map(change).collect::<Outcome<Vec<_>>>()?;
-        times.sort_unstable();
-        let [low, median] = [10, 2].map(|part| (times[times.len() / part] / NODES.into()).as_micros());
+            times[0].push(cluster.measure(Command::SetTopicConfig { topic, set, replace: false })?);
+            let at = TopicPartition { topic, partition: PartitionId::new(0) };
+            let image = cluster.servers[0].view().unwrap().cluster.image();
+            let mut replicas = image.partition(at).unwrap().1.replicas.to_vec();
+            replicas.rotate_left(1);
+            let partitions = vec![Reassignment { at, replicas: Some(replicas), keeps_factor: true }];
+            cluster.measure(Command::ReassignPartitions { partitions })?;
+            let election = Command::ElectLeaders { partitions: Some(vec![at]), kind: ElectionKind::Preferred };
+            times[1].push(cluster.measure(election)?);
+        }
+        let [config, leader] = times.map(|mut times| {
+            times.sort_unstable();
+            [10, 2].map(|part| (times[times.len() / part] / NODES.into()).as_micros().to_string()).join(", ")
+        });
         let open: usize = cluster.servers.iter().map(|server| server.view().unwrap().partitions.all().len()).sum();
-        println!("| {size} | {open} | {low}, {median} | {:.1} |", idle.as_secs_f64() * 1e3);
+        println!("| {size} | {open} | {config} | {leader} | {:.1} |", idle.as_secs_f64() * 1e3);
     }
     Ok(())
 }

@@ -102,6 +102,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         Ok(Sent { correlation, version, request: std::marker::PhantomData })
     }
 
+    /// Waits until the next response has arrived. Nothing is lost if this is cancelled.
+    ///
+    /// # Errors
+    /// Fails if the connection fails.
+    pub async fn arrived(&mut self) -> Result<(), PeerError> {
+        self.input.fill(&mut self.stream).await.map(drop)
+    }
+
     /// Receives the response to a request.
     ///
     /// # Errors

@@ -10,16 +10,33 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 pub const LARGEST_RESPONSE: usize = 1 << 30;
 /// The most bytes that are reserved before they arrive.
 const STEP: usize = 1 << 20;
+/// A buffer is freed after this many frames in a row that needed less than an eighth of it.
+const SMALL_FRAMES: u8 = 16;
 
 /// Bytes that were received and do not form a whole frame yet.
 #[derive(Debug, Default)]
 pub(super) struct Frames {
     input: BytesMut,
+    /// The largest frame that the buffer has had.
+    largest: usize,
+    small_frames: u8,
 }
 
 impl Frames {
     /// Returns the next frame without its size field.
     pub(super) async fn next<S: AsyncRead + Unpin>(&mut self, stream: &mut S) -> Result<Bytes, PeerError> {
+        let end = self.fill(stream).await?;
+        let frame = self.input.split_to(end).freeze().slice(SIZE_LEN..);
+        self.largest = self.largest.max(end);
+        self.small_frames = if end < self.largest / 8 { self.small_frames + 1 } else { 0 };
+        if self.small_frames == SMALL_FRAMES {
+            *self = Self { input: BytesMut::from(&self.input[..]), ..Self::default() };
+        }
+        Ok(frame)
+    }
+
+    /// Reads until the next frame is complete. Returns its length with the size field.
+    pub(super) async fn fill<S: AsyncRead + Unpin>(&mut self, stream: &mut S) -> Result<usize, PeerError> {
         loop {
             let mut missing = SIZE_LEN;
             if let Some(size) = self.input.first_chunk() {
@@ -27,7 +44,7 @@ impl Frames {
                 let length = usize::try_from(size).ok().filter(|length| *length <= LARGEST_RESPONSE);
                 let end = SIZE_LEN + length.ok_or(PeerError::Size { size })?;
                 if self.input.len() >= end {
-                    return Ok(self.input.split_to(end).freeze().slice(SIZE_LEN..));
+                    return Ok(end);
                 }
                 missing = end - self.input.len();
             }

@@ -4,6 +4,7 @@
 //! offline until they can be written again; a log whose sync has failed stays so until a restart. The whole broker is fenced if the first data
 //! directory is affected, because that has the metadata, and before metadata version 4.
 
+use super::selection::Selection;
 use crate::cluster::ClusterHandle;
 use crate::partition::Partitions;
 use millrace_metadata::{Command, MetadataVersion};
@@ -18,8 +19,7 @@ const MOST: usize = 2_000;
 
 /// Runs until it is dropped.
 pub(super) async fn watch(cluster: ClusterHandle, partitions: Partitions) {
-    // Whether the metadata is known to have no offline replica of this node.
-    let mut is_whole = false;
+    let mut offline = Selection::default();
     loop {
         let directories = partitions.directories().await;
         let is_writable = directories.first().is_some_and(|first| first.is_writable);
@@ -30,27 +30,20 @@ pub(super) async fn watch(cluster: ClusterHandle, partitions: Partitions) {
         if must_be_fenced || is_writable {
             cluster.set_can_lead(!must_be_fenced);
         }
-        if can_report && !(is_whole && unusable.is_empty()) {
-            let unusable: BTreeSet<_> = unusable.into_iter().map(|(at, _)| at).collect();
-            is_whole = unusable.is_empty();
+        if can_report {
+            let unusable = unusable.into_iter().map(|(at, _)| at).collect();
+            let known = offline.of(&cluster.image(), |partition| partition.offline.contains(&cluster.node_id()));
             // The broker must be fenced soon if its journal fails meanwhile.
-            is_whole &= tokio::time::timeout(INTERVAL, report(&cluster, &unusable)).await == Ok(true);
+            drop(tokio::time::timeout(INTERVAL, report(&cluster, known, &unusable)).await);
         }
-        let index = cluster.image().index();
         tokio::time::sleep(INTERVAL).await;
-        // A report without an answer can still take effect.
-        is_whole &= cluster.image().index() == index;
     }
 }
 
-/// Tells the controller which replicas are offline. Returns true if it knew that.
-async fn report(cluster: &ClusterHandle, unusable: &BTreeSet<TopicPartition>) -> bool {
-    let (image, broker, mut known) = (cluster.image(), cluster.broker_epoch(), BTreeSet::new());
-    for topic in image.topics() {
-        let offline = topic.numbered().filter(|(_, partition)| partition.offline.contains(&broker.id));
-        known.extend(offline.map(|(index, _)| topic.at(index)));
-    }
-    for (offline, changed) in [(true, unusable - &known), (false, &known - unusable)] {
+/// Tells the controller how the replicas that are offline differ from those that it knows.
+async fn report(cluster: &ClusterHandle, known: &BTreeSet<TopicPartition>, unusable: &BTreeSet<TopicPartition>) {
+    let broker = cluster.broker_epoch();
+    for (offline, changed) in [(true, unusable - known), (false, known - unusable)] {
         for part in Vec::from_iter(changed).chunks(MOST) {
             let count = part.len();
             match cluster.propose(Command::SetReplicasOffline { broker, partitions: part.to_vec(), offline }).await {
@@ -64,5 +57,4 @@ async fn report(cluster: &ClusterHandle, unusable: &BTreeSet<TopicPartition>) ->
             }
         }
     }
-    known == *unusable
 }

@@ -1,10 +1,11 @@
 //! Copies the partitions that one other node leads.
 //!
 //! The fetcher has a connection of its own, with one fetch session and one request at a time. If the set of partitions changes while
-//! the leader waits for records, the fetcher connects again, so that a partition with a new leader does not wait.
+//! the leader waits for records, the fetcher sends another request, which ends the wait. So a partition with a new leader does not wait,
+//! and the session continues.
 
 use super::session::Session;
-use super::{Followed, ReplicationOptions};
+use super::{FollowedChanges, ReplicationOptions};
 use crate::cluster::ClusterHandle;
 use crate::partition::{LeaderState, NextFetch, PartitionHandle, Partitions, ReplicaError, Throttle};
 use crate::peer::{Peer, PeerError};
@@ -13,13 +14,13 @@ use millrace_model::{LeaderEpoch, NodeId, Offset, TopicId, TopicPartition};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use millrace_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use millrace_protocol::messages::{BrokerId, ListOffsetsRequest, TopicName};
-use std::collections::BTreeMap;
+use millrace_protocol::messages::{ApiVersionsRequest, BrokerId, FetchRequest, ListOffsetsRequest, TopicName};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::watch;
+use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
 
 /// The delay after the first failed connection. It doubles up to `replica.fetch.backoff.ms`.
@@ -64,8 +65,6 @@ enum Ended {
     TimedOut,
     #[error("the leader refused the fetch: {0}")]
     Refused(ErrorCode),
-    #[error("the partitions have changed")]
-    Changed,
 }
 
 /// What has to be done for a partition after a response.
@@ -76,23 +75,72 @@ enum Next {
     Pause(Duration),
 }
 
+/// The partitions of a fetcher.
+struct Followed {
+    all: BTreeSet<TopicPartition>,
+    changes: UnboundedReceiver<FollowedChanges>,
+    session: Session,
+    /// When to determine again from where a partition is fetched.
+    due: BTreeMap<TopicPartition, Instant>,
+    /// When partitions were last added to the session or removed.
+    changed: Instant,
+}
+
+impl Followed {
+    /// Waits for a change, and applies it.
+    async fn change(&mut self) {
+        let Some(changes) = self.changes.recv().await else { return std::future::pending().await };
+        self.changed = Instant::now();
+        for (at, begins) in changes {
+            if begins {
+                self.all.insert(at);
+                self.due.insert(at, self.changed);
+            } else {
+                self.all.remove(&at);
+                self.due.remove(&at);
+                self.session.forget(at);
+            }
+        }
+    }
+
+    /// Sends a request, and applies changes until the response arrives.
+    async fn fetch<S: AsyncRead + AsyncWrite + Unpin>(
+        &mut self,
+        peer: &mut Peer<S>,
+        request: &FetchRequest,
+    ) -> Result<FetchResponse, PeerError> {
+        let (sent, mut interruption) = (peer.send(request).await?, None);
+        loop {
+            tokio::select! {
+                biased;
+                () = self.change() => if interruption.is_none() {
+                    interruption = Some(peer.send_version(0, &ApiVersionsRequest::default()).await?);
+                },
+                arrived = peer.arrived() => break arrived?,
+            }
+        }
+        let response = peer.receive(sent).await?;
+        if let Some(sent) = interruption {
+            peer.receive(sent).await?;
+        }
+        while !self.changes.is_empty() {
+            self.change().await;
+        }
+        Ok(response)
+    }
+}
+
 impl Fetcher {
-    /// Runs until the sender of the partitions is dropped.
-    pub(super) async fn run(self, mut followed: watch::Receiver<Followed>) {
+    /// Runs until it is dropped.
+    pub(super) async fn run(self, changes: UnboundedReceiver<FollowedChanges>) {
+        let (all, session, due) = Default::default();
+        let mut followed = Followed { all, changes, session, due, changed: Instant::now() };
+        followed.change().await;
         let mut pause = FIRST_PAUSE;
         let mut is_reported = false;
         loop {
             let started = Instant::now();
-            let ended = match self.copy(&mut followed).await {
-                Ok(never) => match never {},
-                Err(ended) => ended,
-            };
-            if matches!(ended, Ended::Changed) {
-                if followed.has_changed().is_err() {
-                    return;
-                }
-                continue;
-            }
+            let Err(ended) = self.copy(&mut followed).await;
             if started.elapsed() > self.options.backoff {
                 (pause, is_reported) = (FIRST_PAUSE, false);
             }
@@ -100,25 +148,20 @@ impl Fetcher {
                 tracing::warn!(leader = %self.leader, error = %ended, "replication is interrupted; trying again");
                 is_reported = true;
             }
-            tokio::select! {
-                biased;
-                changed = followed.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(pause) => {}
-            }
+            drop(tokio::time::timeout(pause, followed.change()).await);
             pause = (2 * pause).min(self.options.backoff.max(FIRST_PAUSE));
         }
     }
 
-    /// Connects to the leader and copies records until something fails or the partitions change.
-    async fn copy(&self, followed: &mut watch::Receiver<Followed>) -> Result<std::convert::Infallible, Ended> {
-        let list = Followed::clone(&followed.borrow_and_update());
+    /// Connects to the leader and copies records until something fails.
+    async fn copy(&self, followed: &mut Followed) -> Result<std::convert::Infallible, Ended> {
         let leader = Arc::clone(self.cluster.image().broker(self.leader).ok_or(Ended::NoAddress)?);
         let address = leader.registration.node_address.as_ref().ok_or(Ended::NoAddress)?;
         let mut peer = self.cluster.peers().connect(address).await?;
-        let (mut session, connected) = (Session::default(), Instant::now());
-        // When to determine again from where a partition is fetched.
-        let mut due: BTreeMap<_, _> = list.iter().map(|at| (*at, Instant::now())).collect();
+        (followed.session, followed.changed) = (Session::default(), Instant::now());
+        followed.due = followed.all.iter().map(|at| (*at, followed.changed)).collect();
         loop {
+            let Followed { session, due, changed, .. } = followed;
             let now = Instant::now();
             let moved = due.extract_if(.., |_, time| *time <= now);
             let moved = join_all(moved.map(|(at, _)| self.next_fetch(at))).await;
@@ -128,35 +171,28 @@ impl Fetcher {
                     None => {
                         session.forget(at);
                         // The log of a new replica is usually open a moment later.
-                        due.insert(at, now + (now - connected).clamp(METADATA_PAUSE, FAILED_PAUSE));
+                        due.insert(at, now + (now - *changed).clamp(METADATA_PAUSE, FAILED_PAUSE));
                     }
                 }
             }
             // A partition that is due soon must not wait until the others have records.
             let wait = due.values().min().map_or(self.options.wait, |time| self.options.wait.min(*time - now));
             if session.is_empty() {
-                tokio::select! {
-                    biased;
-                    _ = followed.changed() => return Err(Ended::Changed),
-                    () = tokio::time::sleep(wait) => continue,
-                }
+                drop(tokio::time::timeout(wait, followed.change()).await);
+                continue;
             }
             let request = session.request(self.cluster.broker_epoch(), &ReplicationOptions { wait, ..self.options });
-            let answered = tokio::time::timeout(wait + PATIENCE, peer.ask(&request));
-            let response = tokio::select! {
-                biased;
-                response = answered => response.map_err(|_| Ended::TimedOut)?,
-                _ = followed.changed() => return Err(Ended::Changed),
-            };
+            let answered = tokio::time::timeout(wait + PATIENCE, followed.fetch(&mut peer, &request));
+            let response = answered.await.map_err(|_| Ended::TimedOut)?;
             if let Err(PeerError::Io { .. }) = response {
                 self.cluster.suspect(leader.broker_epoch());
             }
-            let response = response?;
+            let (response, Followed { session, due, .. }) = (response?, &mut *followed);
             match ErrorCode::from_code(response.error_code) {
                 Some(ErrorCode::None) => session.answered(response.session_id),
                 error => return Err(Ended::Refused(error.unwrap_or(ErrorCode::UnknownServerError))),
             }
-            for (at, pause) in self.apply(&mut peer, &session, response).await? {
+            for (at, pause) in self.apply(&mut peer, session, response).await? {
                 if !pause.is_zero() {
                     session.forget(at);
                 }
@@ -198,7 +234,9 @@ impl Fetcher {
             for data in topic.partitions {
                 let partition = millrace_model::PartitionId::new(data.partition_index);
                 let at = TopicPartition { topic: TopicId::new(topic.topic_id), partition };
-                let Some((asked, handle)) = session.position(at).zip(self.partitions.replica(at)) else {
+                // The partition may have been removed since the request, and even added again with an empty log.
+                let Some(asked) = session.position(at) else { continue };
+                let Some(handle) = self.partitions.replica(at) else {
                     pauses.push((at, FAILED_PAUSE));
                     continue;
                 };

@@ -1,5 +1,6 @@
 //! Keeps a replica that has lost records from leading while another one has more.
 
+use super::selection::Selection;
 use crate::cluster::{ClusterHandle, ProposeError};
 use crate::partition::{PartitionHandle, Partitions};
 use millrace_metadata::{Command, LogEnd, MetadataVersion};
@@ -39,28 +40,18 @@ pub async fn report_lost_records(
 
 /// Reports where logs end whenever an election waits for that. Runs until it is dropped.
 pub(super) async fn report_log_ends(cluster: ClusterHandle, partitions: Partitions) {
-    let mut examined = None;
+    let mut awaiting = Selection::default();
     loop {
         tokio::time::sleep(INTERVAL).await;
         let (image, broker) = (cluster.image(), cluster.broker_epoch());
-        if examined == Some(image.index()) {
-            continue;
-        }
         // From here on the replicas know that they have no leader, so their logs do not change.
         partitions.in_line_with(image.index()).await;
-        let (mut ends, mut awaited) = (Vec::new(), 0);
-        for topic in image.topics() {
-            for (index, partition) in topic.numbered().filter(|(_, partition)| partition.awaits_log_end(broker.id)) {
-                awaited += 1;
-                ends.extend(
-                    partitions.replica(topic.at(index)).map(|it| (it.id(), partition.leader_epoch, log_end(&it))),
-                );
-            }
-        }
-        examined = (awaited == 0).then_some(image.index());
-        if awaited > ends.len() {
+        let awaited = awaiting.of(&image, |partition| partition.awaits_log_end(broker.id));
+        let end = |at| Some((at, image.partition(at)?.1.leader_epoch, log_end(&partitions.replica(at)?)));
+        let ends: Vec<_> = awaited.iter().copied().filter_map(end).collect();
+        if awaited.len() > ends.len() {
             tracing::error!(
-                partitions = awaited - ends.len(),
+                partitions = awaited.len() - ends.len(),
                 "elections wait for logs that this node cannot open; repair or remove their directories",
             );
         }

@@ -16,6 +16,7 @@ mod failed_disk;
 mod fetcher;
 mod in_sync;
 mod lost_records;
+mod selection;
 mod session;
 
 pub use lost_records::report_lost_records;
@@ -27,10 +28,10 @@ use crate::partition::Partitions;
 use fetcher::{Fetcher, Throttles};
 use millrace_metadata::{Change, Delta, Image, Partition, Topic};
 use millrace_model::{NodeId, TopicPartition};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 /// The options of the replication.
@@ -61,8 +62,8 @@ impl From<&BrokerSettings> for ReplicationOptions {
     }
 }
 
-/// The partitions that one node leads and this node follows.
-type Followed = Arc<BTreeSet<TopicPartition>>;
+/// Partitions that this node begins (true) or ceases (false) to copy from one leader.
+type FollowedChanges = Vec<(TopicPartition, bool)>;
 
 /// Runs the replication of a node until it is dropped.
 pub async fn run(cluster: ClusterHandle, partitions: Partitions, options: ReplicationOptions, metrics: InSyncMetrics) {
@@ -77,29 +78,22 @@ async fn follow(cluster: ClusterHandle, partitions: Partitions, options: Replica
     let mut images = cluster.watch();
     let throttles = Arc::<Throttles>::default();
     let mut fetchers = BTreeMap::<NodeId, Running>::new();
-    let (mut known, mut sources) = (Arc::<Image>::default(), Sources::new(cluster.node_id()));
+    let start = |leader| {
+        let (changes, received) = mpsc::unbounded_channel();
+        let (cluster, partitions, throttles) = (cluster.clone(), partitions.clone(), Arc::clone(&throttles));
+        let fetcher = Fetcher { cluster, partitions, throttles, options, leader };
+        Running { changes, partitions: 0, task: tokio::spawn(fetcher.run(received)) }
+    };
+    let mut known = Arc::<Image>::default();
     loop {
         let image = Arc::clone(&images.borrow_and_update());
         partitions.in_line_with(image.index()).await;
-        for leader in sources.apply(&Delta::between(&known, &image).topics) {
-            let Some(followed) = sources.followed.get(&leader).cloned() else {
-                fetchers.remove(&leader);
-                continue;
-            };
-            if let Some(running) = fetchers.get(&leader) {
-                running.followed.send_replace(followed);
-                continue;
-            }
-            let (followed, changes) = watch::channel(followed);
-            let fetcher = Fetcher {
-                cluster: cluster.clone(),
-                partitions: partitions.clone(),
-                throttles: Arc::clone(&throttles),
-                options,
-                leader,
-            };
-            fetchers.insert(leader, Running { followed, task: tokio::spawn(fetcher.run(changes)) });
+        for (leader, changes) in changes_by_leader(cluster.node_id(), &Delta::between(&known, &image).topics) {
+            let running = fetchers.entry(leader).or_insert_with(|| start(leader));
+            running.partitions += changes.iter().map(|(_, begins)| if *begins { 1 } else { -1 }).sum::<i64>();
+            drop(running.changes.send(changes));
         }
+        fetchers.retain(|_, running| running.partitions > 0);
         known = image;
         if images.changed().await.is_err() {
             return;
@@ -109,7 +103,8 @@ async fn follow(cluster: ClusterHandle, partitions: Partitions, options: Replica
 
 /// A fetcher, which ends when this is dropped.
 struct Running {
-    followed: watch::Sender<Followed>,
+    changes: mpsc::UnboundedSender<FollowedChanges>,
+    partitions: i64,
     task: JoinHandle<()>,
 }
 
@@ -119,54 +114,20 @@ impl Drop for Running {
     }
 }
 
-/// The partitions that a node follows, by leader.
-#[derive(Debug)]
-struct Sources {
-    node: NodeId,
-    followed: BTreeMap<NodeId, Followed>,
-}
-
-impl Sources {
-    const fn new(node: NodeId) -> Self {
-        Self { node, followed: BTreeMap::new() }
-    }
-
-    /// Applies changes of the metadata. Returns the leaders whose partitions are not the same as before.
-    fn apply(&mut self, topics: &[Change<Arc<Topic>>]) -> BTreeSet<NodeId> {
-        let mut changed = BTreeSet::new();
-        for topic in topics {
-            let Some(id) = topic.after().or(topic.before()).map(|topic| topic.id) else { continue };
-            for (partition, change) in topic.partitions() {
-                let at = TopicPartition { topic: id, partition };
-                let (before, after) = (self.leader(change.before()), self.leader(change.after()));
-                if before == after {
-                    continue;
-                }
-                if let Some(leader) = before
-                    && let Some(followed) = self.followed.get_mut(&leader)
-                {
-                    Arc::make_mut(followed).remove(&at);
-                }
-                if let Some(leader) = after {
-                    Arc::make_mut(self.followed.entry(leader).or_default()).insert(at);
-                }
-                changed.extend(before.into_iter().chain(after));
-            }
+/// Returns what changes of the metadata mean for the fetchers of a node.
+fn changes_by_leader(node: NodeId, topics: &[Change<Arc<Topic>>]) -> BTreeMap<NodeId, FollowedChanges> {
+    let source = |it: &&Partition| {
+        let is_online = it.replicas.contains(&node) && !it.offline.contains(&node);
+        (is_online && it.leader != node && it.leader.get() >= 0).then_some(it.leader)
+    };
+    let mut changes = BTreeMap::<_, FollowedChanges>::new();
+    for (at, change) in selection::partitions(topics) {
+        let (before, after) = (change.before().and_then(source), change.after().and_then(source));
+        for leader in before.into_iter().chain(after).filter(|_| before != after) {
+            changes.entry(leader).or_default().push((at, after == Some(leader)));
         }
-        self.followed.retain(|_, followed| !followed.is_empty());
-        changed
     }
-
-    /// Returns the leader from which the node has to copy the partition.
-    fn leader(&self, partition: Option<&&Partition>) -> Option<NodeId> {
-        let follows = |it: &&&Partition| {
-            it.leader != self.node
-                && it.leader.get() >= 0
-                && it.replicas.contains(&self.node)
-                && !it.offline.contains(&self.node)
-        };
-        partition.filter(follows).map(|partition| partition.leader)
-    }
+    changes
 }
 
 #[cfg(test)]
@@ -181,15 +142,16 @@ mod tests {
 
     #[test]
     fn a_metadata_change_touches_the_fetchers_of_the_partitions_that_it_moves() {
-        let (mut image, mut sources) = (Image::default(), Sources::new(NodeId::new(1)));
+        let mut image = Image::default();
         let mut apply = |command: Command| {
             let (next, response) = image.apply(image.index() + 1, &command);
             response.unwrap();
             let delta = Delta::between(&image, &next).topics;
             image = next;
-            let changed = sources.apply(&delta);
-            let followed = sources.followed.iter().map(|(leader, followed)| (leader.get(), followed.len()));
-            (changed.into_iter().map(NodeId::get).collect::<Vec<_>>(), followed.collect::<Vec<_>>())
+            let changes = changes_by_leader(NodeId::new(1), &delta).into_iter();
+            Vec::from_iter(
+                changes.flat_map(|(leader, of)| of.into_iter().map(move |(_, begins)| (leader.get(), begins))),
+            )
         };
         for node in 1..=3 {
             let broker = BrokerRegistration {
@@ -211,12 +173,12 @@ mod tests {
             Command::CreateTopics { topics: vec![topic] }
         };
         // Node 1 leads the first partition and has no replica of the third one.
-        assert_eq!(apply(create(1, &[[1, 2], [2, 1], [2, 3], [3, 1]])), (vec![2, 3], vec![(2, 1), (3, 1)]));
-        assert_eq!(apply(create(2, &[[2, 1], [2, 1]])), (vec![2], vec![(2, 3), (3, 1)]));
+        assert_eq!(apply(create(1, &[[1, 2], [2, 1], [2, 3], [3, 1]])), [(2, true), (3, true)]);
+        assert_eq!(apply(create(2, &[[2, 1], [2, 1]])), [(2, true); 2]);
         let set = [("retention.ms".to_owned(), Some("5000".to_owned()))];
         let config = Command::SetTopicConfig { topic: id(1), set: set.into(), replace: false };
-        assert_eq!(apply(config), (vec![], vec![(2, 3), (3, 1)]));
-        assert_eq!(apply(Command::UnregisterBroker { id: NodeId::new(2) }), (vec![2], vec![(3, 1)]));
-        assert_eq!(apply(Command::DeleteTopics { topics: vec![id(1)] }), (vec![3], vec![]));
+        assert_eq!(apply(config), []);
+        assert_eq!(apply(Command::UnregisterBroker { id: NodeId::new(2) }), [(2, false); 3]);
+        assert_eq!(apply(Command::DeleteTopics { topics: vec![id(1)] }), [(3, false)]);
     }
 }

@@ -283,6 +283,9 @@ impl<S: Stream, V: Service> Connection<S, V> {
                 self.start_batch(cx)?;
             }
             if !self.may_start(key) {
+                if self.info.node().is_some() {
+                    self.info.next_request.notify_one();
+                }
                 break;
             }
             let Some(mut frame) = self.input.frame()? else { break };

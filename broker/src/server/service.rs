@@ -13,6 +13,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
+use tokio::sync::Notify;
 
 /// What handlers know about a connection.
 #[derive(Debug)]
@@ -25,6 +26,8 @@ pub struct ConnectionInfo {
     node: OnceLock<NodeId>,
     /// The fetch session of the connection; `None` while a request uses it.
     pub(super) session: Mutex<Option<Session>>,
+    /// Notified while a request of another node waits behind an earlier one. This ends the wait of a follower's fetch.
+    pub(super) next_request: Notify,
     /// The offsets at which the client was last sent to a follower.
     pub(super) redirects: Mutex<BTreeMap<TopicPartition, Offset>>,
     /// The requests of the other node, on a connection to the node listener. Its drop tells the cluster that the connection is closed.
@@ -39,6 +42,7 @@ impl ConnectionInfo {
             peer,
             node: OnceLock::new(),
             session: Mutex::default(),
+            next_request: Notify::new(),
             redirects: Mutex::default(),
             other_node: OnceLock::new(),
         }

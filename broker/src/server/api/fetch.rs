@@ -392,6 +392,7 @@ impl FetchOperation {
                 tokio::select! {
                     biased;
                     () = waiter.woken() => {}
+                    () = self.connection.next_request.notified(), if self.follower.is_some() => break results,
                     Some(()) = OptionFuture::from(self.session.idle.as_ref().map(|idle| idle.changes.woken())) => {}
                     () = tokio::time::sleep_until(until) => break self.read_without_blocking().await,
                 }
