@@ -17,6 +17,7 @@
 //!
 //! This crate does not know batch headers, codecs, topic files or fault policies.
 
+pub mod allocator;
 mod answer;
 mod apply;
 mod attachment;

@@ -1,5 +1,6 @@
 //! The runtime: compiles and attaches plugins.
 
+use crate::allocator::give_back_memory;
 use crate::attachment::Attachment;
 use crate::budget::Budget;
 use crate::cache::Cache;
@@ -216,18 +217,6 @@ fn compile_in_child(
         tracing::warn!(%hash, %error, "a compiled plugin cannot be stored; the next start compiles it again");
     }
     Ok(plugin)
-}
-
-/// Returns free memory to the system. After a large component was compiled the allocator would otherwise keep tens of megabytes.
-fn give_back_memory() {
-    #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    {
-        #[expect(unsafe_code, reason = "a function of the C library without a binding in std")]
-        unsafe extern "C" {
-            safe fn malloc_trim(pad: usize) -> std::ffi::c_int;
-        }
-        malloc_trim(0);
-    }
 }
 
 pub(crate) fn config(options: &RuntimeOptions) -> Config {

@@ -8,10 +8,12 @@ use crate::config::{HostPort, NodeOptions};
 use crate::http::{self, Applier, GenerationInfo, HttpContext, HttpPort};
 use crate::partition::{PartitionHandle, Partitions};
 use crate::server::net::{Listener, Tcp};
-use millrace_model::TopicId;
+use millrace_model::{Offload, TopicId};
+use millrace_plugin_host::allocator;
 use millrace_storage::{GenerationStart, StorageError};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -36,6 +38,7 @@ impl Running {
     /// Returns the reason if the node cannot start.
     pub async fn start(options: &NodeOptions) -> Result<Self, StartError> {
         descriptors::raise_limit();
+        allocator::limit_free_memory();
         let settings = &options.settings;
         let listener = match options.roles().broker {
             true => Some(listen("--listen", &options.listen, settings.listen_backlog)?),
@@ -73,6 +76,7 @@ impl Running {
         let clients = listener.map(|listener| gated(listener, opened.clone()));
         let listeners = Listeners { clients, advertised, nodes: nodes.transpose()? };
         let seams = Seams::of_this_machine(options.plugin_threads);
+        let offload = Arc::clone(&seams.offload);
         let (stop, stopped) = watch::channel(false);
         // The HTTP port answers before the node has started, because the start may wait for other nodes.
         let port = HttpPort::new(token.clone(), seams.progress.clone());
@@ -90,6 +94,7 @@ impl Running {
         let mut tasks = vec![
             keep_running("topic files", move || watch_topics(topics.0.clone(), Arc::clone(&topics.1))),
             keep_running("file descriptors", || once(descriptors::watch())),
+            keep_running("free memory", move || give_back_memory(Arc::clone(&offload))),
         ];
         tasks.extend(serving);
         Ok(Self { node, kafka, http, applier, stop, open, tasks })
@@ -202,6 +207,14 @@ async fn watch_topics(cluster: ClusterHandle, applier: Arc<Applier>) {
     while images.changed().await.is_ok() {
         let image = Arc::clone(&images.borrow_and_update());
         applier.warn_of_created(&image);
+    }
+}
+
+/// Without this, the process would stay as large as it was when a replica caught up.
+async fn give_back_memory(offload: Arc<dyn Offload>) {
+    loop {
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        offload.call(allocator::give_back_memory).await;
     }
 }
 
