@@ -97,6 +97,7 @@ fn a_log_that_restarts_in_the_middle_of_a_batch_begins_with_the_whole_batch() {
     append(&mut leader, 4, 1);
     leader.advance_start(Offset::new(4)).unwrap();
     follower.restart_at(Offset::new(4)).unwrap();
+    assert_eq!(follower.reader().latest_epoch(), LeaderEpoch::NONE);
     assert!(matches!(follower.check_producer(produced.header()), Ok(SequenceCheck::New)), "its records are removed");
     let missing: Vec<_> =
         batches(&leader).into_iter().filter(|it| it.header().next_offset() > Offset::new(4)).collect();

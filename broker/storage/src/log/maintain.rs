@@ -311,6 +311,8 @@ impl Log {
         }
         let fresh = Arc::new(Segment::new(Arc::clone(&self.shared.dir), offset, 0, false));
         self.generations = Generations::default();
+        // Otherwise the last epoch would seem to end at `offset`, and the leader would have the log truncated again.
+        self.epochs.cut_end(Offset::ZERO);
         self.shared.start.store(offset.get(), Ordering::Release);
         self.install_tail(Vec::new(), fresh)
     }
