@@ -14,8 +14,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// The most bytes in one read.
-const CHUNK: u64 = 1 << 20;
+/// The most bytes in one read. The heap of each thread that has copied keeps this size.
+const CHUNK: u64 = 64 << 10;
 
 /// An incomplete copy of a log. It is valid as long as the log is neither truncated nor cleaned.
 #[derive(Debug)]
