@@ -146,6 +146,7 @@ mod tests {
             replicas,
             adding: Vec::new(),
             removing: Vec::new(),
+            former: Vec::new(),
             partition_epoch: 0,
         };
         placed.into_iter().map(partition).collect()

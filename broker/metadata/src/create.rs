@@ -174,6 +174,7 @@ impl Image {
             replicas,
             adding: Vec::new(),
             removing: Vec::new(),
+            former: Vec::new(),
             partition_epoch: 0,
         }
     }

@@ -69,8 +69,10 @@ impl ElectionRules<'_> {
         let mut isr: Vec<_> = old.isr.iter().filter(is_complete).copied().collect();
         let elr: Vec<_> = old.elr.iter().filter(is_complete).copied().collect();
         if isr.is_empty() && elr.is_empty() {
-            if !last_known.is_empty() && !old.isr.iter().chain(&old.elr).all(|id| is_known(&id)) {
-                // The last complete replica was unregistered. Any of the others may have the most.
+            // The last complete replica was unregistered, or has returned after that. Any replica may have the most.
+            let has_left = !last_known.is_empty() && !old.isr.iter().chain(&old.elr).all(|id| is_known(&id));
+            let has_returned = last_known.is_empty() && old.replicas.iter().all(|id| is_known(&id));
+            if has_left || has_returned && self.version >= MetadataVersion::V5 {
                 last_known.extend(old.replicas.iter().filter(is_known).map(|id| (*id, None)));
             }
             isr.extend(self.most_complete(old, &last_known));

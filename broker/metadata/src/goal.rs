@@ -62,10 +62,11 @@ impl Image {
         self.spreading_since.is_some()
     }
 
-    /// Plans the next `batch` of moves, which begins when the one before has ended. With `None`, plans all moves.
+    /// Plans moves until `batch` are under way. Those that only balance wait until all others have ended. With `None`, plans all moves.
     ///
     /// # Errors
-    /// Fails if the goal names something that does not exist, or cannot be reached with the running brokers.
+    /// Fails if the goal names something that does not exist, or cannot be reached with the running brokers. Partitions without a leader
+    /// fail it only when all others have moved.
     pub fn plan_moves(&self, goal: &Goal, batch: Option<usize>) -> Result<MovePlan, ApplyError> {
         self.check_goal(goal)?;
         let mut plan = MovePlan { commands: self.preparation(goal).into_iter().collect(), ..MovePlan::default() };
@@ -76,11 +77,10 @@ impl Image {
             plan.stalled +=
                 usize::from(!one.has_leader() || !awaited.iter().all(|id| image.is_online(one.partition, *id)));
         }
-        if batch.is_some() && plan.moving > plan.stalled {
-            return Ok(plan);
-        }
-        let waits = *goal == Goal::Spread && image.brokers().any(|broker| broker.fenced && !broker.drained);
-        let mut layout = Layout::new(&image, batch.unwrap_or(usize::MAX));
+        let copying = plan.moving - plan.stalled;
+        let waits = batch.is_some() && copying > 0
+            || *goal == Goal::Spread && image.brokers().any(|broker| broker.fenced && !broker.drained);
+        let mut layout = Layout::new(&image, batch.unwrap_or(usize::MAX).saturating_sub(copying));
         image.placed().filter(|one| goal.concerns(one)).try_for_each(|one| image.place_for(goal, one, &mut layout))?;
         if !waits && matches!(goal, Goal::Rebalance { .. } | Goal::Spread | Goal::Undrain(_)) {
             layout.balance();
@@ -92,6 +92,9 @@ impl Image {
             let end =
                 image.spreading_since.filter(|_| *goal == Goal::Spread).map(|since| Command::EndSpreading { since });
             plan.commands.extend(image.preferred_elections().or(end));
+            if plan.commands.is_empty() {
+                image.check_reached(goal)?;
+            }
         }
         Ok(plan)
     }
@@ -121,6 +124,27 @@ impl Image {
             Goal::Replicas(.., replicas) => self.check_replicas(replicas),
             Goal::Factor(..) | Goal::Rebalance { .. } | Goal::Spread => Ok(()),
         }
+    }
+
+    /// Fails if partitions are not as the goal demands, although nothing can move any more.
+    fn check_reached(&self, goal: &Goal) -> Result<(), ApplyError> {
+        let mut left = self.placed().filter(|one| goal.concerns(one)).filter(|one| match goal {
+            Goal::Drain(_) => true,
+            Goal::Factor(_, factor) => one.partition.replicas.len() != *factor,
+            Goal::Rebalance { .. } => one.partition.replicas.iter().any(|id| self.broker(*id).is_none()),
+            Goal::Spread | Goal::Undrain(_) | Goal::Replicas(..) => false,
+        });
+        let Some(first) = left.next() else { return Ok(()) };
+        let cause = match first.has_leader() {
+            true => "has a replica on a broker that was removed; add a broker, or choose a lower replication factor",
+            false => {
+                "has no leader to copy from; start one of its in-sync replicas, or delete its topic if all are lost"
+            }
+        };
+        let (count, topic) = (left.count() + 1, &first.topic.name);
+        Err(ApplyError::Request {
+            reason: format!("{count} partitions cannot move: {topic}/{} {cause}", first.at.partition),
+        })
     }
 
     /// Returns the command that must precede the moves, unless it is in force.
@@ -162,7 +186,7 @@ impl Image {
                 layout.set(one, replicas.clone());
                 true
             }
-            _ if !one.has_leader() => return refuse("has no leader to copy from; start one of its in-sync replicas"),
+            _ if !one.has_leader() => true,
             Goal::Drain(from) => !target.contains(from) || layout.replace(one, *from),
             Goal::Factor(_, factor) => layout.resize(one, *factor),
         };

@@ -50,6 +50,7 @@ impl Partition {
             elr: kept(&self.elr),
             offline: kept(&self.offline),
             last_known_elr,
+            former: if adding.is_empty() && removing.is_empty() { Vec::new() } else { self.former.clone() },
             replicas,
             adding,
             removing,
@@ -101,7 +102,10 @@ impl ElectionRules<'_> {
     }
 
     /// Returns a partition whose replicas were changed, with its leader and its epoch.
-    fn changed(&self, old: &Partition, next: Partition) -> Partition {
+    fn changed(&self, old: &Partition, mut next: Partition) -> Partition {
+        if self.version >= MetadataVersion::V5 && next.is_reassigned() && !old.is_reassigned() {
+            next.former.clone_from(&old.replicas);
+        }
         let next = self.settle(self.led(next));
         // As in Kafka, a request that changes nothing does not increase the epoch.
         let changes = i32::from(next != *old);
@@ -173,7 +177,8 @@ impl Image {
             }
             None if !partition.is_reassigned() => return Err(ApplyError::NoReassignment),
             None => {
-                let former = without(&partition.replicas, &partition.adding);
+                let known = Some(partition.former.clone()).filter(|former| !former.is_empty());
+                let former = known.unwrap_or_else(|| without(&partition.replicas, &partition.adding));
                 if !rules.unclean && !partition.isr.iter().any(|id| former.contains(id)) {
                     let reason = format!(
                         "Unable to revert partition assignment for {}:{} because it would require an unclean leader election.",

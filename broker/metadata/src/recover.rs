@@ -3,7 +3,7 @@
 //! The lost voters may have committed changes that no other node has. Clients and logs can know epochs and producer ids from those changes, so the
 //! recovered metadata continues far above the last known ones.
 
-use crate::{Image, Partition, Topic};
+use crate::{Image, MetadataVersion, Partition, Topic};
 use millrace_model::{LeaderEpoch, NodeId};
 use serde::Serialize;
 use std::cmp::Reverse;
@@ -44,7 +44,13 @@ impl Image {
                 if brokers.iter().any(|id| before.can_elect(*id) && partition.can_elect(*id)) {
                     cost.complete += 1;
                 } else if let Some(stale) = before.best_survivor(&brokers) {
-                    partition.isr = vec![stale];
+                    let survivors: Vec<_> = partition.replicas.iter().filter(|id| brokers.contains(id)).collect();
+                    if survivors.len() > 1 && self.version >= MetadataVersion::V3 {
+                        partition.last_known_elr = survivors.into_iter().map(|id| (*id, None)).collect();
+                        (partition.isr, partition.elr) = Default::default();
+                    } else {
+                        partition.isr = vec![stale];
+                    }
                     cost.truncated.push(format!("{}/{index}", topic.name));
                 } else {
                     if let Some(broker) = spare.next() {
@@ -73,6 +79,7 @@ impl Partition {
     fn begin_again_on(&mut self, broker: NodeId) {
         let others = self.replicas.iter().copied().filter(|id| !self.removing.contains(id)).skip(1);
         self.replicas = std::iter::once(broker).chain(others).collect();
-        (self.isr, self.adding, self.removing) = (vec![broker], Vec::new(), Vec::new());
+        self.isr = vec![broker];
+        (self.adding, self.removing, self.former) = Default::default();
     }
 }

@@ -1,7 +1,7 @@
 //! Chooses which replicas move to which brokers. The result is proposed as a command, so these rules can change without a new metadata version.
 //!
 //! A partition that is moving counts with the replicas that it will have. No move for the sake of balance reduces the racks of a partition, and each
-//! makes the brokers more even, so that planning again after some of the moves comes to an end.
+//! adds a rack or makes the brokers more even, so that planning again after some of the moves comes to an end.
 
 use crate::{Image, Move, NO_LEADER, Partition, Topic};
 use millrace_model::{NodeId, TopicId, TopicPartition};
@@ -104,7 +104,8 @@ impl<'a> Layout<'a> {
     /// Gives a partition other replicas. Returns false if they are the same, or if no further partition may move.
     pub fn set(&mut self, one: Placed<'_>, after: Vec<NodeId>) -> bool {
         let now = self.get(one);
-        if now == after || (self.moves.len() >= self.limit && !self.moves.contains_key(&one.at)) {
+        let is_moving = self.moves.contains_key(&one.at) || one.partition.is_reassigned();
+        if now == after || (self.moves.len() >= self.limit && !is_moving) {
             return false;
         }
         self.count(one.at.topic, &now, -1);
@@ -160,16 +161,26 @@ impl<'a> Layout<'a> {
         true
     }
 
-    /// Spreads the replicas, and then the preferred leaders, of the partitions that are not pinned.
+    /// Spreads the replicas over the racks and the brokers, and then the preferred leaders, of the partitions that are not pinned.
     pub fn balance(&mut self) {
         let image = self.image;
-        for improve in [Self::even_replicas, Self::even_leaders] {
+        for improve in [Self::add_rack, Self::even_replicas, Self::even_leaders] {
             // Moves that also make their topic more even come first. Otherwise a new broker would get the whole of the first topics.
             for lead in [2, 1, isize::MIN] {
                 let movable = || image.placed().filter(|one| one.has_leader() && !one.is_pinned());
                 while self.moves.len() < self.limit && movable().filter(|one| improve(self, *one, lead)).count() > 0 {}
             }
         }
+    }
+
+    fn add_rack(&mut self, one: Placed<'_>, _: isize) -> bool {
+        let now = self.get(one);
+        let racks = self.racks(&now, None, None);
+        let spare = now.iter().filter(|id| self.open.contains(id) && self.racks(&now, Some(**id), None) == racks);
+        let Some(from) = spare.copied().max_by_key(|id| self.replicas.total(*id)) else { return false };
+        let has_rack = |id: &NodeId| self.image.broker(*id).is_some_and(|it| it.registration.rack.is_some());
+        let to = self.destination(&now, Some(from)).filter(has_rack);
+        to.is_some_and(|to| self.racks(&now, Some(from), Some(to)) > racks && self.set(one, replaced(&now, from, to)))
     }
 
     fn even_replicas(&mut self, one: Placed<'_>, lead: isize) -> bool {

@@ -35,6 +35,9 @@ pub struct Partition {
     /// The replicas that a reassignment removes when the others are in sync. They are also in `replicas`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removing: Vec<NodeId>,
+    /// The replicas before the move that is under way, from metadata version 5 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former: Vec<NodeId>,
     /// Increases with every change of these fields.
     pub partition_epoch: i32,
 }

@@ -24,11 +24,14 @@ pub enum MetadataVersion {
     /// Single replicas can be offline, so a failed data directory does not fence its broker. Plugins can have a rate, standbys and a
     /// circuit breaker.
     V4 = 4,
+    /// A cancelled move restores the replicas from before it. If the last complete replica of a partition was unregistered and returns, the most
+    /// complete log is elected.
+    V5 = 5,
 }
 
 impl MetadataVersion {
     /// The newest version that this release knows.
-    pub const NEWEST: Self = Self::V4;
+    pub const NEWEST: Self = Self::V5;
 
     /// Returns its number, which Kafka's tools call the level of a feature.
     pub const fn level(self) -> i16 {
@@ -51,6 +54,7 @@ impl TryFrom<i16> for MetadataVersion {
             2 => Ok(Self::V2),
             3 => Ok(Self::V3),
             4 => Ok(Self::V4),
+            5 => Ok(Self::V5),
             _ => Err(format!("metadata version {level} is not among the known versions 1 to {}", Self::NEWEST)),
         }
     }

@@ -122,6 +122,29 @@ fn a_cluster_at_the_first_version_is_drained_with_the_old_commands_and_its_upgra
     assert_eq!(cluster.share("orders", 1), (3, 3));
 }
 
+#[test]
+fn a_partition_without_a_leader_fails_a_goal_after_the_others_have_moved() {
+    let mut cluster = Cluster::new(4, &[&[1, 3], &[3, 4]], BTreeMap::new());
+    cluster.fence(&[3, 4]);
+    let drain = Goal::Drain(NodeId::new(3));
+    cluster.run(cluster.image.plan_moves(&drain, None).unwrap().commands.remove(0));
+    assert_eq!(cluster.alter_isr(&[1, 2]).unwrap().replicas, nodes(&[1, 2]));
+    cluster.run(Command::UnregisterBroker { id: NodeId::new(3) });
+    for goal in [drain, Goal::Rebalance { unpin: false }] {
+        let error = cluster.image.plan_moves(&goal, None).unwrap_err().to_string();
+        assert!(error.contains("orders/1 has no leader"), "{error}");
+    }
+}
+
+#[test]
+fn a_slow_move_can_be_redirected() {
+    let mut cluster = Cluster::new(3, &[&[1]], BTreeMap::new());
+    cluster.reassign(Some(&[2]), false).unwrap();
+    for goal in [Goal::Drain(NodeId::new(2)), Goal::Replicas("orders".into(), PartitionId::new(0), nodes(&[1]))] {
+        assert_eq!(cluster.image.plan_moves(&goal, Some(1)).unwrap().moves[0].after, nodes(&[1]));
+    }
+}
+
 proptest! {
     #[test]
     fn goals_are_reached_with_the_right_number_of_replicas_in_as_many_racks(
@@ -131,7 +154,7 @@ proptest! {
         cluster.reach(&Goal::Factor("t1".into(), after));
         cluster.join(9, rack);
         cluster.reach(&Goal::Spread);
-        let all = racks.iter().collect::<std::collections::BTreeSet<_>>().len();
+        let all = racks.iter().chain([&rack]).collect::<std::collections::BTreeSet<_>>().len();
         for partition in &cluster.image.topic("t1").unwrap().partitions {
             let used = partition.replicas.iter().map(|id| cluster.image.broker(*id).unwrap().rack());
             prop_assert_eq!((partition.replicas.len(), partition.isr.len()), (after, after));

@@ -388,3 +388,17 @@ fn a_move_is_neither_ended_nor_cancelled_if_too_few_copies_of_the_committed_reco
     cluster.unfence(2);
     assert_eq!(cluster.alter_isr(&[1, 2, 3]).unwrap().replicas, nodes(&[1, 2]));
 }
+
+#[test]
+fn logs_are_compared_after_a_recovery_and_when_an_unregistered_replica_returns() {
+    let mut cluster = Cluster::new(3, &[&[1, 2, 3]], BTreeMap::new());
+    cluster.run(Command::Upgrade(MetadataVersion::V5));
+    (1..=3).for_each(|id| cluster.fence(&[id]));
+    let awaited = |it: &Cluster| Vec::from_iter((1..=3).filter(|id| it.partition(0).awaits_log_end(NodeId::new(*id))));
+    assert_eq!(awaited(&Cluster { image: cluster.image.recovered(&[NodeId::new(3)].into()).0 }), [1, 2]);
+    cluster.run(Command::UnregisterBroker { id: NodeId::new(3) });
+    cluster.register_after_power_loss(1);
+    assert!(awaited(&cluster).is_empty(), "that would be an unclean election");
+    cluster.register(3);
+    assert_eq!(awaited(&cluster), [1, 2, 3]);
+}

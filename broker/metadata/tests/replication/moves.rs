@@ -102,3 +102,14 @@ fn replicas_are_checked_as_in_kafka() {
     }
     assert_eq!(cluster.epochs().1, 0);
 }
+
+#[test]
+fn a_cancelled_move_restores_the_replicas_in_their_order_even_if_it_was_requested_twice() {
+    let mut cluster = Cluster::new(5, &[&[1, 2, 3]], BTreeMap::new());
+    cluster.run(Command::Upgrade(MetadataVersion::V5));
+    cluster.reassign(Some(&[4, 5, 3]), false).unwrap();
+    cluster.alter_isr(&[1, 2, 3, 4]).unwrap();
+    cluster.reassign(Some(&[4, 5, 3]), false).unwrap();
+    cluster.reassign(None, false).unwrap();
+    assert_eq!(replicas(&cluster), [vec![1, 2, 3], vec![], vec![]]);
+}
