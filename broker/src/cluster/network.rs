@@ -32,6 +32,8 @@ const SNAPSHOT_PART: usize = 1 << 20;
 const BACKOFF: Duration = Duration::from_millis(100);
 /// The same for a node that is not registered and has not answered for this long. Removed brokers remain members, so that their ids are not used again.
 const REMOVED_BACKOFF: Duration = Duration::from_secs(10);
+/// The time for which the address in a heartbeat takes precedence.
+const MOVED: Duration = Duration::from_secs(5);
 
 type Failure<E = RaftError<u64>> = RPCError<u64, Member, E>;
 
@@ -78,8 +80,11 @@ pub(super) struct NodeClient {
 }
 
 impl NodeClient {
-    /// Returns the address of a member: that of its last registration, or that with which it became a member.
+    /// Returns the address of a member: that of a recent heartbeat or of its last registration, or that with which it became a member.
     pub(super) fn address(&self, node: NodeId, member: Option<&Member>) -> Option<String> {
+        if let Some((address, _)) = self.published.moved().get(&node).filter(|(_, heard)| heard.elapsed() < MOVED) {
+            return Some(address.clone());
+        }
         let image = self.published.current.load();
         let registered = image.broker(node).and_then(|broker| broker.registration.node_address.clone());
         registered.or_else(|| member.map(|member| member.addr.clone())).filter(|address| !address.is_empty())

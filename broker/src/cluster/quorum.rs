@@ -73,6 +73,8 @@ pub(super) struct Known {
     pub(super) broker: Option<BrokerEpoch>,
     /// The controller that another node has named, with its address.
     pub(super) controller: Option<(NodeId, String)>,
+    /// Until then this controller waits for a successor, which takes its vote.
+    pub(super) hands_over_until: Option<Instant>,
     /// The last controller that refused a connection, which means that its process has ended.
     pub(super) lost: Option<BrokerEpoch>,
     /// The last leader that has closed the connection of this node's fetcher, and when.
@@ -153,13 +155,23 @@ impl Quorum {
         self.is_controller()
             && !self.gives_up()
             && !self.group.log.is_stuck()
-            && self.sessions.has_majority(self.me, &self.voters())
+            && self.voter_sets().iter().all(|voters| self.sessions.has_majority(self.me, voters))
     }
 
-    /// Returns true if another voter has to become the controller, because this node shuts down or has lost its vote. Raft lets a leader without a vote
+    /// Returns the voters. During a change, these are the former ones and then the new ones.
+    fn voter_sets(&self) -> Vec<Vec<NodeId>> {
+        let metrics = self.metrics.borrow();
+        let sets = metrics.membership_config.membership().get_joint_config().iter();
+        sets.map(|ids| ids.iter().copied().filter_map(node_id).collect()).collect()
+    }
+
+    /// Returns true if another voter has to become the controller, because this node shuts down or loses its vote. Raft lets a leader without a vote
     /// continue.
     pub(super) fn gives_up(&self) -> bool {
-        self.leaving.load(Ordering::Relaxed) || !self.voters().contains(&self.me)
+        let hands_over = self.known().hands_over_until.is_some_and(|until| Instant::now() < until);
+        hands_over
+            || self.leaving.load(Ordering::Relaxed)
+            || self.voter_sets().last().is_none_or(|it| !it.contains(&self.me))
     }
 
     /// Returns the registration of this broker if it can lead partitions.

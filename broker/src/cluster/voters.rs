@@ -3,9 +3,13 @@
 //! A new node joins the metadata group without a vote. An administrator makes it a voter, or takes the vote from a node. The change is a joint
 //! configuration (Raft dissertation, 4.3): until it ends, the former and the new voters both need a majority. If the controller fails in
 //! between, the next one ends it.
+//!
+//! A controller does not take its own vote; its successor does. If only the controller had the last entry of that change, it could not campaign, and
+//! would refuse its vote to the others (openraft#2091).
 
 use super::contact::SILENCE;
 use super::handle::ClusterHandle;
+use super::heartbeats::INTERVAL;
 use super::messages::NodeRequest;
 use super::quorum::Quorum;
 use super::types::Member;
@@ -16,6 +20,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
+use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 /// The time for a change of the voters.
@@ -23,6 +28,11 @@ const LIMIT: Duration = Duration::from_secs(20);
 
 /// The time in which the controller ends the change of a former one, before it tries again.
 const ENDING_LIMIT: Duration = Duration::from_secs(5);
+
+/// The time for the election of a successor.
+const HANDOVER: Duration = Duration::from_secs(3);
+/// The reason with which a node refuses a change that another one has to make.
+const NO_CONTROLLER: &str = "there is no controller";
 
 /// A change of the voters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,23 +99,39 @@ impl ClusterHandle {
     /// Fails if the cluster does not know the node, or if no majority of the voters would run.
     pub async fn change_voter(&self, change: VoterChange) -> Result<(), VoterError> {
         let quorum = self.quorum().ok_or(VoterError::SingleNode)?;
-        if quorum.is_controller() {
-            return quorum.change_voter(&change).await;
+        let began = Instant::now();
+        loop {
+            let answer = quorum.ask_for_change(&change).await;
+            if answer != Err(VoterError::failed(NO_CONTROLLER)) || began.elapsed() > 2 * HANDOVER {
+                return answer;
+            }
+            sleep(INTERVAL).await;
         }
-        let (controller, address) =
-            quorum.controller_address().ok_or_else(|| VoterError::failed("there is no controller"))?;
-        let request = NodeRequest::ChangeVoter(change);
-        let answer = quorum.client.ask((controller, &address), &request, LIMIT + Duration::from_secs(1)).await;
-        answer.unwrap_or_else(|error| Err(VoterError::failed(error)))
     }
 }
 
 impl Quorum {
+    async fn ask_for_change(&self, change: &VoterChange) -> Result<(), VoterError> {
+        let Some((controller, address)) = self.controller_address() else { return self.change_voter(change).await };
+        let request = NodeRequest::ChangeVoter(change.clone());
+        let answer = self.client.ask((controller, &address), &request, LIMIT + Duration::from_secs(1)).await;
+        answer.unwrap_or_else(|error| Err(VoterError::failed(error)))
+    }
+
     /// Changes the voters as the controller.
     pub(super) async fn change_voter(&self, change: &VoterChange) -> Result<(), VoterError> {
         let changed = async {
             let _turn = self.membership.lock().await;
+            // A voter that has just stopped must not count as running.
+            sleep(SILENCE).await;
+            if !self.is_controller() || self.gives_up() {
+                return Err(VoterError::failed(NO_CONTROLLER));
+            }
             let id = BTreeSet::from([self.check(change)?]);
+            if change.node == self.me {
+                self.known().hands_over_until = Some(Instant::now() + HANDOVER);
+                return Err(VoterError::failed(NO_CONTROLLER));
+            }
             let members = if change.votes { ChangeMembers::AddVoterIds(id) } else { ChangeMembers::RemoveVoters(id) };
             self.change_members(members).await
         };
@@ -146,7 +172,9 @@ impl Quorum {
                 }
             }
         }
-        let runs = |voter: &&NodeId| **voter == self.me || self.sessions.silence_of(**voter) < SILENCE;
+        let runs = |voter: &&NodeId| {
+            **voter == self.me || self.sessions.progress_of(**voter).0.is_some_and(|ago| ago < SILENCE)
+        };
         let running = voters.iter().filter(runs).count();
         if running <= voters.len() / 2 {
             return Err(VoterError::NoMajority { running, all: voters.len() });
@@ -157,6 +185,10 @@ impl Quorum {
     /// Records the new address of a member, for which Kafka's controllers send UpdateRaftVoter. A node that is only a controller has no registration
     /// that would tell it. If this fails, the next heartbeat tries again.
     pub(super) fn update_address(self: &Arc<Self>, node: NodeId, address: &str) {
+        // A broker has to find the controller before it can register its new address, and finds it by Raft's requests.
+        if self.image().broker(node).is_some_and(|it| it.registration.node_address.as_deref() != Some(address)) {
+            self.group.published.moved().insert(node, (address.to_owned(), Instant::now()));
+        }
         let Ok(id) = u64::try_from(node.get()) else { return };
         let known = self.metrics.borrow().membership_config.membership().get_node(&id).cloned();
         let Some(known) = known.filter(|known| known.only_controller && known.addr != address) else { return };

@@ -108,3 +108,26 @@ async fn a_voter_that_is_no_broker_returns_at_another_address() {
     let moved = tokio::time::timeout(SESSION, machines[2].start()).await.unwrap().unwrap();
     eventually("it gets the metadata", || moved.cluster.image().topic("meanwhile").is_some()).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_controller_returns_at_another_address() {
+    let (mut machines, mut nodes) = form(&MemoryNetwork::default(), 3, seed()).await;
+    let former = controller(&nodes).unwrap();
+    machines[former].kill(nodes.remove(former)).await;
+    wait_for_controller(&nodes).await;
+    machines[former].address = address(33);
+    let moved = tokio::time::timeout(2 * SESSION, machines[former].start()).await.unwrap().unwrap();
+    moved.cluster.propose(topic("after")).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_has_just_stopped_does_not_count_and_a_successor_takes_the_vote_of_the_controller() {
+    let (mut machines, mut nodes) = form(&MemoryNetwork::default(), 3, seed()).await;
+    assert_eq!(controller(&nodes), Some(0));
+    machines[2].kill(nodes.pop().unwrap()).await;
+    let remove = |node| nodes[0].cluster.change_voter(change(node, false));
+    assert_eq!(remove(2).await, Err(VoterError::NoMajority { running: 1, all: 2 }));
+    remove(3).await.unwrap();
+    remove(1).await.unwrap();
+    assert_eq!((controller(&nodes), nodes[1].cluster.voters()), (Some(1), vec![NodeId::new(2)]));
+}
