@@ -31,7 +31,7 @@ pub(super) async fn handle(
     let (context, keeps_factor) = (&asked.context, !request.allow_replication_factor_change);
     let image = context.cluster.image();
     let wanted = |topic: &str, partition: &ReassignablePartition| {
-        let topic = image.topic(topic).ok_or_else(|| format!("Unable to find a topic named {topic}."))?;
+        let topic = image.topic(topic).ok_or_else(|| format!("Unable to find a topic named {topic:.250}."))?;
         let index = PartitionId::new(partition.partition_index);
         let at = topic.partition(index).map(|_| TopicPartition { topic: topic.id, partition: index });
         let replicas =

@@ -15,6 +15,8 @@ use std::collections::BTreeMap;
 /// The types of elections.
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
+/// The partitions of a topic whose errors are explained. A message is many times as large as the four bytes that ask for it.
+const MOST_MESSAGES: usize = 10;
 
 /// The partitions that the request names.
 type Wanted = Vec<(TopicName, Vec<i32>)>;
@@ -72,15 +74,15 @@ fn known(image: &Image, wanted: &Wanted) -> Vec<TopicPartition> {
 /// Returns the results of a topic that the request names.
 fn named(image: &Image, results: &Results, topic: TopicName, indexes: &[i32]) -> ReplicaElectionResult {
     let id = image.topic(&topic).map(|topic| topic.id);
-    let partitions = indexes.iter().map(|index| {
+    let partitions = indexes.iter().enumerate().map(|(place, index)| {
         let at = id.map(|id| TopicPartition { topic: id, partition: PartitionId::new(*index) });
         let (error, message) = at.and_then(|at| results.get(&at).cloned()).unwrap_or_else(|| {
             let what = if id.is_some() {
                 format!("partition as {}-{index}", topic.as_str())
             } else {
-                format!("topic as {}", topic.as_str())
+                format!("topic as {:.250}", topic.as_str())
             };
-            (ErrorCode::UnknownTopicOrPartition, Some(text(format!("No such {what}"))))
+            (ErrorCode::UnknownTopicOrPartition, (place < MOST_MESSAGES).then(|| text(format!("No such {what}"))))
         });
         result(*index, error, message)
     });
@@ -108,7 +110,8 @@ fn result(index: i32, error: ErrorCode, message: Option<StrBytes>) -> PartitionR
 /// Returns the response to a request that failed as a whole.
 fn refuse(version: i16, wanted: Option<Wanted>, error: ErrorCode, reason: &str) -> ElectLeadersResponse {
     let topics = wanted.unwrap_or_default().into_iter().map(|(topic, indexes)| {
-        let partitions = indexes.into_iter().map(|index| result(index, error, Some(text(reason))));
+        let message = |place| (place < MOST_MESSAGES).then(|| text(reason));
+        let partitions = indexes.into_iter().enumerate().map(|(place, index)| result(index, error, message(place)));
         ReplicaElectionResult::default().with_topic(topic).with_partition_result(partitions.collect())
     });
     let response = ElectLeadersResponse::default().with_replica_election_results(topics.collect());
