@@ -207,10 +207,10 @@ impl KafkaConnection {
             return Ok(address.clone());
         }
         let status: StatusAnswer = Client::new(&self.http)?.get("/v1/status")?;
-        let broker = status.brokers.into_iter().find(|broker| broker.id == status.node_id);
+        // A node that is only a controller has no such address.
+        let broker = status.brokers.into_iter().min_by_key(|broker| (broker.id != status.node_id, broker.fenced));
         broker.map(|broker| broker.address).ok_or_else(|| {
-            CliError::new("this node is still starting, or it is only a controller and serves no Kafka clients")
-                .next("name another node with --broker HOST:PORT")
+            CliError::new("this node knows no broker yet").next("name another node with --broker HOST:PORT")
         })
     }
 }

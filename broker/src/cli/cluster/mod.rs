@@ -45,6 +45,8 @@ const MOST_LISTED: usize = 20;
 const PAUSE: Duration = Duration::from_millis(500);
 /// How long commands wait for the election of a controller.
 const ELECTION: Duration = Duration::from_secs(5);
+/// A node counts as down if it has not had all metadata for this time.
+const SILENCE_MS: i64 = 1000;
 
 /// A node, and what it does in the cluster.
 #[derive(Debug, Default, Serialize)]
@@ -52,7 +54,7 @@ struct Node {
     id: i32,
     address: Option<String>,
     rack: Option<String>,
-    /// `running`, `drained`, `fenced` (it is down or starting), or `controller only`.
+    /// `running`, `drained`, `fenced` (it is down or starting), `controller only`, or `silent` if such a node is down or behind.
     state: &'static str,
     /// `controller`, `voter` or `observer`.
     metadata: &'static str,
@@ -136,7 +138,9 @@ fn status(options: &StatusOptions, output: &mut Output) -> Result<ExitCode, CliE
                 .for_each(|node| node.version = versions.nodes.remove(&NodeId::new(node.id)).flatten());
         }
         details::add(&mut kafka, &mut status).await;
-        is_degraded = !status.degraded.is_empty();
+        let lacks_voter =
+            status.nodes.iter().any(|it| it.metadata == "voter" && matches!(it.state, "fenced" | "silent"));
+        is_degraded = lacks_voter || !status.degraded.is_empty();
         if options.connection.http.json { output.json(&status) } else { show(&status, output) }
     })?;
     Ok(if is_degraded && options.exit_code { ExitCode::from(DIFFERS) } else { ExitCode::SUCCESS })
@@ -153,6 +157,7 @@ async fn read_status(kafka: &mut Kafka) -> Result<Status, CliError> {
     let (controller, members) = quorum(kafka).await?;
     let mut nodes: BTreeMap<i32, Node> = BTreeMap::new();
     let end = members.iter().map(|(member, _)| member.log_end_offset).max().unwrap_or(-1);
+    let now = members.iter().map(|(member, _)| member.last_caught_up_timestamp).max().unwrap_or(0);
     for (member, votes) in &members {
         let id = member.replica_id.0;
         let metadata = match votes {
@@ -161,7 +166,7 @@ async fn read_status(kafka: &mut Kafka) -> Result<Status, CliError> {
             false => "observer",
         };
         let metadata_lag = (member.log_end_offset >= 0).then(|| end - member.log_end_offset);
-        let state = "controller only";
+        let state = if now - member.last_caught_up_timestamp > SILENCE_MS { "silent" } else { "controller only" };
         let node = Node { id, state, metadata, metadata_lag, ..Node::default() };
         nodes.insert(id, node);
     }
@@ -172,8 +177,8 @@ async fn read_status(kafka: &mut Kafka) -> Result<Status, CliError> {
         node.state = if broker.is_fenced { "fenced" } else { "running" };
     }
     let metadata = kafka.ask(METADATA, &MetadataRequest::default().with_topics(None)).await?;
-    let mut status =
-        Status { cluster_id: cluster.cluster_id.to_string(), moving: moving(kafka).await?.len(), ..Status::default() };
+    let moving = moving(kafka).await?;
+    let mut status = Status { cluster_id: cluster.cluster_id.to_string(), moving: moving.len(), ..Status::default() };
     for topic in metadata.topics {
         let topic_name = topic.name.map(|name| name.to_string()).unwrap_or_default();
         for one in topic.partitions {
@@ -188,7 +193,9 @@ async fn read_status(kafka: &mut Kafka) -> Result<Status, CliError> {
             }
             status.partitions += 1;
             status.offline += usize::from(leader.is_none());
-            let is_under_replicated = in_sync_replicas.len() < replicas.len();
+            // As in KIP-352, replicas that a move adds are not missing.
+            let adding = moving.get(&(topic_name.clone(), one.partition_index)).copied().unwrap_or(0);
+            let is_under_replicated = in_sync_replicas.len() + adding < replicas.len();
             status.under_replicated += usize::from(is_under_replicated);
             if leader.is_none() || is_under_replicated {
                 let (topic, partition) = (topic_name.clone(), one.partition_index);
@@ -354,14 +361,14 @@ fn unregister(options: &ClusterNodeOptions, output: &mut Output) -> Result<(), C
     })
 }
 
-/// Returns the partitions that are moving.
-async fn moving(kafka: &mut Kafka) -> Result<Vec<(String, i32)>, KafkaError> {
+/// Returns the partitions that are moving, each with the number of replicas that its move adds.
+async fn moving(kafka: &mut Kafka) -> Result<BTreeMap<(String, i32), usize>, KafkaError> {
     let request = ListPartitionReassignmentsRequest::default().with_timeout_ms(TIMEOUT_MS).with_topics(None);
     let answer = kafka.ask(LIST_PARTITION_REASSIGNMENTS, &request).await?;
     check(answer.error_code, answer.error_message.as_ref())?;
     let partitions = answer.topics.into_iter().flat_map(|topic| {
         let name = topic.name.to_string();
-        topic.partitions.into_iter().map(move |partition| (name.clone(), partition.partition_index))
+        topic.partitions.into_iter().map(move |it| ((name.clone(), it.partition_index), it.adding_replicas.len()))
     });
     Ok(partitions.collect())
 }

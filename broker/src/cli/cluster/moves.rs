@@ -10,6 +10,10 @@ use crate::http::{MoveInfo, MovesAnswer, MovesRequest};
 use clap::Args;
 use millrace_metadata::Goal;
 use millrace_model::{NodeId, PartitionId};
+use std::time::{Duration, Instant};
+
+/// The time after which a command fails if no move can advance.
+const STALLED: Duration = Duration::from_secs(120);
 
 /// The options of all commands that move partitions.
 #[derive(Clone, Debug, Args)]
@@ -115,11 +119,20 @@ fn pursue(goal: Goal, options: &MoveOptions, output: &mut Output) -> Result<(), 
 /// Takes steps until the goal is reached. Returns the moves that they began.
 fn carry_out(client: &Client, goal: Goal, planned: usize) -> Result<Vec<MoveInfo>, CliError> {
     let (request, working, mut begun) = (MovesRequest { goal, dry_run: false }, progress(String::new()), Vec::new());
+    let mut advanced = Instant::now();
     loop {
         let MovesAnswer { moves, moving, stalled, done, .. } = client.post("/v1/moves", &request)?;
         if done {
             working.finish_and_clear();
             return Ok(begun);
+        }
+        if stalled == 0 || stalled < moving {
+            advanced = Instant::now();
+        } else if advanced.elapsed() > STALLED {
+            return Err(CliError::new(format!(
+                "{stalled} moves have waited for a broker that is down for {STALLED:?}"
+            ))
+            .next("`millrace cluster status` shows the broker; the moves continue when it runs again"));
         }
         let moved = begun.len().saturating_sub(moving).min(planned);
         let stalled = if stalled > 0 { format!("; {stalled} wait for a broker that is down") } else { String::new() };
