@@ -201,10 +201,11 @@ async fn catch_up(partition: &Arc<Partition>, to: DirIndex, mut copy: LogCopy) -
         };
         (bytes, copy) = blocking(partition, advance).await?;
         partition.location().copied_bytes = copied + bytes;
+        let due = Duration::from_millis(bytes.min(step) * 1000 / rate);
+        partition.cleaning.pause(due.saturating_sub(began.elapsed())).await;
         if bytes < step {
             return Ok(Some(copy));
         }
-        partition.cleaning.pause(Duration::from_millis(step * 1000 / rate).saturating_sub(began.elapsed())).await;
     }
     Ok(None)
 }
