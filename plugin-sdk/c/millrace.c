@@ -10,7 +10,7 @@
 
 // The numbers of types.wit and transform.wit.
 enum { KEY = 0, VALUE = 2, HEADERS = 4, TIMESTAMP = 6, WORDS = 8 };
-enum { KEEP, DROP, REJECT, CHANGE = 4 };
+enum { KEEP, DROP, REJECT, CHANGE = 4, SEVERAL };
 #define NULL_LENGTH UINT32_MAX
 #define UNCHANGED (UINT32_MAX - 1)
 
@@ -40,6 +40,10 @@ static struct {
     bool is_rejected, is_dropped, has_new_headers;
     uint32_t spans[WORDS];
     buffer headers;
+    // The spans of each copy.
+    buffer emitted;
+    // Set when the record first uses the state. So the modules of other kinds of plugins do not import the state.
+    void (*undo)(void);
 } current;
 
 // The topics of the attachment, separated by commas.
@@ -56,6 +60,7 @@ static _Noreturn void fail(const char *reason) {
 __attribute__((weak)) bool plugin_filter(const millrace_record *record) { fail("plugin_filter is not defined"); }
 __attribute__((weak)) void plugin_transform(const millrace_record *record) { fail("plugin_transform is not defined"); }
 __attribute__((weak)) void plugin_route(const millrace_record *record) { fail("plugin_route is not defined"); }
+__attribute__((weak)) void plugin_aggregate(const millrace_record *record) { fail("plugin_aggregate is not defined"); }
 
 static void *checked(void *memory) {
     if (!memory) abort();
@@ -131,19 +136,34 @@ EXPORT("filter", "filter") list *millrace_filter(char *batch, size_t length, uin
     return end(batch, index, 1);
 }
 
+static const uint32_t unchanged[WORDS] = {0, UNCHANGED, 0, UNCHANGED, 0, UNCHANGED, 0, 1u << 31};
+
+static inline void begin_changes(void) {
+    current.is_dropped = current.has_new_headers = false;
+    current.emitted.length = 0;
+    memcpy(current.spans, unchanged, sizeof unchanged);
+}
+
+static inline void end_headers(void) {
+    if (current.has_new_headers) {
+        set_part(HEADERS, (millrace_bytes){current.headers.length ? current.headers.data : "", current.headers.length});
+    }
+}
+
 EXPORT("transform", "transform") list *millrace_transform(char *batch, size_t length, uint32_t *index, size_t count) {
-    static const uint32_t unchanged[WORDS] = {0, UNCHANGED, 0, UNCHANGED, 0, UNCHANGED, 0, 1u << 31};
     begin();
     for (uint32_t i = 0; i < count / WORDS; i++) {
-        current.is_dropped = current.has_new_headers = false;
-        memcpy(current.spans, unchanged, sizeof unchanged);
+        begin_changes();
         plugin_transform(read_record(batch, index, i));
-        if (current.has_new_headers) {
-            set_part(HEADERS, (millrace_bytes){current.headers.length ? current.headers.data : "", current.headers.length});
-        }
+        end_headers();
         char verdict = memcmp(current.spans, unchanged, sizeof unchanged) ? CHANGE : KEEP;
         if (current.is_dropped) verdict = DROP;
+        if (current.emitted.length) verdict = SEVERAL;
         if (current.is_rejected) verdict = REJECT;
+        if (verdict == SEVERAL) {
+            append(&words, &(uint32_t){current.emitted.length / sizeof current.spans}, sizeof(uint32_t));
+            append(&words, current.emitted.data, current.emitted.length);
+        }
         if (verdict == CHANGE) append(&words, current.spans, sizeof current.spans);
         append(&verdicts, &verdict, 1);
     }
@@ -162,6 +182,88 @@ EXPORT("route", "route") list *millrace_route(char *batch, size_t length, uint32
     }
     result[0] = (list){words.data, words.length / sizeof(uint32_t)};
     return end(batch, index, 1);
+}
+
+EXPORT("aggregate", "aggregate") list *millrace_aggregate(char *batch, size_t length, uint32_t *index, size_t count) {
+    begin();
+    for (uint32_t i = 0; i < count / WORDS; i++) {
+        begin_changes();
+        current.undo = NULL;
+        plugin_aggregate(read_record(batch, index, i));
+        if (current.is_rejected && current.undo) current.undo();
+        for (size_t at = 0; at < current.emitted.length && !current.is_rejected; at += sizeof current.spans) {
+            append(&words, &i, sizeof i);
+            append(&words, current.emitted.data + at, sizeof current.spans);
+        }
+    }
+    result[0] = (list){data.data, data.length};
+    result[1] = (list){words.data, words.length / sizeof(uint32_t)};
+    return end(batch, index, 2);
+}
+
+void millrace_emit(void) {
+    end_headers();
+    append(&current.emitted, current.spans, sizeof current.spans);
+}
+
+typedef struct {
+    bool is_some;
+    list bytes;
+} optional_bytes;
+
+#define STATE(function) __attribute__((import_module("millrace:plugin/state@0.1.0"), import_name(function)))
+STATE("begin-record") int64_t millrace_host_begin(int64_t);
+STATE("undo-record") void millrace_host_undo(void);
+STATE("get") void millrace_host_get(const char *, size_t, optional_bytes *);
+STATE("put") void millrace_host_put(const char *, size_t, const char *, size_t, int, int64_t);
+STATE("delete") void millrace_host_delete(const char *, size_t);
+STATE("scan") void millrace_host_scan(const char *, size_t, int, const char *, size_t, uint32_t, list *);
+
+int64_t millrace_stream_time(void) {
+    static int64_t time;
+    if (!current.undo) time = millrace_host_begin(current.record.timestamp);
+    current.undo = millrace_host_undo;
+    return time;
+}
+
+millrace_bytes millrace_get(millrace_bytes key) {
+    static optional_bytes found;
+    void *before = found.is_some ? found.bytes.items : NULL;
+    millrace_stream_time();
+    millrace_host_get(key.data, key.length, &found);
+    free(before);
+    return found.is_some ? (millrace_bytes){found.bytes.items, found.bytes.count} : (millrace_bytes){0};
+}
+
+void millrace_put(millrace_bytes key, millrace_bytes value, int64_t expires) {
+    millrace_stream_time();
+    millrace_host_put(key.data, key.length, value.data, value.length, expires != MILLRACE_NEVER, expires);
+}
+
+void millrace_delete(millrace_bytes key) {
+    millrace_stream_time();
+    millrace_host_delete(key.data, key.length);
+}
+
+void millrace_scan(millrace_bytes start, millrace_bytes end, bool (*visit)(millrace_bytes, millrace_bytes, void *), void *context) {
+    buffer next = {0};
+    append(&next, start.data, start.length);
+    millrace_stream_time();
+    for (bool continues = true; continues;) {
+        list found;
+        millrace_host_scan(next.data, next.length, end.data != NULL, end.data, end.length, 100, &found);
+        continues = found.count;
+        for (millrace_bytes *entry = found.items; found.count--; entry += 2) {
+            continues = continues && visit(entry[0], entry[1], context);
+            next.length = 0;
+            append(&next, entry[0].data, entry[0].length);
+            append(&next, "", 1);
+            free((void *)entry[0].data);
+            free((void *)entry[1].data);
+        }
+        free(found.items);
+    }
+    free(next.data);
 }
 
 void millrace_reject(const char *reason) {

@@ -1,5 +1,5 @@
-// The SDK for Millrace plugins in C. A plugin defines plugin_configure, and the one of plugin_filter, plugin_transform and plugin_route that
-// the world in wit/world.wit demands. Output to stderr goes to the broker's log.
+// The SDK for Millrace plugins in C. A plugin defines plugin_configure, and the one of plugin_filter, plugin_transform, plugin_route and
+// plugin_aggregate that the world in wit/world.wit demands. Output to stderr goes to the broker's log.
 
 #ifndef MILLRACE_H
 #define MILLRACE_H
@@ -33,6 +33,8 @@ bool plugin_filter(const millrace_record *record);
 void plugin_transform(const millrace_record *record);
 // Calls millrace_write for each copy of the record. A record without a copy is dropped.
 void plugin_route(const millrace_record *record);
+// Updates the state. For each result, it changes the record and calls millrace_emit.
+void plugin_aggregate(const millrace_record *record);
 
 // Returns a text at the top level of the config, which the caller may keep or free, or NULL if there is no such text. For lists and tables,
 // add a JSON library to the project.
@@ -48,13 +50,28 @@ bool millrace_next_header(millrace_bytes *rest, millrace_bytes *name, millrace_b
 // Rejects the record, whatever else the plugin does with it. The reason must be UTF-8.
 void millrace_reject(const char *reason);
 
-// For transforms.
+// For transforms and aggregates.
 void millrace_drop(void);
 void millrace_set_key(millrace_bytes key);
 void millrace_set_value(millrace_bytes value);
 void millrace_set_timestamp(int64_t timestamp);
 void millrace_remove_headers(void);
 void millrace_add_header(millrace_bytes name, millrace_bytes value);
+// Stores a copy of the record with the changes so far. If a transform does this, only the copies are stored.
+void millrace_emit(void);
+
+// For aggregates: the keys and values of the record's partition. They are committed together with the emitted records. A rejection undoes the
+// changes of its record.
+#define MILLRACE_NEVER INT64_MAX
+// Returns the stream time: the largest timestamp of the partition's records for which one of these functions was called.
+int64_t millrace_stream_time(void);
+// Returns the value of a key, or null. It is valid until the next call of this function.
+millrace_bytes millrace_get(millrace_bytes key);
+// Sets the value of a key. It is deleted when the stream time reaches `expires`.
+void millrace_put(millrace_bytes key, millrace_bytes value, int64_t expires);
+void millrace_delete(millrace_bytes key);
+// Calls `visit` with the keys from `start` on and before `end`, which may be null, until it returns false.
+void millrace_scan(millrace_bytes start, millrace_bytes end, bool (*visit)(millrace_bytes key, millrace_bytes value, void *context), void *context);
 
 // For routers: the partition that Kafka's producers choose for the key, and the one with the number of the record's source.
 #define MILLRACE_BY_KEY UINT32_MAX

@@ -21,6 +21,8 @@ export class Record {
   timestamp: number;
   /** Does not store the record. */
   drop(): void;
+  /** Stores a copy of the record as it is now. If a transform does this, only the copies are stored. */
+  emit(): void;
 }
 
 /** A topic in the `outputs` of the attachment. By default, the key of the record chooses the partition. */
@@ -44,9 +46,11 @@ export interface Functions<Config> {
   transform?(record: Record, config: Config): void;
   /** Returns the outputs to which the record is written. An empty array drops it. */
   route?(record: Record, config: Config): Output | Output[];
+  /** Updates the `state` of state.js. For each result, it changes the record and calls `record.emit()`. An exception undoes all of that. */
+  aggregate?(record: Record, config: Config): void;
 }
 
 /** Makes the exports of a plugin from its functions. A plugin exports `lifecycle`, and the one that wit/world.wit demands. */
 export function plugin<Config = any>(
   functions: Functions<Config>,
-): { lifecycle: object; filter: object; transform: object; route: object };
+): { lifecycle: object; filter: object; transform: object; route: object; aggregate: object };

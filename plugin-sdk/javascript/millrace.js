@@ -13,13 +13,17 @@ const KEEP = 0;
 const DROP = 1;
 const REJECT = 2;
 const CHANGE = 4;
+const SEVERAL = 5;
 const BY_KEY = 0xffffffff;
 const SAME_PARTITION = 0xfffffffe;
 
 /** The topics in the `outputs` of the attachment. */
 let topics = [];
 
-export function plugin({ configure = (config) => config, filter, transform, route }) {
+/** For state.js, which only aggregates can import. It replaces `process`. */
+export const internal = { bytes, text, process: (record, call) => call(record) };
+
+export function plugin({ configure = (config) => config, filter, transform, route, aggregate }) {
   let config;
   return {
     lifecycle: {
@@ -35,6 +39,7 @@ export function plugin({ configure = (config) => config, filter, transform, rout
     filter: { filter: (batch) => filterBatch(batch, (record) => filter(record, config)) },
     transform: { transform: (batch) => transformBatch(batch, (record) => transform(record, config)) },
     route: { route: (batch) => routeBatch(batch, (record) => route(record, config)) },
+    aggregate: { aggregate: (batch) => aggregateBatch(batch, (record) => aggregate(record, config)) },
   };
 }
 
@@ -72,6 +77,7 @@ export class Record {
   #words;
   #changes = {};
   #isDropped = false;
+  #emitted;
 
   constructor(data, words) {
     this.#data = data;
@@ -119,6 +125,12 @@ export class Record {
     this.#isDropped = true;
   }
 
+  emit() {
+    const copy = { ...this.#changes };
+    for (const part of ["key", "value"]) copy[part] &&= copy[part].slice();
+    (this.#emitted ??= []).push(copy);
+  }
+
   #part(name, word) {
     if (name in this.#changes) return this.#changes[name];
     // QuickJS receives the words as signed integers.
@@ -129,18 +141,31 @@ export class Record {
 
   /** Returns the verdict for a record, and appends its changes to the answer for the batch. */
   static answer(record, data, spans) {
-    const changes = record.#changes;
-    if (record.#isDropped) return DROP;
-    if (Object.keys(changes).length === 0) return KEEP;
-    for (const part of ["key", "value", "headers"]) {
-      if (!(part in changes)) spans.push(0, UNCHANGED);
-      else if (changes[part] === null) spans.push(0, NULL);
-      else spans.push(data.append(changes[part]), changes[part].length);
+    if (record.#emitted) {
+      spans.push(record.#emitted.length);
+      for (const changes of record.#emitted) writeChanges(changes, data, spans);
+      return SEVERAL;
     }
-    const { timestamp = -(2 ** 63) } = changes;
-    spans.push(timestamp, Math.floor(timestamp / 2 ** 32));
+    if (record.#isDropped) return DROP;
+    if (Object.keys(record.#changes).length === 0) return KEEP;
+    writeChanges(record.#changes, data, spans);
     return CHANGE;
   }
+
+  /** Returns the changes of each copy that a record has emitted. */
+  static emitted(record) {
+    return record.#emitted ?? [];
+  }
+}
+
+function writeChanges(changes, data, spans) {
+  for (const part of ["key", "value", "headers"]) {
+    if (!(part in changes)) spans.push(0, UNCHANGED);
+    else if (changes[part] === null) spans.push(0, NULL);
+    else spans.push(data.append(changes[part]), changes[part].length);
+  }
+  const { timestamp = -(2 ** 63) } = changes;
+  spans.push(timestamp, Math.floor(timestamp / 2 ** 32));
 }
 
 function filterBatch({ data, index }, filter) {
@@ -170,6 +195,18 @@ function routeBatch({ data, index }, route) {
     copies.push(...[route(record)].flat().flatMap((output) => Output.answer(output, i)));
   });
   return { copies, rejected };
+}
+
+function aggregateBatch({ data, index }, aggregate) {
+  const [changed, spans] = [new Writer(), []];
+  const rejected = forEachRecord(data, index, (record, i) => {
+    internal.process(record, aggregate);
+    for (const changes of Record.emitted(record)) {
+      spans.push(i);
+      writeChanges(changes, changed, spans);
+    }
+  });
+  return { data: changed.bytes(), spans: spans.map((word) => word | 0), rejected };
 }
 
 /** Calls a function for each record. Returns the records for which it threw an exception, with the reasons. */

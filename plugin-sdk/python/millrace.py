@@ -17,7 +17,7 @@ from wit_world.imports.types import Batch, Rejection
 _WORDS = 8
 _NULL = 0xFFFFFFFF
 _UNCHANGED = 0xFFFFFFFE
-_KEEP, _DROP, _REJECT, _CHANGE = 0, 1, 2, 4
+_KEEP, _DROP, _REJECT, _CHANGE, _SEVERAL = 0, 1, 2, 4, 5
 _BY_KEY, _SAME_PARTITION = 0xFFFFFFFF, 0xFFFFFFFE
 
 Headers = list[tuple[str, Optional[bytes]]]
@@ -55,7 +55,7 @@ class Output:
 class Record:
     """A record. What a transform assigns to `key`, `value`, `headers` or `timestamp` is stored."""
 
-    __slots__ = ("key", "value", "timestamp", "_headers", "_is_dropped")
+    __slots__ = ("key", "value", "timestamp", "_headers", "_is_dropped", "_emitted")
 
     def __init__(self, data: bytes, words: tuple[int, ...]):
         key, key_length, value, value_length, headers, headers_length, low, high = words
@@ -68,6 +68,7 @@ class Record:
             self.timestamp -= 1 << 64
         self._headers = data[headers : headers + headers_length] if headers_length else b""
         self._is_dropped = False
+        self._emitted: Optional[list[tuple]] = None
 
     @property
     def headers(self) -> Headers:
@@ -82,28 +83,73 @@ class Record:
         """Does not store the record."""
         self._is_dropped = True
 
+    def emit(self) -> None:
+        """Stores a copy of the record as it is now. If a transform does this, only the copies are stored."""
+        if self._emitted is None:
+            self._emitted = []
+        self._emitted.append(tuple(bytes(part) if isinstance(part, bytearray) else part for part in self._parts()))
+
     def _parts(self) -> tuple:
         return self.key, self.value, self._headers, self.timestamp
 
     def _answer(self, originals: tuple, data: bytearray, spans: list[int]) -> int:
         """Returns the verdict for the record, and appends its changes to the answer for the batch."""
+        if self._emitted:
+            spans += [len(self._emitted), *(word for parts in self._emitted for word in _words(parts, originals, data))]
+            return _SEVERAL
         if self._is_dropped:
             return _DROP
         parts = self._parts()
         if parts == originals:
             return _KEEP
-        # A part of a wrong type raises an exception, after which `spans` must be as it was.
-        words: list[int] = []
-        for part, original in zip(parts[:3], originals):
-            if part == original:
-                words += (0, _UNCHANGED)
-            elif part is None:
-                words += (0, _NULL)
-            else:
-                words += (len(data), len(part))
-                data += part
-        spans += (*words, self.timestamp & 0xFFFFFFFF, self.timestamp >> 32 & 0xFFFFFFFF)
+        spans += _words(parts, originals, data)
         return _CHANGE
+
+
+def _words(parts: tuple, originals: tuple, data: bytearray) -> list[int]:
+    """Appends the changed parts to `data`, and returns the words that describe them. A part of a wrong type raises an exception."""
+    words: list[int] = []
+    for part, original in zip(parts[:3], originals):
+        if part == original:
+            words += (0, _UNCHANGED)
+        elif part is None:
+            words += (0, _NULL)
+        else:
+            words += (len(data), len(part))
+            data += part
+    return [*words, parts[3] & 0xFFFFFFFF, parts[3] >> 32 & 0xFFFFFFFF]
+
+
+class State:
+    """The keys and values of an aggregate for one partition. They are committed together with the emitted records."""
+
+    def __init__(self, host: Any):
+        self._host = host
+        #: The stream time: the largest timestamp of the partition's records so far.
+        self.time: int = 0
+
+    def get(self, key: bytes) -> Optional[bytes]:
+        """Returns the value of a key."""
+        return self._host.get(_bytes(key))
+
+    def put(self, key: bytes, value: bytes, expires: Optional[int] = None) -> None:
+        """Sets the value of a key. It is deleted when the stream time reaches `expires`."""
+        self._host.put(_bytes(key), _bytes(value), None if expires is None else int(expires))
+
+    def delete(self, key: bytes) -> None:
+        """Deletes a key."""
+        self._host.delete(_bytes(key))
+
+    def scan(self, start: bytes = b"", end: Optional[bytes] = None) -> Iterator[tuple[bytes, bytes]]:
+        """Yields the keys from `start` on and before `end` in their order, with their values."""
+        while entries := self._host.scan(_bytes(start), None if end is None else _bytes(end), 100):
+            yield from entries
+            start = entries[-1][0] + b"\0"
+
+
+def _bytes(content: bytes) -> bytes:
+    """Raises TypeError for a text, on which the bindings would trap."""
+    return bytes(memoryview(content))
 
 
 def filter_plugin(keep: Callable[[Record, Any], bool], configure: Configure = lambda config: config) -> tuple:
@@ -181,6 +227,35 @@ def router_plugin(
             return Routes(copies, rejected)
 
     return _lifecycle(configure), Route
+
+
+def aggregate_plugin(add: Callable[[Record, State, Any], None], configure: Configure = lambda config: config) -> tuple:
+    """Makes the exports `Lifecycle, Aggregate` of a plugin.
+
+    `configure` checks the `config` of the topic file and returns what `add` gets. An exception refuses the topic file.
+    `add` updates the state. For each result, it changes the record and calls `record.emit()`. An exception rejects the record, and
+    undoes its changes of the state.
+    """
+    from wit_world.exports.aggregate import Emitted
+    from wit_world.imports import state as host
+
+    class Aggregate:
+        def aggregate(self, batch: Batch) -> Emitted:
+            data, spans, state = bytearray(), [], State(host)
+
+            def call(index: int, record: Record) -> None:
+                originals, state.time = record._parts(), host.begin_record(record.timestamp)
+                try:
+                    add(record, state, _config)
+                    spans.extend([word for it in record._emitted or () for word in (index, *_words(it, originals, data))])
+                except Exception:
+                    host.undo_record()
+                    raise
+
+            rejected = _for_each_record(batch, call)
+            return Emitted(bytes(data), spans, rejected)
+
+    return _lifecycle(configure), Aggregate
 
 
 def _lifecycle(configure: Configure) -> type:

@@ -15,7 +15,7 @@ const (
 	null      = 0xffffffff
 	unchanged = 0xfffffffe
 
-	verdictKeep, verdictDrop, verdictReject, verdictValue, verdictRecord = 0, 1, 2, 3, 4
+	verdictKeep, verdictDrop, verdictReject, verdictValue, verdictRecord, verdictSeveral = 0, 1, 2, 3, 4, 5
 )
 
 type list struct{ address, length uint32 }
@@ -50,7 +50,7 @@ func configure(config, configLength, context, contextLength uint32) unsafe.Point
 			Outputs = strings.Split(string(lift[byte](entry[1])), ",")
 		}
 	}
-	err := errors.New("the plugin must call Filter, Transform or Route from init, not from main")
+	err := errors.New("the plugin must call Filter, Transform, Route or Aggregate from init, not from main")
 	if plugin.configure != nil {
 		err = plugin.configure(lift[byte](list{config, configLength}))
 	}
@@ -84,6 +84,12 @@ func transform(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 		case err != nil:
 			verdict = verdictReject
 			reject(i, err)
+		case record.emitted != nil:
+			verdict = verdictSeveral
+			answer.words = append(answer.words, uint32(len(record.emitted)))
+			for _, copied := range record.emitted {
+				writeAll(&copied)
+			}
 		case record.dropped:
 			verdict = verdictDrop
 		case record.changed == 1<<valuePart:
@@ -91,10 +97,7 @@ func transform(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 			write(record, valuePart)
 		case record.changed != 0:
 			verdict = verdictRecord
-			for part := range record.parts {
-				write(record, part)
-			}
-			answer.words = append(answer.words, uint32(record.timestamp), uint32(record.timestamp>>32))
+			writeAll(record)
 		}
 		answer.verdicts = append(answer.verdicts, verdict)
 	}
@@ -122,6 +125,31 @@ func route(data, dataLength, index, indexLength uint32) unsafe.Pointer {
 	return unsafe.Pointer(&answer.result)
 }
 
+//go:wasmexport millrace:plugin/aggregate@0.1.0#aggregate
+func aggregate(data, dataLength, index, indexLength uint32) unsafe.Pointer {
+	used := arguments.used
+	batch, records := open(plugin.aggregate != nil, list{data, dataLength}, list{index, indexLength})
+	// What the state returns must not overwrite the batch.
+	arguments.used = used
+	defer release(0)
+	for i := range records {
+		record := read(batch, &records[i])
+		if err := plugin.aggregate(record); err != nil {
+			reject(i, err)
+			continue
+		}
+		for _, copied := range record.emitted {
+			answer.words = append(answer.words, uint32(i))
+			writeAll(&copied)
+		}
+	}
+	answer.result = [4]list{lower(answer.data), lower(answer.words), lower(answer.rejected)}
+	return unsafe.Pointer(&answer.result)
+}
+
+// release lets the host overwrite all that it has passed, except for the first bytes.
+func release(kept uintptr) { arguments.used = kept }
+
 // begin discards the last answer, and lets the arguments of the next call overwrite those of this one.
 func begin() {
 	arguments.used = 0
@@ -147,7 +175,15 @@ func read(batch []byte, index *[words]uint32) *Record {
 		}
 	}
 	current.timestamp, current.changed, current.dropped = int64(index[6])|int64(index[7])<<32, 0, false
+	current.emitted = nil
 	return &current
+}
+
+func writeAll(record *Record) {
+	for part := range record.parts {
+		write(record, part)
+	}
+	answer.words = append(answer.words, uint32(record.timestamp), uint32(record.timestamp>>32))
 }
 
 func write(record *Record, part int) {

@@ -1,4 +1,4 @@
-// Package millrace is the SDK for Millrace plugins in Go. A plugin calls [Filter], [Transform] or [Route] from its init function, as the
+// Package millrace is the SDK for Millrace plugins in Go. A plugin calls [Filter], [Transform], [Route] or [Aggregate] from its init function, as the
 // world in wit/world.wit demands.
 //
 // The config of the topic file is decoded with encoding/json, and unknown keys are refused. If the config has a method Validate() error, its
@@ -13,6 +13,8 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"iter"
+	"math"
 	"slices"
 )
 
@@ -22,6 +24,7 @@ var plugin struct {
 	filter    func(*Record) (bool, error)
 	transform func(*Record) error
 	route     func(*Record) ([]Output, error)
+	aggregate func(*Record) error
 }
 
 // Filter registers a function that returns true if a record is kept.
@@ -40,6 +43,30 @@ func Transform[Config any](change func(*Record, *Config) error) {
 func Route[Config any](choose func(*Record, *Config) ([]Output, error)) {
 	config := configured[Config]()
 	plugin.route = func(record *Record) ([]Output, error) { return choose(record, config) }
+}
+
+// Aggregate registers a function that updates the state. For each result, it changes the record and calls [Record.Emit]. An error undoes all
+// of that.
+func Aggregate[Config any](add func(*Record, State, *Config) error) {
+	config := configured[Config]()
+	registerAggregate(func(record *Record, state State) error { return add(record, state, config) })
+}
+
+// Never is the expiry of an entry that stays until it is deleted.
+const Never = math.MaxInt64
+
+// State has the keys and values of an aggregate for one partition. They are committed together with the emitted records.
+type State interface {
+	// Time returns the stream time: the largest timestamp of the partition's records so far.
+	Time() int64
+	// Get returns the value of a key, or nil.
+	Get(key []byte) []byte
+	// Put sets the value of a key. It is deleted when the stream time reaches expires.
+	Put(key, value []byte, expires int64)
+	// Delete deletes a key.
+	Delete(key []byte)
+	// Scan yields the keys from start on and before end, which may be nil, with their values.
+	Scan(start, end []byte) iter.Seq2[[]byte, []byte]
 }
 
 // configured returns a config that is filled when the broker configures the plugin.

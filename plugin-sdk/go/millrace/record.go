@@ -1,6 +1,9 @@
 package millrace
 
-import "encoding/binary"
+import (
+	"bytes"
+	"encoding/binary"
+)
 
 // The parts of a record, in the order of types.wit.
 const (
@@ -18,6 +21,7 @@ type Record struct {
 	// changed has a bit for each part.
 	changed uint8
 	dropped bool
+	emitted []Record
 }
 
 // A Header has a nil Value if its value is null.
@@ -83,7 +87,21 @@ func (r *Record) Drop() { r.dropped = true }
 // IsDropped returns true after Drop.
 func (r *Record) IsDropped() bool { return r.dropped }
 
-func (r *Record) set(part int, bytes []byte) {
-	r.parts[part] = bytes
+// Emit stores a copy of the record as it is now. If a transform does this, only the copies are stored.
+func (r *Record) Emit() {
+	copied := Record{parts: r.parts, timestamp: r.timestamp, changed: r.changed}
+	for part := range r.parts {
+		if r.changed&(1<<part) != 0 {
+			copied.parts[part] = bytes.Clone(r.parts[part])
+		}
+	}
+	r.emitted = append(r.emitted, copied)
+}
+
+// Emitted returns the copies that Emit has made.
+func (r *Record) Emitted() []Record { return r.emitted }
+
+func (r *Record) set(part int, content []byte) {
+	r.parts[part] = content
 	r.changed |= 1 << part
 }

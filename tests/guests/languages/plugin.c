@@ -1,4 +1,4 @@
-// Swaps key and value, reverses the headers and adds one, and increments the timestamp. The timestamps 1 to 4 ask for other answers.
+// Swaps key and value, reverses the headers and adds one, and increments the timestamp. The timestamps 1 to 5 ask for other answers.
 
 #include <string.h>
 
@@ -20,6 +20,7 @@ static void add_reversed(millrace_bytes rest) {
 
 void plugin_transform(const millrace_record *record) {
     if (record->timestamp == 1) return;
+    if (record->timestamp == 5) millrace_emit();
     millrace_remove_headers();
     if (record->timestamp == 2) return;
     millrace_set_key(record->value);
@@ -29,4 +30,5 @@ void plugin_transform(const millrace_record *record) {
     if (record->timestamp == 3) millrace_drop();
     if (record->timestamp == 4) millrace_reject(suffix);
     millrace_set_timestamp(record->timestamp + 1);
+    if (record->timestamp == 5) millrace_emit();
 }

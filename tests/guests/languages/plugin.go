@@ -1,4 +1,4 @@
-// Swaps key and value, reverses the headers and adds one, and increments the timestamp. The timestamps 1 to 4 ask for other answers.
+// Swaps key and value, reverses the headers and adds one, and increments the timestamp. The timestamps 1 to 5 ask for other answers.
 
 package main
 
@@ -19,6 +19,9 @@ func init() {
 		switch record.Timestamp() {
 		case 1:
 			return nil
+		case 5:
+			record.Emit()
+			defer record.Emit()
 		case 2:
 			record.SetHeaders(nil)
 			return nil

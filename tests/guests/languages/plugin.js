@@ -1,4 +1,4 @@
-// Swaps key and value, reverses the headers and adds one, and increments the timestamp. The timestamps 1 to 4 ask for other answers.
+// Swaps key and value, reverses the headers and adds one, and increments the timestamp. The timestamps 1 to 5 ask for other answers.
 
 import { plugin } from "./millrace.js";
 
@@ -6,6 +6,7 @@ export const { lifecycle, transform } = plugin({
   transform(record, { suffix }) {
     const { key, value, headers, timestamp } = record;
     if (timestamp === 1) return;
+    if (timestamp === 5) record.emit();
     record.headers = [];
     if (timestamp === 2) return;
     [record.key, record.value] = [value, key];
@@ -13,5 +14,6 @@ export const { lifecycle, transform } = plugin({
     if (timestamp === 3) record.drop();
     if (timestamp === 4) throw new Error(suffix);
     record.timestamp += 1;
+    if (timestamp === 5) record.emit();
   },
 });

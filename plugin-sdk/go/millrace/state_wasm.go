@@ -1,0 +1,86 @@
+// The imports of state.wit. Only registerAggregate refers to them, so the linker leaves them out of other kinds of plugins.
+
+package millrace
+
+import (
+	"iter"
+	"unsafe"
+)
+
+//go:wasmimport millrace:plugin/state@0.1.0 begin-record
+func hostBegin(timestamp int64) int64
+
+//go:wasmimport millrace:plugin/state@0.1.0 undo-record
+func hostUndo()
+
+//go:wasmimport millrace:plugin/state@0.1.0 get
+func hostGet(key string, result unsafe.Pointer)
+
+//go:wasmimport millrace:plugin/state@0.1.0 put
+func hostPut(key, value string, hasExpiry bool, expires int64)
+
+//go:wasmimport millrace:plugin/state@0.1.0 delete
+func hostDelete(key string)
+
+//go:wasmimport millrace:plugin/state@0.1.0 scan
+func hostScan(start string, hasEnd bool, end string, limit uint32, result unsafe.Pointer)
+
+// returned is an option<list>. It is not on a stack, because that may move during a call.
+var returned struct {
+	isSome bool
+	list   list
+}
+
+// hostState is the stream time.
+type hostState int64
+
+func registerAggregate(add func(*Record, State) error) {
+	plugin.aggregate = func(record *Record) error {
+		err := add(record, hostState(hostBegin(record.timestamp)))
+		if err != nil {
+			hostUndo()
+		}
+		return err
+	}
+}
+
+func (s hostState) Time() int64 { return int64(s) }
+
+func (hostState) Get(key []byte) []byte {
+	defer release(arguments.used)
+	if hostGet(string(key), unsafe.Pointer(&returned)); !returned.isSome {
+		return nil
+	}
+	return owned(returned.list)
+}
+
+func (hostState) Put(key, value []byte, expires int64) {
+	hostPut(string(key), string(value), expires != Never, expires)
+}
+
+func (hostState) Delete(key []byte) { hostDelete(string(key)) }
+
+func (hostState) Scan(start, end []byte) iter.Seq2[[]byte, []byte] {
+	return func(yield func([]byte, []byte) bool) {
+		for entries := firstEntries(string(start), end); len(entries) > 0; {
+			next := string(entries[len(entries)-1][0]) + "\x00"
+			for _, entry := range entries {
+				if !yield(entry[0], entry[1]) {
+					return
+				}
+			}
+			entries = firstEntries(next, end)
+		}
+	}
+}
+
+func firstEntries(start string, end []byte) (entries [][2][]byte) {
+	defer release(arguments.used)
+	hostScan(start, end != nil, string(end), 100, unsafe.Pointer(&returned.list))
+	for _, entry := range lift[[2]list](returned.list) {
+		entries = append(entries, [2][]byte{owned(entry[0]), owned(entry[1])})
+	}
+	return entries
+}
+
+func owned(bytes list) []byte { return append([]byte{}, lift[byte](bytes)...) }

@@ -1,0 +1,33 @@
+// The state of an aggregate. state.d.ts documents it.
+
+import host from "millrace:plugin/state@0.1.0";
+import { internal } from "./millrace.js";
+
+function bytes(content) {
+  if (content === null) throw new TypeError("keys and values of the state cannot be null");
+  return internal.bytes(content);
+}
+
+export const state = {
+  time: 0,
+  get: (key) => host.get(bytes(key)) ?? null,
+  text: (key) => internal.text(state.get(key)),
+  put: (key, value, expires = null) => host.put(bytes(key), bytes(value), expires),
+  delete: (key) => host.delete(bytes(key)),
+  *scan(start = "", end = null) {
+    for (let entries; (entries = host.scan(bytes(start), internal.bytes(end), 100)).length; ) {
+      start = Uint8Array.from([...entries.at(-1)[0], 0]);
+      yield* entries;
+    }
+  },
+};
+
+internal.process = (record, call) => {
+  state.time = Number(host.beginRecord(record.timestamp));
+  try {
+    call(record);
+  } catch (error) {
+    host.undoRecord();
+    throw error;
+  }
+};
