@@ -26,7 +26,7 @@
 //! [`macro@filter`] keeps or drops records, [`macro@transform`] also changes them, and [`macro@route`] chooses the topics to
 //! which they are written ([`Output`]). All of them can reject a record with a reason. The function sees one record at a
 //! time, or the whole batch in the `batch` form ([`Batch`], [`Keep`], [`Changes`], [`Routes`]), which saves some nanoseconds
-//! per record.
+//! per record. A plugin that does not need the values can say so with [`Reads`].
 //!
 //! # Aggregates and tables
 //!
@@ -82,6 +82,7 @@ pub mod bindings;
 mod host;
 #[cfg(not(target_arch = "wasm32"))]
 mod native_state;
+mod reads;
 mod record;
 mod route;
 mod state;
@@ -92,6 +93,7 @@ pub use aggregate::IntoEmitted;
 pub use answer::{Change, Changes, IntoChange, IntoKeep, Keep, NewRecord};
 pub use host::{Level, log, now, random};
 pub use millrace_macros::{aggregate, filter, route, transform};
+pub use reads::Reads;
 pub use record::{Batch, Header, Headers, Record};
 pub use route::{IntoRoute, Output, Routes};
 pub use serde;

@@ -25,11 +25,13 @@ pub struct State {
     time: i64,
     /// The number of windows that were closed in this call.
     pub(crate) closed_windows: usize,
+    /// The stream time at which this call last found no closed window.
+    pub(crate) none_closed_at: Option<i64>,
 }
 
 impl State {
     pub(crate) const fn new() -> Self {
-        Self { time: 0, closed_windows: 0 }
+        Self { time: 0, closed_windows: 0, none_closed_at: None }
     }
 
     pub(crate) fn begin_record(&mut self, timestamp: i64) {

@@ -187,9 +187,13 @@ impl Windows {
     /// # Errors
     /// Fails if the state has values of another type.
     pub fn take_closed<T: DeserializeOwned>(&self, state: &mut State) -> Result<Vec<Window<T>>, String> {
+        if state.none_closed_at == Some(state.time()) {
+            return Ok(Vec::new());
+        }
         let open = format!("window/{:0DIGITS$}", (state.time() - self.grace).saturating_add(1).max(0));
         let entries = state.scan(b"window/", Some(open.as_bytes()));
         let entries: Vec<_> = entries.take(MOST_CLOSED - state.closed_windows).collect();
+        state.none_closed_at = entries.is_empty().then(|| state.time());
         state.closed_windows += entries.len();
         let take = |(name, value): (Vec<u8>, Vec<u8>)| {
             state.delete(&name);

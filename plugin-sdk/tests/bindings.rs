@@ -11,7 +11,9 @@ const BASICS: [&str; 4] = ["types", "logging", "clock", "random"];
 
 #[test]
 fn the_bindings_match_the_plugin_interface() {
-    for world in ["basics", "grants", "filter-plugin", "transform-plugin", "router-plugin", "aggregate-plugin"] {
+    for world in
+        ["basics", "grants", "additions", "filter-plugin", "transform-plugin", "router-plugin", "aggregate-plugin"]
+    {
         let generated = generate(world);
         let path = package().join("src/bindings").join(module(world)).with_extension("rs");
         if env::var_os("UPDATE_BINDINGS").is_some() {
@@ -48,7 +50,7 @@ fn generate(world: &str) -> String {
 }
 
 fn options(world: &str) -> Opts {
-    if world == "basics" || world == "grants" {
+    if !world.ends_with("-plugin") {
         return Opts { format: true, ..Opts::default() };
     }
     let granted = (world == "aggregate-plugin").then_some("state");

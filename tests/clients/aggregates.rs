@@ -263,7 +263,7 @@ fn the_example_works_and_a_look_up_sees_the_last_change_of_the_table() {
 
     for (text, reason) in [
         (FLIGHTS.replace("state =", "#").replace("standby", "#"), "this plugin is an aggregate"),
-        (FLIGHTS.replace("1MiB", "5GiB"), "not between 1KiB and 4GiB"),
+        (FLIGHTS.replace("1MiB", "65GiB"), "not between 1KiB and 64GiB"),
         (format!("{FLIGHTS}on-fault = \"pass\""), "an aggregate has no fault policy pass"),
         (format!("{FLIGHTS}table.topic = \"users\""), "does not look up keys"),
         (COUNTS.replace("table =", "#"), "this plugin looks up keys"),
@@ -272,4 +272,42 @@ fn the_example_works_and_a_look_up_sees_the_last_change_of_the_table() {
         let (_, _, error) = run(&broker, &["plan", files(&[("new", &text)]).path().to_str().unwrap()], "");
         assert!(error.contains(reason), "{error}");
     }
+}
+
+#[test]
+fn a_new_key_is_repartitioned_and_a_large_state_is_in_a_file() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let page = std::fs::read_to_string(paths::root().join("plugins/README.md")).unwrap();
+    let plugins = page.split_once("## A new key").unwrap().1.split("```").nth(1).unwrap().trim_start_matches("toml");
+    let file = format!("partitions = 2\n{}", plugins.replace("= 4", "= 1"));
+    let (mut broker, internal) = (Broker::start(), "__repartition.clicks.set-key");
+    apply(&broker, &[("clicks", &file), ("first-clicks", "")]);
+    // A thousand of these keys exceed the memory of a state.
+    let click = |broker: &Broker, partition, users: std::ops::Range<usize>, expected| {
+        let lines: String = users.map(|user| format!("{{\"user\":\"{user:020000}\"}}\n")).collect();
+        done(broker, &["produce", "clicks", "--partition", partition], &lines);
+        assert_eq!(until(|| read(&broker.bootstrap(), "first-clicks").len(), |found| *found >= expected), expected);
+    };
+    let state_files = |broker: &Broker| std::fs::read_dir(broker.data_dir().join("plugins/state")).unwrap().count();
+    click(&broker, "0", 0..1000, 1000);
+    click(&broker, "1", 990..1001, 1001);
+    broker.kill();
+    broker.restart();
+    click(&broker, "1", 0..10, 1001);
+    click(&broker, "1", 990..1002, 1002);
+    until(|| state_files(&broker), |count| *count == 1);
+    done(&broker, &["plugin", "reset", internal, "--to", "now"], "");
+    click(&broker, "0", 990..1000, 1012);
+    assert_eq!(done(&broker, &["state", "scan", internal], "").lines().count(), 10);
+
+    for (text, reason) in
+        [(plugins, "are in 1 partitions"), (plugins.split("\n\n").next().unwrap(), "the next [[plugin]]")]
+    {
+        let (_, _, error) = run(&broker, &["plan", files(&[("clicks", text)]).path().to_str().unwrap()], "");
+        assert!(error.contains(reason), "{error}");
+    }
+    done(&broker, &["topic", "delete", internal], "");
+    until(|| state_files(&broker), |count| *count == 0);
 }

@@ -155,3 +155,31 @@ fn kafkas_tool_moves_a_replica_to_another_directory_at_a_limited_rate() {
     cluster.wait_until_in_sync();
     assert_eq!(keys(&cluster, "only"), "abc");
 }
+
+#[test]
+fn a_disk_that_is_missing_on_all_nodes_loses_nothing() {
+    let Some(mut cluster) = start() else { return };
+    let dirs = [1, 2, 3].map(|node| (cluster.second_dir(node), cluster.second_dir(node + 5)));
+    cluster.kill_all();
+    dirs.iter().for_each(|(dir, away)| fs::rename(dir, away).unwrap());
+    cluster.spawn_missing();
+    (1..=3).for_each(|node| cluster.wait_for_brokers(node, 3));
+    // An election among empty logs would take a second.
+    std::thread::sleep(std::time::Duration::from_secs(3));
+    cluster.kill_all();
+    dirs.iter().for_each(|(dir, away)| fs::remove_dir_all(dir).and_then(|()| fs::rename(away, dir)).unwrap());
+    cluster.spawn_missing();
+    cluster.wait_until_in_sync();
+    assert_eq!(keys(&cluster, "copied"), "a");
+}
+
+#[test]
+fn a_replica_that_moves_away_while_its_node_is_down_is_removed_at_the_start() {
+    let Some(mut cluster) = start() else { return };
+    cluster.stop(3);
+    command(&cluster, "reassign first --partition 0 --replicas 1,2");
+    cluster.spawn(3);
+    cluster.wait_until_in_sync();
+    let mut names = fs::read_dir(cluster.data_dir(3)).unwrap().map(|entry| entry.unwrap().file_name());
+    assert_eq!(names.find(|name| name.to_string_lossy().starts_with("first-0")), None);
+}

@@ -80,7 +80,12 @@ impl Author {
         for line in commands(&readme) {
             shown = self.types(line, &project);
         }
-        assert!(shown.ends_with(if kind == "transform" { "\tan error!\n" } else { "\tan error\n" }), "{name}: {shown}");
+        let last = match kind {
+            "transform" => "\tan error!\n",
+            "aggregate" => "\tada\t1\n",
+            _ => "\tan error\n",
+        };
+        assert!(shown.ends_with(last), "{name}: {shown}");
         eprintln!("{name}: {:.0?} from new to the first record", began.elapsed());
         project
     }
@@ -95,8 +100,8 @@ fn a_new_plugin_processes_records_after_the_commands_of_its_readme_in_every_lang
     // Two processes of npx must not install jco at the same time, so C and Go follow each other.
     at_once(
         &[
-            &[("rust", "filter"), ("js", "route")][..],
-            &[("c", "route"), ("go", "validate")],
+            &[("rust", "filter"), ("js", "aggregate")][..],
+            &[("c", "route"), ("go", "aggregate")],
             &[("python", "transform")],
         ],
         |projects| {
@@ -113,7 +118,7 @@ fn a_new_plugin_processes_records_after_the_commands_of_its_readme_in_every_lang
 fn every_kind_of_new_plugin_works_in_every_language() {
     for (language, _) in LANGUAGES {
         let Some(author) = Author::new() else { return };
-        for kind in ["filter", "transform", "validate", "route"] {
+        for kind in ["filter", "transform", "validate", "route", "aggregate"] {
             let project = author.follows_the_readme(language, kind);
             match language {
                 "js" => author.types("npx --yes --package typescript@5.9.3 tsc", &project),
@@ -125,15 +130,34 @@ fn every_kind_of_new_plugin_works_in_every_language() {
     check_sdk("python");
 }
 
+#[test]
+#[ignore = "takes minutes: .ci/campaign languages"]
+fn every_kind_of_new_plugin_with_state_can_scan_and_delete() {
+    let entries = Vec::from_iter((0..250).map(|at| json!({"key": format!("k{at:03}"), "value": "x".repeat(at * 40)})));
+    let others = [json!({"key": "z", "value": "stays"}), json!({"key": "k001"}), json!({"key": ""})];
+    let attachment =
+        "stage = 'follow'\noutputs = ['out']\nstate = '8MiB'\nlimits = { memory = '128MiB', time = '20s' }";
+    for language in ["c", "go", "js", "python"] {
+        let Some(component) = build_guest("state", language, "aggregate") else { continue };
+        let found = results(&component, attachment, &[&entries[..], &others].concat());
+        let expected = [&entries[1..], &entries[..1]].map(|entries| json!({"emitted": entries}));
+        assert!(found[251..] == expected, "{language}: {:.600}", found[251].to_string());
+    }
+}
+
+/// Builds a plugin in `tests/guests/languages`. Returns `None` if the test is skipped.
+fn build_guest(name: &str, language: &str, kind: &str) -> Option<Vec<u8>> {
+    let author = Author::new().filter(|_| has_tools(language))?;
+    let (project, extension) = (author.creates("swap", language, kind), language.replace("python", "py"));
+    let source = paths::root().join(format!("tests/guests/languages/{name}.{extension}"));
+    std::fs::copy(source, project.join(format!("plugin.{extension}"))).expect("the source");
+    author.types("millrace plugin build", &project);
+    Some(std::fs::read(project.join("swap.wasm")).expect("the component"))
+}
+
 /// Runs records with all parts, and enough of them for many garbage collections, through a plugin in `tests/guests/languages`.
 fn check_sdk(language: &str) {
-    let Some(author) = Author::new().filter(|_| has_tools(language)) else { return };
-    let project = author.creates("swap", language, "transform");
-    let source = format!("plugin.{}", language.replace("python", "py"));
-    std::fs::copy(paths::root().join("tests/guests/languages").join(&source), project.join(&source))
-        .expect("the source");
-    author.types("millrace plugin build", &project);
-
+    let Some(component) = build_guest("plugin", language, "transform") else { return };
     let suffix = json!("é\"\\\n\u{1}}");
     let added = json!({"key": "suffix", "value": suffix});
     let [absent, empty, long] =
@@ -143,6 +167,10 @@ fn check_sdk(language: &str) {
         (json!({"key": "k", "headers": [absent], "timestamp": 2}), json!({"key": "k", "timestamp": 2})),
         (json!({"timestamp": 3}), json!({"dropped": true})),
         (json!({"timestamp": 4}), json!({"rejected": suffix})),
+        (
+            json!({"value": "v", "timestamp": 5}),
+            json!({"emitted": [{"value": "v", "timestamp": 5}, {"key": "v", "headers": [added], "timestamp": 6}]}),
+        ),
         (json!({"value": "", "timestamp": -1}), json!({"key": "", "headers": [added]})),
         (
             json!({"key": {"hex": "00ff"}, "headers": [absent, empty, long], "timestamp": (400_i64 << 32) - 1}),
@@ -157,7 +185,6 @@ fn check_sdk(language: &str) {
     let attachment = format!(
         "stage = 'produce'\nconfig = {{ nested.suffix = '}}', suffix = {suffix} }}\nlimits = {{ memory = '64MiB', time = '5s' }}"
     );
-    let component = std::fs::read(project.join("swap.wasm")).expect("the component");
     for (at, (result, expected)) in results(&component, &attachment, &records).iter().zip(&expected).enumerate() {
         assert!(result == expected, "{language}, record {at}: {:.600}", result.to_string());
     }

@@ -591,3 +591,12 @@ fn malformed_sections_are_refused() {
         }
     }
 }
+
+#[test]
+fn a_plugin_gets_only_the_parts_that_it_reads_and_the_others_remain() {
+    let ((runtime, plugin), options) = (dynamic(), setting(r#"{"reads":"keys"}"#, Limits::default()));
+    let attachment = runtime.attach(plugin, options, &CancelToken::default()).unwrap();
+    let (before, large) = (attachment.idle_memory(), "x".repeat(2 << 20));
+    let out = run(&attachment, &["trap", "drop", &large, "upper a"], OnRejection::Drop).unwrap();
+    assert_eq!((values(&out), attachment.idle_memory()), (vec![some(1, "drop"), some(3, "upper a")], before));
+}

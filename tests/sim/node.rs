@@ -91,6 +91,10 @@ impl Setup {
             config +=
                 &format!("\"reassignment.throttled.rate\" = {}\n", if self.is_operated { 500_000 } else { 50_000 });
         }
+        // The nodes with odd numbers have the state of plugins in files.
+        if number % 2 == 1 {
+            text.push_str("[plugins]\nstate-memory = \"100B\"\n");
+        }
         text + &config
     }
 

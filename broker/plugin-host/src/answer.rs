@@ -167,6 +167,9 @@ pub enum Fault {
     /// The state of a partition has reached its limit. Leaving out records would make the results wrong, so no fault policy applies.
     #[error("the state of the partition needs more than its limit of {0} bytes; raise `state` in the topic file")]
     StateFull(u64),
+    /// The file of the state has failed, or there is no memory for its changes.
+    #[error("the state cannot be kept: {0}")]
+    StateStore(String),
     /// The stack of the guest overflowed.
     #[error("the plugin's stack overflowed")]
     Stack,
@@ -191,8 +194,19 @@ pub enum Fault {
 
 impl Fault {
     /// All values that [`Self::kind`] returns.
-    pub const KINDS: [&str; 10] =
-        ["trap", "time", "memory", "host-memory", "state-full", "stack", "answer", "large", "instance", "cancelled"];
+    pub const KINDS: [&str; 11] = [
+        "trap",
+        "time",
+        "memory",
+        "host-memory",
+        "state-full",
+        "state-store",
+        "stack",
+        "answer",
+        "large",
+        "instance",
+        "cancelled",
+    ];
 
     /// Returns the fault as the value of a metric's label.
     pub const fn kind(&self) -> &'static str {
@@ -202,6 +216,7 @@ impl Fault {
             Self::Memory(_) => "memory",
             Self::HostMemory(_) => "host-memory",
             Self::StateFull(_) => "state-full",
+            Self::StateStore(_) => "state-store",
             Self::Stack => "stack",
             Self::Answer(_) => "answer",
             Self::Large { .. } => "large",
@@ -217,6 +232,9 @@ impl Fault {
 
     /// Returns true if neither the plugin nor its records are at fault, so that the same call may succeed later.
     pub const fn is_of_host(&self) -> bool {
-        matches!(self, Self::StateFull(_) | Self::HostMemory(_) | Self::Instance(_) | Self::Cancelled)
+        matches!(
+            self,
+            Self::StateFull(_) | Self::StateStore(_) | Self::HostMemory(_) | Self::Instance(_) | Self::Cancelled
+        )
     }
 }

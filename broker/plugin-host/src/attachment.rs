@@ -9,7 +9,7 @@ use crate::instance::Instance;
 use crate::keyed::Stores;
 use crate::limits::{AttachmentOptions, LimitError};
 use crate::plugin::{Kind, Plugin};
-use crate::records::{Records, WORDS};
+use crate::records::{NULL, Records, WORDS};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -141,10 +141,16 @@ impl Attachment {
             })?,
         };
         let span = records.span(&range);
-        let index = rebased(records, &range, span.start, &mut checked_out.index);
+        let mut parts = Vec::new();
+        let (index, data) = match checked_out.instance.reads() {
+            [true, true, true] => (
+                rebased(records, &range, span.start, &mut checked_out.index),
+                records.data.get(span).unwrap_or_default(),
+            ),
+            reads => (select(records, range, reads, &mut parts, &mut checked_out.index), &parts[..]),
+        };
         let (_running, _call) = (self.runtime.running(), self.runtime.calls.begin());
-        let answer =
-            checked_out.instance.call(records.data.get(span).unwrap_or_default(), index, stores, time, cancel)?;
+        let answer = checked_out.instance.call(data, index, stores, time, cancel)?;
         if !checked_out.instance.is_bloated() {
             self.put_back(checked_out);
         }
@@ -203,4 +209,25 @@ fn rebased<'a>(records: &'a Records, range: &Range<usize>, base: usize, into: &'
         ]);
     }
     into
+}
+
+/// Copies the parts of records that a guest reads to `data`, and returns their index.
+fn select<'a>(
+    records: &Records,
+    range: Range<usize>,
+    reads: [bool; 3],
+    data: &mut Vec<u8>,
+    index: &'a mut Vec<u32>,
+) -> &'a [u32] {
+    index.clear();
+    for mut words in records.words.get(range).unwrap_or_default().iter().copied() {
+        for ([at, len], is_read) in words.as_chunks_mut().0.iter_mut().zip(reads).filter(|([_, len], _)| *len != NULL) {
+            let part =
+                records.data.get(*at as usize..*at as usize + *len as usize).filter(|_| is_read).unwrap_or_default();
+            (*at, *len) = (data.len() as u32, part.len() as u32);
+            data.extend_from_slice(part);
+        }
+        index.extend(words);
+    }
+    index
 }

@@ -38,14 +38,18 @@ fn define(linker: &mut Linker<State>, name: &str) -> Result<(), LoadError> {
             "millrace:plugin/logging" => instance.func_wrap("log", log),
             "millrace:plugin/clock" => instance.func_wrap("now", |store, ()| Ok((now(&store),))),
             "millrace:plugin/random" => instance.func_wrap("next", |store, ()| Ok((random(&store),))),
+            "millrace:plugin/reads" => instance.func_wrap("declare", |mut store, parts: (bool, bool, bool)| {
+                store.data_mut().reads = parts.into();
+                Ok(())
+            }),
             "millrace:plugin/state" => define_state(&mut instance),
             "millrace:plugin/table" => instance.func_wrap("get", |store, (key,): (Vec<u8>,)| {
-                Ok((granted(store.data().stores.table.as_ref(), "table")?.get(&key),))
+                Ok((granted(store.data().stores.table.as_ref(), "table")?.get(&key)?,))
             }),
             _ => wasi::define(interface, &mut instance),
         }
     };
-    if ours.is_some_and(|name| !["types", "logging", "clock", "random", "state", "table"].contains(&name)) {
+    if ours.is_some_and(|name| !["types", "logging", "clock", "random", "reads", "state", "table"].contains(&name)) {
         return Err(LoadError::Import { name: name.to_owned() });
     }
     define(linker).map_err(|error| LoadError::Link(error.to_string()))
@@ -57,14 +61,13 @@ fn define_state(instance: &mut LinkerInstance<'_, State>) -> Result<()> {
     }
     instance.func_wrap("begin-record", |store, (time,): (i64,)| Ok((state(store.data())?.begin_record(time),)))?;
     instance.func_wrap("undo-record", |store, ()| state(store.data()).map(|mut state| state.undo_record()))?;
-    instance.func_wrap("get", |store, (key,): (Vec<u8>,)| Ok((state(store.data())?.get(&key),)))?;
+    instance.func_wrap("get", |store, (key,): (Vec<u8>,)| Ok((state(store.data())?.get(&key)?,)))?;
     instance.func_wrap("put", |store, (key, value, expires): (Vec<u8>, Vec<u8>, Option<i64>)| {
         Ok(state(store.data())?.put(&key, &value, expires)?)
     })?;
-    instance
-        .func_wrap("delete", |store, (key,): (Vec<u8>,)| state(store.data()).map(|mut state| state.delete(&key)))?;
+    instance.func_wrap("delete", |store, (key,): (Vec<u8>,)| Ok(state(store.data())?.delete(&key)?))?;
     instance.func_wrap("scan", |store, (start, end, limit): (Vec<u8>, Option<Vec<u8>>, u32)| {
-        Ok((state(store.data())?.scan(&start, end.as_deref(), limit),))
+        Ok((state(store.data())?.scan(&start, end.as_deref(), limit)?,))
     })
 }
 

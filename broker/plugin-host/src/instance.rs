@@ -153,6 +153,11 @@ impl Instance {
         }
     }
 
+    /// Returns whether the guest reads keys, values and headers.
+    pub(crate) fn reads(&self) -> [bool; 3] {
+        self.store.data().reads
+    }
+
     /// Returns the bytes of linear memory that the instance uses.
     pub(crate) fn memory(&self) -> u64 {
         self.store.data().memory.used

@@ -1,17 +1,19 @@
-//! Keys and values in memory: the state of an aggregate (`wit/state.wit`), or a table for look-ups (`wit/table.wit`).
+//! Keys and values: the state of an aggregate (`wit/state.wit`), or a table for look-ups (`wit/table.wit`).
 //!
 //! ```text
 //! call ─put, delete─▶ tentative ─accept─▶ changed ─take_changes─▶ the caller's changelog
 //!                         └─ the next call undoes what was not accepted
 //! ```
 //!
-//! A guest never sees an expired entry. It is removed after the call, so that this does not take the guest's time, or when its space is needed.
+//! A guest never sees an expired entry. It is removed after a call, so that this does not take the guest's time, or when its space is needed.
+//!
+//! If the file of a store fails, all later functions that return a `Result` fail. So nothing that depends on a failed read or write is committed.
 
 use crate::answer::Fault;
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::ops::Bound;
+use crate::values::{InMemory, StoredValue, Values};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{fmt, io};
 
 /// The bytes that are counted for an entry in addition to its key and value: an estimate of allocations and tree nodes.
 const OVERHEAD: u64 = 160;
@@ -19,8 +21,12 @@ const OVERHEAD: u64 = 160;
 const LARGEST_ENTRY: usize = 512 << 10;
 /// A scan ends after the entry with which it has this many bytes.
 const SCAN: u64 = 256 << 10;
-/// The bytes by which the entries that one call replaces may exceed the limit of the store.
-const UNDO: u64 = 64 << 20;
+/// The most bytes of the entries that one call writes and replaces. They are in memory.
+const UNDO: u64 = 128 << 20;
+/// The most bytes of changes that the caller has not taken.
+const UNTAKEN: u64 = 512 << 20;
+/// [`KeyedStore::take_changes`] ends after the entry with which it has this many bytes.
+const PAGE: u64 = 4 << 20;
 
 /// What a call can access besides its records.
 #[derive(Clone, Debug, Default)]
@@ -31,14 +37,8 @@ pub struct Stores {
     pub table: Option<KeyedStore>,
 }
 
-/// The value of a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StoredValue {
-    /// Its bytes.
-    pub bytes: Arc<[u8]>,
-    /// The stream time at which the key is deleted.
-    pub expires: Option<i64>,
-}
+/// A key with its value.
+pub type Entry = (Arc<[u8]>, StoredValue);
 
 /// A key with its value, or with `None` if it is deleted.
 pub type KeyChange = (Arc<[u8]>, Option<StoredValue>);
@@ -64,14 +64,33 @@ impl KeyedStore {
         self.lock().bytes
     }
 
+    /// Moves the entries to the file that `create` returns, if they are in memory and have more than `most` bytes.
+    pub fn spill(&self, most: u64, create: impl FnOnce() -> io::Result<Box<dyn Values>>) -> Result<(), Fault> {
+        let mut entries = self.lock();
+        if entries.file.is_none() && entries.bytes > most {
+            let memory = std::mem::take(&mut entries.memory);
+            entries.file = entries.access(|_| {
+                let (mut file, mut copied) = (create()?, Ok(None));
+                memory.scan(b"", &mut |key, value| {
+                    copied = file.replace(&key.into(), Some(value.clone()));
+                    copied.is_ok()
+                })?;
+                copied.map(|_| Some(file))
+            });
+        }
+        entries.check(())
+    }
+
     /// Returns the first entries.
-    pub fn first(&self, most: usize) -> Vec<(Arc<[u8]>, StoredValue)> {
-        self.lock().values.iter().take(most).map(|(key, value)| (Arc::clone(key), value.clone())).collect()
+    pub fn first(&self, most: usize) -> Result<Vec<Entry>, Fault> {
+        let mut entries = self.lock();
+        let first = entries.first(most);
+        entries.check(first)
     }
 
     /// Applies a change that is already stored elsewhere, regardless of the limit.
     pub fn restore(&self, (key, value): KeyChange) {
-        self.lock().replace(key, value);
+        self.lock().replace(&key, value);
     }
 
     /// Sets the stream time that is stored elsewhere.
@@ -81,29 +100,35 @@ impl KeyedStore {
         entries.mark_accepted();
     }
 
-    /// Deletes all keys and sets the stream time to 0. [`Self::take_changes`] returns the keys.
+    /// Makes [`Self::take_changes`] delete all keys. The caller must take all changes before the next call of a guest.
     pub fn clear(&self) {
-        let mut entries = self.lock();
-        while let Some(key) = entries.values.keys().next().cloned() {
-            entries.change(key, None);
-        }
-        entries.time = 0;
-        entries.mark_accepted();
+        self.lock().is_clearing = true;
     }
 
     /// Keeps the changes of the last call. The caller must have checked its answer.
     pub fn accept(&self) {
         let mut entries = self.lock();
-        while entries.remove_expired() {}
-        entries.mark_accepted();
+        // If much expires at once, removing all of it would take longer than a transaction may.
+        let most = 2 * entries.undo_bytes + SCAN;
+        entries.remove_and_accept(most);
     }
 
-    /// Returns the stream time, and the keys whose changes were accepted since this was last called.
-    pub fn take_changes(&self) -> (i64, Vec<KeyChange>) {
+    /// Returns a few megabytes of the accepted changes that were not taken yet. The last ones come with the stream time.
+    pub fn take_changes(&self) -> Result<(Option<i64>, Vec<KeyChange>), Fault> {
         let mut entries = self.lock();
         entries.undo_call();
-        let keys = std::mem::take(&mut entries.changed).into_keys();
-        (entries.time, keys.map(|key| (Arc::clone(&key), entries.values.get(&key).cloned())).collect())
+        if entries.is_clearing {
+            entries.remove_and_accept(PAGE);
+        }
+        let (mut changes, mut bytes) = (Vec::new(), 0);
+        while bytes < PAGE
+            && let Some((key, change)) = entries.changed.pop_first()
+        {
+            entries.changed_bytes -= size(&key, change.value.as_ref());
+            bytes += size(&key, change.value.as_ref());
+            changes.push((key, change.value));
+        }
+        entries.check(((!entries.is_clearing && entries.changed.is_empty()).then_some(entries.time), changes))
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Entries> {
@@ -114,24 +139,42 @@ impl KeyedStore {
 /// The content of a store.
 #[derive(Default)]
 pub(crate) struct Entries {
-    values: BTreeMap<Arc<[u8]>, StoredValue>,
-    expiry: BTreeSet<(i64, Arc<[u8]>)>,
+    memory: InMemory,
+    /// Has the entries instead of `memory`.
+    file: Option<Box<dyn Values>>,
+    /// The first error of the file.
+    failure: Option<Fault>,
+    is_clearing: bool,
     bytes: u64,
     limit: u64,
     time: i64,
-    /// What the tentative changes have replaced, oldest first, and its size.
-    undo: Vec<KeyChange>,
+    /// The tentative changes with the values that they have replaced, oldest first, and their size.
+    undo: Vec<(KeyChange, Option<StoredValue>)>,
     undo_bytes: u64,
     time_before_call: i64,
     /// The length of `undo` and the stream time when the current record began.
     before_record: (usize, i64),
-    /// The keys with accepted changes, and whether each had a value before the first one.
-    changed: BTreeMap<Arc<[u8]>, bool>,
+    changed: BTreeMap<Arc<[u8]>, Accepted>,
+    changed_bytes: u64,
+}
+
+/// The accepted changes of a key.
+struct Accepted {
+    /// Whether the key had a value before the first one.
+    existed: bool,
+    value: Option<StoredValue>,
 }
 
 fn size(key: &[u8], value: Option<&StoredValue>) -> u64 {
     OVERHEAD + (key.len() + value.map_or(0, |value| value.bytes.len())) as u64
 }
+
+fn is_live(value: &StoredValue, time: i64) -> bool {
+    value.expires.is_none_or(|expires| expires > time)
+}
+
+/// Keys with their values, as a guest gets them.
+type Scanned = Vec<(Vec<u8>, Vec<u8>)>;
 
 impl Entries {
     pub(crate) fn begin_record(&mut self, timestamp: i64) -> i64 {
@@ -142,10 +185,10 @@ impl Entries {
 
     pub(crate) fn undo_record(&mut self) {
         while self.undo.len() > self.before_record.0
-            && let Some((key, value)) = self.undo.pop()
+            && let Some(((key, value), before)) = self.undo.pop()
         {
-            self.undo_bytes -= size(&key, value.as_ref());
-            self.replace(key, value);
+            self.undo_bytes -= size(&key, value.as_ref()) + size(&key, before.as_ref());
+            self.replace(&key, before);
         }
         self.time = self.before_record.1;
     }
@@ -156,8 +199,9 @@ impl Entries {
         self.undo_record();
     }
 
-    pub(crate) fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
-        self.values.get(key).filter(|value| self.is_live(value)).map(|value| value.bytes.to_vec())
+    pub(crate) fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
+        let value = self.access(|values| values.get(key));
+        self.check(value.filter(|value| is_live(value, self.time)).map(|value| value.bytes.to_vec()))
     }
 
     /// Sets the value of a key. After an error the call must end.
@@ -167,87 +211,119 @@ impl Entries {
             return Err(Fault::Trap(format!("an entry of the state has {bytes} bytes; it may have {LARGEST_ENTRY}")));
         }
         let before = self.bytes;
-        // The map and the index of expiry share the bytes of a key.
-        let key = self.values.get_key_value(key).map_or_else(|| key.into(), |(known, _)| Arc::clone(known));
-        self.change(key, Some(StoredValue { bytes: value.into(), expires }));
+        self.change(key.into(), Some(StoredValue { bytes: value.into(), expires }));
         // A state that exceeds a lowered limit can still change without growing.
         while self.bytes > self.limit.max(before) {
             if !self.remove_expired() {
-                return Err(Fault::StateFull(self.limit));
+                return Err(self.check(Fault::StateFull(self.limit))?);
             }
         }
-        if self.undo_bytes > self.limit.saturating_add(UNDO) {
-            return Err(Fault::Trap(format!("one call replaces {} MiB of the state", self.undo_bytes >> 20)));
+        self.check_changes()
+    }
+
+    pub(crate) fn delete(&mut self, key: &[u8]) -> Result<(), Fault> {
+        self.change(key.into(), None);
+        self.check_changes()
+    }
+
+    pub(crate) fn scan(&mut self, start: &[u8], end: Option<&[u8]>, limit: u32) -> Result<Scanned, Fault> {
+        let (mut found, mut bytes, time) = (Vec::new(), 0, self.time);
+        let mut visit = |key: &[u8], value: &StoredValue| {
+            let is_wanted = end.is_none_or(|end| key < end) && found.len() < limit as usize;
+            if is_wanted && is_live(value, time) {
+                found.push((key.to_vec(), value.bytes.to_vec()));
+                bytes += size(key, Some(value));
+            }
+            is_wanted && bytes < SCAN
+        };
+        self.access(|values| values.scan(start, &mut visit));
+        self.check(found)
+    }
+
+    /// Reads or writes the values. After an error, the result has no meaning.
+    fn access<T: Default>(&mut self, act: impl FnOnce(&mut dyn Values) -> io::Result<T>) -> T {
+        if self.failure.is_some() {
+            return T::default();
+        }
+        let result = act(self.file.as_deref_mut().unwrap_or(&mut self.memory));
+        result.map_err(|error| self.failure = Some(Fault::StateStore(error.to_string()))).unwrap_or_default()
+    }
+
+    /// Returns a result unless the file has failed.
+    fn check<T>(&self, result: T) -> Result<T, Fault> {
+        self.failure.clone().map_or(Ok(result), Err)
+    }
+
+    fn check_changes(&self) -> Result<(), Fault> {
+        self.check(())?;
+        if self.undo_bytes > UNDO {
+            return Err(Fault::Trap(format!("one call writes and replaces more than {} MiB of the state", UNDO >> 20)));
+        }
+        if self.changed_bytes > UNTAKEN {
+            return Err(Fault::StateStore(format!(
+                "one batch changes more than {} MiB of it; set `rate`",
+                UNTAKEN >> 20
+            )));
         }
         Ok(())
     }
 
-    pub(crate) fn delete(&mut self, key: &[u8]) {
-        if let Some((key, _)) = self.values.get_key_value(key) {
-            self.change(Arc::clone(key), None);
-        }
-    }
-
-    pub(crate) fn scan(&self, start: &[u8], end: Option<&[u8]>, limit: u32) -> Vec<(Vec<u8>, Vec<u8>)> {
-        let end = end.map_or(Bound::Unbounded, |end| Bound::Excluded(end.max(start)));
-        let range = self.values.range::<[u8], _>((Bound::Included(start), end));
-        let (mut found, mut bytes) = (Vec::new(), 0);
-        for (key, value) in range.filter(|(_, value)| self.is_live(value)).take(limit as usize) {
-            found.push((key.to_vec(), value.bytes.to_vec()));
-            bytes += size(key, Some(value));
-            if bytes >= SCAN {
-                break;
-            }
-        }
+    fn first(&mut self, most: usize) -> Vec<Entry> {
+        let mut found = Vec::new();
+        let mut visit = |key: &[u8], value: &StoredValue| {
+            found.extend((most > 0).then(|| (key.into(), value.clone())));
+            found.len() < most
+        };
+        self.access(|values| values.scan(b"", &mut visit));
         found
     }
 
-    fn is_live(&self, value: &StoredValue) -> bool {
-        value.expires.is_none_or(|expires| expires > self.time)
+    /// Removes one entry that has expired, or any while the store is cleared. Returns false if there is none.
+    fn remove_expired(&mut self) -> bool {
+        let key = match self.is_clearing {
+            true => self.first(1).pop().map(|(key, _)| key),
+            false => self.access(|it| it.first_to_expire()).filter(|(at, _)| *at <= self.time).map(|(_, key)| key),
+        };
+        self.is_clearing &= key.is_some();
+        key.map(|key| self.change(key, None)).is_some()
     }
 
-    /// Removes one expired entry. Returns false if there is none.
-    fn remove_expired(&mut self) -> bool {
-        let Some((_, key)) = self.expiry.first().filter(|(expires, _)| *expires <= self.time) else { return false };
-        self.change(Arc::clone(key), None);
-        true
+    /// Removes expired entries until the tentative changes have this size, and accepts all changes.
+    fn remove_and_accept(&mut self, most: u64) {
+        while self.undo_bytes < most && self.remove_expired() {}
+        self.mark_accepted();
     }
 
     /// Changes a key tentatively.
     fn change(&mut self, key: Arc<[u8]>, value: Option<StoredValue>) {
-        let before = self.replace(Arc::clone(&key), value);
-        self.undo_bytes += size(&key, before.as_ref());
-        self.undo.push((key, before));
+        let before = self.replace(&key, value.clone());
+        if before.is_some() || value.is_some() {
+            self.undo_bytes += size(&key, value.as_ref()) + size(&key, before.as_ref());
+            self.undo.push(((key, value), before));
+        }
     }
 
-    fn replace(&mut self, key: Arc<[u8]>, value: Option<StoredValue>) -> Option<StoredValue> {
-        let expires = value.as_ref().and_then(|value| value.expires);
-        let before = match value {
-            Some(value) => {
-                self.bytes += size(&key, Some(&value));
-                self.values.insert(Arc::clone(&key), value)
-            }
-            None => self.values.remove(&key),
-        };
-        if let Some(before) = &before {
-            self.bytes -= size(&key, Some(before));
-            if let Some(expires) = before.expires {
-                self.expiry.remove(&(expires, Arc::clone(&key)));
-            }
-        }
-        self.expiry.extend(expires.map(|expires| (expires, key)));
+    fn replace(&mut self, key: &Arc<[u8]>, value: Option<StoredValue>) -> Option<StoredValue> {
+        let bytes = |value: &Option<StoredValue>| value.as_ref().map_or(0, |value| size(key, Some(value)));
+        self.bytes += bytes(&value);
+        let before = self.access(|values| values.replace(key, value));
+        self.bytes -= bytes(&before);
         before
     }
 
     fn mark_accepted(&mut self) {
-        let undo = std::mem::take(&mut self.undo);
-        for (key, before) in &undo {
-            self.changed.entry(Arc::clone(key)).or_insert(before.is_some());
-        }
-        // A key that came and went needs no tombstone. Otherwise the number of changed keys would have no limit.
-        for (key, _) in undo.iter().filter(|(key, _)| !self.values.contains_key(key)) {
-            if self.changed.get(key) == Some(&false) {
-                self.changed.remove(key);
+        for ((key, value), before) in std::mem::take(&mut self.undo) {
+            let change = self.changed.entry(Arc::clone(&key)).or_insert_with(|| {
+                self.changed_bytes += size(&key, None);
+                Accepted { existed: before.is_some(), value: None }
+            });
+            self.changed_bytes -= size(&key, change.value.as_ref());
+            // A key that came and went needs no tombstone.
+            if change.existed || value.is_some() {
+                self.changed_bytes += size(&key, value.as_ref());
+                change.value = value;
+            } else {
+                self.changed.remove(&key);
             }
         }
         (self.undo_bytes, self.time_before_call, self.before_record) = (0, self.time, (0, self.time));
@@ -259,12 +335,12 @@ mod tests {
     use super::*;
 
     fn changes(store: &KeyedStore) -> (i64, String) {
-        let (time, changes) = store.take_changes();
+        let (time, changes) = store.take_changes().unwrap();
         let show = |(key, value): &KeyChange| match value {
             Some(value) => format!("{}={} ", key.escape_ascii(), value.bytes.escape_ascii()),
             None => format!("-{} ", key.escape_ascii()),
         };
-        (time, changes.iter().map(show).collect())
+        (time.unwrap(), changes.iter().map(show).collect())
     }
 
     #[test]
@@ -273,17 +349,17 @@ mod tests {
         store.lock().begin_record(5);
         store.lock().put(b"a", b"1", None).unwrap();
         store.lock().put(b"gone", b"1", None).unwrap();
-        store.lock().delete(b"gone");
+        store.lock().delete(b"gone").unwrap();
         store.lock().begin_record(6);
         store.lock().put(b"a", b"2", None).unwrap();
         store.lock().undo_record();
         store.accept();
         store.lock().begin_record(7);
-        store.lock().delete(b"a");
+        store.lock().delete(b"a").unwrap();
         store.lock().put(b"b", b"1", Some(9)).unwrap();
         assert_eq!((changes(&store), store.bytes()), ((5, "a=1 ".to_owned()), OVERHEAD + 2));
         store.clear();
-        assert_eq!((changes(&store), store.bytes()), ((0, "-a ".to_owned()), 0));
+        assert_eq!((changes(&store), store.bytes()), ((5, "-a ".to_owned()), 0));
     }
 
     #[test]
@@ -296,8 +372,8 @@ mod tests {
         assert!(matches!(store.lock().put(b"d", b"1", None), Err(Fault::StateFull(_))));
         assert_eq!(changes(&store).1, "a=1 b=1 c=1 ");
         store.lock().begin_record(10);
-        assert_eq!(store.lock().get(b"a"), None);
-        assert_eq!(store.lock().scan(b"", None, 9), [(b"c".to_vec(), b"1".to_vec())]);
+        assert_eq!(store.lock().get(b"a"), Ok(None));
+        assert_eq!(store.lock().scan(b"", None, 9).unwrap(), [(b"c".to_vec(), b"1".to_vec())]);
         store.lock().put(b"d", b"1", None).unwrap();
         store.accept();
         assert_eq!(changes(&store), (10, "-a -b d=1 ".to_owned()));
@@ -310,8 +386,8 @@ mod tests {
         assert!(entries.put(b"ab", &large, None).is_err());
         entries.put(b"a", &large, None).unwrap();
         let overwritten = (0..1000).take_while(|_| entries.put(b"b", &large, None).is_ok()).count();
-        assert!((128..140).contains(&overwritten), "{overwritten}");
-        assert_eq!(entries.scan(b"", None, u32::MAX).len(), 1);
-        assert!(entries.scan(b"b", Some(b"a"), 1).is_empty());
+        assert!((120..130).contains(&overwritten), "{overwritten}");
+        assert_eq!(entries.scan(b"", None, u32::MAX).unwrap().len(), 1);
+        assert!(entries.scan(b"b", Some(b"a"), 1).unwrap().is_empty());
     }
 }

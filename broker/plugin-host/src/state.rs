@@ -37,6 +37,8 @@ pub(crate) struct State {
     pub(crate) memory: Memory,
     /// The state and the table of the current call.
     pub(crate) stores: Stores,
+    /// Whether the guest reads keys, values and headers.
+    pub(crate) reads: [bool; 3],
     logs: Arc<WaitingLines>,
     log_second: i64,
     log_lines: u32,
@@ -93,6 +95,7 @@ impl State {
             last_error: None,
             memory: Memory { used: 0, limit: options.limits.memory, budget: Arc::clone(&host.budget), refused: None },
             stores: Stores::default(),
+            reads: [true; 3],
             logs: Arc::clone(&host.logs),
             log_second: 0,
             log_lines: 0,

@@ -505,6 +505,8 @@ pub enum Kind {
     Validate,
     /// Writes each record to the topics that it chooses.
     Route,
+    /// Keeps state, and writes its results to another topic.
+    Aggregate,
 }
 
 /// `millrace plugin build`
@@ -621,7 +623,7 @@ pub struct GroupOptions {
 /// `millrace cluster status`
 #[derive(Clone, Debug, Args)]
 pub struct StatusOptions {
-    /// Exit with 3 if a partition has no leader or replicas that are not in sync
+    /// Exit with 3 if a voter is down, or a partition has no leader or replicas that are not in sync. Those that a move adds do not count
     #[arg(long)]
     pub exit_code: bool,
     /// How to reach the cluster.

@@ -4,7 +4,7 @@
 //! [[plugin]]
 //! use = "filter-fields@1"
 //! stage = "follow"
-//! outputs = ["orders-eu"]              # several for a router
+//! outputs = ["orders-eu"]              # several for a router; or repartition = 6
 //! from = "beginning"                   # or "now", an offset, a date
 //! keep = false                         # deletes processed records
 //! name = "eu"                          # the default is the name of the plugin
@@ -25,7 +25,8 @@ use millrace_metadata::{FaultPolicy, Follow, Image, LookupTable, MAX_TOPIC_NAME,
 use std::collections::BTreeSet;
 
 /// The keys that only plugins at the stage follow have.
-const KEYS: [&str; 9] = ["outputs", "from", "name", "dead-letter-topic", "state", "table", "keep", "rate", "standby"];
+const KEYS: [&str; 10] =
+    ["outputs", "repartition", "from", "name", "dead-letter-topic", "state", "table", "keep", "rate", "standby"];
 /// The memory of a table if the file does not set it.
 const TABLE_MEMORY: u64 = 64 << 20;
 
@@ -34,6 +35,8 @@ const TABLE_MEMORY: u64 = 64 << 20;
 pub struct FollowOptions {
     /// The topics to which it writes.
     pub outputs: Located<Vec<String>>,
+    /// The number of partitions of the internal topic that is its output, if it has one.
+    pub repartition: Option<Located<i64>>,
     /// Where it begins.
     pub from: StartAt,
     /// Its name, if it is not that of the plugin.
@@ -62,7 +65,13 @@ pub(super) fn refuse(section: &Section<'_, '_>) {
 /// Reads the options of a plugin at the stage follow.
 pub(super) fn read(section: &Section<'_, '_>, on_fault: Option<FaultPolicy>) -> Option<FollowOptions> {
     let outputs = section.texts("outputs");
+    let repartition = section.integer("repartition", 1, 10_000);
     match &outputs {
+        Some(_) if section.has("repartition") => {
+            section
+                .complain("outputs", "with repartition, the next plugin gets the records: remove one of the two keys");
+        }
+        None if section.has("repartition") => {}
         None if !section.has("outputs") => {
             section.complain("outputs", "missing: name the topic that gets the records, as in outputs = [\"TOPIC\"]");
         }
@@ -100,7 +109,8 @@ pub(super) fn read(section: &Section<'_, '_>, on_fault: Option<FaultPolicy>) -> 
     if standby && !section.has("state") {
         section.complain("standby", "a standby is a copy of the state, so it is for plugins with state");
     }
-    Some(FollowOptions { outputs: outputs?, from, name, dead_letter_topic, state, table, keep, rate, standby })
+    let outputs = outputs.or(repartition.as_ref().map(|it| Located { value: Vec::new(), place: it.place.clone() }))?;
+    Some(FollowOptions { outputs, repartition, from, name, dead_letter_topic, state, table, keep, rate, standby })
 }
 
 /// Parses the record at which a plugin begins.
@@ -123,8 +133,8 @@ pub fn start_at(text: &str) -> Result<StartAt, String> {
 fn size(section: &Section<'_, '_>, key: &'static str) -> Option<Located<u64>> {
     let Located { value: text, place } = section.text(key)?;
     match units::bytes(&text) {
-        Ok(value) if (1 << 10..=4 << 30).contains(&value) => return Some(Located { value, place }),
-        Ok(_) => section.complain(key, format!("{text} is not between 1KiB and 4GiB")),
+        Ok(value) if (1 << 10..=64 << 30).contains(&value) => return Some(Located { value, place }),
+        Ok(_) => section.complain(key, format!("{text} is not between 1KiB and 64GiB")),
         Err(reason) => section.complain(key, reason),
     }
     None

@@ -12,6 +12,7 @@
 //! seeds = ["127.0.0.1:9192"]
 //! [plugins]
 //! memory = "256MiB"                    # for all instances together
+//! state-memory = "16MiB"               # for the state of one partition; a larger one is in a file
 //! threads = 2                          # that run guest code; the default is the number of cores
 //! [config]                             # Kafka's broker keys, by their names
 //! "log.retention.hours" = 24
@@ -141,10 +142,8 @@ pub struct NodeOptions {
     pub topics: Option<Located<PathBuf>>,
     /// The `[cluster]` table. `None` means a single-node cluster.
     pub cluster: Option<ClusterTable>,
-    /// The memory limit of all plugin instances together, in bytes.
-    pub plugin_memory: u64,
-    /// The number of threads that run guest code. `None` is the number of cores.
-    pub plugin_threads: Option<usize>,
+    /// The `[plugins]` table.
+    pub plugins: PluginsTable,
     /// Kafka's broker configs, as the file sets them.
     pub keys: BrokerKeys,
     /// The settings that follow from the keys.
@@ -232,18 +231,14 @@ struct Raw {
     paths: Paths,
     /// The place of the `[cluster]` table, and the table.
     cluster: Option<(Place, Option<ClusterTable>)>,
-    plugin_memory: u64,
-    plugin_threads: Option<usize>,
+    plugins: PluginsTable,
     keys: BTreeMap<String, Located<String>>,
     key_problems: Vec<Problem>,
 }
 
 impl Raw {
     fn read(root: &Section<'_, '_>, base: &Path) -> Self {
-        let (plugin_memory, plugin_threads) = match root.table("plugins") {
-            Some(plugins) => plugins_section(plugins),
-            None => (DEFAULT_PLUGIN_MEMORY, None),
-        };
+        let plugins = root.table("plugins").map_or(PluginsTable::DEFAULT, plugins_section);
         let (keys, key_problems) = root.table("config").map(|section| kafka_section(&section)).unwrap_or_default();
         Self {
             whole: Place { line: 0, ..root.place() },
@@ -253,8 +248,7 @@ impl Raw {
             http: root.text("http"),
             paths: Paths::read(root, base),
             cluster: root.table("cluster").map(|section| (section.place(), ClusterTable::read(section))),
-            plugin_memory,
-            plugin_threads,
+            plugins,
             keys,
             key_problems,
         }
@@ -333,8 +327,7 @@ impl Raw {
             further_data_dirs: self.paths.further_data_dirs,
             topics: self.paths.topics,
             cluster: self.cluster.and_then(|(_, table)| table),
-            plugin_memory: self.plugin_memory,
-            plugin_threads: self.plugin_threads,
+            plugins: self.plugins,
             keys,
             settings,
         })
@@ -348,7 +341,22 @@ fn place(given: &Option<Located<String>>, whole: &Place, key: &str) -> Place {
     }
 }
 
-fn plugins_section(section: Section<'_, '_>) -> (u64, Option<usize>) {
+/// The `[plugins]` table of a node file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PluginsTable {
+    /// The memory limit of all plugin instances together, in bytes.
+    pub memory: u64,
+    /// The most bytes of one partition's state that are in memory.
+    pub state_memory: u64,
+    /// The number of threads that run guest code. `None` is the number of cores.
+    pub threads: Option<usize>,
+}
+
+impl PluginsTable {
+    const DEFAULT: Self = Self { memory: DEFAULT_PLUGIN_MEMORY, state_memory: 16 << 20, threads: None };
+}
+
+fn plugins_section(section: Section<'_, '_>) -> PluginsTable {
     let memory = section.text("memory").and_then(|text| match units::bytes(&text.value) {
         Ok(bytes) if bytes >= RuntimeOptions::LEAST_MEMORY => Some(bytes),
         Ok(_) => {
@@ -361,8 +369,11 @@ fn plugins_section(section: Section<'_, '_>) -> (u64, Option<usize>) {
         }
     });
     let threads = section.integer("threads", 1, 1024).and_then(|threads| usize::try_from(threads.value).ok());
+    let size =
+        |text: Located<String>| units::bytes(&text.value).map_err(|it| section.complain("state-memory", it)).ok();
+    let state_memory = section.text("state-memory").and_then(size).unwrap_or(PluginsTable::DEFAULT.state_memory);
     section.finish();
-    (memory.unwrap_or(DEFAULT_PLUGIN_MEMORY), threads)
+    PluginsTable { memory: memory.unwrap_or(DEFAULT_PLUGIN_MEMORY), state_memory, threads }
 }
 
 /// Returns the valid keys, and the problems of the others. Keys that duplicate an option of the node are problems.

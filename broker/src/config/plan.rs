@@ -7,6 +7,7 @@
 use super::document::Located;
 use super::follow;
 use super::problem::{Problem, Problems};
+use super::repartition::REPARTITION_PREFIX;
 use super::secrets;
 use super::suggest::nearest;
 use super::topic::{Component, PluginUse, TopicFile};
@@ -429,6 +430,10 @@ fn partitions(
         (None, None) => return Ok(()),
     };
     let total = usize::try_from(wanted.value).unwrap_or_default();
+    if total != there && existing.name.starts_with(REPARTITION_PREFIX) {
+        let advice = "to begin anew, give this plugin another name";
+        return Err(wanted.place.problem(format!("the keys and their state are in {there} partitions; {advice}")));
+    }
     if total < there {
         let reason = format!("the topic has {there} partitions; partitions can be added, but not removed");
         return Err(wanted.place.problem(reason));

@@ -35,6 +35,7 @@ use super::document::{Document, Located, Section};
 use super::follow::{self, FollowOptions};
 use super::kafka_keys::{self, Effect, KeyError};
 use super::problem::{Place, Problem, Problems};
+use super::repartition;
 use super::suggest::did_you_mean;
 use super::units;
 use millrace_metadata::{FaultPolicy, Stage};
@@ -182,7 +183,7 @@ pub fn named_topic(text: &str) -> Option<String> {
     super::document::text_at(text, "topic", "name")
 }
 
-/// Parses topic files. Two files must not describe the same topic.
+/// Parses topic files, and adds their internal topics. Two files must not describe the same topic.
 ///
 /// # Errors
 /// Fails with all problems of all files.
@@ -190,15 +191,15 @@ pub fn parse_all(files: &[SourceFile]) -> Result<Vec<TopicFile>, Problems> {
     let mut topics: Vec<TopicFile> = Vec::new();
     let mut problems = Vec::new();
     for file in files {
-        match TopicFile::parse(&file.file, &file.text) {
-            Err(found) => problems.extend(found.into_vec()),
-            Ok(topic) => match topics.iter().find(|other| other.name.value == topic.name.value) {
+        let parsed = TopicFile::parse(&file.file, &file.text).and_then(|file| Ok(repartition::expand(file)?));
+        for topic in parsed.map_err(|found| problems.extend(found.into_vec())).unwrap_or_default() {
+            match topics.iter().find(|other| other.name.value == topic.name.value) {
                 None => topics.push(topic),
                 Some(first) => {
                     let reason = format!("{} already describes the topic {}", first.name.place.file, topic.name.value);
                     problems.push(topic.name.place.problem(reason));
                 }
-            },
+            }
         }
     }
     Problems::check(problems)?;

@@ -31,7 +31,7 @@ use crate::http::Applier;
 use crate::metrics::Metrics;
 use crate::partition::{self, CleanerOptions, Intervals, Partitions};
 use crate::plugins::{self, Plugins};
-use crate::processor::{self, Positions, Processor};
+use crate::processor::{self, Positions, Processor, StateFiles};
 use crate::replication;
 use crate::replication::report_lost_records;
 use crate::server::api::{Context, KafkaApi};
@@ -130,6 +130,10 @@ impl Node {
             tokio::spawn(server::serve(listener, Arc::clone(&node_api), node_server_options(), nodes_stopped));
         }
         let cluster = joining::join(&mut dirs, options, &seams, listeners.advertised, requests).await?;
+        // Only a registration shows that the node has the newest metadata.
+        if options.cluster.is_some() && options.roles().broker {
+            dirs.prepare(&|dir| directories::remove_moved(dir, &cluster.image(), options, &seams))?;
+        }
         dirs.prepare(&|dir| adopt::put_in_order(dir, &cluster.image()))?;
         let dirs = Arc::new(dirs);
         let is_outdated = cluster.has_outdated_disk();
@@ -137,7 +141,7 @@ impl Node {
             tracing::error!("the data directory is an old copy; its replicas must catch up before they can lead");
         }
         // Before the logs are opened, because that creates their directories.
-        let missing = directories::locate(&dirs, &cluster.image(), options.node_id);
+        let missing = directories::locate(&dirs, &cluster).await?;
         report_lost_records(&cluster, |_, at| is_outdated || missing.contains(&at)).await?;
 
         seams.progress.set("opening the logs of its partitions");
@@ -187,6 +191,12 @@ impl Node {
             keys: options.keys.clone(),
             clock: Arc::clone(&seams.clock),
             random: Arc::clone(&seams.random),
+            state_files: StateFiles::open(
+                Arc::clone(&seams.disk),
+                Arc::clone(&seams.offload),
+                options.data_dir.join(PLUGINS_DIR).join("state"),
+                options.plugins.state_memory,
+            ),
             brokers: processor::Brokers::new(cluster.clone(), Arc::<KafkaApi>::clone(&service)),
         };
         let positions = Positions::default();
@@ -502,7 +512,7 @@ async fn open_plugins(
         cache: Some(seams.compiled_plugins.clone().unwrap_or_else(|| dir.join("compiled"))),
         compiler: seams.compiler,
         interruption: seams.interruption,
-        memory: options.plugin_memory,
+        memory: options.plugins.memory,
         ..RuntimeOptions::default()
     };
     let runtime = Runtime::new(runtime_options, Arc::clone(&seams.clock), Arc::clone(&seams.random))

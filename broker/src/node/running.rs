@@ -75,7 +75,7 @@ impl Running {
         let (open, opened) = watch::channel(false);
         let clients = listener.map(|listener| gated(listener, opened.clone()));
         let listeners = Listeners { clients, advertised, nodes: nodes.transpose()? };
-        let seams = Seams::of_this_machine(options.plugin_threads);
+        let seams = Seams::of_this_machine(options.plugins.threads);
         let offload = Arc::clone(&seams.offload);
         let (stop, stopped) = watch::channel(false);
         // The HTTP port answers before the node has started, because the start may wait for other nodes.

@@ -31,7 +31,7 @@ pub use pipeline::Processed;
 pub use refusals::{Effect, Refusal};
 pub use stage::{Halt, TopicStage};
 
-pub use millrace_plugin_host::{KeyChange, KeyedStore, Route, RoutePartition, StoredValue, Stores};
+pub use millrace_plugin_host::{KeyChange, KeyedStore, Route, RoutePartition, StoredValue, Stores, Values};
 
 use crate::cluster::ClusterHandle;
 use crate::metrics::Metrics;

@@ -1,4 +1,5 @@
-//! The state of an aggregate for one partition. It is in memory, and its changes are in the partition with the same number of a compacted topic.
+//! The state of an aggregate for one partition. It is in memory or in a temporary file, and its changes are in
+//! the partition with the same number of a compacted topic.
 //!
 //! | key | value | header |
 //! |---|---|---|
@@ -24,6 +25,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 /// What precedes a key of the state in the key of its record.
@@ -92,12 +94,22 @@ pub(super) struct StateCopy {
     topic: TopicId,
     next: Offset,
     complete_at: Instant,
+    /// Held by the job that applies changes, which continues if its task is dropped.
+    applying: Arc<Mutex<()>>,
 }
 
 impl StateCopy {
     pub fn new(limit: u64) -> Self {
         let state = KeyedStore::new(limit);
-        Self { state, limit, checkpoint: None, topic: TopicId::NIL, next: Offset::ZERO, complete_at: Instant::now() }
+        Self {
+            state,
+            limit,
+            checkpoint: None,
+            topic: TopicId::NIL,
+            next: Offset::ZERO,
+            complete_at: Instant::now(),
+            applying: Arc::default(),
+        }
     }
 
     /// Reads the changes of the wanted keys up to a boundary, and returns their offsets. The copy stays valid if this fails or is dropped.
@@ -120,13 +132,22 @@ impl StateCopy {
                 return Err(FollowError::new(format!("the state in {} exceeds its limit; raise `state`", topic.name)));
             }
             let chunk = leaders::read(parts, topic, partition, self.next..end).await?;
+            let mut changes = Vec::new();
             chunk.for_each(|record| {
                 if record.key() == Some(CHECKPOINT) {
                     self.checkpoint = serde_json::from_slice(record.value().unwrap_or_default()).ok();
                 } else if let Some(change) = decode(&record).filter(|(key, _)| is_wanted(key)) {
-                    self.state.restore(change);
+                    changes.push(change);
                 }
             })?;
+            let turn = Arc::clone(&self.applying).lock_owned().await;
+            let (state, files) = (self.state.clone(), Arc::clone(&parts.state_files));
+            let apply = move || {
+                let _turn = turn;
+                changes.into_iter().for_each(|change| state.restore(change));
+                files.spill(&state)
+            };
+            parts.compute(apply).await.flatten().inspect_err(|_| *self = Self::new(self.limit))?;
             self.next = chunk.next;
         }
         self.complete_at = Instant::now();
@@ -158,10 +179,7 @@ impl Changelog {
             (std::mem::replace(copy, StateCopy::new(copy.limit)), &topic.name);
         tracing::info!(changelog = name, %partition, from = %read.start, upto = %read.end, "the state of a plugin is restored");
         match (position, checkpoint) {
-            (None, _) => {
-                let state = state.clone();
-                parts.compute(move || state.clear()).await?;
-            }
+            (None, _) => state.clear(),
             (Some(position), Some(found)) if found.position == position.get() => state.restore_time(found.time),
             (Some(position), _) => {
                 let advice = "`millrace plugin reset` computes the state anew";
@@ -173,12 +191,30 @@ impl Changelog {
 
     /// Adds the changes of the state to the open transaction. They are those of all records before `position`.
     pub async fn write(&self, parts: &Parts, producer: &mut Producer, position: Offset) -> Result<(), FollowError> {
-        let (state, topic, partition, now) = (self.state.clone(), self.topic.id, self.partition, parts.clock.now());
-        let batches = parts.compute(move || encode(&state, position, now, topic, partition)).await??;
-        match producer.produce(batches).await?.first() {
-            Some(refused) => Err(FollowError::new(format!("the state cannot be stored: {}", refused.reason))),
-            None => Ok(()),
+        while !self.write_part(parts, producer, position).await? {}
+        Ok(())
+    }
+
+    /// Does the same for a few megabytes of them. Returns true if those were the last ones.
+    pub async fn write_part(
+        &self,
+        parts: &Parts,
+        producer: &mut Producer,
+        position: Offset,
+    ) -> Result<bool, FollowError> {
+        let (state, files) = (self.state.clone(), Arc::clone(&parts.state_files));
+        let (topic, partition, now) = (self.topic.id, self.partition, parts.clock.now());
+        let take = move || {
+            files.spill(&state)?;
+            let (time, changes) = state.take_changes().map_err(FollowError::new)?;
+            let checkpoint = time.map(|time| Checkpoint { position: position.get(), time });
+            encode(changes, checkpoint, now, topic, partition).map(|batches| (batches, checkpoint.is_some()))
+        };
+        let (batches, is_last) = parts.compute(take).await??;
+        if let Some(refused) = producer.produce(batches).await?.first() {
+            return Err(FollowError::new(format!("the state cannot be stored: {}", refused.reason)));
         }
+        Ok(is_last)
     }
 }
 
@@ -189,33 +225,30 @@ fn decode(record: &RecordView<'_>) -> Option<KeyChange> {
     Some((record.key()?.strip_prefix(ENTRY_PREFIX)?.into(), value))
 }
 
-/// Takes the changes of a state, and returns batches with them and a checkpoint.
+/// Returns batches with changes of a state, and with the checkpoint after them.
 fn encode(
-    state: &KeyedStore,
-    position: Offset,
+    changes: Vec<KeyChange>,
+    checkpoint: Option<Checkpoint>,
     now: Timestamp,
     topic: TopicId,
     partition: PartitionId,
 ) -> Result<Vec<OutputBatch>, FollowError> {
-    let output = [Output { topic, partitions: i32::MAX, batch_bytes: BATCH_BYTES }];
-    let close = |records: BatchBuilder| {
-        let route = |(record, _)| Route { record, output: 0, partition: RoutePartition::Same };
-        let routes: Vec<_> = (0..records.count()).enumerate().map(route).collect();
-        output::distribute(&records.build().map_err(FollowError::new)?, &routes, partition, Compression::Lz4, &output)
-    };
-    let (time, changes) = state.take_changes();
-    let (mut records, mut batches) = (BatchBuilder::new(), Vec::new());
+    let mut records = BatchBuilder::new();
     for (key, value) in changes {
         let expires = value.as_ref().and_then(|value| value.expires).map(|expires| expires.to_string());
         let header = expires.as_ref().map(|expires| (EXPIRES_HEADER.as_bytes(), Some(expires.as_bytes())));
         let (key, value) = ([ENTRY_PREFIX, &key].concat(), value.as_ref().map(|value| &*value.bytes));
         records.append(now, Some(&key), value, HeaderSource::Pairs(header.as_slice())).map_err(FollowError::new)?;
-        if records.len() >= 8 * BATCH_BYTES {
-            batches.extend(close(std::mem::take(&mut records))?);
-        }
     }
-    let checkpoint = serde_json::to_vec(&Checkpoint { position: position.get(), time }).map_err(FollowError::new)?;
-    records.append(now, Some(CHECKPOINT), Some(&checkpoint), HeaderSource::None).map_err(FollowError::new)?;
-    batches.extend(close(records)?);
-    Ok(batches)
+    if let Some(checkpoint) = checkpoint {
+        let text = serde_json::to_vec(&checkpoint).map_err(FollowError::new)?;
+        records.append(now, Some(CHECKPOINT), Some(&text), HeaderSource::None).map_err(FollowError::new)?;
+    }
+    if records.count() == 0 {
+        return Ok(Vec::new());
+    }
+    let route = |(record, _)| Route { record, output: 0, partition: RoutePartition::Same };
+    let routes: Vec<_> = (0..records.count()).enumerate().map(route).collect();
+    let output = [Output { topic, partitions: i32::MAX, batch_bytes: BATCH_BYTES }];
+    output::distribute(&records.build().map_err(FollowError::new)?, &routes, partition, Compression::Lz4, &output)
 }

@@ -28,6 +28,7 @@ mod output;
 mod positions;
 mod producer;
 mod source;
+mod state_file;
 mod table;
 mod task;
 
@@ -37,6 +38,7 @@ pub use dead_letters::DEAD_LETTER_HEADERS;
 pub use logs::PluginLog;
 pub use positions::Positions;
 pub use source::AbortedProducers;
+pub use state_file::StateFiles;
 
 use crate::cluster::ClusterHandle;
 use crate::config::kafka_keys::BrokerKeys;
@@ -80,6 +82,8 @@ pub struct Parts {
     pub clock: Arc<dyn Clock>,
     /// Chooses the ids and the brokers of changelogs.
     pub random: Arc<dyn Random>,
+    /// The files of large states.
+    pub state_files: Arc<StateFiles>,
     /// Sends requests to all brokers.
     pub brokers: Brokers,
 }
@@ -252,7 +256,9 @@ impl Processor {
     ) -> Result<Vec<(Arc<[u8]>, StoredValue)>, String> {
         let (_turn, mut copy) = (self.reading.lock().await, StateCopy::new(limit));
         let read = copy.catch_up(&self.parts, changelog, partition, Boundary::LastStable, is_wanted).await;
-        read.map(|_| copy.state.first(most)).map_err(|error| error.to_string())
+        read.map_err(|error| error.to_string())?;
+        let first = self.parts.compute(move || copy.state.first(most).map_err(FollowError::new)).await;
+        first.flatten().map_err(|error| error.to_string())
     }
 }
 

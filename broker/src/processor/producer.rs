@@ -196,6 +196,12 @@ impl Producer {
         for partition in answer.topics.iter().flat_map(|topic| &topic.partitions) {
             check("TxnOffsetCommit", partition.error_code)?;
         }
+        self.commit_records().await
+    }
+
+    /// Commits the transaction without a new position.
+    pub async fn commit_records(&mut self) -> Result<(), FollowError> {
+        let (id, epoch) = self.producer;
         let coordinator = self.parts.transactions.coordinator_of(&self.id).await.map_err(FollowError::new)?;
         let request = EndTxnRequest::default()
             .with_transactional_id(self.id.clone())

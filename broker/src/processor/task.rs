@@ -23,8 +23,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 /// A transaction contains the records that were committed when it began, but gets no more of them after this time.
 const LONGEST_TRANSACTION: Duration = Duration::from_millis(250);
-/// Transactions begin at least this long after each other, so that few records do not cause many transactions.
-const TRANSACTION_INTERVAL: Duration = Duration::from_millis(20);
+/// Transactions begin five times their duration after each other, within these bounds. So a node with little to do has a short latency, and a busy
+/// one has few transactions.
+const TRANSACTION_INTERVAL: (Duration, Duration) = (Duration::from_millis(4), Duration::from_millis(20));
 /// The pause after an error. It doubles with each error that follows, up to the second value.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(10));
 /// An error is reported when its pause has become this long. Shorter ones are usual while a node starts or a leader changes.
@@ -175,7 +176,8 @@ impl Task {
             self.committed.store(position.get(), Ordering::Relaxed);
             drop(turn);
             let due = Duration::from_secs(position.min(end).since(from).max(0).unsigned_abs()) / rate;
-            sleep_until(began + due.max(TRANSACTION_INTERVAL)).await;
+            let interval = (5 * began.elapsed()).clamp(TRANSACTION_INTERVAL.0, TRANSACTION_INTERVAL.1);
+            sleep_until(began + due.max(interval)).await;
         }
     }
 
@@ -222,7 +224,10 @@ impl Task {
             }
         };
         if let Some(changelog) = changelog {
-            changelog.write(&self.parts, producer, start).await?;
+            // Deleting a large state takes too long for one transaction. As long as there is no position, the next task would continue it.
+            while !changelog.write_part(&self.parts, producer, start).await? {
+                producer.commit_records().await?;
+            }
         }
         producer.commit(start).await?;
         Ok(start)

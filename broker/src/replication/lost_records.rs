@@ -3,7 +3,7 @@
 use super::selection::Selection;
 use crate::cluster::{ClusterHandle, ProposeError};
 use crate::partition::{PartitionHandle, Partitions};
-use millrace_metadata::{Command, LogEnd, MetadataVersion};
+use millrace_metadata::{BrokerRegistration, Command, LogEnd, MetadataVersion};
 use millrace_model::TopicPartition;
 use std::time::Duration;
 
@@ -21,19 +21,27 @@ pub async fn report_lost_records(
     has_lost: impl Fn(&str, TopicPartition) -> bool,
 ) -> Result<(), ProposeError> {
     let (image, broker, mut lost) = (cluster.image(), cluster.broker_epoch(), Vec::new());
+    let is_by_partition = image.version() >= MetadataVersion::V3;
     for topic in image.topics() {
         for (index, partition) in topic.numbered() {
-            let is_candidate = partition.can_elect(broker.id) || partition.last_known_elr.contains_key(&broker.id);
+            // The leader may have proposed to add a new replica to the in-sync set.
+            let is_candidate = is_by_partition && partition.adding.contains(&broker.id)
+                || partition.can_elect(broker.id)
+                || partition.last_known_elr.contains_key(&broker.id);
             if is_candidate && partition.replicas.len() > 1 && has_lost(&topic.name, topic.at(index)) {
                 tracing::warn!(topic = topic.name, partition = %index, "the log of a replica is missing or has lost records");
                 lost.push(topic.at(index));
             }
         }
     }
-    if image.version() >= MetadataVersion::V3 {
+    if is_by_partition {
         for part in lost.chunks(MOST) {
             cluster.propose_at_start(Command::ReportLostRecords { broker, partitions: part.to_vec() }).await?;
         }
+    } else if let Some(known) = image.broker(broker.id).filter(|_| !lost.is_empty()) {
+        // These versions can only be told that all replicas of the broker are affected.
+        let registration = BrokerRegistration { lost_unsynced: true, ..known.registration.clone() };
+        cluster.propose_at_start(Command::StartBroker(registration)).await?;
     }
     Ok(())
 }

@@ -5,8 +5,9 @@
 use proc_macro::TokenStream;
 use proc_macro2::TokenStream as Tokens;
 use quote::quote;
+use syn::parse::Parser;
 use syn::spanned::Spanned;
-use syn::{FnArg, Ident, ItemFn, Type};
+use syn::{Expr, FnArg, Ident, ItemFn, Type};
 
 /// Exports a function as a plugin that keeps or drops records.
 ///
@@ -107,10 +108,15 @@ const AGGREGATE: Kind = Kind {
 };
 
 fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
-    if kind.call_batch.is_none() && !arguments.is_empty() {
-        return Err(syn::Error::new(arguments.span(), "this attribute takes no arguments"));
-    }
-    let whole_batch = is_batch_form(arguments)?;
+    let (whole_batch, reads) = parse_arguments(kind, arguments)?;
+    let declare = reads.map(|reads| {
+        quote! {
+            #[allow(unused_variables)]
+            let config = CONFIG.get();
+            let ::millrace::Reads { key, value, headers } = #reads;
+            ::millrace::bindings::reads::declare(key, value, headers);
+        }
+    });
     let function: ItemFn = syn::parse2(item)?;
     let signature = match (whole_batch, kind.has_state) {
         (true, _) => Signature::of(&function, 2, "`&Batch` and `&mut Keep`, `&mut Changes` or `&mut Routes`"),
@@ -132,7 +138,9 @@ fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
 
             impl lifecycle::Guest for Plugin {
                 fn configure(setup: lifecycle::Setup) -> ::core::result::Result<(), ::std::string::String> {
-                    CONFIG.set(&setup.config, &setup.context)
+                    CONFIG.set(&setup.config, &setup.context)?;
+                    #declare
+                    ::core::result::Result::Ok(())
                 }
             }
 
@@ -166,16 +174,21 @@ fn call(kind: &Kind, whole_batch: bool, function: &Ident, signature: &Signature)
     quote! {{ #unused ::millrace::__private::#call_each(&batch, |record #state| #function(#record #state #config)) }}
 }
 
-fn is_batch_form(arguments: Tokens) -> syn::Result<bool> {
-    if arguments.is_empty() {
-        return Ok(false);
-    }
-    let word: Ident = syn::parse2(arguments)?;
-    if word == "batch" {
-        Ok(true)
-    } else {
-        Err(syn::Error::new(word.span(), "unknown argument: only `batch` is allowed"))
-    }
+/// Returns whether the attribute has the argument `batch`, and the value of `reads`.
+fn parse_arguments(kind: &Kind, arguments: Tokens) -> syn::Result<(bool, Option<Expr>)> {
+    let (mut whole_batch, mut reads) = (false, None);
+    let parser = syn::meta::parser(|argument| {
+        if argument.path.is_ident("reads") {
+            reads = Some(argument.value()?.parse()?);
+        } else if argument.path.is_ident("batch") && kind.call_batch.is_some() {
+            whole_batch = true;
+        } else {
+            return Err(argument.error("unknown argument: there is `reads = …`, and except for aggregates `batch`"));
+        }
+        Ok(())
+    });
+    parser.parse2(arguments)?;
+    Ok((whole_batch, reads))
 }
 
 /// The parameters of the plugin's function.

@@ -4,6 +4,8 @@
 //! They are part of the source code because their generator takes ten times longer to compile than the rest of the SDK.
 
 #[rustfmt::skip]
+mod additions;
+#[rustfmt::skip]
 pub mod aggregate_plugin;
 #[rustfmt::skip]
 mod basics;
@@ -16,6 +18,7 @@ pub mod router_plugin;
 #[rustfmt::skip]
 pub mod transform_plugin;
 
+pub use additions::millrace::plugin::reads;
 pub use aggregate_plugin::exports::millrace::plugin::aggregate;
 pub use basics::millrace::plugin::{clock, logging, random, types};
 pub use filter_plugin::exports::millrace::plugin::filter;

@@ -58,6 +58,7 @@ impl Kind {
             Self::Transform => "transform",
             Self::Validate => "validate",
             Self::Route => "route",
+            Self::Aggregate => "aggregate",
         }
     }
 }

@@ -89,7 +89,7 @@ fn place(source: &Path, language: Language, kind: Kind) -> Option<PathBuf> {
     match path.file_stem()?.to_str()? {
         stem if stem == kind.name() => Some(language.source().into()),
         // The source of another kind, or that of the package which contains all kinds.
-        "filter" | "transform" | "validate" | "route" | "lib" => None,
+        "filter" | "transform" | "validate" | "route" | "aggregate" | "lib" => None,
         _ => Some(path.to_owned()),
     }
 }

@@ -12,6 +12,7 @@ use crate::cli::kafka::{Kafka, Record};
 use crate::cli::output::{Output, Paint, printable};
 use crate::cli::remote::progress;
 use crate::cli::run::start_log;
+use crate::config::REPARTITION_PREFIX;
 use crate::config::bundle::ComponentFile;
 use crate::config::plan::{self, Desired};
 use crate::config::topic::parse_all;
@@ -190,6 +191,7 @@ fn resolve(bundle: &Bundle, client: &Client) -> Result<Desired, CliError> {
     });
     let (image, _) = Image::default().apply(1, &Command::All(register.collect()));
     let mut topics = plan::resolve(parse_all(&bundle.request.files)?, &image, &bundle.request.components)?;
+    topics.retain(|topic| !topic.file.name.value.starts_with(REPARTITION_PREFIX));
     topics.pop().filter(|_| topics.is_empty()).ok_or_else(|| CliError::new("name one topic file, not a directory"))
 }
 

@@ -117,6 +117,11 @@ impl DataDirs {
         self.iter().find(|(_, dir)| dir.id() == id).map(|(index, _)| index)
     }
 
+    /// Returns true if a replica was in a directory that the node does not have any more.
+    pub fn is_gone(&self, at: TopicPartition) -> bool {
+        self.offline.is_empty() && lock(&self.placement).replicas.get(&at).is_some_and(|id| self.with_id(id).is_none())
+    }
+
     /// Finds the logs of all replicas of the node at its start. Each comes with the name of its topic, and with whether it is the only complete
     /// replica. Returns those that are not where they were, and so may have lost records.
     pub fn locate(&self, replicas: &[(&str, TopicPartition, bool)]) -> BTreeSet<TopicPartition> {

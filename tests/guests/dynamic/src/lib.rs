@@ -41,6 +41,9 @@ impl lifecycle::Guest for Dynamic {
         if setup.config.contains("\"panic\"") {
             panic!("configure panics");
         }
+        if setup.config.contains("\"keys\"") {
+            millrace::bindings::reads::declare(true, false, false);
+        }
         STATE.with_borrow_mut(|state| state.context = setup.context);
         Ok(())
     }
@@ -67,6 +70,10 @@ impl transform::Guest for Dynamic {
 fn obey(record: &Record<'_>, word: &str, rest: &str) -> Change {
     match word {
         "drop" => Change::Drop,
+        // What a plugin that reads only keys sees of the host's tests.
+        "" if record.key() == Some(b"key") && record.value() == Some(b"") && record.headers().count() == 0 => {
+            Change::Drop
+        }
         "upper" => Change::Value(record.text().unwrap_or_default().to_uppercase().into_bytes()),
         "append" => Change::Value([record.value().unwrap_or_default(), b"!"].concat()),
         "null" => Change::Record(NewRecord::new().value(None)),

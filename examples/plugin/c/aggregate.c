@@ -1,0 +1,33 @@
+// Counts the records of each key in windows of `seconds`, and emits each new count. Records of earlier windows are left out.
+
+#include <stdio.h>
+
+#include "millrace.h"
+
+static int64_t size;
+
+// Runs when a topic file is applied. A reason refuses the file.
+const char *plugin_configure(const char *config) {
+    double seconds;
+    if (!millrace_config_number(config, "seconds", &seconds) || seconds < 1) return "`seconds`: expected at least 1";
+    size = (int64_t)seconds * 1000;
+    return NULL;
+}
+
+// Runs for each record.
+void plugin_aggregate(const millrace_record *record) {
+    int64_t start = millrace_stream_time() / size * size;
+    if (!record->key.data) {
+        millrace_reject("the record has no key");
+    } else if (record->timestamp >= start) {
+        millrace_bytes stored = millrace_get(record->key);
+        long long before = 0;
+        for (size_t at = 0; at < stored.length; at++) before = before * 10 + stored.data[at] - '0';
+        char text[24];
+        millrace_bytes count = {text, snprintf(text, sizeof text, "%lld", before + 1)};
+        // The count is deleted when a record of a later window arrives.
+        millrace_put(record->key, count, start + size);
+        millrace_set_value(count);
+        millrace_emit();
+    }
+}

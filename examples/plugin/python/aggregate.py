@@ -1,0 +1,25 @@
+"""Counts the records of each key in windows of `seconds`, and emits each new count. Records of earlier windows are left out."""
+
+import millrace
+
+
+def configure(config: dict) -> int:
+    """Runs when a topic file is applied. An exception refuses the file."""
+    if config["seconds"] < 1:
+        raise ValueError("`seconds`: expected at least 1")
+    return int(config["seconds"]) * 1000
+
+
+def count(record: millrace.Record, state: millrace.State, size: int) -> None:
+    """Runs for each record."""
+    if record.key is None:
+        raise ValueError("the record has no key")
+    start = state.time // size * size
+    if record.timestamp >= start:
+        record.value = b"%d" % (int(state.get(record.key) or 0) + 1)
+        # The count is deleted when a record of a later window arrives.
+        state.put(record.key, record.value, expires=start + size)
+        record.emit()
+
+
+Lifecycle, Aggregate = millrace.aggregate_plugin(count, configure)
