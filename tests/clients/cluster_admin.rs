@@ -339,3 +339,17 @@ fn a_node_without_a_majority_says_so_and_refuses_a_push_in_time() {
         assert!(!output.status.success() && error.contains("the cluster has no controller"), "{error}");
     }
 }
+
+#[test]
+fn a_new_partition_does_not_wait_for_the_fetch_that_is_under_way() {
+    if skipped_on_kafka("its followers wait") {
+        return;
+    }
+    let config = ["replica.fetch.wait.max.ms", "replica.lag.time.max.ms"].into_iter().zip(["300000", "900000"]);
+    let config = config.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+    let cluster = Cluster::with_lines(&millrace_tests::broker::Options { config, ..Default::default() }, [""; 3]);
+    for topic in ["first", "second"] {
+        run(&cluster, 1, &["topic", "create", topic, "--partitions", "3"]);
+        run(&cluster, 1, &["produce", topic, "value"]);
+    }
+}

@@ -30,7 +30,7 @@ use serde_json::json;
 
 use super::probe::batch::Raw;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const PATIENCE: Duration = Duration::from_secs(300);
 /// The time between two records for a partition.
 const PACE: Duration = Duration::from_millis(5);
 

@@ -7,6 +7,7 @@
 //! `MILLRACE_SEED` repeats the faults, but not the scheduling of the processes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -189,11 +190,13 @@ fn follow(bootstrap: &str, topic: &str, read: &AtomicU64, stop: &AtomicBool) -> 
         all.add_partition_offset(topic, partition, Offset::Offset(0)).expect("an offset");
     }
     consumer.assign(&all).expect("partitions");
-    let mut ledger = Ledger::new(topic, PARTITIONS);
+    let (mut ledger, mut wrong) = (Ledger::new(topic, PARTITIONS), 0);
     while !stop.load(Ordering::Relaxed) {
         match consumer.poll(Duration::from_millis(100)) {
             Some(Ok(message)) => {
-                ledger.add(message.partition(), message.offset(), message.payload().unwrap_or_default());
+                // Other tests measure pauses by this consumer, so a wrong record fails the test only at its end.
+                let add = || ledger.add(message.partition(), message.offset(), message.payload().unwrap_or_default());
+                wrong += u32::from(catch_unwind(AssertUnwindSafe(add)).is_err());
                 read.fetch_add(1, Ordering::Relaxed);
             }
             Some(Err(KafkaError::MessageConsumption(RDKafkaErrorCode::AutoOffsetReset))) => {
@@ -203,6 +206,7 @@ fn follow(bootstrap: &str, topic: &str, read: &AtomicU64, stop: &AtomicBool) -> 
             Some(Err(_)) | None => {}
         }
     }
+    assert_eq!(wrong, 0, "{topic}: records are duplicated or out of order");
     ledger
 }
 

@@ -8,7 +8,7 @@ use crate::network::Network;
 use crate::node::{Server, Setup};
 use crate::seeded::Seeded;
 use millrace_metadata::{Command, ElectionKind, NewTopic, Placement, Reassignment};
-use millrace_model::{PartitionId, Random, TopicId, TopicPartition};
+use millrace_model::{NodeId, PartitionId, Random, TopicId, TopicPartition};
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,24 +16,30 @@ use std::time::Duration;
 const NODES: u8 = 20;
 const PARTITIONS_OF_TOPIC: usize = 100;
 /// The number of changes in a measurement.
-const CHANGES: u32 = 60;
+const CHANGES: u32 = 30;
+/// The milliseconds in which a node reacts to a change. In a longer time, its periodic work would hide that.
+const REACTION: usize = 20;
 
 struct Cluster {
     time: Time,
     network: Network,
     servers: Vec<Server>,
-    /// The processor time of each step of the simulation since this was cleared.
-    steps: Vec<Duration>,
+    /// The steps of the nodes since this was cleared: the node, the index of its metadata after the step, and the processor time.
+    steps: Vec<(NodeId, u64, Duration)>,
 }
 
 impl Cluster {
     fn tick(&mut self) -> Outcome<()> {
         let clock = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
-        let (now_ms, began) = (self.time.ms() + 1, clock());
+        let now_ms = self.time.ms() + 1;
         self.time.set(now_ms);
         self.network.deliver(now_ms);
-        self.servers.iter_mut().try_for_each(|server| server.tick(now_ms))?;
-        self.steps.push(clock() - began);
+        for (node, server) in (1..).map(NodeId::new).zip(&mut self.servers) {
+            let began = clock();
+            server.tick(now_ms)?;
+            let time = clock() - began;
+            self.steps.push((node, index(server), time));
+        }
         Ok(())
     }
 
@@ -53,15 +59,20 @@ impl Cluster {
         proposer.outcome()
     }
 
-    /// Returns the processor time of all nodes until all have applied the command.
-    fn measure(&mut self, command: Command) -> Outcome<Duration> {
+    /// Returns the processor time in which each of these nodes applies a command and reacts to it.
+    fn measure(&mut self, command: Command, nodes: &[NodeId]) -> Outcome<Vec<Duration>> {
         self.steps.clear();
         self.propose(vec![command])?;
-        let index = |server: &Server| server.view().unwrap().cluster.image().index();
-        while self.servers.iter().any(|server| index(server) < index(&self.servers[0])) {
+        let applied = index(&self.servers[0]);
+        while self.servers.iter().any(|server| index(server) < applied) {
             self.tick()?;
         }
-        Ok(self.steps.iter().sum())
+        (0..REACTION).try_for_each(|_| self.tick())?;
+        let reaction = |node: &NodeId| {
+            let steps = self.steps.iter().filter(|(of, index, _)| of == node && *index >= applied);
+            steps.take(REACTION).map(|(.., time)| time).sum()
+        };
+        Ok(nodes.iter().map(reaction).collect())
     }
 }
 
@@ -98,29 +109,33 @@ pub fn run(partitions: usize) -> Outcome<()> {
         (0..2_000).try_for_each(|_| cluster.tick())?;
         cluster.steps.clear();
         (0..2_000).try_for_each(|_| cluster.tick())?;
-        let idle = cluster.steps.iter().sum::<Duration>() / 2 / NODES.into();
+        let idle = cluster.steps.iter().map(|(.., time)| time).sum::<Duration>() / 2 / NODES.into();
         let mut times = [Vec::new(), Vec::new()];
         for number in 0..CHANGES {
             let topic = random.one_of(&topics);
             let set = BTreeMap::from([("retention.ms".to_owned(), Some((1_000_000 + number).to_string()))]);
-            times[0].push(cluster.measure(Command::SetTopicConfig { topic, set, replace: false })?);
             let at = TopicPartition { topic, partition: PartitionId::new(0) };
             let image = cluster.servers[0].view().unwrap().cluster.image();
             let mut replicas = image.partition(at).unwrap().1.replicas.to_vec();
+            times[0].extend(cluster.measure(Command::SetTopicConfig { topic, set, replace: false }, &replicas)?);
             replicas.rotate_left(1);
-            let partitions = vec![Reassignment { at, replicas: Some(replicas), keeps_factor: true }];
-            cluster.measure(Command::ReassignPartitions { partitions })?;
+            let partitions = vec![Reassignment { at, replicas: Some(replicas.clone()), keeps_factor: true }];
+            cluster.measure(Command::ReassignPartitions { partitions }, &[])?;
             let election = Command::ElectLeaders { partitions: Some(vec![at]), kind: ElectionKind::Preferred };
-            times[1].push(cluster.measure(election)?);
+            times[1].extend(cluster.measure(election, &replicas)?);
         }
         let [config, leader] = times.map(|mut times| {
             times.sort_unstable();
-            [10, 2].map(|part| (times[times.len() / part] / NODES.into()).as_micros().to_string()).join(", ")
+            [10, 2].map(|part| times[times.len() / part].as_micros().to_string()).join(", ")
         });
         let open: usize = cluster.servers.iter().map(|server| server.view().unwrap().partitions.all().len()).sum();
         println!("| {size} | {open} | {config} | {leader} | {:.1} |", idle.as_secs_f64() * 1e3);
     }
     Ok(())
+}
+
+fn index(server: &Server) -> u64 {
+    server.view().map_or(0, |view| view.cluster.image().index())
 }
 
 fn topic(number: usize, random: &Seeded) -> NewTopic {

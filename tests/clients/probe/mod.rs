@@ -94,7 +94,10 @@ impl Pair {
         ];
         let config: Vec<_> =
             config.iter().chain(more).map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-        let kafka = Broker::of(Kind::Kafka, Options { config: config.clone(), ..Options::default() });
+        // Kafka first applies retention after 30 seconds. In a slow run, that would delete the records with old timestamps before they are read.
+        let delay = ("log.initial.task.delay.ms".to_owned(), "3600000".to_owned());
+        let kafka =
+            Broker::of(Kind::Kafka, Options { config: [config.clone(), vec![delay]].concat(), ..Options::default() });
         let ours = Broker::with(Options { config, ..Options::default() });
         Some(Self { ours, kafka, comparison: Comparison::new(KNOWN) })
     }
