@@ -52,6 +52,10 @@
 //! # }
 //! ```
 //!
+//! # Sources and sinks
+//!
+//! A [`connector`] reads from or writes to another system.
+//!
 //! # Config
 //!
 //! The broker passes the `config` table of the topic file, and serde deserializes it. To validate it further or to
@@ -79,6 +83,7 @@ mod answer;
 #[doc(hidden)]
 #[allow(missing_docs, reason = "generated")]
 pub mod bindings;
+pub mod connector;
 mod host;
 #[cfg(not(target_arch = "wasm32"))]
 mod native_state;

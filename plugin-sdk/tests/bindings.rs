@@ -11,9 +11,8 @@ const BASICS: [&str; 4] = ["types", "logging", "clock", "random"];
 
 #[test]
 fn the_bindings_match_the_plugin_interface() {
-    for world in
-        ["basics", "grants", "additions", "filter-plugin", "transform-plugin", "router-plugin", "aggregate-plugin"]
-    {
+    let plugins = ["filter-plugin", "transform-plugin", "router-plugin", "aggregate-plugin"];
+    for world in ["basics", "grants", "additions", "source-connector", "sink-connector"].into_iter().chain(plugins) {
         let generated = generate(world);
         let path = package().join("src/bindings").join(module(world)).with_extension("rs");
         if env::var_os("UPDATE_BINDINGS").is_some() {
@@ -32,7 +31,7 @@ fn package() -> PathBuf {
     env!("CARGO_MANIFEST_DIR").into()
 }
 
-/// Returns the name of the module for a world.
+/// Returns the name of the module for a world or an interface.
 fn module(world: &str) -> String {
     world.replace('-', "_")
 }
@@ -50,12 +49,15 @@ fn generate(world: &str) -> String {
 }
 
 fn options(world: &str) -> Opts {
-    if !world.ends_with("-plugin") {
-        return Opts { format: true, ..Opts::default() };
-    }
-    let granted = (world == "aggregate-plugin").then_some("state");
-    let imports = BASICS.into_iter().chain(granted).map(|interface| {
-        let path = format!("crate::bindings::{interface}");
+    let further = match world {
+        "basics" | "grants" => return Opts { format: true, ..Opts::default() },
+        "additions" => return Opts { format: true, generate_unused_types: true, ..Opts::default() },
+        "aggregate-plugin" => Some("state"),
+        "source-connector" | "sink-connector" => Some("connector-types"),
+        _ => None,
+    };
+    let imports = BASICS.into_iter().chain(further).map(|interface| {
+        let path = format!("crate::bindings::{}", module(interface));
         (format!("millrace:plugin/{interface}@0.1.0"), WithOption::Path(path))
     });
     Opts {

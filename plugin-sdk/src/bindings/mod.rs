@@ -16,12 +16,18 @@ mod grants;
 #[rustfmt::skip]
 pub mod router_plugin;
 #[rustfmt::skip]
+pub mod sink_connector;
+#[rustfmt::skip]
+pub mod source_connector;
+#[rustfmt::skip]
 pub mod transform_plugin;
 
-pub use additions::millrace::plugin::reads;
+pub use additions::millrace::plugin::{connector_types, reads};
 pub use aggregate_plugin::exports::millrace::plugin::aggregate;
 pub use basics::millrace::plugin::{clock, logging, random, types};
 pub use filter_plugin::exports::millrace::plugin::filter;
 pub use grants::millrace::plugin::{state, table};
 pub use router_plugin::exports::millrace::plugin::route;
+pub use sink_connector::exports::millrace::plugin::sink;
+pub use source_connector::exports::millrace::plugin::source;
 pub use transform_plugin::exports::millrace::plugin::transform;
