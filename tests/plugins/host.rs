@@ -433,7 +433,7 @@ fn plugins_that_were_built_for_an_earlier_interface_still_run() {
 fn a_router_gets_its_outputs_and_chooses_among_them() {
     let (runtime, _) = dynamic();
     let plugin = runtime.load(&guests::plugin("route-by-field")).unwrap();
-    assert_eq!(plugin.kind(), Kind::Router);
+    assert_eq!(plugin.kind(), Some(Kind::Router));
     let setting = |routes: &str| {
         let config = format!("{{\"field\":\"region\",\"routes\":{routes}}}");
         AttachmentOptions { outputs: vec!["eu".to_owned(), "us".to_owned()], ..setting(&config, Limits::default()) }
@@ -455,7 +455,7 @@ fn a_router_gets_its_outputs_and_chooses_among_them() {
 fn a_filter_keeps_drops_and_refuses() {
     let (runtime, _) = dynamic();
     let plugin = runtime.load(&guest("dynamic-filter")).unwrap();
-    assert_eq!(plugin.kind(), Kind::Filter);
+    assert_eq!(plugin.kind(), Some(Kind::Filter));
     let attachment = runtime.attach(&plugin, setting("{}", Limits::default()), &CancelToken::default()).unwrap();
     let all: Vec<String> = (0..20).map(|i| if i % 3 == 0 { "drop".to_owned() } else { format!("r{i}") }).collect();
     let all: Vec<&str> = all.iter().map(String::as_str).collect();

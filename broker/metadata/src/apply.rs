@@ -2,7 +2,9 @@
 
 use crate::command::{DeletedTopic, ProducerIds};
 use crate::replicas::{MIN_INSYNC_REPLICAS, UNCLEAN_ELECTION};
-use crate::{ApplyError, Attachment, Command, ConfigOf, Image, MetadataVersion, Plugin, Response, Topic};
+use crate::{
+    ApplyError, Attachment, Command, ConfigOf, Image, MetadataVersion, Plugin, PluginReference, Response, Topic,
+};
 use millrace_model::{ProducerId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +19,12 @@ impl Image {
         let moved = Self { index, ..self.clone() };
         let mut next = moved.clone();
         match next.change(command, 0) {
-            Ok(response) => (next, Ok(response)),
+            Ok(response) => {
+                if !Arc::ptr_eq(&self.brokers, &next.brokers) && !next.connectors.is_empty() {
+                    next.place_connectors();
+                }
+                (next, Ok(response))
+            }
             Err(error) => (moved, Err(error)),
         }
     }
@@ -34,6 +41,7 @@ impl Image {
             Command::CreatePartitions { topics } => self.create_partitions(topics),
             Command::SetTopicConfig { topic, set, replace } => self.set_topic_config(*topic, set, *replace),
             Command::SetAttachments { topic, attachments } => self.set_attachments(*topic, attachments),
+            Command::Connector { name, change } => self.change_connector(name, change),
             Command::SetClusterConfig { set, replace } => self.set_cluster_config(set, *replace),
             Command::SetBrokerConfig { broker, set, replace } => {
                 set_keys_of(Arc::make_mut(&mut self.broker_configs), *broker, set, *replace)
@@ -208,15 +216,13 @@ impl Image {
         {
             return Err(ApplyError::Request { reason: format!("{options} need metadata version {needed}") });
         }
-        let known = |attachment: &&Attachment| {
-            let plugin = &attachment.plugin;
-            self.plugin(&plugin.name, &plugin.version).is_some_and(|entry| entry.hash == plugin.hash)
-        };
-        match attachments.iter().find(|attachment| !known(attachment)) {
-            None => Ok(()),
-            Some(Attachment { plugin, .. }) => {
-                Err(ApplyError::UnknownPlugin { plugin: plugin.to_string(), hash: plugin.hash.to_string() })
-            }
+        attachments.iter().try_for_each(|attachment| self.check_registered(&attachment.plugin))
+    }
+
+    pub(crate) fn check_registered(&self, plugin: &PluginReference) -> Result<(), ApplyError> {
+        match self.plugin(&plugin.name, &plugin.version) {
+            Some(entry) if entry.hash == plugin.hash => Ok(()),
+            _ => Err(ApplyError::UnknownPlugin { plugin: plugin.to_string(), hash: plugin.hash.to_string() }),
         }
     }
 
@@ -237,9 +243,12 @@ impl Image {
 
     fn remove_plugin(&mut self, name: &str, version: &str) -> Result<Response, ApplyError> {
         let plugin = format!("{name}@{version}");
-        let runs = |attachment: &Attachment| attachment.plugin.name == name && attachment.plugin.version == version;
-        if let Some(topic) = self.topics().find(|topic| topic.attachments.iter().any(runs)) {
+        let is_it = |other: &PluginReference| other.name == name && other.version == version;
+        if let Some(topic) = self.topics().find(|topic| topic.attachments.iter().any(|it| is_it(&it.plugin))) {
             return Err(ApplyError::PluginInUse { plugin, topic: topic.name.clone() });
+        }
+        if let Some(connector) = self.connectors().find(|connector| connector.spec.plugins().any(is_it)) {
+            return Err(ApplyError::Request { reason: format!("the connector {} runs {plugin}", connector.name) });
         }
         match Arc::make_mut(&mut self.plugins).remove(&(name.to_owned(), version.to_owned())) {
             Some(_) => Ok(Response::Done),

@@ -231,8 +231,11 @@ impl Follow {
 }
 
 impl Image {
-    /// Returns true if an attachment at the stage follow has its position in this consumer group.
+    /// Returns true if an attachment at the stage follow, or a sink that is not stopped, has its position in this consumer group.
     pub fn is_group_of_follower(&self, group: &str) -> bool {
+        if self.sink_of_group(group).is_some_and(|sink| !sink.is_stopped()) {
+            return true;
+        }
         let topic = group.strip_prefix(GROUPS).and_then(|rest| rest.split_once('/'));
         let topic = topic.and_then(|(topic, _)| self.topic(topic));
         topic.is_some_and(|topic| topic.followers().any(|(_, follow)| follow.group(&topic.name) == group))

@@ -4,7 +4,8 @@
 //! a default. The name and the meaning of a variant never change.
 
 use crate::{
-    ApplyError, Attachment, BrokerEpoch, BrokerRegistration, ContentHash, LogEnd, MetadataVersion, Partition, Plugin,
+    ApplyError, Attachment, BrokerEpoch, BrokerRegistration, ConnectorChange, ContentHash, LogEnd, MetadataVersion,
+    Partition, Plugin,
 };
 use millrace_model::{LeaderEpoch, NodeId, PartitionId, ProducerId, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -63,6 +64,13 @@ pub enum Command {
         /// What happens to it.
         action: crate::FollowAction,
     },
+    /// Changes a connector. Needs metadata version 6.
+    Connector {
+        /// Its name.
+        name: String,
+        /// What happens to it.
+        change: ConnectorChange,
+    },
     /// Changes the cluster-wide default configs of brokers.
     SetClusterConfig {
         /// The new values. `None` removes the config.
@@ -93,7 +101,7 @@ pub enum Command {
     },
     /// Adds a plugin to the registry. The node that proposes the command has already stored the component.
     RegisterPlugin(Plugin),
-    /// Removes a plugin from the registry. Fails if the plugin is attached to a topic.
+    /// Removes a plugin from the registry. Fails if the plugin is attached to a topic, or if a connector runs it.
     RemovePlugin {
         /// Its name.
         name: String,
@@ -228,6 +236,7 @@ impl Command {
             | Self::SetBrokerConfig { set, .. }
             | Self::SetGroupConfig { set, .. } => set.values().any(Option::is_some),
             Self::SetAttachments { attachments, .. } => !attachments.is_empty(),
+            Self::Connector { change, .. } => matches!(change, ConnectorChange::Create(..) | ConnectorChange::Put(_)),
             Self::All(commands) => commands.iter().any(Self::adds),
             _ => false,
         }

@@ -1,6 +1,6 @@
 //! The difference between two images, from which the rest of the broker updates itself.
 
-use crate::{Broker, GroupConfigs, Image, MetadataVersion, Partition, Plugin, Topic};
+use crate::{Broker, Connector, GroupConfigs, Image, MetadataVersion, Partition, Plugin, Topic};
 use millrace_model::{NodeId, PartitionId, ProducerId, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -83,6 +83,8 @@ pub struct Delta {
     pub brokers: Vec<Change<Arc<Broker>>>,
     /// Plugins that were added or removed.
     pub plugins: Vec<Change<Arc<Plugin>>>,
+    /// Connectors that were added, removed or changed.
+    pub connectors: Vec<Change<Arc<Connector>>>,
     /// The cluster-wide broker configs, if they changed.
     pub cluster_config: Option<Arc<BTreeMap<String, String>>>,
     /// The configs of all single brokers, if any changed.
@@ -113,8 +115,11 @@ impl Delta {
             _ => topics.extend(Change::of(before, after)),
         });
         topics.sort_by_key(|change| !matches!(change, Change::Removed(_)));
+        let mut connectors = Vec::new();
+        old.connectors.differences(&new.connectors, |before, after| connectors.extend(Change::of(before, after)));
         Self {
             index: new.index,
+            connectors,
             version: (old.version != new.version).then_some(new.version),
             cluster_id: new.cluster_id.clone().filter(|id| old.cluster_id.as_ref() != Some(id)),
             topics,
@@ -147,6 +152,14 @@ impl Delta {
             match change {
                 Change::Removed(topic) => drop(image.take_topic(topic.id)),
                 Change::Added(topic) | Change::Changed { after: topic, .. } => image.put_topic(Arc::clone(topic)),
+            }
+        }
+        for change in &self.connectors {
+            match change {
+                Change::Removed(before) => drop(image.connectors.remove(&before.name)),
+                Change::Added(after) | Change::Changed { after, .. } => {
+                    drop(image.connectors.insert(Arc::clone(after)))
+                }
             }
         }
         let id_of = |broker: &Arc<Broker>| -> NodeId { broker.id() };

@@ -32,6 +32,21 @@ pub enum ApplyError {
         /// The id.
         id: TopicId,
     },
+    /// There is no such connector.
+    #[error("there is no connector {name}")]
+    UnknownConnector {
+        /// Its name.
+        name: String,
+    },
+    /// A connector with this name exists.
+    #[error("the connector {name} already exists")]
+    ConnectorExists {
+        /// Its name.
+        name: String,
+    },
+    /// The run of a connector or a task was replaced.
+    #[error("the task was stopped, restarted or moved")]
+    StaleRun,
     /// UNKNOWN_TOPIC_OR_PARTITION
     #[error("This server does not host this topic-partition.")]
     UnknownTopic {

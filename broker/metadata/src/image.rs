@@ -1,8 +1,9 @@
 //! The cluster's metadata at one index of the log.
 
+use crate::connector::ByConnectorName;
 use crate::names::compare_loosely;
 use crate::sorted::{Order, Sorted};
-use crate::{Broker, GroupConfigs, MetadataVersion, Plugin, Topic};
+use crate::{Broker, Connector, GroupConfigs, MetadataVersion, Plugin, Topic};
 use millrace_model::{NodeId, PartitionId, ProducerId, TopicId, TopicPartition};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -55,6 +56,7 @@ pub struct Image {
     pub(crate) partitions: usize,
     pub(crate) brokers: Arc<BTreeMap<NodeId, Arc<Broker>>>,
     pub(crate) plugins: Arc<BTreeMap<(String, String), Arc<Plugin>>>,
+    pub(crate) connectors: Sorted<Arc<Connector>, ByConnectorName>,
     pub(crate) config: Arc<BTreeMap<String, String>>,
     pub(crate) broker_configs: Arc<BTreeMap<NodeId, BTreeMap<String, String>>>,
     pub(crate) group_configs: GroupConfigs,

@@ -1,5 +1,5 @@
 //! The cluster's metadata as a deterministic state machine: topics, their configs
-//! and attachments, the leaders and in-sync sets of their partitions, brokers, plugins, producer ids.
+//! and attachments, the leaders and in-sync sets of their partitions, brokers, plugins, connectors, producer ids.
 //!
 //! [`Image::apply`] applies a [`Command`] and returns the next [`Image`] and a
 //! [`Response`]. [`Delta::between`] returns the difference between two images. This crate
@@ -23,6 +23,8 @@ mod assignment;
 mod attachment;
 mod broker;
 mod command;
+mod connector;
+mod connector_placement;
 mod control;
 mod create;
 mod delta;
@@ -54,6 +56,10 @@ pub use command::{
     AlterPartition, Command, ConfigOf, CreatedTopic, DeletedTopic, ElectionKind, Move, NewPartitions, NewTopic,
     Placement, ProducerIds, Reassignment, Response,
 };
+pub use connector::{
+    Connector, ConnectorChange, ConnectorKind, ConnectorSpec, ConnectorTask, MOST_CONNECTOR_TOPICS, Run, RunId,
+    RunState, Settings, TargetState,
+};
 pub use control::{FollowAction, FollowControl};
 pub use delta::{Change, Delta};
 pub use error::ApplyError;
@@ -63,8 +69,8 @@ pub use image::Image;
 pub use leadership::{FollowerFetch, Leadership, Progress};
 pub use millrace_model::{ContentHash, ContentHashError};
 pub use names::{
-    CONSUMER_OFFSETS, MAX_TOPIC_NAME, NameFault, PLUGIN_LOGS, SHARE_GROUP_STATE, TRANSACTION_STATE, check_topic_name,
-    is_internal_topic, is_plugin_topic,
+    CONNECTOR_OFFSETS, CONSUMER_OFFSETS, MAX_TOPIC_NAME, NameFault, PLUGIN_LOGS, SHARE_GROUP_STATE, TRANSACTION_STATE,
+    check_topic_name, is_internal_topic, is_plugin_topic,
 };
 pub use recover::RecoveryCost;
 pub use sorted::{Order, Sorted};

@@ -12,6 +12,8 @@ pub const TRANSACTION_STATE: &str = "__transaction_state";
 pub const SHARE_GROUP_STATE: &str = "__share_group_state";
 /// The topic that stores what plugins log.
 pub const PLUGIN_LOGS: &str = "__plugin_logs";
+/// The topic that stores the offsets of source connectors.
+pub const CONNECTOR_OFFSETS: &str = "__connector_offsets";
 /// The names of the topics that store the state of plugins begin with this.
 pub(crate) const CHANGELOGS: &str = "__state.";
 
@@ -23,9 +25,9 @@ pub fn is_internal_topic(name: &str) -> bool {
     matches!(name, CONSUMER_OFFSETS | TRANSACTION_STATE | SHARE_GROUP_STATE)
 }
 
-/// Returns true if only the nodes may write to the topic, because it has the state or the logs of plugins.
+/// Returns true if only the nodes may write to the topic, because it has the state, the offsets or the logs of plugins.
 pub fn is_plugin_topic(name: &str) -> bool {
-    name == PLUGIN_LOGS || name.starts_with(CHANGELOGS)
+    matches!(name, PLUGIN_LOGS | CONNECTOR_OFFSETS) || name.starts_with(CHANGELOGS)
 }
 
 /// Why a topic name is not valid, in the words of Kafka's own messages.

@@ -6,11 +6,12 @@
 //! (data directories whose topics were adopted) and `guarded` (the names of deleted topics that had plugins).
 //! `broker-configs`, `group-configs`, `deleted`, `directories` and `guarded` are omitted if they are empty.
 //! Version 2 adds `spreading-since`, which is present while the controller has to spread the replicas.
+//! Version 6 adds `connectors`, which is omitted if there are none.
 //!
 //! Fields that are added later have defaults, so that older snapshots stay readable. A snapshot with an unknown metadata version is
 //! rejected, because it may contain metadata that would be lost.
 
-use crate::{Broker, Image, MetadataVersion, Plugin, Topic};
+use crate::{Broker, Connector, Image, MetadataVersion, Plugin, Topic};
 use millrace_model::{NodeId, TopicId};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -40,6 +41,8 @@ struct Written<'a> {
     guarded: &'a BTreeSet<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     spreading_since: Option<u64>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    connectors: Vec<&'a Connector>,
 }
 
 #[derive(Deserialize)]
@@ -69,6 +72,8 @@ struct Read {
     #[serde(default)]
     guarded: BTreeSet<String>,
     spreading_since: Option<u64>,
+    #[serde(default)]
+    connectors: Vec<Connector>,
 }
 
 impl Serialize for Image {
@@ -88,6 +93,7 @@ impl Serialize for Image {
             directories: &self.directories,
             guarded: &self.guarded,
             spreading_since: self.spreading_since,
+            connectors: self.connectors().map(AsRef::as_ref).collect(),
         }
         .serialize(serializer)
     }
@@ -112,6 +118,7 @@ impl<'de> Deserialize<'de> for Image {
             ..Self::default()
         };
         read.group_configs.into_iter().for_each(|(group, configs)| image.group_configs.set(group, configs));
+        read.connectors.into_iter().for_each(|connector| drop(image.connectors.insert(Arc::new(connector))));
         for topic in read.topics {
             if image.colliding_topic(&topic.name).is_some() || image.topic_by_id(topic.id).is_some() {
                 return Err(D::Error::custom(format!(

@@ -27,11 +27,13 @@ pub enum MetadataVersion {
     /// A cancelled move restores the replicas from before it. If the last complete replica of a partition was unregistered and returns, the most
     /// complete log is elected.
     V5 = 5,
+    /// The cluster has connectors.
+    V6 = 6,
 }
 
 impl MetadataVersion {
     /// The newest version that this release knows.
-    pub const NEWEST: Self = Self::V5;
+    pub const NEWEST: Self = Self::V6;
 
     /// Returns its number, which Kafka's tools call the level of a feature.
     pub const fn level(self) -> i16 {
@@ -55,6 +57,7 @@ impl TryFrom<i16> for MetadataVersion {
             3 => Ok(Self::V3),
             4 => Ok(Self::V4),
             5 => Ok(Self::V5),
+            6 => Ok(Self::V6),
             _ => Err(format!("metadata version {level} is not among the known versions 1 to {}", Self::NEWEST)),
         }
     }

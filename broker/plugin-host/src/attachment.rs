@@ -19,6 +19,7 @@ use std::time::Duration;
 pub struct Attachment {
     runtime: Arc<Host>,
     plugin: Plugin,
+    kind: Kind,
     options: AttachmentOptions,
     idle: Arc<IdleInstances>,
 }
@@ -38,13 +39,14 @@ impl Attachment {
         options: AttachmentOptions,
         cancel: &CancelToken,
     ) -> Result<Self, AttachError> {
+        let kind = plugin.kind().ok_or(AttachError::Connector)?;
         options.limits.check()?;
         let (given, host) = (options.limits.memory, runtime.budget.limit());
         if given > host {
             return Err(LimitError::HostMemory { given, host }.into());
         }
         let idle = runtime.budget.new_idle();
-        let attachment = Self { runtime, plugin, options, idle };
+        let attachment = Self { runtime, plugin, kind, options, idle };
         let mut waited = Duration::ZERO;
         let first = attachment.start(cancel, &mut waited)?;
         attachment.put_back(first);
@@ -57,8 +59,8 @@ impl Attachment {
     }
 
     /// Returns the kind of the plugin.
-    pub fn kind(&self) -> Kind {
-        self.plugin.kind()
+    pub const fn kind(&self) -> Kind {
+        self.kind
     }
 
     /// Returns the options with which the plugin was attached.

@@ -114,7 +114,7 @@ pub enum LoadError {
         name: String,
     },
     /// The component does not export the interface of any kind of plugin.
-    #[error("it exports none of millrace:plugin/filter, transform, route and aggregate")]
+    #[error("it exports none of millrace:plugin/filter, transform, route, aggregate, source and sink")]
     NoKind,
     /// The component exports the interfaces of several kinds.
     #[error("it exports several of millrace:plugin/filter, transform, route and aggregate; a plugin is of one kind")]
@@ -133,6 +133,9 @@ pub enum AttachError {
     /// A limit is out of range.
     #[error(transparent)]
     Limits(#[from] LimitError),
+    /// The plugin is a source or a sink.
+    #[error("this plugin is a connector, which is not attached to a topic; write a file that begins with [connector]")]
+    Connector,
     /// An exported function is missing or has the wrong type.
     #[error("its function {name} does not match the interface: {reason}")]
     Signature {

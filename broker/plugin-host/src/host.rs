@@ -3,12 +3,13 @@
 use crate::budget::Budget;
 use crate::cache::Cache;
 use crate::compiler::Compiler;
+use crate::connector::ConnectorHost;
 use crate::logs::WaitingLines;
 use crate::shortage::RunningCalls;
 use crate::ticker::{RunningGuard, Ticker};
 use millrace_model::{Clock, Random};
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use wasmtime::Engine;
 
@@ -27,6 +28,10 @@ pub(crate) struct Host {
     pub calls: RunningCalls,
     pub logs: Arc<WaitingLines>,
     pub ticker: Option<Ticker>,
+    /// The most bytes of linear memory that all connectors may use together.
+    pub connector_memory: u64,
+    /// `None` until a connector is loaded.
+    pub connectors: Mutex<Option<Arc<ConnectorHost>>>,
 }
 
 /// How guests that run too long are stopped.
@@ -43,6 +48,15 @@ impl fmt::Debug for Host {
 }
 
 impl Host {
+    /// Returns the host of the connectors. The first call starts it.
+    pub(crate) fn connectors(&self) -> Result<Arc<ConnectorHost>, String> {
+        let mut started = self.connectors.lock().unwrap_or_else(PoisonError::into_inner);
+        match &*started {
+            Some(host) => Ok(Arc::clone(host)),
+            None => Ok(Arc::clone(started.insert(Arc::new(ConnectorHost::start(self.connector_memory)?)))),
+        }
+    }
+
     /// Returns a guard. Guests can be interrupted while it exists.
     pub(crate) fn running(&self) -> Option<RunningGuard<'_>> {
         self.ticker.as_ref().map(Ticker::running)

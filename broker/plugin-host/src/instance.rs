@@ -6,7 +6,7 @@ use crate::error::AttachError;
 use crate::host::{Host, Interrupt};
 use crate::keyed::Stores;
 use crate::limits::{AttachmentOptions, Limits};
-use crate::plugin::{Kind, Plugin};
+use crate::plugin::{Kind, Linked, Plugin};
 use crate::state::State;
 use std::fmt;
 use std::time::Duration;
@@ -15,9 +15,9 @@ use wasmtime::{PoolConcurrencyLimitError, Store, StoreContextMut, Trap, UpdateDe
 
 #[derive(Clone, Copy, ComponentType, Lower)]
 #[component(record)]
-struct BatchArgument<'a> {
-    data: &'a [u8],
-    index: &'a [u32],
+pub(crate) struct BatchArgument<'a> {
+    pub data: &'a [u8],
+    pub index: &'a [u32],
 }
 
 #[derive(Clone, Copy, ComponentType, Lower)]
@@ -55,6 +55,9 @@ impl Instance {
         cancel: &CancelToken,
     ) -> Result<Self, AttachError> {
         let compiled = &plugin.0;
+        let Linked::OfRecords { kind, pre, lifecycle, interface } = &compiled.linked else {
+            return Err(AttachError::Connector);
+        };
         let Limits { memory, .. } = options.limits;
         let mut state = State::new(runtime, options);
         state.cancel = cancel.clone();
@@ -70,16 +73,16 @@ impl Instance {
         }
         arm(&mut store, interrupt);
         let _running = runtime.running();
-        let instance = compiled.pre.instantiate(&mut store).map_err(|error| fault(&mut store, &error))?;
+        let instance = pre.instantiate(&mut store).map_err(|error| fault(store.data_mut(), &error))?;
         let configure = {
-            let index = export(&instance, &mut store, &compiled.lifecycle, "configure")?;
+            let index = export(&instance, &mut store, lifecycle, "configure")?;
             let configure = instance.get_func(&mut store, index).ok_or_else(|| missing("configure"))?;
             configure.typed::<(Setup<'_>,), Configured>(&store).map_err(|error| signature("configure", &error))?
         };
-        let name = compiled.kind.name();
-        let index = export(&instance, &mut store, &compiled.interface, name)?;
+        let name = kind.name();
+        let index = export(&instance, &mut store, interface, name)?;
         let func = instance.get_func(&mut store, index).ok_or_else(|| missing(name))?;
-        match compiled.kind {
+        match kind {
             Kind::Filter => func.typed::<(BatchArgument<'_>,), (Selection,)>(&store).map(drop),
             Kind::Transform => func.typed::<(BatchArgument<'_>,), (Changes,)>(&store).map(drop),
             Kind::Router => func.typed::<(BatchArgument<'_>,), (Routes,)>(&store).map(drop),
@@ -99,11 +102,11 @@ impl Instance {
         arm(&mut store, interrupt);
         let (answer,) = configure
             .call(&mut store, (Setup { config: &options.config, context: &context },))
-            .map_err(|error| fault(&mut store, &error))?;
+            .map_err(|error| fault(store.data_mut(), &error))?;
         answer.map_err(AttachError::Configure)?;
         store.data_mut().end_lines();
         let baseline = store.data().memory.used;
-        Ok(Self { store, kind: compiled.kind, func, baseline, interrupt })
+        Ok(Self { store, kind: *kind, func, baseline, interrupt })
     }
 
     /// Calls the plugin with a time limit. After an error the caller must discard the instance.
@@ -149,7 +152,7 @@ impl Instance {
                 self.store.data_mut().end_lines();
                 Ok(answer)
             }
-            Err(error) => Err(fault(&mut self.store, &error)),
+            Err(error) => Err(fault(self.store.data_mut(), &error)),
         }
     }
 
@@ -204,8 +207,7 @@ fn signature(name: &'static str, error: &wasmtime::Error) -> AttachError {
 
 /// Returns the fault of a call that failed. A refused growth of memory, or the last errors that the guest logged, explain a trap better
 /// than the trap itself.
-fn fault(store: &mut Store<State>, error: &wasmtime::Error) -> Fault {
-    let state = store.data_mut();
+pub(crate) fn fault(state: &mut State, error: &wasmtime::Error) -> Fault {
     state.end_lines();
     let refused = state.memory.refused.take();
     if let Some(fault) = error.downcast_ref::<Fault>() {

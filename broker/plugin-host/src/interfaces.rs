@@ -1,5 +1,6 @@
 //! Lists what a component imports and exports, also if it is no plugin.
 
+use crate::plugin::Direction;
 use wasmparser::{Parser, Payload};
 
 /// The names of the interfaces of a component, with their versions.
@@ -30,5 +31,10 @@ impl Interfaces {
             }
         }
         interfaces
+    }
+
+    /// Returns the direction of the component if it is a connector.
+    pub fn direction(&self) -> Option<Direction> {
+        Direction::of(self.exports.iter().map(String::as_str))
     }
 }

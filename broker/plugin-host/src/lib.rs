@@ -8,6 +8,8 @@
 //! records section ─parse─▶ Records ─call (bytes + index)─▶ Answer ─apply─▶ records section
 //! ```
 //!
+//! Sources and sinks are [`connector`]s, which have an engine of their own.
+//!
 //! Invariants:
 //! - Guest code runs on [`GuestThreads`], never on a thread that serves sockets. Lanes that used less CPU time are served first.
 //! - CPU time, memory and the size of the answer are limited for every call. An instance that has trapped is never used again.
@@ -25,6 +27,7 @@ mod budget;
 mod cache;
 mod cancel;
 mod compiler;
+pub mod connector;
 mod error;
 mod host;
 mod imports;
@@ -55,7 +58,7 @@ pub use interfaces::Interfaces;
 pub use keyed::{KeyChange, KeyedStore, Stores};
 pub use limits::{AttachmentOptions, LimitError, Limits};
 pub use logs::{LogLine, LogLines};
-pub use plugin::{Kind, Plugin};
+pub use plugin::{Direction, Kind, Plugin};
 pub use records::{Records, RecordsError};
 pub use runtime::{Interruption, Runtime, RuntimeOptions};
 pub use threads::{GuestThreads, InlineThreads, Job, Lane, OsThreads};

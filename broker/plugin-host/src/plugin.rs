@@ -1,5 +1,6 @@
 //! A compiled component that was checked to be a plugin.
 
+use crate::connector::{self, ConnectorState};
 use crate::error::LoadError;
 use crate::imports::{is_our_version, link};
 use crate::runtime::{MOST_CORE_INSTANCES, MOST_MEMORIES, MOST_TABLES};
@@ -45,23 +46,52 @@ impl fmt::Display for Kind {
     }
 }
 
+/// The direction in which a connector copies records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    /// From another system to topics.
+    Source,
+    /// From topics to another system.
+    Sink,
+}
+
+impl Direction {
+    /// Returns the direction of a component with these exports, or `None` if it is no connector.
+    pub fn of<'a>(exports: impl IntoIterator<Item = &'a str>) -> Option<Self> {
+        exports.into_iter().find_map(|name| match name {
+            "millrace:plugin/source@0.1.0" => Some(Self::Source),
+            "millrace:plugin/sink@0.1.0" => Some(Self::Sink),
+            _ => None,
+        })
+    }
+}
+
 /// A compiled plugin. Clones share it.
 #[derive(Clone)]
 pub struct Plugin(pub(crate) Arc<Compiled>);
 
 pub(crate) struct Compiled {
     pub hash: ContentHash,
-    pub kind: Kind,
+    pub direction: Option<Direction>,
     pub uses_table: bool,
-    pub pre: InstancePre<State>,
-    /// The names of the exported interfaces, with versions.
-    pub lifecycle: String,
-    pub interface: String,
+    pub linked: Linked,
+}
+
+/// A component with its imports.
+pub(crate) enum Linked {
+    /// A plugin for the records of a topic. `lifecycle` and `interface` are the names of its exports, with versions.
+    OfRecords {
+        kind: Kind,
+        pre: InstancePre<State>,
+        lifecycle: String,
+        interface: String,
+    },
+    Connector(InstancePre<ConnectorState>),
 }
 
 impl fmt::Debug for Plugin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Plugin").field("hash", &self.0.hash).field("kind", &self.0.kind).finish_non_exhaustive()
+        f.debug_struct("Plugin").field("hash", &self.0.hash).field("kind", &self.kind()).finish_non_exhaustive()
     }
 }
 
@@ -71,9 +101,17 @@ impl Plugin {
         self.0.hash
     }
 
-    /// Returns the kind of the plugin.
-    pub fn kind(&self) -> Kind {
-        self.0.kind
+    /// Returns the kind of the plugin, or `None` if it is a connector.
+    pub fn kind(&self) -> Option<Kind> {
+        match self.0.linked {
+            Linked::OfRecords { kind, .. } => Some(kind),
+            Linked::Connector(_) => None,
+        }
+    }
+
+    /// Returns the direction of the plugin if it is a connector.
+    pub fn direction(&self) -> Option<Direction> {
+        self.0.direction
     }
 
     /// Returns true if the plugin looks up keys in a table.
@@ -82,7 +120,14 @@ impl Plugin {
     }
 
     /// Checks that a compiled component is a plugin.
-    pub(crate) fn inspect(engine: &Engine, component: &Component, hash: ContentHash) -> Result<Self, LoadError> {
+    pub(crate) fn inspect(component: &Component, hash: ContentHash) -> Result<Self, LoadError> {
+        let engine = component.engine();
+        let direction = Direction::of(component.component_type().exports(engine).map(|(name, _)| name));
+        if direction.is_some() {
+            let pre = connector::link(engine)?.instantiate_pre(component);
+            let linked = Linked::Connector(pre.map_err(|error| LoadError::Link(format!("{error:#}")))?);
+            return Ok(Self(Arc::new(Compiled { hash, direction, uses_table: false, linked })));
+        }
         let linker = link(engine, component)?;
         let ty = component.component_type();
         let mut kinds = Vec::new();
@@ -107,7 +152,8 @@ impl Plugin {
         let lifecycle = lifecycle.ok_or(LoadError::NoLifecycle)?;
         let pre = linker.instantiate_pre(component).map_err(|error| LoadError::Link(format!("{error:#}")))?;
         let uses_table = ty.imports(engine).any(|(name, _)| name.starts_with("millrace:plugin/table@"));
-        Ok(Self(Arc::new(Compiled { hash, kind, uses_table, pre, lifecycle, interface })))
+        let linked = Linked::OfRecords { kind, pre, lifecycle, interface };
+        Ok(Self(Arc::new(Compiled { hash, direction, uses_table, linked })))
     }
 }
 

@@ -6,8 +6,10 @@ use crate::budget::Budget;
 use crate::cache::Cache;
 use crate::cancel::CancelToken;
 use crate::compiler::{self, Compiler};
+use crate::connector::{ConnectorInstance, ConnectorOptions, Failure};
 use crate::error::{AttachError, LoadError, RuntimeError};
 use crate::host::{Host, Interrupt};
+use crate::interfaces::Interfaces;
 use crate::limits::AttachmentOptions;
 use crate::plugin::{Plugin, check_bytes, check_nesting, compile, too_many_parts};
 use crate::shortage::RunningCalls;
@@ -15,7 +17,7 @@ use crate::threads::will_take_long;
 use crate::ticker::Ticker;
 use millrace_model::{Clock, ContentHash, Random};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use wasmtime::{Config, Enabled, Engine, InstanceAllocationStrategy, OptLevel, PoolingAllocationConfig};
 
@@ -47,6 +49,8 @@ pub struct RuntimeOptions {
     pub instances: u32,
     /// The most bytes of linear memory that all instances may use together.
     pub memory: u64,
+    /// The same for all instances of connectors.
+    pub connector_memory: u64,
     /// The largest component, in bytes.
     pub component_bytes: usize,
     /// The CPU time that an instance may use to start and to read its config.
@@ -66,6 +70,7 @@ impl Default for RuntimeOptions {
             interruption: Interruption::Epochs { tick: Duration::from_millis(5) },
             instances: 1000,
             memory: 1 << 30,
+            connector_memory: 1 << 30,
             component_bytes: 64 << 20,
             start_time: Duration::from_secs(2),
         }
@@ -120,6 +125,8 @@ impl Runtime {
             calls: RunningCalls::default(),
             logs: Arc::default(),
             ticker,
+            connector_memory: options.connector_memory,
+            connectors: Mutex::default(),
         })))
     }
 
@@ -144,8 +151,11 @@ impl Runtime {
         let Host { engine, cache, component_bytes, .. } = &*self.0;
         check_bytes(bytes, *component_bytes)?;
         let hash = ContentHash::of(bytes);
+        let connectors = Interfaces::of(bytes).direction().map(|_| self.0.connectors());
+        let connectors = connectors.transpose().map_err(LoadError::Compiler)?;
+        let engine = connectors.as_ref().map_or(engine, |host| &host.engine);
         if let Some(component) = cache.as_ref().and_then(|cache| cache.get(engine, hash)) {
-            return Plugin::inspect(engine, &component, hash);
+            return Plugin::inspect(&component, hash);
         }
         check_nesting(bytes)?;
         will_take_long();
@@ -153,14 +163,14 @@ impl Runtime {
             return compile_in_child(engine, cache, bytes, hash, cancel);
         }
         let component = compile(engine, bytes)?;
-        let plugin = Plugin::inspect(engine, &component, hash)?;
+        let plugin = Plugin::inspect(&component, hash)?;
         let Some(cache) = cache else {
             give_back_memory();
             return Ok(plugin);
         };
         cache.put(hash, &component);
         // Code that is mapped from the file takes memory only for the pages that are used.
-        let mapped = cache.get(engine, hash).map(|component| Plugin::inspect(engine, &component, hash));
+        let mapped = cache.get(engine, hash).map(|component| Plugin::inspect(&component, hash));
         let plugin = mapped.transpose()?.unwrap_or(plugin);
         drop(component);
         give_back_memory();
@@ -189,7 +199,20 @@ impl Runtime {
         Attachment::new(Arc::clone(&self.0), plugin.clone(), options, cancel)
     }
 
-    /// Returns the bytes of linear memory that all instances use.
+    /// Starts an instance of a connector. It opens the granted directories on the caller's thread.
+    ///
+    /// # Errors
+    /// Fails if the plugin is no connector, or if it does not start.
+    pub async fn connect(&self, plugin: &Plugin, options: ConnectorOptions) -> Result<ConnectorInstance, Failure> {
+        ConnectorInstance::start(&self.0, plugin, options).await
+    }
+
+    /// Returns the bytes of linear memory that all instances of connectors use.
+    pub fn connector_memory(&self) -> u64 {
+        self.0.connectors.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map_or(0, |host| host.memory())
+    }
+
+    /// Returns the bytes of linear memory that all instances of other plugins use.
     pub fn memory(&self) -> u64 {
         self.0.budget.used()
     }
@@ -212,11 +235,23 @@ fn compile_in_child(
     compiler::compile(bytes, &new.file, cancel)?;
     let mapped = new.map(engine).map_err(|error| format!("{error:#}"));
     let component = mapped.map_err(|reason| too_many_parts(&reason).unwrap_or(LoadError::Compiler(reason)))?;
-    let plugin = Plugin::inspect(engine, &component, hash)?;
+    let plugin = Plugin::inspect(&component, hash)?;
     if let Err(error) = cache.keep(&new, hash) {
         tracing::warn!(%hash, %error, "a compiled plugin cannot be stored; the next start compiles it again");
     }
     Ok(plugin)
+}
+
+/// Returns the options that both engines share. So they can load the same compiled code.
+pub(crate) fn compile_config() -> Config {
+    let mut config = Config::new();
+    config
+        .cranelift_opt_level(OptLevel::Speed)
+        .max_wasm_stack(512 << 10)
+        .generate_address_map(false)
+        .native_unwind_info(false)
+        .wasm_memory64(false);
+    config
 }
 
 pub(crate) fn config(options: &RuntimeOptions) -> Config {
@@ -229,18 +264,14 @@ pub(crate) fn config(options: &RuntimeOptions) -> Config {
         .max_core_instances_per_component(MOST_CORE_INSTANCES)
         .max_memories_per_component(MOST_MEMORIES)
         .max_tables_per_component(MOST_TABLES)
+        // Only connectors run on fibers.
+        .total_stacks(0)
         .max_unused_warm_slots(16)
         .linear_memory_keep_resident(64 << 10)
         .table_keep_resident(8 << 10)
         .pagemap_scan(Enabled::Auto);
-    let mut config = Config::new();
-    config
-        .allocation_strategy(InstanceAllocationStrategy::Pooling(pool))
-        .cranelift_opt_level(OptLevel::Speed)
-        .max_wasm_stack(512 << 10)
-        .generate_address_map(false)
-        .native_unwind_info(false)
-        .wasm_memory64(false);
+    let mut config = compile_config();
+    config.allocation_strategy(InstanceAllocationStrategy::Pooling(pool));
     match options.interruption {
         Interruption::Epochs { .. } => config.epoch_interruption(true),
         Interruption::Fuel { .. } => {

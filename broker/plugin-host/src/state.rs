@@ -39,6 +39,8 @@ pub(crate) struct State {
     pub(crate) stores: Stores,
     /// Whether the guest reads keys, values and headers.
     pub(crate) reads: [bool; 3],
+    /// Texts that must not be shown.
+    pub(crate) secrets: Vec<String>,
     logs: Arc<WaitingLines>,
     log_second: i64,
     log_lines: u32,
@@ -87,27 +89,40 @@ pub(crate) struct Memory {
 impl State {
     /// Creates the data of a new instance. The limit on its first call is the start time, if that is longer.
     pub(crate) fn new(host: &Host, options: &AttachmentOptions) -> Self {
+        let (plugin, topic) = (Arc::clone(&options.name), Arc::clone(&options.topic));
+        let state = Self::named(host, plugin, topic, options.limits.memory, &host.budget);
+        Self { time: options.limits.time.max(host.start_time), ..state }
+    }
+
+    /// Creates the data of an instance that takes at most `memory` bytes from a budget.
+    pub(crate) fn named(host: &Host, plugin: Arc<str>, topic: Arc<str>, memory: u64, budget: &Arc<Budget>) -> Self {
         Self {
-            plugin: Arc::clone(&options.name),
-            topic: Arc::clone(&options.topic),
+            plugin,
+            topic,
+            secrets: Vec::new(),
             clock: Arc::clone(&host.clock),
             random: Arc::clone(&host.random),
             last_error: None,
-            memory: Memory { used: 0, limit: options.limits.memory, budget: Arc::clone(&host.budget), refused: None },
+            memory: Memory { used: 0, limit: memory, budget: Arc::clone(budget), refused: None },
             stores: Stores::default(),
             reads: [true; 3],
             logs: Arc::clone(&host.logs),
             log_second: 0,
             log_lines: 0,
             written: Default::default(),
-            time: options.limits.time.max(host.start_time),
+            time: host.start_time,
             cancel: CancelToken::default(),
             began: None,
         }
     }
 
+    pub(crate) fn without_secrets(&self, text: String) -> String {
+        self.secrets.iter().fold(text, |text, secret| text.replace(secret, "(hidden)"))
+    }
+
     /// Writes a line of the plugin to the broker's log.
-    pub(crate) fn log(&mut self, level: Level, mut line: String) {
+    pub(crate) fn log(&mut self, level: Level, line: String) {
+        let mut line = self.without_secrets(line);
         cut(&mut line, LINE);
         let line = line.replace(char::is_control, " ");
         if self.may_log() {
@@ -199,7 +214,7 @@ impl State {
     }
 }
 
-fn nanoseconds(clock: ClockId) -> u64 {
+pub(crate) fn nanoseconds(clock: ClockId) -> u64 {
     let time = clock_gettime(clock);
     u64::try_from(time.tv_sec * 1_000_000_000 + time.tv_nsec).unwrap_or(0)
 }

@@ -1,10 +1,11 @@
 //! The requests of `plan` and `apply`: topic files, and the components that they name by path.
 
+use super::connector::parse_connectors;
 use super::document::Located;
 use super::paths::check_topics;
 use super::plan::Upload;
 use super::problem::{Place, Problem, Problems};
-use super::topic::{Component, SourceFile, TopicFile, parse_all, read_files};
+use super::topic::{Component, SourceFile, parse_all, read_files};
 use millrace_metadata::ContentHash;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -77,26 +78,29 @@ impl Bundle {
                 "there are no topic files; a topic file is a *.toml that begins with [topic] and name = \"...\"";
             return Err(source.problem(reason).into());
         }
-        let topics = parse_all(&files)?;
+        let (topics, connectors) = match (parse_all(&files), parse_connectors(&files)) {
+            (Ok(topics), Ok(connectors)) => (topics, connectors),
+            (topics, connectors) => {
+                Problems::check(
+                    [topics.err(), connectors.err()].into_iter().flatten().flat_map(Problems::into_vec).collect(),
+                )?;
+                Default::default()
+            }
+        };
         let mut bundle = Self { request: ApplyRequest { files, components: Vec::new() }, components: Vec::new() };
-        let problems = topics.iter().flat_map(|topic| bundle.add_components(topic)).collect();
-        Problems::check(problems)?;
+        let of_topics = topics.iter().flat_map(|topic| &topic.plugins).map(|plugin| &plugin.component);
+        let components = of_topics.chain(connectors.iter().flat_map(|connector| connector.components.values()));
+        Problems::check(components.filter_map(|component| bundle.add_component(component).err()).collect())?;
         Ok(bundle)
     }
 
-    /// Paths of components are relative to the topic file.
-    fn add_components(&mut self, topic: &TopicFile) -> Vec<Problem> {
-        let mut problems = Vec::new();
-        for plugin in &topic.plugins {
-            let Component::File(path) = &plugin.component.value else { continue };
-            let place = &plugin.component.place;
+    /// The path of a component is relative to the file that names it.
+    fn add_component(&mut self, Located { value, place }: &Located<Component>) -> Result<(), Problem> {
+        if let Component::File(path) = value {
             let dir = Path::new(&place.file).parent().unwrap_or(Path::new(""));
-            match read_component(&dir.join(path)) {
-                Ok(bytes) => self.add(place, path, bytes),
-                Err(reason) => problems.push(place.problem(reason)),
-            }
+            self.add(place, path, read_component(&dir.join(path)).map_err(|reason| place.problem(reason))?);
         }
-        problems
+        Ok(())
     }
 
     fn add(&mut self, place: &Place, path: &str, bytes: Vec<u8>) {

@@ -331,6 +331,12 @@ pub fn text_at(text: &str, table: &str, key: &str) -> Option<String> {
     value.get_ref().as_str().map(str::to_owned)
 }
 
+/// Returns true if the text has a table at its top level, even if other parts of it are not valid TOML.
+pub fn has_table(text: &str, table: &str) -> bool {
+    let is_readable = text.len() <= MAX_FILE && too_deep(text).is_none();
+    is_readable && DeTable::parse_recoverable(text).0.get_ref().get(table).is_some_and(|it| it.get_ref().is_table())
+}
+
 fn integer(value: &DeValue<'_>) -> Option<i64> {
     let number = value.as_integer()?;
     i64::from_str_radix(number.as_str(), number.radix()).ok()

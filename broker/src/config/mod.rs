@@ -1,9 +1,10 @@
-//! Node files, topic files and Kafka's config keys: parsing, validation, and typed settings.
+//! Node files, topic files, connector files and Kafka's config keys: parsing, validation, and typed settings.
 //!
 //! This module opens no socket and starts no task. Every error names the file, the line, the key and the reason.
 
 pub mod bundle;
 pub mod cluster;
+pub mod connector;
 mod document;
 pub mod follow;
 pub mod kafka_keys;
@@ -14,7 +15,7 @@ mod problem;
 mod repartition;
 pub mod secrets;
 pub mod serde_text;
-mod suggest;
+pub mod suggest;
 pub mod topic;
 pub mod units;
 

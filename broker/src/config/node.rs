@@ -21,6 +21,7 @@
 //! Options of the command line take precedence over the file.
 
 use super::cluster::{ClusterTable, Roles};
+use super::connector::ConnectorPolicy;
 use super::document::{Document, Located, Section};
 use super::kafka_keys::{self, BrokerKeys, BrokerSettings, KeyError};
 use super::paths::Paths;
@@ -144,6 +145,8 @@ pub struct NodeOptions {
     pub cluster: Option<ClusterTable>,
     /// The `[plugins]` table.
     pub plugins: PluginsTable,
+    /// The `[connectors]` table.
+    pub connectors: ConnectorPolicy,
     /// Kafka's broker configs, as the file sets them.
     pub keys: BrokerKeys,
     /// The settings that follow from the keys.
@@ -232,6 +235,7 @@ struct Raw {
     /// The place of the `[cluster]` table, and the table.
     cluster: Option<(Place, Option<ClusterTable>)>,
     plugins: PluginsTable,
+    connectors: ConnectorPolicy,
     keys: BTreeMap<String, Located<String>>,
     key_problems: Vec<Problem>,
 }
@@ -249,6 +253,7 @@ impl Raw {
             paths: Paths::read(root, base),
             cluster: root.table("cluster").map(|section| (section.place(), ClusterTable::read(section))),
             plugins,
+            connectors: root.table("connectors").map(ConnectorPolicy::read).unwrap_or_default(),
             keys,
             key_problems,
         }
@@ -328,6 +333,7 @@ impl Raw {
             topics: self.paths.topics,
             cluster: self.cluster.and_then(|(_, table)| table),
             plugins: self.plugins,
+            connectors: self.connectors,
             keys,
             settings,
         })

@@ -68,6 +68,16 @@ pub enum Action {
 }
 
 impl Action {
+    /// Returns how a value changes, or `None` if it exists neither before nor after.
+    pub const fn between(before: &Option<Value>, after: &Option<Value>) -> Option<Self> {
+        match (before, after) {
+            (Some(_), Some(_)) => Some(Self::Change),
+            (None, Some(_)) => Some(Self::Create),
+            (Some(_), None) => Some(Self::Remove),
+            (None, None) => None,
+        }
+    }
+
     /// Returns the name that tables and JSON show.
     pub const fn name(self) -> &'static str {
         match self {
@@ -81,7 +91,7 @@ impl Action {
 /// One value that differs between the topic files and the broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Difference {
-    /// The topic.
+    /// The topic, or `connector NAME`.
     pub topic: String,
     /// How the value changes.
     pub action: Action,
@@ -116,7 +126,7 @@ pub fn resolve(files: Vec<TopicFile>, image: &Image, uploads: &[Upload]) -> Resu
     for file in files {
         let mut desired = Desired { attachments: Vec::new(), register: Vec::new(), file };
         for plugin in &desired.file.plugins {
-            match component(plugin, image, uploads) {
+            match component(&plugin.component, image, uploads) {
                 Ok((reference, register)) => {
                     desired.attachments.push(attachment(&desired.file.name.value, plugin, reference));
                     desired.register.extend(register);
@@ -130,13 +140,17 @@ pub fn resolve(files: Vec<TopicFile>, image: &Image, uploads: &[Upload]) -> Resu
     Ok(all)
 }
 
-fn component(
-    plugin: &PluginUse,
+/// Returns the plugin that a file names, and its entry for the registry if that has none yet.
+///
+/// # Errors
+/// Fails if there is no such plugin.
+pub fn component(
+    component: &Located<Component>,
     image: &Image,
     uploads: &[Upload],
 ) -> Result<(PluginReference, Option<Plugin>), Problem> {
-    let place = &plugin.component.place;
-    match &plugin.component.value {
+    let place = &component.place;
+    match &component.value {
         Component::Registered { name, version } => {
             let found = newest(image, name, version.as_deref()).map_err(|reason| place.problem(reason))?;
             Ok((reference(found), None))
@@ -155,7 +169,8 @@ fn component(
     }
 }
 
-fn reference(plugin: &Plugin) -> PluginReference {
+/// Returns the reference to a plugin of the registry.
+pub fn reference(plugin: &Plugin) -> PluginReference {
     PluginReference { name: plugin.name.clone(), version: plugin.version.clone(), hash: plugin.hash }
 }
 
@@ -170,7 +185,7 @@ fn entry_for(path: &str, upload: &Upload) -> Plugin {
 }
 
 /// Returns the newest version of a plugin that begins with the wanted version.
-fn newest<'i>(image: &'i Image, name: &str, wanted: Option<&str>) -> Result<&'i Plugin, String> {
+pub(super) fn newest<'i>(image: &'i Image, name: &str, wanted: Option<&str>) -> Result<&'i Plugin, String> {
     let fits = |version: &str| match wanted {
         None => true,
         Some(wanted) => version == wanted || version.strip_prefix(wanted).is_some_and(|rest| rest.starts_with('.')),
@@ -481,12 +496,7 @@ impl<'a> Differences<'a> {
     }
 
     fn push(&mut self, what: impl Into<String>, before: Option<Value>, after: Option<Value>) {
-        let action = match (&before, &after) {
-            (Some(_), Some(_)) => Action::Change,
-            (None, Some(_)) => Action::Create,
-            (Some(_), None) => Action::Remove,
-            (None, None) => return,
-        };
+        let Some(action) = Action::between(&before, &after) else { return };
         self.all.push(Difference { topic: self.topic.to_owned(), action, what: what.into(), before, after });
     }
 

@@ -9,7 +9,8 @@ use serde_json::Value;
 /// The last words of the names of secret fields.
 const SECRET: [&str; 11] =
     ["secret", "password", "passwd", "passphrase", "token", "credential", "key", "apikey", "hash", "salt", "pepper"];
-const HIDDEN: &str = "(hidden)";
+/// What is shown instead of a secret.
+pub const HIDDEN: &str = "(hidden)";
 const CHANGED: &str = "(hidden, changed)";
 
 /// Returns a config without its secrets. `replaced` is the previous config; secrets that differ from it are marked as
@@ -81,7 +82,7 @@ fn hidden(value: &Value, replaced: Option<&Value>) -> Value {
 
 /// Returns true if the last word of a name is in [`SECRET`]. The name can have any of the usual spellings, and be
 /// singular or plural.
-fn names_a_secret(name: &str) -> bool {
+pub fn names_a_secret(name: &str) -> bool {
     let word = name.rsplit(|c: char| !c.is_ascii_alphanumeric()).next().unwrap_or(name);
     // The last word of `clientSecret` begins with its last capital letter. `TOKEN` is one word.
     let camel =

@@ -31,6 +31,7 @@
 //! accepts its config. Stages, fault policies and grants that are planned but not implemented are errors, never
 //! ignored.
 
+use super::connector::describes_connector;
 use super::document::{Document, Located, Section};
 use super::follow::{self, FollowOptions};
 use super::kafka_keys::{self, Effect, KeyError};
@@ -183,14 +184,14 @@ pub fn named_topic(text: &str) -> Option<String> {
     super::document::text_at(text, "topic", "name")
 }
 
-/// Parses topic files, and adds their internal topics. Two files must not describe the same topic.
+/// Parses the topic files among these, and adds their internal topics. Two files must not describe the same topic.
 ///
 /// # Errors
 /// Fails with all problems of all files.
 pub fn parse_all(files: &[SourceFile]) -> Result<Vec<TopicFile>, Problems> {
     let mut topics: Vec<TopicFile> = Vec::new();
     let mut problems = Vec::new();
-    for file in files {
+    for file in files.iter().filter(|file| !describes_connector(&file.text)) {
         let parsed = TopicFile::parse(&file.file, &file.text).and_then(|file| Ok(repartition::expand(file)?));
         for topic in parsed.map_err(|found| problems.extend(found.into_vec())).unwrap_or_default() {
             match topics.iter().find(|other| other.name.value == topic.name.value) {
@@ -369,7 +370,7 @@ fn plugin(section: &Section<'_, '_>, is_view: bool) -> Option<PluginUse> {
     Some(PluginUse { component, stage, on_fault, config, memory, time, failures, limits, follow })
 }
 
-fn component(section: &Section<'_, '_>) -> Option<Located<Component>> {
+pub(super) fn component(section: &Section<'_, '_>) -> Option<Located<Component>> {
     match (section.text("use"), section.text("path")) {
         (Some(_), Some(_)) => {
             section.complain("path", "use and path are both set: a plugin is in the registry or in a file");

@@ -4,6 +4,7 @@
 //! commands are applied to a copy of the metadata. Only then are they proposed as one command. Changes wait for each
 //! other.
 
+mod connectors;
 mod operate;
 
 use super::answer::RefusalsAnswer;
@@ -14,9 +15,10 @@ use crate::config::plan::{self, Defaults, Desired, Plan};
 use crate::config::topic::{PluginUse, SourceFile, check_plugin_name, check_plugin_version, named_topic, parse_all};
 use crate::config::{Place, Problem, Problems, serde_text};
 use crate::plugins::{AttachmentError, AttachmentPart, ComponentError};
+use crate::processor::Connectors;
 use bytes::Bytes;
 use futures::future::{BoxFuture, try_join_all};
-use millrace_metadata::{Attachment, Command, ContentHash, Image, Plugin};
+use millrace_metadata::{Attachment, Command, ConnectorChange, ContentHash, Image, Plugin};
 use millrace_model::{NodeId, Random, TopicId};
 use millrace_plugins::builtins;
 use std::collections::{BTreeMap, BTreeSet};
@@ -126,6 +128,7 @@ pub struct Applier {
     store: Arc<dyn PluginStore>,
     random: Arc<dyn Random>,
     defaults: Defaults,
+    connectors: Option<Connectors>,
     one_at_a_time: Mutex<()>,
     /// Topics that do not exist, each with the topic file that describes it and was not applied.
     expected: std::sync::Mutex<BTreeMap<String, String>>,
@@ -139,7 +142,26 @@ impl Applier {
         random: Arc<dyn Random>,
         defaults: Defaults,
     ) -> Self {
-        Self { metadata, store, random, defaults, one_at_a_time: Mutex::new(()), expected: std::sync::Mutex::default() }
+        Self {
+            metadata,
+            store,
+            random,
+            defaults,
+            connectors: None,
+            one_at_a_time: Mutex::new(()),
+            expected: std::sync::Mutex::default(),
+        }
+    }
+
+    /// Lets the applier also handle connector files.
+    #[must_use]
+    pub fn with_connectors(self, connectors: Connectors) -> Self {
+        Self { connectors: Some(connectors), ..self }
+    }
+
+    /// Returns the connectors, if the node has any.
+    pub const fn connectors(&self) -> Option<&Connectors> {
+        self.connectors.as_ref()
     }
 
     /// Returns the current metadata.
@@ -169,9 +191,16 @@ impl Applier {
     /// of the topics.
     ///
     /// # Errors
-    /// With [`ControlError::NotInForce`], the files are applied. With [`ProposeError::TimedOut`], they may be. With any
+    /// With [`ControlError::NotInForce`] and [`ControlError::ConnectorsDoNotRun`], the files are applied. With [`ProposeError::TimedOut`], they may be. With any
     /// other error nothing has changed.
     pub async fn apply(&self, request: &ApplyRequest) -> Result<Plan, ControlError> {
+        let plan = self.change(request).await?;
+        self.wait_for_connectors(request).await.map_err(ControlError::ConnectorsDoNotRun)?;
+        Ok(plan)
+    }
+
+    /// Like [`Self::apply`], but does not wait for connectors.
+    async fn change(&self, request: &ApplyRequest) -> Result<Plan, ControlError> {
         // Compiling can take minutes. Other changes do not wait for it.
         self.compile(request).await.inspect_err(|_| self.expect_topics(&request.files))?;
         let one = self.one_at_a_time.lock().await;
@@ -189,14 +218,14 @@ impl Applier {
     /// Compiles the plugins of the files on every running broker.
     async fn compile(&self, request: &ApplyRequest) -> Result<(), ControlError> {
         let (desired, plan) = self.resolve(request).await?;
-        if plan.commands.is_empty() { Ok(()) } else { self.share(components(&desired)).await }
+        if plan.commands.is_empty() { Ok(()) } else { self.share(components(&desired, &plan)).await }
     }
 
     async fn commit(&self, request: &ApplyRequest) -> Result<(Vec<Desired>, Plan), ControlError> {
         let (desired, plan) = self.resolve(request).await?;
         if !plan.commands.is_empty() {
             // A broker may have started since.
-            self.share(components(&desired)).await?;
+            self.share(components(&desired, &plan)).await?;
             self.metadata.propose(Command::All(plan.commands.clone())).await?;
         }
         Ok((desired, plan))
@@ -239,7 +268,8 @@ impl Applier {
         let image = self.metadata.image();
         let desired = plan::resolve(parse_all(&request.files)?, &image, &request.components)?;
         self.check_attachments(&desired, &image).await?;
-        let plan = Plan::new(&desired, &image, self.defaults, &*self.random)?;
+        let mut plan = Plan::new(&desired, &image, self.defaults, &*self.random)?;
+        self.plan_connectors(request, &image, &mut plan).await?;
         Ok((desired, plan))
     }
 
@@ -265,13 +295,13 @@ impl Applier {
         self.plan(&bundle.request).await
     }
 
-    /// Applies the topic files in a bundle. Stores their components first.
+    /// Applies the files in a bundle. Stores their components first. Does not wait for connectors, whose systems may start later.
     ///
     /// # Errors
     /// Fails like [`Applier::apply`].
     pub async fn apply_bundle(&self, bundle: &Bundle) -> Result<Plan, ControlError> {
         self.store_components(bundle).await?;
-        self.apply(&bundle.request).await
+        self.change(&bundle.request).await
     }
 
     /// Handles the topic files of a node that starts. If the cluster has no topics, they are applied. Otherwise they
@@ -417,8 +447,13 @@ impl Applier {
     }
 }
 
-fn components(desired: &[Desired]) -> BTreeSet<ContentHash> {
-    desired.iter().flat_map(|topic| &topic.attachments).map(|attachment| attachment.plugin.hash).collect()
+fn components(desired: &[Desired], plan: &Plan) -> BTreeSet<ContentHash> {
+    let connectors = plan.commands.iter().filter_map(|command| match command {
+        Command::Connector { change: ConnectorChange::Put(spec), .. } => Some(spec.plugins()),
+        _ => None,
+    });
+    let attached = desired.iter().flat_map(|topic| &topic.attachments).map(|attachment| &attachment.plugin);
+    attached.chain(connectors.flatten()).map(|plugin| plugin.hash).collect()
 }
 
 /// Converts the error of an attachment to a problem at the key that must change.

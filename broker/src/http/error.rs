@@ -26,6 +26,11 @@ pub enum ControlError {
         "the topic files are applied, but not in force on every broker; a topic whose plugins do not run refuses records\n{0}"
     )]
     NotInForce(Problems),
+    /// The files are applied, but connectors do not run.
+    #[error(
+        "the files are applied, but not all connectors run; `millrace connector status NAME` shows their state\n{0}"
+    )]
+    ConnectorsDoNotRun(Problems),
     /// An operator's change of attached plugins was made, but a broker has not confirmed it.
     #[error("the change was made, but is not in force on every broker yet: {0}")]
     Unconfirmed(PluginError),
@@ -115,6 +120,8 @@ pub enum ErrorKind {
     Unavailable,
     /// 503: the topic files are applied, but not in force on every broker; `problems` lists the topics.
     NotInForce,
+    /// 503: the files are applied, but connectors do not run; `problems` lists them.
+    ConnectorsDoNotRun,
     /// 504: the change was not committed in time. It may still take effect.
     TimedOut,
     /// A kind that this version does not know.
@@ -135,7 +142,7 @@ impl ErrorKind {
             Self::NotController => StatusCode::MISDIRECTED_REQUEST,
             Self::InvalidTopicFiles | Self::InvalidComponent => StatusCode::UNPROCESSABLE_ENTITY,
             Self::Internal | Self::Unknown => StatusCode::INTERNAL_SERVER_ERROR,
-            Self::Unavailable | Self::NotInForce => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Unavailable | Self::NotInForce | Self::ConnectorsDoNotRun => StatusCode::SERVICE_UNAVAILABLE,
             Self::TimedOut => StatusCode::GATEWAY_TIMEOUT,
         }
     }
@@ -167,6 +174,7 @@ impl From<ControlError> for ErrorAnswer {
         let kind = match &error {
             ControlError::TopicFiles(_) => ErrorKind::InvalidTopicFiles,
             ControlError::NotInForce(_) => ErrorKind::NotInForce,
+            ControlError::ConnectorsDoNotRun(_) => ErrorKind::ConnectorsDoNotRun,
             ControlError::Unconfirmed(_) => ErrorKind::NotInForce,
             ControlError::Rollback { .. } => ErrorKind::Conflict,
             ControlError::PluginName(_) => ErrorKind::InvalidPluginName,
@@ -191,12 +199,16 @@ impl From<ControlError> for ErrorAnswer {
         let text = error.to_string();
         // The lines after the first one are the problems, which the response has as data.
         let text = match &error {
-            ControlError::TopicFiles(_) | ControlError::NotInForce(_) => text.lines().next().unwrap_or_default(),
+            ControlError::TopicFiles(_) | ControlError::NotInForce(_) | ControlError::ConnectorsDoNotRun(_) => {
+                text.lines().next().unwrap_or_default()
+            }
             _ => &text,
         };
         let mut answer = Self::new(kind, text);
         match error {
-            ControlError::TopicFiles(problems) | ControlError::NotInForce(problems) => {
+            ControlError::TopicFiles(problems)
+            | ControlError::NotInForce(problems)
+            | ControlError::ConnectorsDoNotRun(problems) => {
                 answer.problems = problems.into_vec();
             }
             ControlError::Cluster(ProposeError::NotController { controller }) => {

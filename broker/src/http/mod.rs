@@ -11,6 +11,7 @@
 //! GET  /v1/topics/NAME/refusals      the last records that the topic's plugins refused on all brokers
 //! POST /v1/topics/NAME/plugins/NAME  pauses, resumes or resets a plugin at the stage follow (`FollowAction`)
 //! GET  /v1/topics/NAME/plugins/NAME/state   its committed state; see `state`
+//! POST /v1/topics/NAME/records       stores records; see `ingest`
 //! POST /v1/topics/NAME/rollback      attaches the earlier plugins again; the body is `{}`
 //! POST /v1/plan  /v1/apply           compares or applies topic files (`ApplyRequest`, `PlanAnswer`)
 //! POST /v1/moves                     plans or begins moves of replicas (`MovesRequest`, `MovesAnswer`)
@@ -19,6 +20,7 @@
 //! DELETE /v1/plugins/NAME/VERSION    removes a plugin that no topic uses
 //! PUT  /v1/components/HASH           uploads a component that a topic file names by path
 //! GET  /v1/components/HASH           a component, for `millrace plugin replay` and `shadow`
+//! /connectors, /connector-plugins    Kafka Connect's REST API; see `connect`
 //! ```
 //!
 //! Invariants:
@@ -31,9 +33,11 @@
 
 mod answer;
 pub mod apply;
+mod connect;
 mod connections;
 mod error;
 mod guard;
+mod ingest;
 mod moves;
 mod routes;
 mod state;

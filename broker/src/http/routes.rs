@@ -2,10 +2,11 @@
 
 use super::answer::{BrokerInfo, PlanAnswer, PluginInfo, RefusalsAnswer, StatusAnswer, TopicInfo, VersionsAnswer};
 use super::error::{ErrorAnswer, ErrorKind};
-use super::{HttpContext, MAX_REQUEST, MovesAnswer, MovesRequest, connections, guard, state, uploads};
+use super::{HttpContext, MAX_REQUEST, MovesAnswer, MovesRequest, connect, connections, guard, ingest, state, uploads};
 use crate::cluster::StartProgress;
 use crate::config::ApplyRequest;
 use crate::config::bundle::MAX_COMPONENT;
+use crate::config::connector::shown;
 use crate::config::secrets;
 use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, JsonRejection};
@@ -46,6 +47,8 @@ pub(super) fn router(context: HttpContext) -> Router {
         .route("/v1/topics/{name}/plugins/{plugin}", post(control))
         .route("/v1/topics/{name}/plugins/{plugin}/state", get(state::read))
         .route("/v1/topics/{name}/rollback", post(roll_back))
+        .route("/v1/topics/{name}/records", post(ingest::store))
+        .merge(connect::router())
         .route("/v1/plugins", get(plugins))
         .route("/v1/plan", post(plan))
         .route("/v1/apply", post(apply))
@@ -133,9 +136,15 @@ async fn versions(State(context): State<HttpContext>) -> Json<VersionsAnswer> {
 }
 
 async fn metadata(State(context): State<HttpContext>) -> Answer<Value> {
-    let image = serde_json::to_value(&*context.applier.image());
+    let current = context.applier.image();
+    let image = serde_json::to_value(&*current);
     let mut image = image.map_err(|error| ErrorAnswer::new(ErrorKind::Internal, error.to_string()))?;
     secrets::hide_in(&mut image);
+    let connectors = image.get_mut("connectors").and_then(Value::as_array_mut).into_iter().flatten();
+    for (settings, connector) in connectors.filter_map(|it| it.pointer_mut("/spec/settings")).zip(current.connectors())
+    {
+        *settings = serde_json::json!(shown(&connector.spec));
+    }
     Ok(Json(image))
 }
 

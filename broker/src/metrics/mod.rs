@@ -6,15 +6,20 @@
 //!
 //! Offsets, lag and sizes have no counters. They are read from memory for each scrape: see [`Snapshot`].
 
+mod connectors;
 mod durations;
 mod plugins;
 mod process;
 mod snapshot;
 
+pub use connectors::ConnectorMetrics;
 pub use durations::Durations;
 pub use plugins::{PipelineMetrics, PluginMetrics};
 pub use snapshot::{CommittedOffset, MOST_SERIES, PartitionSample, ReplicationSample, Snapshot};
 
+use connectors::{ConnectorFamilies, ConnectorStates};
+use millrace_metadata::Image;
+use millrace_model::NodeId;
 use plugins::{PluginFamilies, PluginMemory};
 use prometheus_client::encoding::{EncodeLabelSet, text};
 use prometheus_client::metrics::counter::Counter;
@@ -42,6 +47,7 @@ pub struct Metrics {
     pub in_sync: InSyncMetrics,
     request_seconds: Family<ApiLabel, Durations>,
     plugins: Arc<PluginFamilies>,
+    connectors: Arc<ConnectorFamilies>,
 }
 
 /// Connections and bytes, for all listeners.
@@ -115,6 +121,7 @@ impl Metrics {
             in_sync: InSyncMetrics::default(),
             request_seconds: Family::default(),
             plugins: Arc::default(),
+            connectors: Arc::default(),
         };
         metrics.register(|registry| {
             metrics.network.register(registry);
@@ -127,6 +134,7 @@ impl Metrics {
             );
             registry.register("millrace_build", "The version of this broker", Info::new([("version", VERSION)]));
             metrics.plugins.register(registry);
+            metrics.connectors.register(registry);
             registry.register_collector(Box::new(process::Process));
         });
         metrics
@@ -151,6 +159,21 @@ impl Metrics {
     /// Registers the memory use of all plugins. `used` is called for each scrape.
     pub fn plugin_memory(&self, limit: u64, used: impl Fn() -> u64 + Send + Sync + 'static) {
         self.register(|registry| registry.register_collector(Box::new(PluginMemory { limit, used })));
+    }
+
+    /// Returns the counters of a connector.
+    pub fn connector(&self, name: &str) -> ConnectorMetrics {
+        self.connectors.of(name)
+    }
+
+    /// Removes the series of a connector that no longer runs on this node.
+    pub fn forget_connector(&self, name: &str) {
+        self.connectors.forget(name);
+    }
+
+    /// Registers the states of this node's connectors. For each scrape, `read` returns the metadata and the memory of all connectors.
+    pub fn connector_states(&self, node: NodeId, read: impl Fn() -> (Arc<Image>, u64) + Send + Sync + 'static) {
+        self.register(|registry| registry.register_collector(Box::new(ConnectorStates { node, read })));
     }
 
     /// Returns the metrics of a topic's pipeline. Their series exist until the last holder drops them.

@@ -31,7 +31,7 @@ use crate::http::Applier;
 use crate::metrics::Metrics;
 use crate::partition::{self, CleanerOptions, Intervals, Partitions};
 use crate::plugins::{self, Plugins};
-use crate::processor::{self, Positions, Processor, StateFiles};
+use crate::processor::{self, Connectors, Positions, Processor, StateFiles};
 use crate::replication;
 use crate::replication::report_lost_records;
 use crate::server::api::{Context, KafkaApi};
@@ -50,6 +50,7 @@ use millrace_storage::data_dir::DataDirs;
 use plugin_store::SharedPlugins;
 use scrape::Scraper;
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tasks::{keep_running, once};
@@ -89,6 +90,7 @@ pub struct Node {
     metrics: Arc<Metrics>,
     applier: Arc<Applier>,
     processor: Processor,
+    connectors: Connectors,
     stop: watch::Sender<bool>,
     server: JoinHandle<()>,
     /// Ends the connections of other nodes.
@@ -198,12 +200,19 @@ impl Node {
                 options.plugins.state_memory,
             ),
             brokers: processor::Brokers::new(cluster.clone(), Arc::<KafkaApi>::clone(&service)),
+            policy: Arc::new(options.connectors.clone().without(private_paths(options))),
+            metrics: Metrics::clone(&metrics),
         };
         let positions = Positions::default();
         let processor = Processor::new(parts, positions.clone());
         let (for_tasks, for_logs) = (processor.clone(), processor.clone());
         let following = keep_running("plugins at the stage follow", move || for_tasks.clone().run());
         tasks.push(keep_running("logs of plugins", move || for_logs.clone().store_logs()));
+        let connectors = processor.connectors();
+        let (running, states) = (connectors.clone(), (cluster.watch(), plugins.runtime().clone()));
+        tasks.push(keep_running("connectors", move || running.clone().run()));
+        metrics
+            .connector_states(options.node_id, move || (Arc::clone(&states.0.borrow()), states.1.connector_memory()));
         let (clients, serving) = (listeners.clients, server_options(options, limits));
         let server = tokio::spawn(async move {
             if let Some(listener) = clients {
@@ -223,15 +232,18 @@ impl Node {
         });
         let served: Arc<dyn NodePlugins> = Arc::<SharedPlugins>::clone(&plugins);
         cluster.serve_plugins(&served);
-        let applier = Arc::new(Applier::new(
-            Arc::new(AppliedMetadata { cluster: cluster.clone(), partitions: partitions.clone() }),
-            plugins,
-            Arc::clone(&seams.random),
-            Defaults {
-                partitions: i32::try_from(options.settings.default_partitions).unwrap_or(i32::MAX),
-                replication_factor: i16::try_from(options.settings.default_replication_factor).unwrap_or(i16::MAX),
-            },
-        ));
+        let applier = Arc::new(
+            Applier::new(
+                Arc::new(AppliedMetadata { cluster: cluster.clone(), partitions: partitions.clone() }),
+                plugins,
+                Arc::clone(&seams.random),
+                Defaults {
+                    partitions: i32::try_from(options.settings.default_partitions).unwrap_or(i32::MAX),
+                    replication_factor: i16::try_from(options.settings.default_replication_factor).unwrap_or(i16::MAX),
+                },
+            )
+            .with_connectors(connectors.clone()),
+        );
         // The logs are open and other nodes are served, so this broker can lead partitions.
         seams.progress.set("the controller must let this broker lead partitions");
         cluster.unfence().await;
@@ -244,6 +256,7 @@ impl Node {
             metrics,
             applier,
             processor,
+            connectors,
             stop,
             server,
             stop_nodes,
@@ -281,11 +294,12 @@ impl Node {
         }
     }
 
-    /// Stops the node: hands its partitions over to other nodes, ends all connections, closes and syncs every log, and marks the shutdown as clean.
+    /// Stops the node: ends its connectors, hands its partitions over to other nodes, ends all connections, closes and syncs every log, and marks the shutdown as clean.
     ///
     /// # Errors
     /// Fails if a log cannot be closed. The shutdown is then not marked as clean, so the next start checks the logs.
     pub async fn shutdown(self) -> Result<(), StorageError> {
+        self.connectors.shutdown().await;
         self.cluster.leave().await;
         self.stop.send_replace(true);
         let _ = self.server.await;
@@ -301,6 +315,11 @@ impl Node {
         closed?;
         self.dirs.first().mark_clean()
     }
+}
+
+/// Returns the files and directories of a node that no connector may reach.
+fn private_paths(options: &NodeOptions) -> impl Iterator<Item = PathBuf> {
+    [&options.data_dir].into_iter().chain(&options.further_data_dirs).chain(&options.http_token_file).cloned()
 }
 
 /// Starts the background tasks of a node.
@@ -513,6 +532,7 @@ async fn open_plugins(
         compiler: seams.compiler,
         interruption: seams.interruption,
         memory: options.plugins.memory,
+        connector_memory: options.connectors.memory,
         ..RuntimeOptions::default()
     };
     let runtime = Runtime::new(runtime_options, Arc::clone(&seams.clock), Arc::clone(&seams.random))

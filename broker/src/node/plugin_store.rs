@@ -94,7 +94,7 @@ impl NodePlugins for SharedPlugins {
     }
 
     fn keep(&self, hash: ContentHash) -> BoxFuture<'_, Result<(), PluginError>> {
-        self.plugins.keep(hash).map(|kept| kept.map_err(Into::into)).boxed()
+        self.plugins.compiled(hash).map(|kept| kept.map(drop).map_err(Into::into)).boxed()
     }
 
     fn in_force(&self, topics: Vec<TopicId>, index: u64) -> BoxFuture<'_, Vec<(TopicId, PluginError)>> {

@@ -44,6 +44,7 @@ use millrace_metadata::{
     Attachment, Command, ContentHash, FaultPolicy, Grants, Image, Plugin as Registration, Stage, Topic,
 };
 use millrace_model::{Clock, TopicId};
+use millrace_plugin_host::connector::{ConnectorInstance, ConnectorOptions, Failure};
 use millrace_plugin_host::{
     Attachment as Attached, AttachmentOptions, GuestThreads, Kind, Lane, Limits, LogLines, Plugin, Runtime,
 };
@@ -174,8 +175,8 @@ impl Plugins {
     ///
     /// # Errors
     /// Fails if no node has the component, or if it is not a plugin.
-    pub async fn keep(&self, hash: ContentHash) -> Result<(), ComponentError> {
-        self.0.components.plugin(hash).await.map(drop)
+    pub async fn compiled(&self, hash: ContentHash) -> Result<Plugin, ComponentError> {
+        self.0.components.plugin(hash).await
     }
 
     /// Fetches the components of the registry that this node does not have, now and after each change. Runs forever.
@@ -186,7 +187,7 @@ impl Plugins {
             let mut is_complete = true;
             if registry != complete {
                 for hash in registry.iter().filter(|hash| !self.has(**hash)) {
-                    if let Err(error) = self.keep(*hash).await {
+                    if let Err(error) = self.compiled(*hash).await {
                         tracing::warn!(component = %hash, %error, "the component of a plugin is not on this node yet");
                         is_complete = false;
                     }
@@ -235,9 +236,27 @@ impl Plugins {
     pub fn follow_stage(&self, topic: &Topic, attachment: &Attachment) -> Arc<TopicStage> {
         let earlier = topic.followers().map(|(other, _)| other).take_while(|other| *other != attachment);
         let earlier: Vec<_> = earlier.cloned().collect();
-        let stage = TopicStage::new(Arc::clone(&self.0), &topic.name, vec![attachment.clone()], &earlier);
+        self.lone_stage(&topic.name, attachment, &earlier)
+    }
+
+    /// Like [`Self::follow_stage`], for a topic or a connector with this name. `earlier` are its attachments before this one.
+    pub fn lone_stage(&self, name: &str, attachment: &Attachment, earlier: &[Attachment]) -> Arc<TopicStage> {
+        let stage = TopicStage::new(Arc::clone(&self.0), name, vec![attachment.clone()], earlier);
         stage.prepare();
         stage
+    }
+
+    /// Starts an instance of a connector.
+    ///
+    /// # Errors
+    /// Fails if the component cannot be loaded, is no connector, or does not start.
+    pub async fn connect(&self, hash: ContentHash, options: ConnectorOptions) -> Result<ConnectorInstance, Failure> {
+        self.0.runtime.connect(&self.compiled(hash).await.map_err(Failure::retriable)?, options).await
+    }
+
+    /// Returns the runtime of the plugins.
+    pub fn runtime(&self) -> &Runtime {
+        &self.0.runtime
     }
 
     /// Removes the components that neither the registry nor a topic uses any more, from time to time. Runs forever.
@@ -269,9 +288,10 @@ fn used_components(image: &Image) -> BTreeSet<ContentHash> {
     image.plugins().map(|plugin| plugin.hash).chain(attached(image)).collect()
 }
 
-/// Returns the components of all attachments.
+/// Returns the components of all attachments and connectors.
 fn attached(image: &Image) -> impl Iterator<Item = ContentHash> {
-    image.topics().flat_map(|topic| topic.attachments.iter().map(|attachment| attachment.plugin.hash))
+    let of_topics = image.topics().flat_map(|topic| topic.attachments.iter().map(|attachment| &attachment.plugin));
+    of_topics.chain(image.connectors().flat_map(|connector| connector.spec.plugins())).map(|plugin| plugin.hash)
 }
 
 /// Returns the components of the registry that every node must have as files. Unused first-party plugins of other builds may be on no node.
@@ -301,7 +321,8 @@ fn check_support(attachment: &Attachment) -> Result<(), AttachmentError> {
 
 /// Refuses attachments that a plugin of this kind cannot have.
 fn check_kind(plugin: &Plugin, attachment: &Attachment) -> Result<(), &'static str> {
-    let (kind, follow) = (plugin.kind(), attachment.follow.as_ref());
+    // The runtime refuses a connector.
+    let (Some(kind), follow) = (plugin.kind(), attachment.follow.as_ref()) else { return Ok(()) };
     let has_state = follow.is_some_and(|follow| follow.state_bytes.is_some());
     let has_table = follow.is_some_and(|follow| follow.table.is_some());
     match (kind, attachment.stage) {

@@ -37,6 +37,11 @@ impl Brokers {
         Self { peers: cluster.peers().separate(), cluster, local }
     }
 
+    /// Returns the same brokers with other connections.
+    pub(super) fn separate(&self) -> Self {
+        Self::new(self.cluster.clone(), Arc::clone(&self.local))
+    }
+
     /// Sends a request to a broker and returns the response.
     pub(super) async fn ask<R: Request>(&self, node: NodeId, request: &R) -> Result<R::Response, FollowError> {
         let asked = async {

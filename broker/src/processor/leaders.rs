@@ -5,12 +5,13 @@ use super::error::FollowError;
 use super::producer::{check, text};
 use super::source::{self, AbortedProducers, Chunk};
 use millrace_metadata::Topic;
-use millrace_model::{Batch, NodeId, Offset, PartitionId};
+use millrace_model::{Batch, NodeId, Offset, PartitionId, TopicPartition};
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use millrace_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use millrace_protocol::messages::{BrokerId, FetchRequest, ListOffsetsRequest, TopicName};
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 /// The most records of one read. The task that inserts them into a store does not yield meanwhile.
 const RECORDS: usize = 8192;
@@ -27,7 +28,7 @@ pub(super) enum Boundary {
     Time(i64),
 }
 
-fn leader(topic: &Topic, partition: PartitionId) -> Result<NodeId, FollowError> {
+pub(super) fn leader(topic: &Topic, partition: PartitionId) -> Result<NodeId, FollowError> {
     let leader = topic.partition(partition).map(|partition| partition.leader).filter(|leader| leader.get() >= 0);
     leader.ok_or_else(|| FollowError::new(format!("partition {partition} of {} has no leader", topic.name)))
 }
@@ -88,7 +89,8 @@ pub(super) async fn read(
             log.ok_or_else(|| FollowError::new(format!("partition {partition} of {} is not open", topic.name)))?;
         parts.compute(move || source::read(log.reader(), range, log.last_stable_offset(), RECORDS)).await??
     } else {
-        let answer = parts.brokers.ask(leader, &fetch_request(topic, partition, from)).await?;
+        let request = fetch_request(&[(topic.name.as_str().into(), topic.at(partition), from)]);
+        let answer = parts.brokers.ask(leader, &request).await?;
         check("Fetch", answer.error_code)?;
         let data = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
         let data = data.ok_or_else(|| FollowError::new("the response to Fetch has no partition"))?;
@@ -104,11 +106,16 @@ pub(super) async fn read(
     Ok(chunk)
 }
 
-fn fetch_request(topic: &Topic, partition: PartitionId, from: Offset) -> FetchRequest {
-    let asked = FetchPartition::default().with_partition(partition.get()).with_fetch_offset(from.get());
-    let asked = FetchTopic::default()
-        .with_topic(TopicName(text(&topic.name)))
-        .with_topic_id(topic.id.get())
-        .with_partitions(vec![asked.with_partition_max_bytes(source::READ.cast_signed())]);
-    FetchRequest::default().with_isolation_level(READ_COMMITTED).with_session_epoch(-1).with_topics(vec![asked])
+/// Returns a request for the committed records of partitions, each with the name of its topic and the first offset.
+pub(super) fn fetch_request(wanted: &[(Arc<str>, TopicPartition, Offset)]) -> FetchRequest {
+    let partition = |(_, at, from): &(Arc<str>, TopicPartition, Offset)| {
+        let asked = FetchPartition::default().with_partition(at.partition.get()).with_fetch_offset(from.get());
+        asked.with_partition_max_bytes(source::READ.cast_signed())
+    };
+    let topics = wanted.chunk_by(|a, b| a.1.topic == b.1.topic).filter_map(|same| {
+        let (name, at, _) = same.first()?;
+        let topic = FetchTopic::default().with_topic(TopicName(text(name))).with_topic_id(at.topic.get());
+        Some(topic.with_partitions(same.iter().map(partition).collect()))
+    });
+    FetchRequest::default().with_isolation_level(READ_COMMITTED).with_session_epoch(-1).with_topics(topics.collect())
 }

@@ -1,13 +1,14 @@
 //! Writes the lines that the plugins of this node log to the topic `__plugin_logs`, which the first line creates.
 //!
-//! The key of a record is the topic of the plugin, and the value is a [`PluginLog`]. No plugin waits for this, so lines are lost if a node ends or the
+//! The key of a record is the topic of the plugin or `connector/NAME`, and the value is a [`PluginLog`]. No plugin waits for this, so lines are lost if a node ends or the
 //! topic cannot be written.
 
 use super::Parts;
+use super::connect::CONNECTOR_SUBJECT;
 use super::error::FollowError;
 use super::producer::{addressed, check};
 use crate::config::plan::topic_id;
-use millrace_metadata::{Command, NewTopic, PLUGIN_LOGS, Placement};
+use millrace_metadata::{Command, Image, NewTopic, PLUGIN_LOGS, Placement};
 use millrace_model::PartitionId;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
@@ -50,7 +51,11 @@ pub(super) async fn store(parts: &Parts) {
         tokio::time::sleep(INTERVAL).await;
         // `plan` also starts the plugins of topics that do not exist.
         for (topic, lines) in parts.plugins.take_logs() {
-            for _ in (0..ATTEMPTS).filter(|_| parts.cluster.image().topic(&topic).is_some()) {
+            let exists = |image: &Image| {
+                image.topic(&topic).is_some()
+                    || topic.strip_prefix(CONNECTOR_SUBJECT).and_then(|it| image.connector(it)).is_some()
+            };
+            for _ in (0..ATTEMPTS).filter(|_| exists(&parts.cluster.image())) {
                 let Err(error) = write(parts, &topic, &lines).await else { break };
                 tracing::debug!(%error, "lines of plugins are not stored");
                 tokio::time::sleep(INTERVAL).await;

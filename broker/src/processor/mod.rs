@@ -9,6 +9,8 @@
 //! The leader of a partition runs a task for each attachment. It is an ordinary transactional producer, and sends Kafka's requests to the leaders
 //! of the outputs and to the coordinators, which may be this node.
 //!
+//! Sources and sinks (`connect`) and the records of the HTTP port (`ingest`) use the same means.
+//!
 //! Invariants:
 //! - The outputs of records and the position after them are committed together, or neither is.
 //! - Each task has a transactional id for its attachment and partition. When a task begins, it fences the one before it, on whichever node that
@@ -20,8 +22,10 @@
 
 mod brokers;
 mod changelog;
+mod connect;
 mod dead_letters;
 mod error;
+mod ingest;
 mod leaders;
 mod logs;
 mod output;
@@ -34,16 +38,20 @@ mod task;
 
 pub use brokers::{Brokers, LocalBroker};
 pub use changelog::{ENTRY_PREFIX, EXPIRES_HEADER};
+pub use connect::{Checked, ConnectError, ConnectorOffset, Connectors, Described, connector_subject};
 pub use dead_letters::DEAD_LETTER_HEADERS;
+pub use ingest::IngestError;
 pub use logs::PluginLog;
 pub use positions::Positions;
 pub use source::AbortedProducers;
 pub use state_file::StateFiles;
 
 use crate::cluster::ClusterHandle;
+use crate::config::connector::ConnectorPolicy;
 use crate::config::kafka_keys::BrokerKeys;
 use crate::coordinator::groups::GroupCoordinator;
 use crate::coordinator::transactions::TxnCoordinator;
+use crate::metrics::Metrics;
 use crate::partition::Partitions;
 use crate::plugins::{Plugins, StoredValue};
 use changelog::StateCopy;
@@ -86,6 +94,10 @@ pub struct Parts {
     pub state_files: Arc<StateFiles>,
     /// Sends requests to all brokers.
     pub brokers: Brokers,
+    /// What connectors may be granted on this node.
+    pub policy: Arc<ConnectorPolicy>,
+    /// Counts the records of connectors.
+    pub metrics: Metrics,
 }
 
 impl Parts {
@@ -114,6 +126,11 @@ impl Processor {
     /// Creates a processor without tasks.
     pub fn new(parts: Parts, positions: Positions) -> Self {
         Self { parts: Arc::new(parts), positions, reading: Arc::default() }
+    }
+
+    /// Returns the connectors, without tasks. They use the same parts of the node.
+    pub fn connectors(&self) -> Connectors {
+        Connectors::new(Arc::clone(&self.parts))
     }
 
     /// Stores what the plugins of all stages log, until it is dropped.

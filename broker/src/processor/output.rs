@@ -11,8 +11,9 @@ use crate::plugins::{Route, RoutePartition};
 use millrace_metadata::Image;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::codec::Compression;
+use millrace_model::record::encode::{HeaderSource, RecordParts, encoded_len};
 use millrace_model::record::{RecordView, Records};
-use millrace_model::{Batch, BatchHeader, PartitionId, TopicId, TopicPartition, partition_of_key, rewrite};
+use millrace_model::{Batch, BatchHeader, PartitionId, Timestamp, TopicId, TopicPartition, partition_of_key, rewrite};
 use std::collections::BTreeMap;
 
 /// The most bytes that a record has in addition to its key, value and headers.
@@ -54,9 +55,9 @@ impl Output {
         })
     }
 
-    fn partition_of(&self, record: &RecordView<'_>, source: PartitionId, choice: RoutePartition) -> TopicPartition {
+    fn partition_of(&self, key: Option<&[u8]>, source: PartitionId, choice: RoutePartition) -> TopicPartition {
         let same = source.get() % self.partitions.max(1);
-        let partition = match (choice, record.key()) {
+        let partition = match (choice, key) {
             (RoutePartition::ByKey, Some(key)) => partition_of_key(key, self.partitions),
             (RoutePartition::ByKey, None) | (RoutePartition::Same, _) => same,
             (RoutePartition::Number(number), _) => {
@@ -64,6 +65,33 @@ impl Output {
             }
         };
         TopicPartition { topic: self.topic, partition: PartitionId::new(partition) }
+    }
+}
+
+/// The parts of a record for an output.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct NewRecord<'a> {
+    pub timestamp: Timestamp,
+    pub key: Option<&'a [u8]>,
+    pub value: Option<&'a [u8]>,
+    pub headers: HeaderSource<'a>,
+}
+
+impl<'a> NewRecord<'a> {
+    /// Returns the parts of a record in a batch with this header.
+    pub fn of(header: &BatchHeader, record: &RecordView<'a>) -> Self {
+        let timestamp = header.base_timestamp.plus_ms(record.timestamp_delta());
+        Self { timestamp, key: record.key(), value: record.value(), headers: record.headers().into() }
+    }
+
+    pub fn append_to(self, batch: &mut BatchBuilder) -> Result<(), FollowError> {
+        batch.append(self.timestamp, self.key, self.value, self.headers).map_err(FollowError::new)
+    }
+
+    /// Returns the most bytes that it takes in a batch.
+    fn bytes(&self) -> usize {
+        let Self { key, value, headers, .. } = *self;
+        RECORD_OVERHEAD + encoded_len(&RecordParts { offset_delta: 0, timestamp_delta: 0, key, value, headers })
     }
 }
 
@@ -90,25 +118,52 @@ pub(super) fn distribute(
 ) -> Result<Vec<OutputBatch>, FollowError> {
     let header = records.header();
     let mut routes = routes.chunk_by(|one, next| one.record == next.record);
-    let mut open = BTreeMap::<TopicPartition, OpenBatch>::new();
-    let mut batches = Vec::new();
+    let mut batches = Batches::new(codec);
     for record in Records::new(&records.records_section(), header.records_count) {
         let record = record.map_err(FollowError::new)?;
         for route in routes.next().unwrap_or(&ONLY_OUTPUT) {
             let output = outputs.get(route.output).ok_or_else(|| FollowError::new("the plugin has no output"))?;
-            let at = output.partition_of(&record, source, route.partition);
-            let batch = open.entry(at).or_insert_with(|| OpenBatch::new(codec));
-            let size = batch.records.len() + record.bytes().len() + RECORD_OVERHEAD;
-            if size > output.batch_bytes && !batch.sources.is_empty() {
-                batches.push(std::mem::replace(batch, OpenBatch::new(codec)).close(at)?);
-            }
-            batch.append(header, &record, record.offset_delta())?;
+            batches.append(output, (source, route.partition), NewRecord::of(header, &record), record.offset_delta())?;
         }
     }
-    for (at, batch) in open {
-        batches.push(batch.close(at)?);
+    batches.close()
+}
+
+/// Collects records in batches for the partitions of outputs.
+pub(super) struct Batches {
+    codec: Compression,
+    open: BTreeMap<TopicPartition, OpenBatch>,
+    closed: Vec<OutputBatch>,
+}
+
+impl Batches {
+    pub const fn new(codec: Compression) -> Self {
+        Self { codec, open: BTreeMap::new(), closed: Vec::new() }
     }
-    Ok(batches)
+
+    /// Appends a record that comes from a partition. If the output refuses the record, it is named by `position`.
+    pub fn append(
+        &mut self,
+        output: &Output,
+        (from, choice): (PartitionId, RoutePartition),
+        record: NewRecord<'_>,
+        position: i32,
+    ) -> Result<(), FollowError> {
+        let at = output.partition_of(record.key, from, choice);
+        let batch = self.open.entry(at).or_insert_with(|| OpenBatch::new(self.codec));
+        if batch.records.len() + record.bytes() > output.batch_bytes && !batch.sources.is_empty() {
+            self.closed.push(std::mem::replace(batch, OpenBatch::new(self.codec)).close(at)?);
+        }
+        batch.append(record, position)
+    }
+
+    /// Returns the batches. Those for the same partition are in order.
+    pub fn close(mut self) -> Result<Vec<OutputBatch>, FollowError> {
+        for (at, batch) in self.open {
+            self.closed.push(batch.close(at)?);
+        }
+        Ok(self.closed)
+    }
 }
 
 /// A batch that gets more records.
@@ -122,11 +177,8 @@ impl OpenBatch {
         Self { records: BatchBuilder::new().transactional().compression(codec, None), sources: Vec::new() }
     }
 
-    /// Appends a record of a batch with this header.
-    fn append(&mut self, header: &BatchHeader, record: &RecordView<'_>, source: i32) -> Result<(), FollowError> {
-        let timestamp = header.base_timestamp.plus_ms(record.timestamp_delta());
-        let appended = self.records.append(timestamp, record.key(), record.value(), record.headers().into());
-        appended.map_err(FollowError::new)?;
+    fn append(&mut self, record: NewRecord<'_>, source: i32) -> Result<(), FollowError> {
+        record.append_to(&mut self.records)?;
         self.sources.push(source);
         Ok(())
     }
@@ -180,7 +232,7 @@ impl OutputBatch {
         let mut selected = OpenBatch::new(Compression::of(header.attributes).map_err(FollowError::new)?);
         let records = Records::new(&plain, header.records_count).zip(&self.sources).enumerate();
         for (_, (record, source)) in records.filter(|(at, _)| is_selected(*at)) {
-            selected.append(header, &record.map_err(FollowError::new)?, *source)?;
+            selected.append(NewRecord::of(header, &record.map_err(FollowError::new)?), *source)?;
         }
         selected.close(self.at)
     }
@@ -189,8 +241,6 @@ impl OutputBatch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millrace_model::Timestamp;
-    use millrace_model::record::encode::HeaderSource;
 
     fn batch(records: &[(Option<&str>, &str)]) -> Batch {
         let mut builder = BatchBuilder::new();

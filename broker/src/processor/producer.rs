@@ -1,4 +1,4 @@
-//! The transactional producer of an attachment. Output batches and the new position are committed in one transaction (KIP-98, KIP-890).
+//! The transactional producer of an attachment or a connector. Output batches and the new position are committed in one transaction (KIP-98, KIP-890).
 //!
 //! The position is the offset of a consumer group, so Kafka's tools and the metrics show the lag of the attachment.
 
@@ -43,12 +43,72 @@ pub(super) struct PositionKey {
     pub since: u64,
 }
 
+impl PositionKey {
+    /// Returns the transactional id of the task.
+    pub fn transactional_id(&self) -> String {
+        format!("{}/{}", self.group, self.partition)
+    }
+
+    /// Returns the committed position, or `None` if there is none.
+    pub async fn committed(&self, parts: &Parts) -> Result<Option<Offset>, FollowError> {
+        let wanted = [(Arc::clone(&self.topic), self.partition)];
+        let Some(saved) = group_offsets(parts, &self.group, Some(&wanted)).await?.pop() else { return Ok(None) };
+        let since = saved.metadata.parse::<u64>().ok();
+        if since > Some(self.since) && parts.cluster.live_controller().is_none() {
+            return Err(FollowError::new("the plugin was reset while this node had no controller"));
+        }
+        Ok((since == Some(self.since)).then(|| Offset::new(saved.offset)))
+    }
+}
+
+/// The offset of a consumer group in a partition.
+#[derive(Clone, Debug)]
+pub(super) struct GroupOffset {
+    pub topic: Arc<str>,
+    pub partition: i32,
+    pub offset: i64,
+    pub metadata: String,
+}
+
+/// Returns the offsets that a group has committed in these partitions, or in all. Fails while a transaction may change one.
+pub(super) async fn group_offsets(
+    parts: &Parts,
+    group: &str,
+    wanted: Option<&[(Arc<str>, i32)]>,
+) -> Result<Vec<GroupOffset>, FollowError> {
+    let topic = |same: &[(Arc<str>, i32)]| {
+        let topic = OffsetFetchRequestTopics::default().with_name(TopicName(text(&same.first()?.0)));
+        Some(topic.with_partition_indexes(same.iter().map(|(_, partition)| *partition).collect()))
+    };
+    let asked = OffsetFetchRequestGroup::default()
+        .with_group_id(GroupId(text(group)))
+        .with_member_id(None)
+        .with_member_epoch(-1)
+        .with_topics(wanted.map(|wanted| wanted.chunk_by(|a, b| a.0 == b.0).filter_map(topic).collect()));
+    let request = OffsetFetchRequest::default().with_groups(vec![asked]).with_require_stable(true);
+    let coordinator = parts.groups.coordinator_of(group).await.map_err(FollowError::new)?;
+    let answer = parts.brokers.ask(coordinator, &request).await?.groups.into_iter().next();
+    let answer = answer.ok_or_else(|| FollowError::new("the response to OffsetFetch has no group"))?;
+    check("OffsetFetch", answer.error_code)?;
+    let (mut saved, image) = (Vec::new(), parts.cluster.image());
+    for topic in answer.topics {
+        // Newer versions of the response have the topic's id, older ones its name.
+        let name = image.topic_by_id(TopicId::new(topic.topic_id)).map_or(topic.name.as_str(), |found| &found.name);
+        for it in topic.partitions {
+            check("OffsetFetch", it.error_code)?;
+            let (partition, offset, metadata) =
+                (it.partition_index, it.committed_offset, it.metadata.unwrap_or_default().to_string());
+            saved.extend((offset >= 0).then(|| GroupOffset { topic: name.into(), partition, offset, metadata }));
+        }
+    }
+    Ok(saved)
+}
+
 /// A transactional producer. After an error, the caller must create another one, which aborts the open transaction.
 #[derive(Debug)]
 pub(super) struct Producer {
     parts: Arc<Parts>,
     id: TransactionalId,
-    position: PositionKey,
     producer: (ProducerId, ProducerEpoch),
     /// The next sequence number of each partition in this transaction.
     sequences: BTreeMap<TopicPartition, i32>,
@@ -57,10 +117,9 @@ pub(super) struct Producer {
 impl Producer {
     /// Gets a new epoch for the transactional id. Transactions of earlier producers with this id are then committed or aborted, and their
     /// later requests fail.
-    pub async fn begin(parts: Arc<Parts>, position: PositionKey) -> Result<Self, FollowError> {
-        let id = format!("{}/{}", position.group, position.partition);
-        let coordinator = parts.transactions.coordinator_of(&id).await.map_err(FollowError::new)?;
-        let id = TransactionalId(text(&id));
+    pub async fn begin(parts: Arc<Parts>, id: &str) -> Result<Self, FollowError> {
+        let coordinator = parts.transactions.coordinator_of(id).await.map_err(FollowError::new)?;
+        let id = TransactionalId(text(id));
         let request = InitProducerIdRequest::default()
             .with_transactional_id(Some(id.clone()))
             .with_transaction_timeout_ms(TRANSACTION_TIMEOUT_MS)
@@ -69,33 +128,7 @@ impl Producer {
         let answer = parts.brokers.ask(coordinator, &request).await?;
         check("InitProducerId", answer.error_code)?;
         let producer = (ProducerId::new(answer.producer_id.0), ProducerEpoch::new(answer.producer_epoch));
-        Ok(Self { parts, id, position, producer, sequences: BTreeMap::new() })
-    }
-
-    /// Returns the committed position, or `None` if there is none.
-    pub async fn position(&self) -> Result<Option<Offset>, FollowError> {
-        let topic = OffsetFetchRequestTopics::default()
-            .with_name(TopicName(text(&self.position.topic)))
-            .with_partition_indexes(vec![self.position.partition]);
-        let group = OffsetFetchRequestGroup::default()
-            .with_group_id(GroupId(text(&self.position.group)))
-            .with_member_id(None)
-            .with_member_epoch(-1)
-            .with_topics(Some(vec![topic]));
-        let request = OffsetFetchRequest::default().with_groups(vec![group]).with_require_stable(true);
-        let answer = self.parts.brokers.ask(self.group_coordinator().await?, &request).await?;
-        let group = answer.groups.into_iter().next();
-        let group = group.ok_or_else(|| FollowError::new("the response to OffsetFetch has no group"))?;
-        check("OffsetFetch", group.error_code)?;
-        let partition = group.topics.into_iter().flat_map(|topic| topic.partitions).next();
-        let partition = partition.ok_or_else(|| FollowError::new("the response to OffsetFetch has no partition"))?;
-        check("OffsetFetch", partition.error_code)?;
-        let since = partition.metadata.and_then(|text| text.parse::<u64>().ok());
-        if since > Some(self.position.since) && self.parts.cluster.live_controller().is_none() {
-            return Err(FollowError::new("the plugin was reset while this node had no controller"));
-        }
-        let is_ours = since == Some(self.position.since);
-        Ok((is_ours && partition.committed_offset >= 0).then(|| Offset::new(partition.committed_offset)))
+        Ok(Self { parts, id, producer, sequences: BTreeMap::new() })
     }
 
     /// Appends batches to partitions of any broker as part of the transaction. The batches of a partition are appended in order. Returns the
@@ -176,31 +209,52 @@ impl Producer {
     }
 
     /// Commits the transaction with a new position.
-    pub async fn commit(&mut self, position: Offset) -> Result<(), FollowError> {
-        let partition = TxnOffsetCommitRequestPartition::default()
-            .with_partition_index(self.position.partition)
-            .with_committed_offset(position.get())
-            .with_committed_metadata(Some(text(&self.position.since.to_string())));
-        let topic = TxnOffsetCommitRequestTopic::default()
-            .with_name(TopicName(text(&self.position.topic)))
-            .with_partitions(vec![partition]);
+    pub async fn commit(&mut self, key: &PositionKey, position: Offset) -> Result<(), FollowError> {
+        let (topic, metadata) = (Arc::clone(&key.topic), key.since.to_string());
+        self.commit_with(
+            &key.group,
+            &[GroupOffset { topic, partition: key.partition, offset: position.get(), metadata }],
+        )
+        .await
+    }
+
+    /// Commits the transaction with offsets of a group.
+    pub async fn commit_with(&mut self, group: &str, offsets: &[GroupOffset]) -> Result<(), FollowError> {
+        if offsets.is_empty() {
+            return self.commit_records().await;
+        }
+        let partition = |it: &GroupOffset| {
+            TxnOffsetCommitRequestPartition::default()
+                .with_partition_index(it.partition)
+                .with_committed_offset(it.offset)
+                .with_committed_metadata(Some(text(&it.metadata)))
+        };
+        let topic = |same: &[GroupOffset]| {
+            let topic = TxnOffsetCommitRequestTopic::default().with_name(TopicName(text(&same.first()?.topic)));
+            Some(topic.with_partitions(same.iter().map(partition).collect()))
+        };
         let (id, epoch) = self.producer;
         let request = TxnOffsetCommitRequest::default()
             .with_transactional_id(self.id.clone())
-            .with_group_id(GroupId(text(&self.position.group)))
+            .with_group_id(GroupId(text(group)))
             .with_producer_id(id.get().into())
             .with_producer_epoch(epoch.get())
             .with_generation_id(-1)
-            .with_topics(vec![topic]);
-        let answer = self.parts.brokers.ask(self.group_coordinator().await?, &request).await?;
+            .with_topics(offsets.chunk_by(|a, b| a.topic == b.topic).filter_map(topic).collect());
+        let coordinator = self.parts.groups.coordinator_of(group).await.map_err(FollowError::new)?;
+        let answer = self.parts.brokers.ask(coordinator, &request).await?;
         for partition in answer.topics.iter().flat_map(|topic| &topic.partitions) {
             check("TxnOffsetCommit", partition.error_code)?;
         }
-        self.commit_records().await
+        self.end().await
     }
 
-    /// Commits the transaction without a new position.
+    /// Commits the transaction without a new position. Without records, there is none to commit.
     pub async fn commit_records(&mut self) -> Result<(), FollowError> {
+        if self.sequences.is_empty() { Ok(()) } else { self.end().await }
+    }
+
+    async fn end(&mut self) -> Result<(), FollowError> {
         let (id, epoch) = self.producer;
         let coordinator = self.parts.transactions.coordinator_of(&self.id).await.map_err(FollowError::new)?;
         let request = EndTxnRequest::default()
@@ -214,10 +268,6 @@ impl Producer {
         self.producer = (ProducerId::new(answer.producer_id.0), ProducerEpoch::new(answer.producer_epoch));
         self.sequences.clear();
         Ok(())
-    }
-
-    async fn group_coordinator(&self) -> Result<NodeId, FollowError> {
-        self.parts.groups.coordinator_of(&self.position.group).await.map_err(FollowError::new)
     }
 }
 
@@ -241,7 +291,7 @@ pub(super) fn addressed(
 ///
 /// # Errors
 /// Fails if the transaction has to be repeated.
-fn refusal(topic: &str, partition: PartitionProduceResponse) -> Result<Option<Refusal>, FollowError> {
+pub(super) fn refusal(topic: &str, partition: PartitionProduceResponse) -> Result<Option<Refusal>, FollowError> {
     let code = ErrorCode::from_code(partition.error_code);
     let Some(
         error @ (ErrorCode::MessageTooLarge

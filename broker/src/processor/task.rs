@@ -140,8 +140,8 @@ impl Task {
     async fn follow(&self, started: &impl Fn(), stopped_at: Option<Offset>) -> Result<Infallible, FollowError> {
         let partition = self.parts.partitions.get(self.at);
         let partition = partition.ok_or_else(|| FollowError::new("the partition is not open"))?;
-        let mut producer = Producer::begin(Arc::clone(&self.parts), self.position.clone()).await?;
-        let committed = producer.position().await?;
+        let mut producer = Producer::begin(Arc::clone(&self.parts), &self.position.transactional_id()).await?;
+        let committed = self.position.committed(&self.parts).await?;
         if committed.is_some() {
             // A change of the topic file does not wait until the state is restored.
             started();
@@ -229,7 +229,7 @@ impl Task {
                 producer.commit_records().await?;
             }
         }
-        producer.commit(start).await?;
+        producer.commit(&self.position, start).await?;
         Ok(start)
     }
 
@@ -268,7 +268,7 @@ impl Task {
             position = next;
         }
         if position > range.start {
-            producer.commit(position).await?;
+            producer.commit(&self.position, position).await?;
         }
         halted.map_or(Ok(position), Err)
     }

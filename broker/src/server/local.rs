@@ -1,7 +1,7 @@
 //! Requests of this node to itself, without a connection.
 
 use super::api::KafkaApi;
-use super::service::{Answer, Call, ConnectionInfo, Outcome, Service};
+use super::service::{Answer, Call, ConnectionInfo, Outcome, Reply, Service};
 use crate::processor::LocalBroker;
 use bytes::{Buf, Bytes, BytesMut};
 use futures::future::BoxFuture;
@@ -17,6 +17,7 @@ impl LocalBroker for KafkaApi {
             connection.set_node(self.0.node);
             self.call(Call { header, body: request, out: BytesMut::new(), connection })
         });
+        let offload = Arc::clone(&self.0.offload);
         Box::pin(async move {
             let outcome = match answer.map_err(|error| error.to_string())? {
                 Answer::Now(outcome) => outcome,
@@ -27,10 +28,24 @@ impl LocalBroker for KafkaApi {
                     reply.bytes.advance(SIZE_LEN);
                     Ok(reply.bytes.freeze())
                 }
-                Outcome::Reply(_) => Err("the response is in a file".to_owned()),
+                Outcome::Reply(reply) => {
+                    offload.call(move || with_regions(&reply)).await.ok_or("the node shuts down")?
+                }
                 Outcome::Silent(_) => Err("there is no response".to_owned()),
                 Outcome::Close(reason) => Err(reason),
             }
         })
     }
+}
+
+/// Returns a response with the records that it has in files, without its size field. Blocks.
+fn with_regions(reply: &Reply) -> Result<Bytes, String> {
+    let (mut whole, mut copied) = (Vec::new(), SIZE_LEN);
+    for (position, region) in &reply.regions {
+        whole.extend_from_slice(reply.bytes.get(copied..*position).unwrap_or_default());
+        whole.extend_from_slice(&region.to_bytes().map_err(|error| error.to_string())?);
+        copied = *position;
+    }
+    whole.extend_from_slice(reply.bytes.get(copied..).unwrap_or_default());
+    Ok(whole.into())
 }

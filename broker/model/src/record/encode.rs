@@ -1,6 +1,6 @@
 //! Encodes records.
 
-use super::{Headers, RecordError, varint_len, varlong_len, write_varint, write_varlong};
+use super::{Headers, RecordError, header, varint_len, varlong_len, write_varint, write_varlong};
 
 /// The headers of a record to encode.
 #[derive(Clone, Copy, Debug)]
@@ -9,8 +9,39 @@ pub enum HeaderSource<'a> {
     None,
     /// Encoded headers, which are copied.
     Encoded(Headers<'a>),
+    /// Encoded headers without their count, as plugins have them.
+    Uncounted(UncountedHeaders<'a>),
     /// Pairs of a key and a value.
     Pairs(&'a [(&'a [u8], Option<&'a [u8]>)]),
+}
+
+/// Encoded headers that were checked, and their number.
+#[derive(Clone, Copy, Debug)]
+pub struct UncountedHeaders<'a>(&'a [u8], usize);
+
+impl<'a> HeaderSource<'a> {
+    /// Checks encoded headers that follow each other without a count. Returns `None` if they are malformed.
+    #[inline]
+    pub fn uncounted(bytes: &'a [u8]) -> Option<Self> {
+        let (mut left, mut count) = (bytes, 0);
+        while !left.is_empty() {
+            str::from_utf8(header(&mut left)?.key).ok()?;
+            count += 1;
+        }
+        Some(Self::Uncounted(UncountedHeaders(bytes, count)))
+    }
+
+    /// Returns the keys and the values.
+    pub fn to_pairs(self) -> Vec<(&'a [u8], Option<&'a [u8]>)> {
+        match self {
+            Self::None => Vec::new(),
+            Self::Encoded(headers) => headers.iter().map(|header| (header.key, header.value)).collect(),
+            Self::Uncounted(UncountedHeaders(mut left, _)) => {
+                std::iter::from_fn(|| header(&mut left)).map(|it| (it.key, it.value)).collect()
+            }
+            Self::Pairs(pairs) => pairs.to_vec(),
+        }
+    }
 }
 
 impl<'a> From<Headers<'a>> for HeaderSource<'a> {
@@ -52,6 +83,10 @@ pub fn record(out: &mut Vec<u8>, parts: &RecordParts<'_>) -> Result<(), RecordEr
     match parts.headers {
         HeaderSource::None => out.push(0),
         HeaderSource::Encoded(headers) => out.extend_from_slice(headers.raw()),
+        HeaderSource::Uncounted(UncountedHeaders(bytes, count)) => {
+            write_varint(out, length_of(count));
+            out.extend_from_slice(bytes);
+        }
         HeaderSource::Pairs(pairs) => header_pairs(out, pairs),
     }
     Ok(())
@@ -87,6 +122,7 @@ fn body_len(parts: &RecordParts<'_>) -> usize {
     let headers = match parts.headers {
         HeaderSource::None => 1,
         HeaderSource::Encoded(headers) => headers.raw().len(),
+        HeaderSource::Uncounted(UncountedHeaders(bytes, count)) => varint_len(length_of(count)) + bytes.len(),
         HeaderSource::Pairs(pairs) => pairs.iter().fold(varint_len(length_of(pairs.len())), |sum, (key, value)| {
             sum.saturating_add(nullable_len(Some(key))).saturating_add(nullable_len(*value))
         }),

@@ -7,7 +7,7 @@ use crate::cli::output::Output;
 use crate::config::bundle::read_component;
 use crate::config::units::show_bytes;
 use millrace_model::ContentHash;
-use millrace_plugin_host::{Interfaces, Kind};
+use millrace_plugin_host::{Direction, Interfaces, Kind};
 
 /// `millrace plugin inspect FILE`
 pub fn inspect(options: &InspectPluginOptions, output: &mut Output) -> Result<(), CliError> {
@@ -16,10 +16,12 @@ pub fn inspect(options: &InspectPluginOptions, output: &mut Output) -> Result<()
     let (_, plugin) = load(&bytes)?;
     if let Ok(plugin) = &plugin {
         let world = match plugin.kind() {
-            Kind::Filter => "filter-plugin",
-            Kind::Transform => "transform-plugin",
-            Kind::Router => "router-plugin",
-            Kind::Aggregate => "aggregate-plugin",
+            Some(Kind::Filter) => "filter-plugin",
+            Some(Kind::Transform) => "transform-plugin",
+            Some(Kind::Router) => "router-plugin",
+            Some(Kind::Aggregate) => "aggregate-plugin",
+            None if plugin.direction() == Some(Direction::Source) => "source-connector",
+            None => "sink-connector",
         };
         output.line(format!("world    millrace:plugin/{world}"));
     }

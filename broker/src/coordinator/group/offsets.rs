@@ -217,7 +217,9 @@ impl GroupMachine {
         let image = self.images.image();
         let mut records = Vec::new();
         // If the position of a plugin at the stage follow expired, it would begin anew.
-        for (id, group) in self.groups.iter().filter(|(id, _)| !image.is_group_of_follower(id)) {
+        for (id, group) in
+            self.groups.iter().filter(|(id, _)| !image.is_group_of_follower(id) && image.sink_of_group(id).is_none())
+        {
             let before = records.len();
             let total = group.offsets.all().count();
             let expired = group.offsets.all().filter(|(topic, partition, stored)| {

@@ -1,0 +1,352 @@
+//! Connectors, their tasks, and the brokers that run them.
+//!
+//! A connector and each of its tasks have a [`Run`] on one broker. A run has an epoch, and only the run with the current epoch can report. The run of
+//! the connector itself divides the work into tasks.
+//!
+//! Invariants:
+//! - A run is on a broker that is not fenced, or on none.
+//! - A run that was replaced is in [`Connector::ending`] until its broker reports its end or is fenced. Its successor waits for that.
+
+use crate::sorted::Order;
+use crate::{ApplyError, BrokerEpoch, Image, MetadataVersion, PluginReference, Response};
+use millrace_model::NodeId;
+use serde::{Deserialize, Serialize};
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The most topics that one connector can use.
+pub const MOST_CONNECTOR_TOPICS: usize = 10_000;
+/// The names of the consumer groups that have the positions of sinks begin with this, as in Kafka Connect.
+const GROUPS: &str = "connect-";
+
+/// Names and values.
+pub type Settings = BTreeMap<String, String>;
+
+/// The direction in which a connector copies records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ConnectorKind {
+    /// From another system to topics.
+    Source,
+    /// From topics to another system.
+    Sink,
+}
+
+/// What an operator wants a connector to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum TargetState {
+    /// Its tasks run.
+    Running,
+    /// It keeps its tasks, but they do nothing.
+    Paused,
+    /// It has no tasks, and its offsets can be changed.
+    Stopped,
+}
+
+/// What a connector or a task does. The names are those of Kafka Connect.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum RunState {
+    /// It has no broker, or its broker has not started it yet.
+    #[default]
+    Unassigned,
+    /// It works.
+    Running,
+    /// It is paused.
+    Paused,
+    /// It is stopped.
+    Stopped,
+    /// It is started again, after an error or on request.
+    Restarting,
+    /// It waits for an operator.
+    Failed,
+}
+
+/// A connector as its operator has configured it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConnectorSpec {
+    /// Its direction.
+    pub kind: ConnectorKind,
+    /// Its plugin.
+    pub plugin: PluginReference,
+    /// Its config, with the keys of Kafka Connect.
+    pub settings: Settings,
+    /// The plugins of its transforms and predicates, by the key that names them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub transforms: BTreeMap<String, PluginReference>,
+    /// The keys that its plugin defines as passwords.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub passwords: BTreeSet<String>,
+    /// The only broker that may run it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<NodeId>,
+}
+
+impl ConnectorSpec {
+    /// Returns all plugins that it runs.
+    pub fn plugins(&self) -> impl Iterator<Item = &PluginReference> {
+        std::iter::once(&self.plugin).chain(self.transforms.values())
+    }
+}
+
+/// One assignment of a connector or a task to a broker.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Run {
+    /// The process that runs it.
+    pub broker: Option<BrokerEpoch>,
+    /// The index of the command that began this run.
+    pub epoch: u64,
+    /// What its broker has last reported.
+    pub state: RunState,
+    /// The error because of which it does not advance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trace: Option<String>,
+}
+
+/// Identifies a run of a connector.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RunId {
+    /// The number of the task, or `None` for the connector itself.
+    pub task: Option<u32>,
+    /// The epoch of the run.
+    pub epoch: u64,
+}
+
+/// A task of a connector.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConnectorTask {
+    /// The settings that it has in addition to those of the connector.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub settings: Settings,
+    /// Its run.
+    pub run: Run,
+}
+
+/// A connector with its tasks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Connector {
+    /// Its name.
+    pub name: String,
+    /// Its config.
+    pub spec: ConnectorSpec,
+    /// What it should do.
+    pub target: TargetState,
+    /// Its own run.
+    pub run: Run,
+    /// Its tasks.
+    pub tasks: Vec<ConnectorTask>,
+    /// The number of tasks that it last had. Their producers must be fenced before it gets other tasks.
+    pub last_tasks: u32,
+    /// The runs that were replaced and may not have ended yet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ending: Vec<(RunId, BrokerEpoch)>,
+    /// The topics that it has read or written.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub topics: BTreeSet<String>,
+}
+
+/// A change of one connector.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ConnectorChange {
+    /// Creates it. Fails if it exists.
+    Create(Box<ConnectorSpec>, TargetState),
+    /// Creates it, or replaces its config.
+    Put(Box<ConnectorSpec>),
+    /// Deletes it. Its offsets remain.
+    Delete,
+    /// Pauses, stops or resumes it.
+    SetTarget(TargetState),
+    /// Restarts tasks, and with `None` the connector itself.
+    Restart(Vec<Option<u32>>),
+    /// Forgets which topics it has used.
+    ResetTopics,
+    /// Its own run, which has this epoch, replaces its tasks.
+    SetTasks(u64, Vec<Settings>),
+    /// Changes nothing. Fails if the run was replaced.
+    Confirm(RunId),
+    /// A run reports its state and its error.
+    Report(RunId, RunState, Option<String>),
+    /// A task reports topics before it uses them.
+    UseTopics(BTreeSet<String>),
+    /// A broker reports that a run which was replaced has ended.
+    Ended(RunId),
+}
+
+/// Sorts connectors by name.
+#[derive(Debug)]
+pub(crate) struct ByConnectorName;
+
+impl Order<Arc<Connector>> for ByConnectorName {
+    type Key = str;
+
+    fn compare(value: &Arc<Connector>, key: &str) -> Ordering {
+        value.name.as_str().cmp(key)
+    }
+
+    fn key(value: &Arc<Connector>) -> &str {
+        &value.name
+    }
+}
+
+impl Connector {
+    /// Returns the consumer group that has the positions of a sink.
+    pub fn group(&self) -> String {
+        format!("{GROUPS}{}", self.name)
+    }
+
+    /// Returns its own run, and then those of its tasks.
+    pub fn runs(&self) -> impl Iterator<Item = (RunId, &Run)> {
+        let tasks = (0..).map(Some).zip(self.tasks.iter().map(|task| &task.run));
+        std::iter::once((None, &self.run)).chain(tasks).map(|(task, run)| (RunId { task, epoch: run.epoch }, run))
+    }
+
+    /// Returns true if the run must wait for an earlier one. Without tasks, the connector itself waits for all.
+    pub fn must_wait(&self, run: RunId) -> bool {
+        self.ending.iter().any(|(ending, _)| ending.task == run.task || self.tasks.is_empty())
+    }
+
+    /// Returns true if it is stopped, and none of its tasks can write any more.
+    pub fn is_stopped(&self) -> bool {
+        self.target == TargetState::Stopped && self.run.state == RunState::Stopped
+    }
+
+    fn run_mut(&mut self, task: Option<u32>) -> Option<&mut Run> {
+        match task {
+            None => Some(&mut self.run),
+            Some(task) => self.tasks.get_mut(usize::try_from(task).ok()?).map(|task| &mut task.run),
+        }
+    }
+
+    fn current(&mut self, id: RunId) -> Result<&mut Run, ApplyError> {
+        self.run_mut(id.task).filter(|run| run.epoch == id.epoch).ok_or(ApplyError::StaleRun)
+    }
+
+    /// Begins a new run on a broker.
+    pub(crate) fn begin(&mut self, task: Option<u32>, broker: Option<BrokerEpoch>, epoch: u64, state: RunState) {
+        let Some(run) = self.run_mut(task) else { return };
+        let before = std::mem::replace(run, Run { broker, epoch, state, trace: None });
+        // No broker has seen a run that began in this entry of the log.
+        if let Some(broker) = before.broker.filter(|_| before.epoch != epoch) {
+            self.ending.push((RunId { task, epoch: before.epoch }, broker));
+        }
+    }
+
+    /// Begins a new run on the same broker.
+    fn renew(&mut self, task: Option<u32>, epoch: u64, state: RunState) {
+        let broker = self.run_mut(task).and_then(|run| run.broker);
+        self.begin(task, broker, epoch, state);
+    }
+
+    fn set_tasks(&mut self, tasks: &[Settings], epoch: u64) {
+        (0..).take(self.tasks.len()).for_each(|task| self.begin(Some(task), None, epoch, RunState::Unassigned));
+        let task =
+            |settings: &Settings| ConnectorTask { settings: settings.clone(), run: Run { epoch, ..Run::default() } };
+        self.tasks = tasks.iter().map(task).collect();
+        if !tasks.is_empty() {
+            self.last_tasks = u32::try_from(tasks.len()).unwrap_or(u32::MAX);
+        }
+    }
+
+    fn set_target(&mut self, target: TargetState, epoch: u64) {
+        if std::mem::replace(&mut self.target, target) == target {
+            return;
+        }
+        if target == TargetState::Stopped {
+            self.set_tasks(&[], epoch);
+        }
+        // As in Kafka Connect, only a restart ends the state FAILED of a task.
+        let renewed = self.runs().filter(|(id, run)| id.task.is_none() || run.state != RunState::Failed);
+        for id in renewed.map(|(id, _)| id).collect::<Vec<_>>() {
+            self.renew(id.task, epoch, RunState::Unassigned);
+        }
+    }
+
+    fn change(&mut self, change: &ConnectorChange, epoch: u64) -> Result<(), ApplyError> {
+        match change {
+            ConnectorChange::Put(spec) if self.spec != **spec => {
+                self.spec = ConnectorSpec::clone(spec);
+                self.set_tasks(&[], epoch);
+                self.renew(None, epoch, RunState::Unassigned);
+            }
+            ConnectorChange::Put(_) | ConnectorChange::Create(..) | ConnectorChange::Delete => {}
+            ConnectorChange::SetTarget(target) => self.set_target(*target, epoch),
+            ConnectorChange::Restart(runs) => {
+                runs.iter().for_each(|task| self.renew(*task, epoch, RunState::Restarting))
+            }
+            ConnectorChange::ResetTopics => self.topics.clear(),
+            ConnectorChange::SetTasks(of, tasks) => {
+                self.current(RunId { task: None, epoch: *of })?;
+                self.set_tasks(tasks, epoch);
+            }
+            ConnectorChange::Confirm(id) => drop(self.current(*id)?),
+            ConnectorChange::Report(id, state, trace) => {
+                let run = self.current(*id)?;
+                (run.state, run.trace) = (*state, trace.clone());
+            }
+            ConnectorChange::UseTopics(topics) => {
+                self.topics.extend(topics.iter().cloned());
+                if self.topics.len() > MOST_CONNECTOR_TOPICS {
+                    let reason = format!("a connector can use at most {MOST_CONNECTOR_TOPICS} topics");
+                    return Err(ApplyError::Request { reason });
+                }
+            }
+            ConnectorChange::Ended(id) => self.ending.retain(|(ending, _)| ending != id),
+        }
+        Ok(())
+    }
+}
+
+impl Image {
+    /// Returns the connector with this name.
+    pub fn connector(&self, name: &str) -> Option<&Arc<Connector>> {
+        self.connectors.get(name)
+    }
+
+    /// Returns all connectors, sorted by name.
+    pub fn connectors(&self) -> impl Iterator<Item = &Arc<Connector>> {
+        self.connectors.iter()
+    }
+
+    /// Returns the sink that has its positions in this consumer group.
+    pub fn sink_of_group(&self, group: &str) -> Option<&Arc<Connector>> {
+        self.connector(group.strip_prefix(GROUPS)?).filter(|connector| connector.spec.kind == ConnectorKind::Sink)
+    }
+
+    pub(crate) fn change_connector(&mut self, name: &str, change: &ConnectorChange) -> Result<Response, ApplyError> {
+        if self.version < MetadataVersion::V6 {
+            return Err(ApplyError::Request { reason: "connectors need metadata version 6".to_owned() });
+        }
+        if let ConnectorChange::Create(spec, _) | ConnectorChange::Put(spec) = change {
+            spec.plugins().try_for_each(|plugin| self.check_registered(plugin))?;
+        }
+        let new = |spec: &ConnectorSpec, target| Connector {
+            name: name.to_owned(),
+            spec: spec.clone(),
+            target,
+            run: Run { epoch: self.index, ..Run::default() },
+            tasks: Vec::new(),
+            last_tasks: 0,
+            ending: Vec::new(),
+            topics: BTreeSet::new(),
+        };
+        let mut connector = match (self.connector(name), change) {
+            (Some(_), ConnectorChange::Create(..)) => {
+                return Err(ApplyError::ConnectorExists { name: name.to_owned() });
+            }
+            (Some(_), ConnectorChange::Delete) => {
+                self.connectors.remove(name);
+                return Ok(Response::Done);
+            }
+            (Some(connector), _) => Connector::clone(connector),
+            (None, ConnectorChange::Create(spec, target)) => new(spec, *target),
+            (None, ConnectorChange::Put(spec)) => new(spec, TargetState::Running),
+            (None, _) => return Err(ApplyError::UnknownConnector { name: name.to_owned() }),
+        };
+        connector.change(change, self.index)?;
+        self.put_connector(connector);
+        Ok(Response::Done)
+    }
+}

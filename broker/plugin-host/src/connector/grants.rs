@@ -1,0 +1,170 @@
+//! What a connector may reach, and the checks of its network addresses.
+
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::sync::{Mutex, PoisonError};
+use wasmtime_wasi::sockets::SocketAddrUse;
+
+/// A host and a port. The host is a name in lower case, or an IP address.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Address {
+    /// The host, without brackets.
+    pub host: String,
+    /// The port.
+    pub port: u16,
+}
+
+impl Address {
+    pub(super) fn new(host: &str, port: u16) -> Self {
+        let host = host.trim_start_matches('[').trim_end_matches(']').to_ascii_lowercase();
+        Self { host: host.parse().map_or(host, |ip: IpAddr| ip.to_canonical().to_string()), port }
+    }
+
+    /// Returns the host if it is an IP address.
+    pub fn ip(&self) -> Option<IpAddr> {
+        self.host.parse().ok()
+    }
+}
+
+impl From<SocketAddr> for Address {
+    fn from(address: SocketAddr) -> Self {
+        Self { host: address.ip().to_canonical().to_string(), port: address.port() }
+    }
+}
+
+impl FromStr for Address {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parsed = text.rsplit_once(':').and_then(|(host, port)| Some(Self::new(host, port.parse().ok()?)));
+        let is_name = |host: &str| host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
+        let is_valid = |it: &Self| it.port > 0 && !it.host.is_empty() && (it.ip().is_some() || is_name(&it.host));
+        parsed.filter(is_valid).ok_or_else(|| format!("{text:?} is not an address: write HOST:PORT"))
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { host, port } = self;
+        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
+    }
+}
+
+/// What a connector may reach. By default this is nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Grants {
+    /// The addresses to which it may connect and send.
+    pub network: Vec<Address>,
+    /// The addresses on which it may listen.
+    pub listen: Vec<Address>,
+    /// The directories that it may read.
+    pub read: Vec<PathBuf>,
+    /// The directories that it may change.
+    pub write: Vec<PathBuf>,
+    /// Its environment.
+    pub env: Vec<(String, String)>,
+}
+
+/// Decides about the network requests of one instance.
+#[derive(Debug, Default)]
+pub(super) struct Gate {
+    network: Vec<Address>,
+    listen: Vec<Address>,
+    /// The last request that was denied. It often explains a failure.
+    denied: Mutex<Option<String>>,
+}
+
+impl Gate {
+    pub(super) fn new(grants: &Grants) -> Self {
+        Self { network: grants.network.clone(), listen: grants.listen.clone(), denied: Mutex::default() }
+    }
+
+    pub(super) fn take_denied(&self) -> Option<String> {
+        self.denied.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    fn decide(&self, is_allowed: bool, key: &str, subject: &dyn fmt::Display) -> bool {
+        if !is_allowed {
+            let denied = format!("grants.{key} does not have {:.300}", subject.to_string());
+            *self.denied.lock().unwrap_or_else(PoisonError::into_inner) = Some(denied);
+        }
+        is_allowed
+    }
+
+    /// Returns true if the instance may look up a name. Other names could carry data to the owner of a domain.
+    pub(super) fn may_resolve(&self, name: &str) -> bool {
+        let asked = Address::new(name, 0);
+        self.decide(asked.ip().is_some() || self.network.iter().any(|it| it.host == asked.host), "network", &name)
+    }
+
+    pub(super) fn may_request(&self, address: &Address) -> bool {
+        self.decide(self.network.contains(address), "network", address)
+    }
+
+    /// Returns true if a granted address may resolve to this one. Whoever controls a name must not be able to point it to this machine, or
+    /// to the metadata service of a cloud. Such an address needs a grant of its own.
+    pub(super) fn may_resolve_to(&self, granted: &Address, found: SocketAddr) -> bool {
+        let ip = found.ip().to_canonical();
+        let is_link_local = match ip {
+            IpAddr::V4(ip) => ip.is_link_local(),
+            IpAddr::V6(ip) => ip.is_unicast_link_local(),
+        };
+        let is_special = is_link_local || ip.is_unspecified() || ip.is_loopback() && granted.host != "localhost";
+        !is_special || self.may_request(&found.into())
+    }
+
+    async fn may_reach(&self, address: SocketAddr) -> bool {
+        let asked = Address::from(address);
+        if self.network.contains(&asked) {
+            return true;
+        }
+        for granted in self.network.iter().filter(|it| it.port == asked.port && it.ip().is_none()) {
+            let found = tokio::net::lookup_host((granted.host.as_str(), granted.port)).await;
+            if found.is_ok_and(|mut found| found.any(|it| Address::from(it) == asked)) {
+                return self.may_resolve_to(granted, address);
+            }
+        }
+        self.decide(false, "network", &asked)
+    }
+
+    /// Returns true if the instance may use an address in this way.
+    pub(super) async fn allows(&self, address: SocketAddr, usage: SocketAddrUse) -> bool {
+        match usage {
+            // The system binds a socket before it connects.
+            SocketAddrUse::TcpBind | SocketAddrUse::UdpBind if address.port() == 0 => true,
+            SocketAddrUse::TcpBind | SocketAddrUse::UdpBind | SocketAddrUse::TcpListen => {
+                self.decide(self.listen.contains(&address.into()), "listen", &address)
+            }
+            SocketAddrUse::TcpAccept | SocketAddrUse::UdpReceive if !self.listen.is_empty() => true,
+            _ => self.may_reach(address).await,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_have_one_spelling() {
+        let parsed = |text: &str| text.parse::<Address>().map(|address| address.to_string()).ok();
+        assert_eq!(parsed("DB.example.com:5432").as_deref(), Some("db.example.com:5432"));
+        assert_eq!(parsed("[::ffff:10.0.0.1]:80").as_deref(), Some("10.0.0.1:80"));
+        assert_eq!(parsed("[0::1]:80").as_deref(), Some("[::1]:80"));
+        assert_eq!(["db", ":80", "db:0", "db:*", "http://db:80", "*:80"].map(parsed), [const { None }; 6]);
+    }
+
+    #[test]
+    fn a_name_cannot_lead_to_this_machine_or_to_a_metadata_service() {
+        let network = ["api.example.com:80", "localhost:80", "127.0.0.2:80"].map(|text| text.parse().unwrap());
+        let gate = Gate::new(&Grants { network: network.to_vec(), ..Grants::default() });
+        let allowed = |granted: usize, found: &str| gate.may_resolve_to(&network[granted], found.parse().unwrap());
+        assert!(allowed(0, "192.0.2.1:80") && allowed(0, "127.0.0.2:80") && allowed(1, "[::1]:80"));
+        for found in ["127.0.0.1:80", "[::ffff:127.0.0.1]:80", "0.0.0.0:80", "[fe80::1]:80", "169.254.169.254:80"] {
+            assert!(!allowed(0, found), "{found}");
+        }
+        assert_eq!(gate.take_denied().as_deref(), Some("grants.network does not have 169.254.169.254:80"));
+    }
+}

@@ -1,0 +1,127 @@
+//! Sends the requests of wasi:http. They do not pass the checks of sockets, so the grants are checked here.
+
+use super::grants::{Address, Gate};
+use http_body_util::BodyExt;
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::{Request, Response, Uri};
+use hyper_util::rt::TokioIo;
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::{self, ClientConfig, RootCertStore};
+use wasmtime_wasi_http::{Error, RequestOptions, WasiBody, WasiHttpHooks};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time for which a connection is used again. Many servers close one after five seconds, and a request at that moment would be lost.
+const KEPT: Duration = Duration::from_secs(4);
+/// The time for which a request waits until the last response on a connection has ended.
+const BUSY: Duration = Duration::from_millis(20);
+
+/// Trusts the certificates of the system, or those that `SSL_CERT_FILE` and `SSL_CERT_DIR` name.
+static TLS: LazyLock<Result<TlsConnector, rustls::Error>> = LazyLock::new(|| {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange, but the alternative is a large C library")]
+    let config = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    Ok(Arc::new(config.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth())
+        .into())
+});
+
+type Completion = Box<dyn Future<Output = Result<(), Error>> + Send>;
+/// An address, and whether it speaks TLS.
+type Origin = (Address, bool);
+
+/// The HTTP client of one instance. It keeps one connection to each origin.
+#[derive(Clone)]
+pub(super) struct Client {
+    gate: Arc<Gate>,
+    idle: Arc<Mutex<BTreeMap<Origin, (SendRequest<WasiBody>, Instant)>>>,
+}
+
+impl WasiHttpHooks for Client {
+    fn send_request(
+        &mut self,
+        request: Request<WasiBody>,
+        options: Option<RequestOptions>,
+        _: Completion,
+    ) -> Box<dyn Future<Output = Result<(Response<WasiBody>, Completion), Error>> + Send> {
+        let client = self.clone();
+        Box::new(async move {
+            let response = client.send(request, options.unwrap_or_default()).await?;
+            Ok((response, Box::new(std::future::ready(Ok(()))) as Completion))
+        })
+    }
+
+    /// The default is the same, but logs each error, so that a connector could flood the log.
+    fn p2_error_from_hyper(&mut self, _: &hyper::Error) -> wasmtime_wasi_http::p2::bindings::http::types::ErrorCode {
+        wasmtime_wasi_http::p2::bindings::http::types::ErrorCode::HttpProtocolError
+    }
+}
+
+impl Client {
+    pub(super) fn new(gate: Arc<Gate>) -> Self {
+        Self { gate, idle: Arc::default() }
+    }
+
+    async fn send(&self, mut request: Request<WasiBody>, options: RequestOptions) -> Result<Response<WasiBody>, Error> {
+        let uri = std::mem::take(request.uri_mut());
+        let is_tls = uri.scheme_str() == Some("https");
+        let port = uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
+        let origin = (Address::new(uri.host().ok_or(Error::HttpRequestUriInvalid)?, port), is_tls);
+        if !self.gate.may_request(&origin.0) {
+            return Err(Error::HttpRequestDenied);
+        }
+        *request.uri_mut() = uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
+        let mut connection = match self.reuse(&origin).await {
+            Some(connection) => connection,
+            None => timeout(options.connect_timeout.unwrap_or(CONNECT_TIMEOUT), self.connect(&origin))
+                .await
+                .map_err(|_| Error::ConnectionTimeout)??,
+        };
+        let response = timeout(options.first_byte_timeout.unwrap_or(Duration::MAX), connection.send_request(request));
+        let response =
+            response.await.map_err(|_| Error::ConnectionReadTimeout)?.map_err(|_| Error::ConnectionTerminated)?;
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner).insert(origin, (connection, Instant::now()));
+        Ok(response.map(|body| body.map_err(|_| Error::HttpResponseIncomplete).boxed_unsync()))
+    }
+
+    async fn reuse(&self, origin: &Origin) -> Option<SendRequest<WasiBody>> {
+        let (mut connection, used) = self.idle.lock().unwrap_or_else(PoisonError::into_inner).remove(origin)?;
+        let is_ready = used.elapsed() < KEPT && matches!(timeout(BUSY, connection.ready()).await, Ok(Ok(())));
+        is_ready.then_some(connection)
+    }
+
+    async fn connect(&self, (address, is_tls): &Origin) -> Result<SendRequest<WasiBody>, Error> {
+        let found = tokio::net::lookup_host((address.host.as_str(), address.port)).await;
+        let found = found.map_err(|_| Error::DestinationNotFound)?;
+        let allowed: Vec<_> = found.filter(|found| self.gate.may_resolve_to(address, *found)).collect();
+        if allowed.is_empty() {
+            return Err(Error::DestinationIpProhibited);
+        }
+        let stream = TcpStream::connect(&allowed[..]).await.map_err(|_| Error::ConnectionRefused)?;
+        stream.set_nodelay(true).map_err(|_| Error::ConnectionRefused)?;
+        if !is_tls {
+            return start(stream).await;
+        }
+        let name = ServerName::try_from(address.host.clone()).map_err(|_| Error::HttpRequestUriInvalid)?;
+        match TLS.as_ref().map_err(|_| Error::TlsProtocolError)?.connect(name, stream).await {
+            Ok(stream) => start(stream).await,
+            Err(error) => match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+                Some(rustls::Error::InvalidCertificate(_)) => Err(Error::TlsCertificateError),
+                _ => Err(Error::TlsProtocolError),
+            },
+        }
+    }
+}
+
+/// Starts the task of a connection. It ends when the connection is closed, or when nobody can use it any more.
+async fn start(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<SendRequest<WasiBody>, Error> {
+    let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(|_| Error::ConnectionRefused)?;
+    tokio::spawn(connection);
+    Ok(sender)
+}

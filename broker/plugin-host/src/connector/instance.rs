@@ -1,0 +1,289 @@
+//! An instance of a source or a sink, and the limits of its calls.
+
+use super::polled::{Polled, check_indexes};
+use super::types::{Failure, Field, FieldProblem, Position, SourceOffset, TaskSetup, Unconfirmed};
+use super::{ConnectorHost, ConnectorState, Grants};
+use crate::answer::{Fault, cut};
+use crate::host::Host;
+use crate::instance::{BatchArgument, fault};
+use crate::plugin::{Linked, Plugin};
+use crate::records::Records;
+use crate::state::{State, nanoseconds};
+use rustix::time::ClockId;
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use wasmtime::component::{ComponentNamedList, Instance, Lift, Lower};
+use wasmtime::{Store, UpdateDeadline};
+
+const CONNECTOR: &str = "millrace:plugin/connector@0.1.0";
+const SOURCE: &str = "millrace:plugin/source@0.1.0";
+const SINK: &str = "millrace:plugin/sink@0.1.0";
+/// The most bytes of a reason that are kept.
+const REASON: usize = 2048;
+
+type Settings = Vec<(String, String)>;
+type Call<'a, T> = Pin<Box<dyn Future<Output = wasmtime::Result<T>> + Send + 'a>>;
+
+/// The limits of an instance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ConnectorLimits {
+    /// The most bytes of linear memory.
+    pub memory: u64,
+    /// The most CPU time for a call.
+    pub time: Duration,
+    /// The longest duration of a call.
+    pub wait: Duration,
+}
+
+/// The options of an instance.
+#[derive(Clone, Debug)]
+pub struct ConnectorOptions {
+    /// The plugin as `name@version`, for the log.
+    pub plugin: Arc<str>,
+    /// The name under which its log lines are stored.
+    pub subject: Arc<str>,
+    /// Its limits.
+    pub limits: ConnectorLimits,
+    /// What it may reach.
+    pub grants: Grants,
+    /// Texts that are removed from its log lines and errors.
+    pub secrets: Vec<String>,
+}
+
+/// An instance of a source or a sink. Its methods are the functions of `wit/`. After a failure, or after a call was dropped, all calls fail.
+pub struct ConnectorInstance {
+    host: Arc<ConnectorHost>,
+    limits: ConnectorLimits,
+    guest: Option<Guest>,
+}
+
+struct Guest {
+    store: Store<ConnectorState>,
+    instance: Option<Instance>,
+}
+
+impl fmt::Debug for ConnectorInstance {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ConnectorInstance").field("limits", &self.limits).finish_non_exhaustive()
+    }
+}
+
+impl Guest {
+    async fn call<P, R>(&mut self, interface: &str, name: &str, arguments: P) -> wasmtime::Result<R>
+    where
+        P: ComponentNamedList + Lower + Send + Sync,
+        R: ComponentNamedList + Lift + Send + Sync + 'static,
+    {
+        let missing = || Fault::Answer(format!("it does not export {name} of {interface}"));
+        let (instance, store) = (self.instance.ok_or_else(missing)?, &mut self.store);
+        let parent = instance.get_export_index(&mut *store, None, interface).ok_or_else(missing)?;
+        let index = instance.get_export_index(&mut *store, Some(&parent), name).ok_or_else(missing)?;
+        instance.get_typed_func::<P, R>(&mut *store, index)?.call_async(store, arguments).await
+    }
+
+    /// Returns a reason without secrets, and short enough to be stored.
+    fn shown(&self, reason: &str) -> String {
+        let mut reason = self.store.data().base.without_secrets(reason.to_owned());
+        cut(&mut reason, REASON);
+        reason
+    }
+
+    fn explained(&self, failure: Failure) -> Failure {
+        let denied = self.store.data().gate.take_denied().map(|denied| format!(" ({denied})")).unwrap_or_default();
+        Failure { reason: self.shown(&failure.reason) + &self.shown(&denied), ..failure }
+    }
+}
+
+impl ConnectorInstance {
+    pub(crate) async fn start(host: &Host, plugin: &Plugin, options: ConnectorOptions) -> Result<Self, Failure> {
+        let Linked::Connector(pre) = &plugin.0.linked else { return Err(Failure::fatal("the plugin is no connector")) };
+        let connectors = host.connectors().map_err(Failure::retriable)?;
+        let ConnectorOptions { plugin, subject, limits, grants, secrets } = options;
+        let mut base = State::named(host, plugin, subject, limits.memory, &connectors.budget);
+        base.secrets = secrets;
+        let state = ConnectorState::new(base, &grants).map_err(Failure::retriable)?;
+        let mut store = Store::new(&connectors.engine, state);
+        store.limiter(|state| &mut state.base.memory);
+        store.set_hostcall_fuel(usize::try_from(limits.memory).unwrap_or(usize::MAX));
+        store.epoch_deadline_callback(|_| Ok(UpdateDeadline::YieldCustom(1, Box::pin(tokio::task::yield_now()))));
+        let mut started = Self { host: connectors, limits, guest: Some(Guest { store, instance: None }) };
+        let pre = pre.clone();
+        let start = started.run(|guest| {
+            Box::pin(async move {
+                guest.instance = Some(pre.instantiate_async(&mut guest.store).await?);
+                Ok(Ok(()))
+            })
+        });
+        start.await?;
+        Ok(started)
+    }
+
+    /// Runs a call on the threads of the connectors.
+    async fn run<T: Send + 'static>(
+        &mut self,
+        call: impl for<'a> FnOnce(&'a mut Guest) -> Call<'a, Result<T, Failure>> + Send + 'static,
+    ) -> Result<T, Failure> {
+        let mut guest = self.guest.take().ok_or_else(|| Failure::retriable("the instance has ended"))?;
+        let (host, limits) = (Arc::clone(&self.host), self.limits);
+        let work = async move {
+            guest.store.set_epoch_deadline(1);
+            guest.store.data_mut().base.last_error = None;
+            let answer = within(&host, limits, call(&mut guest)).await;
+            guest.store.data_mut().log_printed();
+            let failure = match answer {
+                Ok(Ok(Ok(answer))) => return Ok((guest, answer)),
+                Ok(Ok(Err(failure))) | Err(failure) => failure,
+                Ok(Err(error)) => Failure::retriable(advice(fault(&mut guest.store.data_mut().base, &error))),
+            };
+            Err(guest.explained(failure))
+        };
+        // Dropping the set ends the call.
+        let mut running = JoinSet::new();
+        running.spawn_on(work, &self.host.threads);
+        let ended = running.join_next().await.and_then(Result::ok);
+        let (guest, answer) =
+            ended.ok_or_else(|| Failure::retriable("the broker panicked while it ran the connector"))??;
+        self.guest = Some(guest);
+        Ok(answer)
+    }
+
+    /// Calls a function that can fail.
+    async fn ask<P, T>(&mut self, interface: &'static str, name: &'static str, arguments: P) -> Result<T, Failure>
+    where
+        P: ComponentNamedList + Lower + Send + Sync + 'static,
+        (Result<T, Failure>,): ComponentNamedList + Lift,
+        T: Send + Sync + 'static,
+    {
+        self.run(move |guest| Box::pin(async move { guest.call(interface, name, arguments).await.map(|(it,)| it) }))
+            .await
+    }
+
+    /// Returns the definitions of the settings.
+    pub async fn fields(&mut self) -> Result<Vec<Field>, Failure> {
+        self.run(|guest| Box::pin(async { guest.call(CONNECTOR, "fields", ()).await.map(|(it,)| Ok(it)) })).await
+    }
+
+    /// Returns the problems of a config.
+    pub async fn validate(&mut self, config: Settings) -> Result<Vec<FieldProblem>, Failure> {
+        self.run(|guest| {
+            Box::pin(async {
+                let (problems,): (Vec<FieldProblem>,) = guest.call(CONNECTOR, "validate", (config,)).await?;
+                let shown =
+                    |it: &FieldProblem| FieldProblem { field: guest.shown(&it.field), reason: guest.shown(&it.reason) };
+                Ok(Ok(problems.iter().take(100).map(shown).collect()))
+            })
+        })
+        .await
+    }
+
+    /// Returns the further settings of each task.
+    pub async fn split(&mut self, config: Settings, most: u32) -> Result<Vec<Settings>, Failure> {
+        self.ask(CONNECTOR, "split", (config, most)).await
+    }
+
+    /// Opens the task of a source.
+    pub async fn open_source(&mut self, task: TaskSetup, saved: Vec<SourceOffset>) -> Result<(), Failure> {
+        self.ask(SOURCE, "open", (task, saved)).await
+    }
+
+    /// Returns the next records of a source. They are checked.
+    pub async fn poll(&mut self, wait: Duration) -> Result<Polled, Failure> {
+        let wait = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
+        self.run(move |guest| {
+            Box::pin(async move {
+                let (mut polled,): (Result<Polled, Failure>,) = guest.call(SOURCE, "poll", (wait,)).await?;
+                if let Ok(polled) = &mut polled {
+                    polled.check().map_err(Fault::Answer)?;
+                    polled.rejected.iter_mut().for_each(|it| it.reason = guest.shown(&it.reason));
+                }
+                Ok(polled)
+            })
+        })
+        .await
+    }
+
+    /// Tells a source that its records are stored.
+    pub async fn commit(&mut self) -> Result<(), Failure> {
+        self.ask(SOURCE, "commit", ()).await
+    }
+
+    /// Ends the task of a source.
+    pub async fn close_source(mut self, stored: bool) -> Result<(), Failure> {
+        self.run(move |guest| Box::pin(async move { guest.call::<_, ()>(SOURCE, "close", (stored,)).await.map(Ok) }))
+            .await
+    }
+
+    /// Opens the task of a sink. Returns the positions that its target has stored.
+    pub async fn open_sink(&mut self, task: TaskSetup, assigned: Vec<Position>) -> Result<Vec<Position>, Failure> {
+        self.ask(SINK, "open", (task, assigned)).await
+    }
+
+    /// Passes records of a partition to a sink. Returns those that it has not confirmed, in ascending order.
+    pub async fn put(
+        &mut self,
+        (topic, partition): (Arc<str>, i32),
+        offsets: Vec<i64>,
+        records: Records,
+    ) -> Result<Vec<Unconfirmed>, Failure> {
+        self.run(move |guest| {
+            Box::pin(async move {
+                let batch = BatchArgument { data: &records.data, index: records.words.as_flattened() };
+                let (mut answer,): (Result<Vec<Unconfirmed>, Failure>,) =
+                    guest.call(SINK, "put", (&*topic, partition, &offsets[..], batch)).await?;
+                if let Ok(unconfirmed) = &mut answer {
+                    check_indexes(unconfirmed.iter().map(|it| it.index), records.len()).map_err(Fault::Answer)?;
+                    unconfirmed.iter_mut().for_each(|it| it.reason = guest.shown(&it.reason));
+                }
+                Ok(answer)
+            })
+        })
+        .await
+    }
+
+    /// Makes the records of a sink durable. Returns the first offsets that it still buffers.
+    pub async fn flush(&mut self, force: bool) -> Result<Vec<Position>, Failure> {
+        self.ask(SINK, "flush", (force,)).await
+    }
+
+    /// Ends the task of a sink.
+    pub async fn close_sink(mut self) -> Result<(), Failure> {
+        self.run(|guest| Box::pin(async { guest.call::<_, ()>(SINK, "close", ()).await.map(Ok) })).await
+    }
+}
+
+/// Runs a call until it returns or exceeds a limit. A guest that computes yields at each tick, so its CPU time is known that often.
+async fn within<T>(
+    host: &ConnectorHost,
+    ConnectorLimits { time, wait, .. }: ConnectorLimits,
+    mut call: Call<'_, T>,
+) -> Result<wasmtime::Result<T>, Failure> {
+    let mut used = Duration::ZERO;
+    let metered = poll_fn(|context| {
+        let (_running, began) = (host.ticker.running(), nanoseconds(ClockId::ThreadCPUTime));
+        let polled = call.as_mut().poll(context);
+        used += Duration::from_nanos(nanoseconds(ClockId::ThreadCPUTime).saturating_sub(began));
+        match polled {
+            Poll::Pending if used > time => Poll::Ready(Err(format!("computed for more than limits.time ({time:?})"))),
+            polled => polled.map(Ok),
+        }
+    });
+    let waited = || Err(format!("has not returned within limits.wait ({wait:?})"));
+    let answer = tokio::time::timeout(wait, metered).await.unwrap_or_else(|_| waited());
+    answer.map_err(|reason| Failure::retriable(format!("a call of the connector {reason}")))
+}
+
+/// Describes a fault with the setting that an operator can change.
+fn advice(fault: Fault) -> String {
+    match fault {
+        Fault::Memory(limit) => format!("the connector needs more than limits.memory ({} MiB)", limit >> 20),
+        Fault::HostMemory(limit) => {
+            format!("the connectors of this broker use all of their {} MiB (`memory` in [connectors])", limit >> 20)
+        }
+        other => other.to_string(),
+    }
+}

@@ -1,0 +1,80 @@
+//! Sources and sinks: plugins that use sockets, files and HTTP, and that may wait for them.
+//!
+//! They have an engine, a memory budget and threads of their own, which start with the first connector. So they slow no call of another plugin.
+//! An instance runs on a fiber: while it waits it occupies no thread, and while it computes it gives way to the others at each tick.
+//!
+//! Invariants:
+//! - An instance reaches only what its [`Grants`] name.
+//! - Each call has a limit on its CPU time and on its duration. After a failure the instance is gone, and its files and sockets are closed.
+//! - Secrets are removed from what an instance logs, and from its errors.
+
+mod grants;
+mod http;
+mod instance;
+mod polled;
+mod store;
+mod types;
+
+pub use grants::{Address, Grants};
+pub use instance::{ConnectorInstance, ConnectorLimits, ConnectorOptions};
+pub use polled::{Polled, PolledRecord};
+pub use types::{Failure, Field, FieldProblem, FieldType, Outcome, Position, SourceOffset, TaskSetup, Unconfirmed};
+
+pub(crate) use store::{ConnectorState, link};
+
+use crate::budget::Budget;
+use crate::priority::{self, Priority};
+use crate::runtime::compile_config;
+use crate::ticker::Ticker;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::runtime::{Builder, Handle, Runtime};
+use wasmtime::Engine;
+
+/// The time for which an instance computes before others get its thread.
+const TICK: Duration = Duration::from_millis(5);
+/// The most threads that wait for files and name lookups of connectors.
+const BLOCKING_THREADS: usize = 256;
+
+/// What all instances of connectors share.
+#[derive(Debug)]
+pub(crate) struct ConnectorHost {
+    pub engine: Engine,
+    budget: Arc<Budget>,
+    ticker: Ticker,
+    threads: Handle,
+    runtime: Option<Runtime>,
+}
+
+impl ConnectorHost {
+    /// Starts the engine and the threads. `memory` is the limit for all instances, in bytes.
+    pub(crate) fn start(memory: u64) -> Result<Self, String> {
+        // Instances live long, so a pool would save nothing and only limit their number.
+        let engine = Engine::new(compile_config().epoch_interruption(true)).map_err(|error| format!("{error:#}"))?;
+        let ticker = Ticker::start(&engine, TICK).map_err(|error| error.to_string())?;
+        let runtime = Builder::new_multi_thread()
+            .enable_all()
+            .thread_name("connector")
+            .on_thread_start(|| priority::lower(Priority::Low))
+            .max_blocking_threads(BLOCKING_THREADS)
+            // Each poll of a task may take a whole tick.
+            .event_interval(2)
+            .global_queue_interval(2)
+            .build()
+            .map_err(|error| error.to_string())?;
+        let (budget, threads) = (Arc::new(Budget::new(memory)), runtime.handle().clone());
+        Ok(Self { engine, budget, ticker, threads, runtime: Some(runtime) })
+    }
+
+    /// Returns the bytes of linear memory that all instances use.
+    pub(crate) fn memory(&self) -> u64 {
+        self.budget.used()
+    }
+}
+
+impl Drop for ConnectorHost {
+    fn drop(&mut self) {
+        // A plain drop waits for the threads, and panics in a task.
+        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+    }
+}

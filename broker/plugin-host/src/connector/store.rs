@@ -1,0 +1,148 @@
+//! The host's data of an instance of a connector, and the interfaces that it can import.
+
+use super::grants::{Gate, Grants};
+use super::http::Client;
+use crate::error::LoadError;
+use crate::state::{Level, Output, State};
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
+use tokio::io::AsyncWrite;
+use wasmtime::component::{Linker, Resource, ResourceTable};
+use wasmtime::{Engine, StoreContextMut};
+use wasmtime_wasi::cli::{IsTerminal, StdoutStream};
+use wasmtime_wasi::p2::bindings::sockets::ip_name_lookup::Host as _;
+use wasmtime_wasi::p2::bindings::sockets::network::{ErrorCode, Network};
+use wasmtime_wasi::sockets::WasiSocketsView as _;
+use wasmtime_wasi::{FsPerms, WasiCtx, WasiCtxView, WasiView};
+use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
+
+/// The most resources of an instance: files, sockets, their streams and the like.
+const RESOURCES: usize = 1024;
+/// The most bytes of a standard stream that are kept during a call.
+const PRINTED: usize = 16 << 10;
+/// The interface for name lookups, with the version that wasmtime defines.
+const NAME_LOOKUP: &str = "wasi:sockets/ip-name-lookup@0.2.12";
+
+/// The data of a [`wasmtime::Store`].
+pub(crate) struct ConnectorState {
+    pub(super) base: State,
+    pub(super) gate: Arc<Gate>,
+    wasi: WasiCtx,
+    http: WasiHttpCtx,
+    client: Client,
+    table: ResourceTable,
+    printed: [(Output, Printed); 2],
+}
+
+impl ConnectorState {
+    /// Opens the granted directories. Blocks.
+    pub(super) fn new(base: State, grants: &Grants) -> Result<Self, String> {
+        let (gate, stdout, stderr) = (Arc::new(Gate::new(grants)), Printed::default(), Printed::default());
+        let mut wasi = WasiCtx::builder();
+        wasi.stdout(stdout.clone()).stderr(stderr.clone()).envs(&grants.env).max_random_size(64 << 10);
+        let checking = Arc::clone(&gate);
+        wasi.allow_tcp(true).allow_udp(true).allow_ip_name_lookup(true).socket_addr_check(move |address, usage| {
+            let gate = Arc::clone(&checking);
+            Box::pin(async move { gate.allows(address, usage).await })
+        });
+        // The guest uses the directory with the longest path, so one that is readable must not hide one that is writable.
+        let read = grants.read.iter().filter(|dir| !grants.write.iter().any(|writable| dir.starts_with(writable)));
+        let write = grants.write.iter().map(|dir| (dir, FsPerms::ReadWrite));
+        for (dir, permissions) in read.map(|dir| (dir, FsPerms::ReadOnly)).chain(write) {
+            let opened = wasi.preopened_dir(dir, dir.to_string_lossy(), permissions);
+            opened.map_err(|error| format!("the directory {} cannot be opened: {error}", dir.display()))?;
+        }
+        let mut table = ResourceTable::new();
+        table.set_max_capacity(RESOURCES);
+        let (client, printed) = (Client::new(Arc::clone(&gate)), [(Output::Stdout, stdout), (Output::Stderr, stderr)]);
+        Ok(Self { base, gate, wasi: wasi.build(), http: WasiHttpCtx::new(), client, table, printed })
+    }
+
+    /// Logs what the guest has written to its standard streams.
+    pub(super) fn log_printed(&mut self) {
+        for (output, printed) in &self.printed {
+            self.base.write(*output, &std::mem::take(&mut *printed.0.lock().unwrap_or_else(PoisonError::into_inner)));
+        }
+        self.base.end_lines();
+    }
+}
+
+impl WasiView for ConnectorState {
+    fn ctx(&mut self) -> WasiCtxView<'_> {
+        WasiCtxView { ctx: &mut self.wasi, table: &mut self.table }
+    }
+}
+
+impl WasiHttpView for ConnectorState {
+    fn http(&mut self) -> WasiHttpCtxView<'_> {
+        WasiHttpCtxView { hooks: &mut self.client, table: &mut self.table, ctx: &mut self.http }
+    }
+}
+
+/// Returns a linker with all interfaces for connectors.
+pub(crate) fn link(engine: &Engine) -> Result<Linker<ConnectorState>, LoadError> {
+    type Store<'a> = StoreContextMut<'a, ConnectorState>;
+    let define = |linker: &mut Linker<ConnectorState>| {
+        wasmtime_wasi::p2::add_to_linker_async(linker)?;
+        wasmtime_wasi_http::p2::add_only_http_to_linker_async(linker)?;
+        linker.allow_shadowing(true).instance(NAME_LOOKUP)?.func_wrap(
+            "resolve-addresses",
+            |mut store: Store<'_>, (network, name): (Resource<Network>, String)| {
+                if !store.data().gate.may_resolve(&name) {
+                    return Ok((Err(ErrorCode::PermanentResolverFailure),));
+                }
+                Ok((match store.data_mut().sockets().resolve_addresses(network, name) {
+                    Ok(addresses) => Ok(addresses),
+                    Err(error) => Err(error.downcast()?),
+                },))
+            },
+        )?;
+        let mut logging = linker.instance("millrace:plugin/logging@0.1.0")?;
+        logging.func_wrap("log", |mut store: Store<'_>, (level, line): (Level, String)| {
+            store.data_mut().base.log(level, line);
+            Ok(())
+        })?;
+        let mut clock = linker.instance("millrace:plugin/clock@0.1.0")?;
+        clock.func_wrap("now", |store: Store<'_>, ()| Ok((store.data().base.clock.now().get(),)))?;
+        let mut random = linker.instance("millrace:plugin/random@0.1.0")?;
+        random.func_wrap("next", |store: Store<'_>, ()| Ok((store.data().base.random.u64(),)))
+    };
+    let mut linker = Linker::new(engine);
+    define(&mut linker).map_err(|error: wasmtime::Error| LoadError::Link(error.to_string()))?;
+    Ok(linker)
+}
+
+/// The first bytes that the guest has written to a standard stream in this call.
+#[derive(Clone, Default)]
+struct Printed(Arc<Mutex<Vec<u8>>>);
+
+impl IsTerminal for Printed {
+    fn is_terminal(&self) -> bool {
+        false
+    }
+}
+
+impl StdoutStream for Printed {
+    fn async_stream(&self) -> Box<dyn AsyncWrite + Send + Sync> {
+        Box::new(self.clone())
+    }
+}
+
+impl AsyncWrite for Printed {
+    fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let mut printed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let room = PRINTED.saturating_sub(printed.len());
+        printed.extend(bytes.iter().take(room));
+        Poll::Ready(Ok(bytes.len()))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}

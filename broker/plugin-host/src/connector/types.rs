@@ -1,0 +1,146 @@
+//! The values of `wit/connector.wit`, `wit/source.wit` and `wit/sink.wit`.
+
+use thiserror::Error;
+use wasmtime::component::{ComponentType, Lift, Lower};
+
+/// The type of a setting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ComponentType, Lift)]
+#[component(enum)]
+#[repr(u8)]
+pub enum FieldType {
+    /// Any text.
+    #[component(name = "text")]
+    Text,
+    /// A text that is never shown.
+    #[component(name = "password")]
+    Password,
+    /// `true` or `false`.
+    #[component(name = "boolean")]
+    Boolean,
+    /// A signed 64-bit integer.
+    #[component(name = "integer")]
+    Integer,
+    /// Texts that are separated by commas.
+    #[component(name = "texts")]
+    Texts,
+}
+
+/// The definition of a setting.
+#[derive(Clone, Debug, PartialEq, Eq, ComponentType, Lift)]
+#[component(record)]
+pub struct Field {
+    /// Its name. A name that ends with a dot stands for all settings that begin with it.
+    pub name: String,
+    /// Its type.
+    pub kind: FieldType,
+    /// Whether a config without it is refused.
+    pub required: bool,
+    /// The value for a config without it.
+    pub default: Option<String>,
+    /// Its description.
+    pub documentation: String,
+}
+
+impl Field {
+    /// Returns true if this is the definition of the setting with this name.
+    pub fn defines(&self, name: &str) -> bool {
+        if self.name.ends_with('.') { name.starts_with(&self.name) } else { name == self.name }
+    }
+}
+
+/// A setting that is refused.
+#[derive(Clone, Debug, PartialEq, Eq, ComponentType, Lift)]
+#[component(record)]
+pub struct FieldProblem {
+    /// The name of the setting.
+    pub field: String,
+    /// What is wrong.
+    pub reason: String,
+}
+
+/// The reason why a task of a connector cannot continue.
+#[derive(Clone, Debug, PartialEq, Eq, Error, ComponentType, Lift)]
+#[component(record)]
+#[error("{reason}")]
+pub struct Failure {
+    /// The reason, for the operator.
+    pub reason: String,
+    /// Whether another attempt may succeed without an operator.
+    pub retriable: bool,
+}
+
+impl Failure {
+    /// Returns a failure that may go away.
+    pub fn retriable(reason: impl ToString) -> Self {
+        Self { reason: reason.to_string(), retriable: true }
+    }
+
+    /// Returns a failure that needs an operator.
+    pub fn fatal(reason: impl ToString) -> Self {
+        Self { reason: reason.to_string(), retriable: false }
+    }
+}
+
+/// What a task learns when it is opened.
+#[derive(Clone, Debug, PartialEq, Eq, ComponentType, Lower)]
+#[component(record)]
+pub struct TaskSetup {
+    /// The name of the connector.
+    pub connector: String,
+    /// The number of the task.
+    pub index: u32,
+    /// The number of the connector's tasks.
+    pub count: u32,
+    /// Its settings.
+    pub config: Vec<(String, String)>,
+}
+
+/// A position of a source in the other system.
+#[derive(Clone, Debug, PartialEq, Eq, ComponentType, Lift, Lower)]
+#[component(record)]
+pub struct SourceOffset {
+    /// What is read, as JSON.
+    pub partition: String,
+    /// How far it was read, as JSON. `None` deletes the saved offset.
+    pub offset: Option<String>,
+}
+
+/// An offset in a partition.
+#[derive(Clone, Debug, PartialEq, Eq, ComponentType, Lift, Lower)]
+#[component(record)]
+pub struct Position {
+    /// The name of the topic.
+    pub topic: String,
+    /// The number of the partition.
+    pub partition: i32,
+    /// The offset.
+    pub offset: i64,
+}
+
+/// What happened to a record that a sink has not confirmed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ComponentType, Lift)]
+#[component(enum)]
+#[repr(u8)]
+pub enum Outcome {
+    /// The target will never accept it.
+    #[component(name = "rejected")]
+    Rejected,
+    /// The target does not have it.
+    #[component(name = "retry")]
+    Retry,
+    /// The target may have it.
+    #[component(name = "uncertain")]
+    Uncertain,
+}
+
+/// A record that a sink has not confirmed.
+#[derive(Clone, Debug, PartialEq, Eq, ComponentType, Lift)]
+#[component(record)]
+pub struct Unconfirmed {
+    /// Its position in the call, from 0.
+    pub index: u32,
+    /// What happened.
+    pub outcome: Outcome,
+    /// The reason.
+    pub reason: String,
+}

@@ -1,0 +1,413 @@
+//! The configs of connectors: flat names and values, with the keys of Kafka Connect where it has one.
+//!
+//! This module reads the settings that the broker itself uses. All others belong to the plugin, which defines them.
+
+mod access;
+mod fields;
+mod file;
+
+pub use access::{ConnectorPolicy, Resolved};
+pub use fields::{check_types, common_fields, for_plugin, keep_hidden, shown};
+pub use file::{ConnectorFile, describes_connector, parse_connectors};
+
+use super::{kafka_keys, plan, units};
+use millrace_metadata::{ConnectorKind, Image, PluginReference, Settings, check_topic_name};
+use millrace_model::{Compression, NodeId};
+use millrace_plugin_host::Limits;
+use millrace_plugin_host::connector::{ConnectorLimits, FieldProblem};
+use regex::{Regex, RegexBuilder};
+use serde_json::Value;
+use std::time::Duration;
+
+/// The key that names the plugin.
+pub const CLASS: &str = "connector.class";
+/// The most tasks of a connector.
+const MOST_TASKS: u32 = 1024;
+/// The most transforms of a connector.
+const MOST_TRANSFORMS: usize = 64;
+const TOPIC_CREATION: &str = "topic.creation.default.";
+const DEAD_LETTERS: &str = "errors.deadletterqueue.topic.name";
+
+/// The topics that a connector may use.
+#[derive(Clone, Debug)]
+pub enum Topics {
+    /// These.
+    Named(Vec<String>),
+    /// Those whose names begin with this.
+    Prefix(String),
+    /// Those whose whole names match.
+    Matching(Regex),
+}
+
+impl Topics {
+    /// Returns true if the topic is one of them. The broker's own topics, whose names begin with `__`, must be named.
+    pub fn contains(&self, topic: &str) -> bool {
+        match self {
+            Self::Named(names) => names.iter().any(|name| name == topic),
+            _ if topic.starts_with("__") => false,
+            Self::Prefix(prefix) => topic.starts_with(prefix),
+            Self::Matching(pattern) => pattern.is_match(topic),
+        }
+    }
+}
+
+/// The format of keys or values in the topics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Converter {
+    /// The bytes that the connector reads or writes.
+    Bytes,
+    /// JSON, as Kafka's `JsonConverter` writes it.
+    Json {
+        /// Whether it is the field `payload` of an object that also has the field `schema`.
+        envelope: bool,
+    },
+}
+
+/// A plugin that changes or selects the records of a connector.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Step {
+    /// The key that names the plugin, such as `transforms.mask.type`.
+    pub key: String,
+    /// The plugin's config as JSON.
+    pub config: String,
+}
+
+/// A transform of a connector.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Transform {
+    /// The filter or transform.
+    pub step: Step,
+    /// The filter that selects the records to which it applies.
+    pub predicate: Option<Step>,
+    /// Whether it applies to the records that the predicate drops instead.
+    pub negate: bool,
+}
+
+/// The settings of topics that a source creates.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TopicCreation {
+    /// Whether the config has any. Otherwise `auto.create.topics.enable` decides whether topics are created.
+    pub is_set: bool,
+    /// The number of partitions, unless it is the broker's default.
+    pub partitions: Option<i32>,
+    /// The replication factor, unless it is the broker's default.
+    pub factor: Option<i16>,
+    /// The topic configs.
+    pub config: Settings,
+}
+
+/// The settings of a connector that the broker uses. `plugins/connectors/README.md` describes them.
+#[derive(Clone, Debug)]
+pub struct ConnectorSettings {
+    /// `tasks.max`.
+    pub most_tasks: u32,
+    /// `node`.
+    pub node: Option<NodeId>,
+    /// The topics that it reads, or may write.
+    pub topics: Topics,
+    /// `topic.creation.default.*`.
+    pub creation: TopicCreation,
+    /// The codec of its batches.
+    pub codec: Compression,
+    /// Whether a sink without a position begins at the end.
+    pub begins_at_end: bool,
+    /// Whether refused records are skipped.
+    pub tolerates: bool,
+    /// The topic for skipped records.
+    pub dead_letter_topic: Option<String>,
+    /// The time for which something is tried again. `None` is for ever.
+    pub retry_timeout: Option<Duration>,
+    /// The longest pause between two attempts.
+    pub longest_pause: Duration,
+    /// The limits of each task.
+    pub limits: ConnectorLimits,
+    /// The most records per second of each task.
+    pub rate: Option<u32>,
+    /// The formats of keys and of values.
+    pub converters: [Converter; 2],
+    /// Its transforms, in order.
+    pub transforms: Vec<Transform>,
+}
+
+/// The limits of a task whose config has none.
+pub const DEFAULT_LIMITS: ConnectorLimits =
+    ConnectorLimits { memory: 64 << 20, time: Duration::from_secs(10), wait: Duration::from_secs(300) };
+
+/// Returns the items of a list that is separated by commas.
+fn items(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+/// Reads settings and collects their problems.
+struct Reader<'a> {
+    settings: &'a Settings,
+    problems: Vec<FieldProblem>,
+}
+
+impl<'a> Reader<'a> {
+    fn complain(&mut self, key: &str, reason: impl Into<String>) {
+        self.problems.push(FieldProblem { field: key.to_owned(), reason: reason.into() });
+    }
+
+    /// Returns a setting. An empty one counts as missing.
+    fn text(&self, key: &str) -> Option<&'a str> {
+        self.settings.get(key).map(|text| text.trim()).filter(|text| !text.is_empty())
+    }
+
+    fn parsed<T>(&mut self, key: &str, parse: impl FnOnce(&str) -> Result<T, String>) -> Option<T> {
+        parse(self.text(key)?).map_err(|reason| self.complain(key, reason)).ok()
+    }
+
+    fn integer<T: TryFrom<i64>>(&mut self, key: &str, least: i64, most: i64) -> Option<T> {
+        self.parsed(key, |text| {
+            let number = text.parse().ok().filter(|number| (least..=most).contains(number));
+            number.and_then(|it| T::try_from(it).ok()).ok_or_else(|| format!("must be a number from {least} to {most}"))
+        })
+    }
+
+    fn choice<T: Copy>(&mut self, key: &str, choices: &[(&str, T)]) -> Option<T> {
+        self.parsed(key, |text| {
+            let found = choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(text)).map(|(_, value)| *value);
+            found.ok_or_else(|| {
+                format!("must be one of {}", choices.iter().map(|it| it.0).collect::<Vec<_>>().join(", "))
+            })
+        })
+    }
+
+    fn flag(&mut self, key: &str) -> Option<bool> {
+        self.choice(key, &[("true", true), ("false", false)])
+    }
+
+    /// Returns the settings that begin with a prefix, without it.
+    fn below(&self, prefix: &str) -> Settings {
+        self.settings
+            .iter()
+            .filter_map(|(key, text)| Some((key.strip_prefix(prefix)?.to_owned(), text.clone())))
+            .collect()
+    }
+
+    fn output(&mut self, key: &str) -> Option<String> {
+        self.parsed(key, |name| super::topic::check_topic_name(name).map(|()| name.to_owned()))
+    }
+
+    fn source_topics(&mut self) -> Topics {
+        if let Some(prefix) = self.settings.get("topic.prefix").filter(|_| self.text("topic").is_none()) {
+            return Topics::Prefix(prefix.trim().to_owned());
+        }
+        Topics::Named(self.output("topic").into_iter().collect())
+    }
+
+    fn sink_topics(&mut self) -> Topics {
+        if self.text("topics").is_some() == self.text("topics.regex").is_some() {
+            for key in ["topics", "topics.regex"] {
+                self.complain(key, "a sink needs exactly one of topics and topics.regex");
+            }
+        }
+        let whole = |text: &str| {
+            Regex::new(text).and_then(|_| RegexBuilder::new(&format!("^(?:{text})$")).size_limit(1 << 20).build())
+        };
+        if let Some(pattern) = self.parsed("topics.regex", |text| whole(text).map_err(|error| error.to_string())) {
+            return Topics::Matching(pattern);
+        }
+        let name = |name: &str| check_topic_name(name).map(|()| name.to_owned()).map_err(|error| error.to_string());
+        Topics::Named(self.parsed("topics", |text| items(text).map(name).collect()).unwrap_or_default())
+    }
+
+    fn creation(&mut self) -> TopicCreation {
+        let mut config = self.below(TOPIC_CREATION);
+        let is_set = !config.is_empty();
+        config.retain(|key, _| key != "partitions" && key != "replication.factor");
+        if let Err(error) = kafka_keys::validate_topic(&config) {
+            self.complain(&format!("{TOPIC_CREATION}{}", error.key()), error.to_string());
+        }
+        let partitions = self.integer(&format!("{TOPIC_CREATION}partitions"), -1, 10_000).filter(|it| *it > 0);
+        let factor = self.integer(&format!("{TOPIC_CREATION}replication.factor"), -1, 1000).filter(|it| *it > 0);
+        TopicCreation { is_set, partitions, factor, config }
+    }
+
+    fn limits(&mut self) -> ConnectorLimits {
+        let memory = self.parsed("limits.memory", |text| {
+            let memory = units::bytes(text)?;
+            Limits { memory, ..Limits::default() }.check().map(|()| memory).map_err(|error| error.to_string())
+        });
+        let mut time = |key, most| {
+            let within = |time: &Duration| (Duration::from_millis(10)..=Duration::from_secs(most)).contains(time);
+            self.parsed(key, |text| {
+                Some(units::duration(text)?).filter(within).ok_or(format!("must be 10ms to {most}s"))
+            })
+        };
+        ConnectorLimits {
+            memory: memory.unwrap_or(DEFAULT_LIMITS.memory),
+            time: time("limits.time", 600).unwrap_or(DEFAULT_LIMITS.time),
+            wait: time("limits.wait", 86_400).unwrap_or(DEFAULT_LIMITS.wait),
+        }
+    }
+
+    fn converter(&mut self, key: &str) -> Converter {
+        let envelope = self.flag(&format!("{key}.schemas.enable")).unwrap_or(true);
+        let converter =
+            self.parsed(key, |class| match class.rsplit('.').next().unwrap_or(class).trim_end_matches("Converter") {
+                "ByteArray" | "String" | "bytes" | "string" => Ok(Converter::Bytes),
+                "Json" | "json" => Ok(Converter::Json { envelope }),
+                _ => Err("the converters are ByteArrayConverter, StringConverter and JsonConverter".to_owned()),
+            });
+        converter.unwrap_or(Converter::Bytes)
+    }
+
+    /// Reads a transform or a predicate. Its config is the JSON of `PREFIX.config`, with each further `PREFIX.KEY` as a field.
+    fn step(&mut self, prefix: &str) -> Step {
+        let key = format!("{prefix}type");
+        if self.text(&key).is_none() {
+            self.complain(&key, "missing: name a plugin, such as mask-fields");
+        }
+        let object = |text: &str| serde_json::from_str(text).map_err(|error| format!("must be a JSON object: {error}"));
+        let mut config: serde_json::Map<_, _> = self.parsed(&format!("{prefix}config"), object).unwrap_or_default();
+        for (name, text) in self.below(prefix) {
+            if !["type", "config", "predicate", "negate"].contains(&name.as_str()) {
+                config.insert(name, serde_json::from_str(&text).unwrap_or(Value::String(text)));
+            }
+        }
+        Step { key, config: Value::Object(config).to_string() }
+    }
+
+    fn transforms(&mut self) -> Vec<Transform> {
+        let names: Vec<_> = items(self.text("transforms").unwrap_or_default()).collect();
+        if names.len() > MOST_TRANSFORMS {
+            self.complain("transforms", format!("a connector can have {MOST_TRANSFORMS}"));
+            return Vec::new();
+        }
+        let transform = |name| {
+            let prefix = format!("transforms.{name}.");
+            let predicate = self.text(&format!("{prefix}predicate")).map(|it| self.step(&format!("predicates.{it}.")));
+            Transform {
+                step: self.step(&prefix),
+                predicate,
+                negate: self.flag(&format!("{prefix}negate")).unwrap_or(false),
+            }
+        };
+        names.into_iter().map(transform).collect()
+    }
+}
+
+impl ConnectorSettings {
+    /// Reads the settings whose references to secrets are resolved. Also returns their problems; an invalid setting has its default.
+    pub fn read(kind: ConnectorKind, settings: &Settings) -> (Self, Vec<FieldProblem>) {
+        let mut reader = Reader { settings, problems: Vec::new() };
+        let codecs = [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
+        let codecs: Vec<_> = ["none", "gzip", "snappy", "lz4", "zstd"].into_iter().zip(codecs).collect();
+        let retry_timeout =
+            reader.integer::<i64>("errors.retry.timeout", -1, 1 << 40).and_then(|ms| ms.try_into().ok());
+        let read = Self {
+            most_tasks: reader.integer("tasks.max", 1, MOST_TASKS.into()).unwrap_or(1),
+            node: reader.integer("node", 0, i32::MAX.into()).map(NodeId::new),
+            topics: if kind == ConnectorKind::Source { reader.source_topics() } else { reader.sink_topics() },
+            creation: reader.creation(),
+            codec: reader.choice("producer.override.compression.type", &codecs).unwrap_or(Compression::None),
+            begins_at_end: reader
+                .choice("consumer.override.auto.offset.reset", &[("earliest", false), ("latest", true)])
+                == Some(true),
+            tolerates: reader.choice("errors.tolerance", &[("none", false), ("all", true)]) == Some(true),
+            dead_letter_topic: reader.output(DEAD_LETTERS),
+            retry_timeout: retry_timeout.map(Duration::from_millis),
+            longest_pause: Duration::from_millis(
+                reader.integer("errors.retry.delay.max.ms", 0, 1 << 32).unwrap_or(10_000),
+            ),
+            limits: reader.limits(),
+            rate: reader.integer("limits.rate", 1, u32::MAX.into()),
+            converters: ["key.converter", "value.converter"].map(|key| reader.converter(key)),
+            transforms: reader.transforms(),
+        };
+        if kind == ConnectorKind::Sink && read.dead_letter_topic.as_ref().is_some_and(|it| read.topics.contains(it)) {
+            reader.complain(DEAD_LETTERS, "the sink reads this topic itself; choose another one");
+        }
+        (read, reader.problems)
+    }
+
+    /// Returns the transforms and their predicates.
+    pub fn steps(&self) -> impl Iterator<Item = &Step> {
+        self.transforms.iter().flat_map(|transform| transform.predicate.iter().chain([&transform.step]))
+    }
+}
+
+/// Finds the plugin that a config names as `name` or `name@version`. The classes of Kafka's two file connectors name ours.
+///
+/// # Errors
+/// Fails with the reason if the registry has no such plugin.
+pub fn find_plugin(image: &Image, class: &str) -> Result<PluginReference, String> {
+    let simple = class.trim().trim_start_matches("org.apache.kafka.connect.file.").trim_end_matches("Connector");
+    let (name, version) = match simple {
+        "FileStreamSource" => ("file-source", None),
+        "FileStreamSink" => ("file-sink", None),
+        _ => class.trim().split_once('@').map_or((class.trim(), None), |(name, version)| (name, Some(version))),
+    };
+    match version.and_then(|version| image.plugin(name, version)) {
+        Some(exact) => Ok(plan::reference(exact)),
+        None => plan::newest(image, name, version).map(plan::reference),
+    }
+}
+
+/// Checks the name of a connector.
+///
+/// # Errors
+/// Fails with the rule that the name breaks.
+pub fn check_connector_name(name: &str) -> Result<(), String> {
+    match name.is_empty() || name.len() > 200 || name.contains(char::is_control) {
+        true => Err("the name of a connector has 1 to 200 bytes, and no control characters".to_owned()),
+        false => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(kind: ConnectorKind, pairs: &[(&str, &str)]) -> (ConnectorSettings, Vec<String>) {
+        let settings = pairs.iter().map(|(key, text)| ((*key).to_owned(), (*text).to_owned())).collect();
+        let (read, problems) = ConnectorSettings::read(kind, &settings);
+        (read, problems.into_iter().map(|problem| problem.field).collect())
+    }
+
+    #[test]
+    fn each_invalid_setting_is_named() {
+        let pairs = [
+            ("consumer.override.auto.offset.reset", "none"),
+            ("errors.tolerance", "some"),
+            ("limits.memory", "1KiB"),
+            ("limits.time", "1h"),
+            ("tasks.max", "0"),
+            ("topic", "__consumer_offsets"),
+            ("topic.creation.default.retention.ms", "long"),
+            ("value.converter", "io.confluent.connect.avro.AvroConverter"),
+        ];
+        let (_, mut named) = read(ConnectorKind::Source, &pairs);
+        named.sort();
+        assert_eq!(named, pairs.map(|(key, _)| key));
+    }
+
+    #[test]
+    fn a_pattern_matches_whole_names_and_no_internal_topic() {
+        let (settings, problems) = read(ConnectorKind::Sink, &[("topics.regex", "a|.*s")]);
+        assert!(problems.is_empty());
+        let found = ["a", "ab", "orders", "__consumer_offsets"].map(|topic| settings.topics.contains(topic));
+        assert_eq!(found, [true, false, true, false]);
+        assert_eq!(read(ConnectorKind::Sink, &[("topics.regex", "a)|(b")]).1, ["topics.regex"]);
+        assert_eq!(read(ConnectorKind::Sink, &[("topics.regex", ".*"), (DEAD_LETTERS, "lost")]).1, [DEAD_LETTERS]);
+    }
+
+    #[test]
+    fn the_config_of_a_transform_is_json_or_single_keys() {
+        let pairs = [
+            ("transforms", "m"),
+            ("transforms.m.type", "mask-fields"),
+            ("transforms.m.config", r#"{"invalid": "keep"}"#),
+            ("transforms.m.fields", r#"["email"]"#),
+            ("transforms.m.predicate", "eu"),
+            ("predicates.eu.type", "filter-fields"),
+            ("predicates.eu.where", "region == 'eu'"),
+        ];
+        let (settings, problems) = read(ConnectorKind::Source, &pairs);
+        let configs: Vec<_> = settings.steps().map(|step| step.config.as_str()).collect();
+        assert_eq!(configs, [r#"{"where":"region == 'eu'"}"#, r#"{"fields":["email"],"invalid":"keep"}"#]);
+        assert!(problems.is_empty());
+    }
+}

@@ -1,0 +1,109 @@
+//! Metrics of the connectors that run on this node. The lag of a sink is that of its consumer group.
+
+use millrace_metadata::{Image, RunState};
+use millrace_model::NodeId;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Registry;
+use std::fmt;
+use std::sync::Arc;
+
+/// The counters of one connector, which its tasks on this node share.
+#[derive(Clone, Debug)]
+pub struct ConnectorMetrics {
+    /// Records that were stored or delivered.
+    pub records: Counter,
+    /// Records that were refused and skipped.
+    pub skipped: Counter,
+    /// Records that a sink got again because its target does not have them.
+    pub retried: Counter,
+    /// Records that a sink got again although its target may have them.
+    pub uncertain: Counter,
+    /// Failures of the connector and its tasks.
+    pub failures: Counter,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Label {
+    connector: String,
+}
+
+impl Label {
+    /// The encoder does not escape the values of labels.
+    fn of(name: &str) -> Self {
+        Self { connector: name.replace('\\', "\\\\").replace('"', "\\\"") }
+    }
+}
+
+const COUNTERS: [(&str, &str); 5] = [
+    ("millrace_connector_records", "Records that a source has stored or a sink has delivered"),
+    ("millrace_connector_skipped_records", "Records that were refused, and skipped because of errors.tolerance"),
+    ("millrace_connector_retried_records", "Records that a sink was given again because its target does not have them"),
+    ("millrace_connector_uncertain_records", "Records that a sink was given again although its target may have them"),
+    ("millrace_connector_failures", "Failures of a connector and its tasks"),
+];
+
+/// The series of all connectors, in the order of [`COUNTERS`].
+#[derive(Debug, Default)]
+pub(super) struct ConnectorFamilies([Family<Label, Counter>; 5]);
+
+impl ConnectorFamilies {
+    pub(super) fn register(&self, registry: &mut Registry) {
+        COUNTERS.iter().zip(&self.0).for_each(|((name, help), family)| registry.register(*name, *help, family.clone()));
+    }
+
+    pub(super) fn of(&self, name: &str) -> ConnectorMetrics {
+        let [records, skipped, retried, uncertain, failures] =
+            self.0.each_ref().map(|it| it.get_or_create_owned(&Label::of(name)));
+        ConnectorMetrics { records, skipped, retried, uncertain, failures }
+    }
+
+    pub(super) fn forget(&self, name: &str) {
+        for family in &self.0 {
+            family.remove(&Label::of(name));
+        }
+    }
+}
+
+/// Reads the states of this node's tasks and their memory for each scrape.
+pub(super) struct ConnectorStates<F> {
+    pub node: NodeId,
+    pub read: F,
+}
+
+impl<F> fmt::Debug for ConnectorStates<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ConnectorStates")
+    }
+}
+
+impl<F: Fn() -> (Arc<Image>, u64) + Send + Sync + 'static> Collector for ConnectorStates<F> {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let (image, memory) = (self.read)();
+        let help = "Linear memory of all connectors";
+        let memory = ConstGauge::new(i64::try_from(memory).unwrap_or(i64::MAX));
+        memory.encode(encoder.encode_descriptor(
+            "millrace_connector_memory_bytes",
+            help,
+            None,
+            MetricType::Gauge,
+        )?)?;
+        let help = "1 for a connector or a task on this node that has failed, or that is tried again after an error";
+        let mut family = encoder.encode_descriptor("millrace_connector_failing", help, None, MetricType::Gauge)?;
+        for connector in image.connectors() {
+            for (id, run) in connector.runs().filter(|(_, run)| run.broker.is_some_and(|it| it.id == self.node)) {
+                let labels = [
+                    ("connector", Label::of(&connector.name).connector),
+                    ("task", id.task.map(|it| it.to_string()).unwrap_or_default()),
+                ];
+                ConstGauge::new(i64::from(run.state == RunState::Failed || run.trace.is_some()))
+                    .encode(family.encode_family(&labels)?)?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,275 @@
+//! What operators do with connectors. Any node can do it.
+
+use super::offsets::{self, Changes, ConnectorOffset, SavedOffsets};
+use super::worker::{Patience, producer};
+use super::{Checked, Connectors};
+use crate::cluster::ProposeError;
+use crate::config::connector::keep_hidden;
+use crate::processor::error::FollowError;
+use crate::processor::producer::{GroupOffset, check, group_offsets, text};
+use millrace_metadata::{
+    ApplyError, CONNECTOR_OFFSETS, Command, Connector, ConnectorChange, ConnectorKind, Image, RunState, Settings,
+    TargetState,
+};
+use millrace_plugin_host::connector::{Failure, FieldProblem, SourceOffset};
+use millrace_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
+use millrace_protocol::messages::{GroupId, OffsetDeleteRequest, TopicName};
+use serde_json::{Map, Value, json};
+use std::sync::Arc;
+use std::time::Duration;
+use thiserror::Error;
+
+/// The time for which an operator's request waits until tasks have started or ended.
+const SETTLE: Duration = Duration::from_secs(20);
+
+/// The reason why a request about connectors failed.
+#[derive(Debug, Error)]
+pub enum ConnectError {
+    /// There is no connector with this name.
+    #[error("there is no connector {0}")]
+    Unknown(String),
+    /// A connector with this name exists.
+    #[error("the connector {0} already exists")]
+    Exists(String),
+    /// The plugin does not exist, is no connector, or does not start.
+    #[error("{0}")]
+    Class(String),
+    /// Settings are refused.
+    #[error("{}", .0.iter().map(|it| format!("{}: {}", it.field, it.reason)).collect::<Vec<_>>().join("; "))]
+    Config(Vec<FieldProblem>),
+    /// Offsets can be changed only while the connector is stopped.
+    #[error("the connector must be stopped before its offsets can be changed")]
+    NotStopped,
+    /// The request is invalid in another way.
+    #[error("{0}")]
+    Request(String),
+    /// The cluster cannot do it now.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl From<Failure> for ConnectError {
+    fn from(Failure { reason, retriable }: Failure) -> Self {
+        if retriable { Self::Unavailable(reason) } else { Self::Request(reason) }
+    }
+}
+
+impl From<FollowError> for ConnectError {
+    fn from(error: FollowError) -> Self {
+        Self::Unavailable(error.to_string())
+    }
+}
+
+impl Connectors {
+    /// Returns the current metadata.
+    pub fn image(&self) -> Arc<Image> {
+        self.parts.cluster.image()
+    }
+
+    /// Returns a connector.
+    ///
+    /// # Errors
+    /// Fails if it does not exist.
+    pub fn get(&self, name: &str) -> Result<Arc<Connector>, ConnectError> {
+        self.image().connector(name).cloned().ok_or_else(|| ConnectError::Unknown(name.to_owned()))
+    }
+
+    /// Changes a connector in the metadata. Its tasks follow.
+    ///
+    /// # Errors
+    /// Fails if the controller refuses the change, or cannot be reached.
+    pub async fn change(&self, name: &str, change: ConnectorChange) -> Result<(), ConnectError> {
+        match self.parts.cluster.propose(Command::Connector { name: name.to_owned(), change }).await {
+            Ok(_) => Ok(()),
+            Err(ProposeError::Refused(ApplyError::UnknownConnector { name })) => Err(ConnectError::Unknown(name)),
+            Err(ProposeError::Refused(ApplyError::ConnectorExists { name })) => Err(ConnectError::Exists(name)),
+            Err(ProposeError::Refused(error)) => Err(ConnectError::Request(error.to_string())),
+            Err(error) => Err(ConnectError::Unavailable(error.to_string())),
+        }
+    }
+
+    /// Checks and stores a config. With an initial state, the connector must be new. Unknown keys are ignored, as in Kafka Connect.
+    ///
+    /// # Errors
+    /// Fails if the config has problems, and like [`Self::change`].
+    pub async fn put(
+        &self,
+        name: &str,
+        mut settings: Settings,
+        initial: Option<TargetState>,
+    ) -> Result<(), ConnectError> {
+        let image = self.image();
+        image.connector(name).into_iter().for_each(|before| keep_hidden(&mut settings, &before.spec));
+        let Checked { spec, problems, unknown, .. } = self.check(&image, settings).await?;
+        if !problems.is_empty() {
+            return Err(ConnectError::Config(problems));
+        }
+        if !unknown.is_empty() {
+            tracing::warn!(connector = name, keys = ?unknown, "the config of a connector has unknown keys, which have no effect");
+        }
+        let spec = Box::new(spec);
+        self.change(
+            name,
+            if let Some(state) = initial { ConnectorChange::Create(spec, state) } else { ConnectorChange::Put(spec) },
+        )
+        .await
+    }
+
+    /// Returns a connector as soon as a condition holds for it, or as it is after some seconds.
+    async fn wait(&self, name: &str, is_reached: impl Fn(&Connector) -> bool) -> Result<Arc<Connector>, ConnectError> {
+        let mut images = self.parts.cluster.watch();
+        drop(
+            tokio::time::timeout(
+                SETTLE,
+                images.wait_for(|image| image.connector(name).is_none_or(|it| is_reached(it))),
+            )
+            .await,
+        );
+        self.get(name)
+    }
+
+    /// Waits until a connector and its tasks have started. Returns the reason if one of them does not run.
+    pub async fn started(&self, name: &str) -> Option<String> {
+        let has_begun = |connector: &Connector| {
+            connector.runs().all(|(_, run)| run.state != RunState::Unassigned || run.broker.is_none())
+        };
+        let connector = self.wait(name, has_begun).await.ok()?;
+        connector.runs().find_map(|(id, run)| {
+            let who = id.task.map_or_else(|| "the connector".to_owned(), |task| format!("task {task}"));
+            match (run.state, &run.trace) {
+                (RunState::Failed, Some(trace)) => Some(format!("{who} has failed: {trace}")),
+                (RunState::Restarting, Some(trace)) => Some(format!("{who} is tried again: {trace}")),
+                (RunState::Unassigned, _) if run.broker.is_none() => {
+                    Some(format!("{who} waits for its broker, which is down"))
+                }
+                (RunState::Unassigned, _) => Some(format!("{who} has not started within {SETTLE:?}")),
+                _ => None,
+            }
+        })
+    }
+
+    /// Stops a connector, so that its tasks store what they have and end, and then deletes it. Its offsets remain.
+    ///
+    /// # Errors
+    /// Fails like [`Self::change`].
+    pub async fn delete(&self, name: &str) -> Result<(), ConnectError> {
+        self.change(name, ConnectorChange::SetTarget(TargetState::Stopped)).await?;
+        self.wait(name, |connector| connector.is_stopped() || connector.run.broker.is_none()).await?;
+        self.change(name, ConnectorChange::Delete).await
+    }
+
+    /// Returns the saved offsets of a connector.
+    ///
+    /// # Errors
+    /// Fails if the connector does not exist, or if the offsets cannot be read now.
+    pub async fn offsets(&self, name: &str) -> Result<Vec<ConnectorOffset>, ConnectError> {
+        let connector = self.get(name)?;
+        if connector.spec.kind == ConnectorKind::Source {
+            if self.image().topic(CONNECTOR_OFFSETS).is_none() {
+                return Ok(Vec::new());
+            }
+            let object = |text: &str| serde_json::from_str(text).ok();
+            let saved = SavedOffsets::read(&self.parts, name).await?.entries;
+            return Ok(saved
+                .iter()
+                .map(|(key, it)| ConnectorOffset { partition: object(key), offset: object(it) })
+                .collect());
+        }
+        let (mut patience, object) = (Patience::new(), |json: Value| json.as_object().cloned());
+        let shown = |it: &GroupOffset| ConnectorOffset {
+            partition: object(json!({"kafka_topic": &*it.topic, "kafka_partition": it.partition})),
+            offset: object(json!({"kafka_offset": it.offset})),
+        };
+        loop {
+            match group_offsets(&self.parts, &connector.group(), None).await {
+                Ok(saved) => return Ok(saved.iter().map(shown).collect()),
+                Err(error) => patience.after(error).await?,
+            }
+        }
+    }
+
+    /// Changes offsets of a stopped connector. Without `wanted`, deletes all.
+    ///
+    /// # Errors
+    /// Fails if the connector is not stopped, if an offset is invalid, or if the brokers cannot store it now.
+    pub async fn alter_offsets(&self, name: &str, wanted: Option<Vec<ConnectorOffset>>) -> Result<(), ConnectError> {
+        let connector = self.wait(name, |it| it.target != TargetState::Stopped || it.is_stopped()).await?;
+        if !connector.is_stopped() {
+            return Err(ConnectError::NotStopped);
+        }
+        let wanted = match wanted {
+            Some(wanted) => wanted,
+            None => self.offsets(name).await?.into_iter().map(|it| ConnectorOffset { offset: None, ..it }).collect(),
+        };
+        match connector.spec.kind {
+            _ if wanted.is_empty() => Ok(()),
+            ConnectorKind::Source => self.alter_source(name, wanted).await,
+            ConnectorKind::Sink => self.alter_sink(&connector, &wanted).await,
+        }
+    }
+
+    async fn alter_source(&self, name: &str, wanted: Vec<ConnectorOffset>) -> Result<(), ConnectError> {
+        let (mut changes, json) = (Changes::new(), |object: Map<_, _>| Value::Object(object).to_string());
+        for ConnectorOffset { partition, offset } in wanted {
+            offsets::add(
+                &mut changes,
+                &SourceOffset { partition: partition.map(json).unwrap_or_default(), offset: offset.map(json) },
+            )?;
+        }
+        let batches = SavedOffsets::read(&self.parts, name).await?.batches(&self.parts, &changes)?;
+        let mut producer = producer(&self.parts, name, "operator").await?;
+        if let Some(refused) = producer.produce(batches).await?.pop() {
+            return Err(ConnectError::Request(refused.reason));
+        }
+        Ok(producer.commit_records().await?)
+    }
+
+    async fn alter_sink(&self, connector: &Connector, wanted: &[ConnectorOffset]) -> Result<(), ConnectError> {
+        let (image, group) = (self.image(), connector.group());
+        let positions: Vec<_> = wanted.iter().map(|it| sink_position(&image, it)).collect::<Result<_, _>>()?;
+        let (deleted, set): (Vec<_>, Vec<_>) = positions.into_iter().partition(|it| it.offset < 0);
+        if !set.is_empty() {
+            producer(&self.parts, &connector.name, "operator").await?.commit_with(&group, &set).await?;
+        }
+        let saved = group_offsets(&self.parts, &group, None).await?;
+        for it in saved
+            .iter()
+            .filter(|it| deleted.iter().any(|other| (&other.topic, other.partition) == (&it.topic, it.partition)))
+        {
+            let partition = OffsetDeleteRequestPartition::default().with_partition_index(it.partition);
+            let topic = OffsetDeleteRequestTopic::default()
+                .with_name(TopicName(text(&it.topic)))
+                .with_partitions(vec![partition]);
+            let request = OffsetDeleteRequest::default().with_group_id(GroupId(text(&group))).with_topics(vec![topic]);
+            let coordinator = self.parts.groups.coordinator_of(&group).await.map_err(FollowError::new)?;
+            let answer = self.parts.brokers.ask(coordinator, &request).await?;
+            let codes = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
+            codes.chain([answer.error_code]).try_for_each(|code| check("OffsetDelete", code))?;
+        }
+        Ok(())
+    }
+}
+
+/// Reads an offset of a sink. It is -1 if it is to be deleted.
+fn sink_position(image: &Image, wanted: &ConnectorOffset) -> Result<GroupOffset, ConnectError> {
+    let invalid = |reason: &str| ConnectError::Request(reason.to_owned());
+    let field = |object: &Option<Map<String, Value>>, key| {
+        object.as_ref()?.get(key).map(|it| it.as_str().map_or_else(|| it.to_string(), str::to_owned))
+    };
+    let partition = field(&wanted.partition, "kafka_partition").and_then(|text| text.parse().ok());
+    let (topic, partition) = field(&wanted.partition, "kafka_topic").zip(partition).ok_or_else(|| {
+        invalid("the partition of a sink has the fields kafka_topic and kafka_partition, which is a number")
+    })?;
+    let offset = field(&wanted.offset, "kafka_offset").and_then(|text| text.parse().ok()).filter(|offset| *offset >= 0);
+    let offset = offset.or(wanted.offset.is_none().then_some(-1));
+    let offset = offset.ok_or_else(|| {
+        invalid("the offset of a sink is null, or has the field kafka_offset with a number from 0 on")
+    })?;
+    let exists = image
+        .topic(&topic)
+        .is_some_and(|it| image.source(it).partition(millrace_model::PartitionId::new(partition)).is_some());
+    if !exists && offset >= 0 {
+        return Err(invalid(&format!("there is no partition {partition} of {topic:.250}")));
+    }
+    Ok(GroupOffset { topic: topic.into(), partition, offset, metadata: String::new() })
+}

@@ -1,0 +1,254 @@
+//! The partitions of a sink's task, and the fetches that read them. One fetch at a time waits at each leader.
+
+use super::worker::{Patience, Worker};
+use crate::config::connector::{ConnectorSettings, Topics};
+use crate::processor::error::FollowError;
+use crate::processor::leaders::{self, Boundary};
+use crate::processor::producer::{check, group_offsets};
+use crate::processor::source::{self, AbortedProducers, Chunk};
+use crate::processor::{Brokers, Parts};
+use millrace_metadata::Image;
+use millrace_model::{Batch, NodeId, Offset, PartitionId, TopicId, TopicPartition, partition_of_key};
+use millrace_plugin_host::connector::{Failure, Position, TaskSetup};
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::fetch_response::PartitionData;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// The time for which a fetch waits for records.
+const WAIT_MS: i32 = 2000;
+/// The most bytes of a fetch from one broker.
+const FETCH_BYTES: i32 = 4 << 20;
+/// The pause after a fetch that failed.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// A partition of a task.
+#[derive(Debug)]
+pub(super) struct Assigned {
+    pub topic: Arc<str>,
+    /// The offset of the next record for the sink.
+    pub next: Offset,
+    /// The offset before which the target has all records, as of the last flush.
+    pub durable: i64,
+    /// The offset in the consumer group, or -1.
+    pub saved: i64,
+    /// Whether the last fetch found no further records.
+    is_at_end: bool,
+}
+
+/// The next records of a partition.
+#[derive(Debug)]
+pub(super) struct Fetched {
+    pub at: TopicPartition,
+    pub chunk: Chunk,
+}
+
+/// The leader, the partitions that it was asked for, and what it had for them.
+type Answered = (NodeId, Vec<TopicPartition>, Vec<Fetched>);
+
+/// The partitions of a task.
+#[derive(Debug)]
+pub(super) struct Feed {
+    parts: Arc<Parts>,
+    /// Connections of its own, because other requests would wait behind a fetch.
+    brokers: Brokers,
+    topics: Topics,
+    /// The number of the task, and that of all tasks.
+    share: (u32, u32),
+    /// The most records of a partition at a time.
+    most: usize,
+    /// The index of the metadata for which the partitions were last compared.
+    index: u64,
+    pub partitions: BTreeMap<TopicPartition, Assigned>,
+    fetches: JoinSet<Answered>,
+    asked: BTreeMap<NodeId, Vec<TopicPartition>>,
+    /// The number of fetches so far. The partitions take turns at being the first, which is the only one that is sure to get records.
+    turn: usize,
+}
+
+/// Returns the partitions of a task. The task of a partition does not depend on other topics, so new ones move no partition.
+fn share_of(image: &Image, topics: &Topics, (task, tasks): (u32, u32)) -> BTreeMap<TopicPartition, Arc<str>> {
+    let wanted: Vec<_> = match topics {
+        Topics::Named(names) => names.iter().filter_map(|name| image.topic(name)).collect(),
+        _ => image.topics().filter(|topic| topics.contains(&topic.name)).collect(),
+    };
+    let mut share = BTreeMap::new();
+    for topic in wanted {
+        let (name, first) = (Arc::<str>::from(topic.name.as_str()), partition_of_key(topic.name.as_bytes(), 1 << 20));
+        let own =
+            image.source(topic).numbered().filter(|(at, _)| (first + at.get()).unsigned_abs() % tasks.max(1) == task);
+        share.extend(own.map(|(partition, _)| (topic.at(partition), Arc::clone(&name))));
+    }
+    share
+}
+
+/// Returns an offset of a partition of a topic or a view.
+async fn boundary(parts: &Parts, at: TopicPartition, boundary: Boundary) -> Result<Offset, FollowError> {
+    let image = parts.cluster.image();
+    let topic = image.topic_by_id(at.topic).ok_or_else(|| FollowError::new("a topic was deleted"))?;
+    leaders::offset(parts, image.source(topic), at.partition, boundary).await
+}
+
+impl Feed {
+    /// Finds the partitions of a task and their saved positions.
+    pub async fn open(worker: &Worker, settings: &ConnectorSettings, setup: &TaskSetup) -> Result<Self, Failure> {
+        let (parts, mut patience) = (Arc::clone(&worker.parts), Patience::new());
+        let mut feed = Self {
+            brokers: parts.brokers.separate(),
+            parts,
+            topics: settings.topics.clone(),
+            share: (setup.index, setup.count),
+            most: settings.rate.map_or(usize::MAX, |rate| rate.div_ceil(10) as usize),
+            index: 0,
+            partitions: BTreeMap::new(),
+            fetches: JoinSet::new(),
+            asked: BTreeMap::new(),
+            turn: 0,
+        };
+        while let Err(error) = feed.assign(&worker.connector.group(), settings.begins_at_end).await {
+            patience.after(error).await?;
+        }
+        Ok(feed)
+    }
+
+    async fn assign(&mut self, group: &str, begins_at_end: bool) -> Result<(), FollowError> {
+        let image = self.parts.cluster.image();
+        let share = share_of(&image, &self.topics, self.share);
+        let wanted: Vec<_> = share.iter().map(|(at, topic)| (Arc::clone(topic), at.partition.get())).collect();
+        let saved = group_offsets(&self.parts, group, Some(&wanted)).await?;
+        let saved: BTreeMap<_, _> = saved.into_iter().map(|it| ((it.topic, it.partition), it.offset)).collect();
+        (self.index, self.partitions) = (image.index(), BTreeMap::new());
+        for (at, topic) in share {
+            let saved = saved.get(&(Arc::clone(&topic), at.partition.get())).copied().unwrap_or(-1);
+            // If the log begins later, the first fetch finds that out.
+            let next = if saved < 0 && begins_at_end {
+                boundary(&self.parts, at, Boundary::LastStable).await?
+            } else {
+                Offset::new(saved.max(0))
+            };
+            self.partitions.insert(at, Assigned { topic, next, durable: saved, saved, is_at_end: false });
+        }
+        Ok(())
+    }
+
+    /// Returns true if the task now has other partitions.
+    pub fn is_outdated(&mut self) -> bool {
+        let image = self.parts.cluster.image();
+        std::mem::replace(&mut self.index, image.index()) != image.index()
+            && !share_of(&image, &self.topics, self.share).keys().eq(self.partitions.keys())
+    }
+
+    /// Returns true if no partition has further records.
+    pub fn is_at_end(&self) -> bool {
+        self.partitions.values().all(|partition| partition.is_at_end)
+    }
+
+    /// Returns the partition that a sink names, if it is one of the task's.
+    pub fn find(&mut self, position: &Position) -> Option<&mut Assigned> {
+        let topic = self.parts.cluster.image().topic(&position.topic)?.id;
+        self.partitions.get_mut(&TopicPartition { topic, partition: PartitionId::new(position.partition) })
+    }
+
+    pub fn advance(&mut self, at: TopicPartition, next: Offset) {
+        self.partitions.get_mut(&at).into_iter().for_each(|partition| partition.next = next);
+    }
+
+    /// Waits for the next fetch to end. The caller must advance the partitions before the next call. Dropping the future loses nothing.
+    pub async fn next(&mut self) -> Result<Vec<Fetched>, Failure> {
+        self.ask_leaders();
+        let Some(ended) = self.fetches.join_next().await else { return std::future::pending().await };
+        let (leader, asked, fetched) = ended.map_err(Failure::retriable)?;
+        self.asked.remove(&leader);
+        let has_records: BTreeSet<_> = fetched.iter().map(|it| it.at).collect();
+        for at in asked {
+            self.partitions.get_mut(&at).into_iter().for_each(|it| it.is_at_end = !has_records.contains(&at));
+        }
+        Ok(fetched)
+    }
+
+    fn ask_leaders(&mut self) {
+        let (image, mut leaders) = (self.parts.cluster.image(), BTreeMap::<NodeId, Vec<_>>::new());
+        let busy: BTreeSet<_> = self.asked.values().flatten().collect();
+        for (at, partition) in self.partitions.iter().filter(|(at, _)| !busy.contains(at)) {
+            let leader =
+                image.topic_by_id(at.topic).and_then(|it| leaders::leader(image.source(it), at.partition).ok());
+            if let Some(leader) = leader.filter(|leader| !self.asked.contains_key(leader)) {
+                leaders.entry(leader).or_default().push((Arc::clone(&partition.topic), *at, partition.next));
+            }
+        }
+        for (leader, mut wanted) in leaders {
+            self.turn += 1;
+            let first = self.turn % wanted.len();
+            wanted.rotate_left(first);
+            let asked: Vec<_> = wanted.iter().map(|(_, at, _)| *at).collect();
+            self.asked.insert(leader, asked.clone());
+            let (parts, brokers, most) = (Arc::clone(&self.parts), self.brokers.clone(), self.most);
+            self.fetches.spawn(async move { (leader, asked, fetch(&parts, &brokers, leader, &wanted, most).await) });
+        }
+    }
+}
+
+/// Returns the records that a leader has. If there are none because of errors, returns after a pause.
+async fn fetch(
+    parts: &Parts,
+    brokers: &Brokers,
+    leader: NodeId,
+    wanted: &[(Arc<str>, TopicPartition, Offset)],
+    most: usize,
+) -> Vec<Fetched> {
+    let request =
+        leaders::fetch_request(wanted).with_max_wait_ms(WAIT_MS).with_min_bytes(1).with_max_bytes(FETCH_BYTES);
+    let (mut fetched, mut failed) = (Vec::new(), None);
+    let answer =
+        brokers.ask(leader, &request).await.and_then(|answer| check("Fetch", answer.error_code).map(|()| answer));
+    let positions: BTreeMap<_, _> = wanted.iter().map(|(topic, at, from)| (*at, (topic, *from))).collect();
+    for topic in answer.map(|answer| answer.responses).map_err(|error| failed = Some(error)).unwrap_or_default() {
+        for data in topic.partitions {
+            let at = TopicPartition {
+                topic: TopicId::new(topic.topic_id),
+                partition: PartitionId::new(data.partition_index),
+            };
+            let Some((name, from)) = positions.get(&at) else { continue };
+            match read(parts, (name, at), *from, data, most).await {
+                Ok(chunk) => {
+                    fetched.extend(chunk.filter(|chunk| chunk.next != *from).map(|chunk| Fetched { at, chunk }))
+                }
+                Err(error) => failed = Some(error),
+            }
+        }
+    }
+    if let Some(error) = failed.filter(|_| fetched.is_empty()) {
+        tracing::debug!(%leader, %error, "a sink cannot fetch records; it is tried again");
+        tokio::time::sleep(PAUSE).await;
+    }
+    fetched
+}
+
+async fn read(
+    parts: &Parts,
+    (topic, at): (&str, TopicPartition),
+    from: Offset,
+    data: PartitionData,
+    most: usize,
+) -> Result<Option<Chunk>, FollowError> {
+    if ErrorCode::from_code(data.error_code) == Some(ErrorCode::OffsetOutOfRange) {
+        // Records before the log start were deleted. If the log ends before the position, an unclean election has removed records.
+        let next = from
+            .min(boundary(parts, at, Boundary::HighWatermark).await?)
+            .max(boundary(parts, at, Boundary::LogStart).await?);
+        if from > Offset::ZERO {
+            tracing::warn!(topic, partition = %at.partition, position = %from, %next, "the position of a sink is not in the log");
+        }
+        return source::merge(Vec::new(), AbortedProducers::of_response(&data), next..next, most).map(Some);
+    }
+    check("Fetch", data.error_code)?;
+    let aborted = AbortedProducers::of_response(&data);
+    // The last batch of a response may be incomplete.
+    let batches: Vec<_> = Batch::all(data.records.unwrap_or_default()).map_while(Result::ok).collect();
+    if batches.is_empty() {
+        return Ok(None);
+    }
+    parts.compute(move || source::merge(batches, aborted, from..Offset::new(i64::MAX), most)).await?.map(Some)
+}

@@ -1,0 +1,81 @@
+//! Connectors on three nodes, of which one after the other is killed or paused. `MILLRACE_CONNECTOR_KILLS` sets how often.
+
+use crate::runtime::{Target, numbers, push_scripted, source};
+use crate::support::{committed, deploy, rest, status_when};
+use millrace_tests::cluster::Cluster;
+use millrace_tests::patience::until;
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::time::Instant;
+
+const TASKS: u64 = 3;
+
+fn tasks(status: &Value) -> &[Value] {
+    status["tasks"].as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Waits until all tasks of the connectors run, and none on this node. Returns the number of tasks on each node.
+fn running(cluster: &Cluster, asked: usize, without: Option<usize>) -> Vec<usize> {
+    let is_on = |task: &Value, node: usize| task["worker_id"] == cluster.address(node);
+    let runs = |task: &Value| task["state"] == "RUNNING" && !without.is_some_and(|node| is_on(task, node));
+    let all = ["in", "out"].map(|name| {
+        status_when(cluster.http(asked), name, |it| tasks(it).len() as u64 == TASKS && tasks(it).iter().all(runs))
+    });
+    cluster.ids().map(|node| all.iter().flat_map(tasks).filter(|task| is_on(task, node)).count()).collect()
+}
+
+fn progress(http: u16) -> u64 {
+    let offsets = rest(http, "GET", "/connectors/in/offsets", None).1;
+    offsets["offsets"].as_array().unwrap().iter().map(|it| it["offset"]["next"].as_u64().unwrap()).sum()
+}
+
+#[test]
+fn tasks_move_when_their_node_fails_and_nothing_is_lost_or_stored_twice() {
+    let kills = std::env::var("MILLRACE_CONNECTOR_KILLS").map_or(3, |text| text.parse().unwrap());
+    let (mut cluster, target) = (Cluster::start(), Target::new());
+    push_scripted(cluster.http(1));
+    let config = json!({"count": 1_000_000, "per.poll": 5, "pause.ms": 20, "tasks.max": TASKS, "topic.creation.default.partitions": 3, "topic.creation.default.replication.factor": 3});
+    deploy(cluster.http(1), "in", source(config));
+    deploy(cluster.http(2), "out", target.config(json!({"topics": "numbers", "tasks.max": TASKS})));
+    for round in 0..=kills {
+        until(|| running(&cluster, 1, None), |spread| *spread == [2, 2, 2]);
+        let (node, other, is_pause) = (round % 3 + 1, (round + 1) % 3 + 1, round == kills);
+        let before = progress(cluster.http(other));
+        until(|| progress(cluster.http(other)), |now| *now > before);
+        let began = Instant::now();
+        // A paused node comes back with tasks that believe they still run.
+        if is_pause {
+            cluster.signal(node, Signal::STOP)
+        } else {
+            cluster.kill(node)
+        }
+        running(&cluster, other, Some(node));
+        eprintln!(
+            "node {node} was {}: its tasks ran elsewhere after {:?}",
+            if is_pause { "paused" } else { "killed" },
+            began.elapsed()
+        );
+        if is_pause {
+            cluster.signal(node, Signal::CONT)
+        } else {
+            cluster.spawn(node)
+        }
+        cluster.wait_until_in_sync();
+    }
+    rest(cluster.http(1), "PUT", "/connectors/in/stop", None);
+    status_when(cluster.http(1), "in", |status| status["connector"]["state"] == "STOPPED");
+    let total = usize::try_from(progress(cluster.http(1))).unwrap();
+    until(|| committed(&cluster.bootstrap(), "numbers").len(), |found| *found >= total);
+    let records = committed(&cluster.bootstrap(), "numbers");
+    for task in 0..TASKS {
+        let found = numbers(&records, task);
+        assert!(
+            found.iter().copied().eq(0..found.len() as u64),
+            "the records of task {task} have a gap or a duplicate"
+        );
+    }
+    assert_eq!(records.len(), total);
+    until(|| target.lines().into_iter().collect::<BTreeSet<_>>().len(), |distinct| *distinct == total);
+    eprintln!("{total} records, of which the sink got {} twice", target.lines().len() - total);
+}

@@ -1,0 +1,19 @@
+//! Tests of sources and sinks with real broker processes. Those of the first-party connectors start the other system on loopback.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    clippy::print_stderr,
+    reason = "a test fails by panicking, and says why on standard error"
+)]
+
+#[path = "../harness/guests.rs"]
+mod guests;
+mod support;
+
+mod apply;
+mod failover;
+mod hostile;
+mod ingest;
+mod runtime;

@@ -1,0 +1,300 @@
+//! What the broker does for every connector, with the two connectors in `tests/guests` that obey their configs and records.
+
+use crate::guests::guest;
+use crate::support::{command, committed, deploy, produce, push, refusal, rest, status_when, task_in_state};
+use millrace_tests::broker::Broker;
+use millrace_tests::patience::until;
+use millrace_tests::record::{Record, Seen};
+use serde_json::{Value, json};
+use std::fs;
+use tempfile::TempDir;
+
+pub fn push_scripted(http: u16) {
+    ["scripted-source", "scripted-sink"].into_iter().for_each(|name| push(http, name, &guest(name)));
+}
+
+pub fn broker() -> Broker {
+    let broker = Broker::start();
+    push_scripted(broker.http());
+    broker
+}
+
+fn with(mut config: Value, more: Value) -> Value {
+    config.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    config
+}
+
+/// Returns the config of a source that writes to the topic `numbers`.
+pub fn source(more: Value) -> Value {
+    with(json!({"connector.class": "scripted-source", "topic": "numbers"}), more)
+}
+
+/// The file of a sink.
+pub struct Target(TempDir);
+
+impl Target {
+    pub fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
+    }
+
+    pub fn config(&self, more: Value) -> Value {
+        with(
+            json!({"connector.class": "scripted-sink", "file": self.0.path().join("out"), "grants.write": self.0.path()}),
+            more,
+        )
+    }
+
+    pub fn lines(&self) -> Vec<String> {
+        fs::read_to_string(self.0.path().join("out")).unwrap_or_default().lines().map(str::to_owned).collect()
+    }
+
+    /// Waits until it has so many records, and returns their values.
+    pub fn values(&self, count: usize) -> Vec<String> {
+        until(|| self.lines().len(), |found| *found >= count);
+        self.lines().iter().map(|line| line.splitn(4, ' ').nth(3).unwrap().to_owned()).collect()
+    }
+
+    fn accept(&self) {
+        fs::write(self.0.path().join("out.accept"), "").unwrap();
+    }
+}
+
+fn write(broker: &Broker, topic: &str, values: &[&str]) {
+    let records: Vec<_> = values.iter().map(|value| Record::new(None, Some(value.as_bytes()), 1)).collect();
+    produce(&broker.bootstrap(), topic, &records);
+}
+
+pub fn stored(bootstrap: &str, topic: &str, count: usize) -> Vec<Seen> {
+    until(|| committed(bootstrap, topic).len(), |found| *found >= count);
+    committed(bootstrap, topic)
+}
+
+fn value(seen: &Seen) -> Value {
+    serde_json::from_slice(seen.record.value.as_ref().unwrap()).unwrap()
+}
+
+/// Returns the numbers that a task of the source has written.
+pub fn numbers(records: &[Seen], task: u64) -> Vec<u64> {
+    records.iter().map(value).filter(|value| value["task"] == task).map(|value| value["n"].as_u64().unwrap()).collect()
+}
+
+fn header(seen: &Seen, name: &str) -> String {
+    let (_, value) = seen.record.headers.iter().find(|(key, _)| *key == format!("__connect.errors.{name}")).unwrap();
+    String::from_utf8(value.clone().unwrap()).unwrap()
+}
+
+fn offsets(http: u16, name: &str) -> Value {
+    rest(http, "GET", &format!("/connectors/{name}/offsets"), None).1["offsets"].take()
+}
+
+fn position(http: u16, name: &str) -> Value {
+    offsets(http, name)[0]["offset"]["kafka_offset"].clone()
+}
+
+fn order(http: u16, name: &str, action: &str) {
+    let (status, answer) = rest(
+        http,
+        if action.contains("restart") { "POST" } else { "PUT" },
+        &format!("/connectors/{name}/{action}"),
+        None,
+    );
+    assert!(status < 300, "{answer}");
+}
+
+#[test]
+fn records_pass_from_a_source_to_a_sink_in_order() {
+    let (broker, target) = (broker(), Target::new());
+    // The sink exists before its topic.
+    deploy(broker.http(), "out", target.config(json!({"topics.regex": "num.*", "tasks.max": 2})));
+    let more = json!({"count": 5000, "tasks.max": 3, "topic.creation.default.partitions": 4, "producer.override.compression.type": "lz4"});
+    deploy(broker.http(), "in", source(more));
+    let (values, records) = (target.values(15_000), committed(&broker.bootstrap(), "numbers"));
+    for task in 0..3 {
+        let delivered =
+            values.iter().map(|text| serde_json::from_str::<Value>(text).unwrap()).filter(|it| it["task"] == task);
+        assert!(
+            delivered.map(|it| it["n"].as_u64().unwrap()).eq(0..5000)
+                && numbers(&records, task).into_iter().eq(0..5000)
+        );
+    }
+    assert_eq!(rest(broker.http(), "GET", "/connectors/in/topics", None).1, json!({"in": {"topics": ["numbers"]}}));
+    let metrics = || rest(broker.http(), "GET", "/metrics", None).1.to_string();
+    until(
+        || {
+            ["in", "out"]
+                .map(|name| metrics().contains(&format!(r#"connector_records_total{{connector=\"{name}\"}} 15000"#)))
+        },
+        |found| *found == [true; 2],
+    );
+}
+
+#[test]
+fn a_source_stores_each_record_once_through_pauses_restarts_and_other_numbers_of_tasks() {
+    let broker = broker();
+    let (http, config) = (broker.http(), |tasks: u32| {
+        source(json!({"count": 3000, "per.poll": 10, "pause.ms": 10, "tasks.max": tasks}))
+    });
+    deploy(http, "in", config(3));
+    task_in_state(http, "in", "RUNNING");
+    order(http, "in", "pause");
+    status_when(http, "in", |status| status["tasks"].as_array().unwrap().iter().all(|task| task["state"] == "PAUSED"));
+    let paused = offsets(http, "in");
+    order(http, "in", "restart?includeTasks=true");
+    task_in_state(http, "in", "PAUSED");
+    assert_eq!(offsets(http, "in"), paused);
+    order(http, "in", "resume");
+    for tasks in [1, 2, 3] {
+        deploy(http, "in", config(tasks));
+        task_in_state(http, "in", "RUNNING");
+        order(http, "in", "tasks/0/restart");
+    }
+    let records = stored(&broker.bootstrap(), "numbers", 9000);
+    (0..3).for_each(|task| assert!(numbers(&records, task).into_iter().eq(0..3000), "task {task}"));
+}
+
+#[test]
+fn offsets_can_be_changed_only_while_a_connector_is_stopped() {
+    let (broker, target) = (broker(), Target::new());
+    let http = broker.http();
+    deploy(http, "in", source(json!({"count": 3})));
+    deploy(http, "out", target.config(json!({"topics": "numbers"})));
+    target.values(3);
+    let of_source = json!([{"partition": {"task": 0}, "offset": {"next": 2}}]);
+    let of_sink =
+        json!([{"partition": {"kafka_topic": "numbers", "kafka_partition": 0}, "offset": {"kafka_offset": 1}}]);
+    for (name, wanted) in [("out", of_sink), ("in", of_source)] {
+        let alter = || rest(http, "PATCH", &format!("/connectors/{name}/offsets"), Some(json!({"offsets": wanted}))).0;
+        assert_eq!(alter(), 400);
+        order(http, name, "stop");
+        assert_eq!((alter(), offsets(http, name)), (200, wanted.clone()));
+    }
+    ["in", "out"].into_iter().for_each(|name| order(http, name, "resume"));
+    let delivered: Vec<_> =
+        target.values(6).iter().map(|text| serde_json::from_str::<Value>(text).unwrap()["n"].take()).collect();
+    assert_eq!(delivered, [0, 1, 2, 1, 2, 2]);
+    for name in ["in", "out"] {
+        order(http, name, "stop");
+        assert_eq!(
+            (rest(http, "DELETE", &format!("/connectors/{name}/offsets"), None).0, offsets(http, name)),
+            (200, json!([]))
+        );
+    }
+}
+
+#[test]
+fn the_position_of_a_sink_stays_before_the_first_record_that_is_not_durable() {
+    let mut broker = broker();
+    let http = broker.http();
+    for (name, first) in [("retried", "retry"), ("uncertain", "uncertain"), ("failed", "fail")] {
+        let target = Target::new();
+        write(&broker, name, &["a"]);
+        deploy(http, name, target.config(json!({"topics": name, "errors.retry.delay.max.ms": 100})));
+        until(|| position(http, name), |position| *position == 1);
+        write(&broker, name, &[first, "b"]);
+        status_when(http, name, |status| status["tasks"][0]["trace"].is_string());
+        assert_eq!((position(http, name), target.lines().len()), (json!(1), 1));
+        broker.kill();
+        target.accept();
+        broker.restart();
+        assert_eq!(target.values(3), ["a", first, "b"]);
+        until(|| position(http, name), |position| *position == 3);
+        status_when(http, name, |status| status["tasks"][0]["trace"].is_null());
+        assert_eq!(rest(http, "DELETE", &format!("/connectors/{name}"), None).0, 204);
+    }
+}
+
+#[test]
+fn a_sink_that_stops_in_order_flushes_and_delivers_nothing_twice() {
+    let (mut broker, target) = (broker(), Target::new());
+    write(&broker, "in", &["a", "hold", "b"]);
+    deploy(broker.http(), "out", target.config(json!({"topics": "in"})));
+    until(|| position(broker.http(), "out"), |position| *position == 1);
+    assert_eq!(target.values(1), ["a"]);
+    // What it buffers is lost, and delivered again.
+    broker.kill();
+    broker.restart();
+    let metrics = || rest(broker.http(), "GET", "/metrics", None).1.to_string();
+    until(|| metrics().contains(r#"connector_records_total{connector=\"out\"} 2"#), |found| *found);
+    broker.stop();
+    assert_eq!(target.values(3), ["a", "hold", "b"]);
+    broker.restart();
+    write(&broker, "in", &["c"]);
+    assert_eq!(target.values(4), ["a", "hold", "b", "c"]);
+}
+
+#[test]
+fn a_refused_record_stops_the_task_or_becomes_a_dead_letter() {
+    let (broker, target) = (broker(), Target::new());
+    let http = broker.http();
+    write(&broker, "in", &["reject", "uncertain", "b"]);
+    deploy(http, "out", target.config(json!({"topics": "in"})));
+    let trace = task_in_state(http, "out", "FAILED")["trace"].to_string();
+    assert!(trace.contains("offset 0 of in-0 is refused: as ordered"), "{trace}");
+    let tolerant =
+        json!({"errors.tolerance": "all", "errors.deadletterqueue.topic.name": "dead", "errors.retry.timeout": 200});
+    deploy(http, "out", target.config(with(json!({"topics": "in"}), tolerant.clone())));
+    assert_eq!(target.values(1), ["b"]);
+    let letters = stored(&broker.bootstrap(), "dead", 2);
+    let described: Vec<_> =
+        letters.iter().map(|letter| ["offset", "exception.message"].map(|name| header(letter, name))).collect();
+    assert_eq!(
+        described,
+        [["0", "as ordered"], ["1", "errors.retry.timeout is over, and the target may have it: no answer"]]
+    );
+
+    deploy(http, "in", source(json!({"act": "reject-odd", "count": 4})));
+    assert!(task_in_state(http, "in", "FAILED")["trace"].to_string().contains("the number is odd"));
+    deploy(http, "in", source(with(json!({"act": "reject-odd", "count": 4}), tolerant)));
+    assert_eq!(numbers(&stored(&broker.bootstrap(), "numbers", 2), 0), [0, 2]);
+    assert_eq!(numbers(&stored(&broker.bootstrap(), "dead", 4)[2..], 0), [1, 3]);
+}
+
+#[test]
+fn transforms_predicates_and_converters_apply_in_both_directions() {
+    let (broker, target) = (broker(), Target::new());
+    let steps = json!({
+        "count": 4, "value.converter": "org.apache.kafka.connect.json.JsonConverter", "transforms": "some,rename",
+        "transforms.some.type": "filter-fields", "transforms.some.where": "n != 1",
+        "transforms.rename.type": "mask-fields", "transforms.rename.config": r#"{"fields": ["task"]}"#,
+        "transforms.rename.predicate": "two", "transforms.rename.negate": "true",
+        "predicates.two.type": "filter-fields", "predicates.two.where": "n == 2",
+    });
+    deploy(broker.http(), "in", source(steps));
+    let payloads: Vec<_> =
+        stored(&broker.bootstrap(), "numbers", 3).iter().map(|seen| value(seen)["payload"].take()).collect();
+    let masked: Vec<_> = payloads.iter().map(|it| (it["n"].as_u64().unwrap(), it["task"] != 0)).collect();
+    assert_eq!(masked, [(0, true), (2, false), (3, true)]);
+
+    write(&broker, "numbers", &["no JSON"]);
+    let steps = json!({"topics": "numbers", "value.converter": "JsonConverter", "transforms": "t", "transforms.t.type": "filter-fields", "transforms.t.where": "n > 0"});
+    deploy(broker.http(), "out", target.config(steps));
+    assert!(
+        task_in_state(broker.http(), "out", "FAILED")["trace"].to_string().contains("its value cannot be converted")
+    );
+    assert_eq!(target.values(2), [payloads[1].to_string(), payloads[2].to_string()]);
+}
+
+#[test]
+fn secrets_reach_the_connector_and_are_never_shown() {
+    let (broker, dir) = (broker(), tempfile::tempdir().unwrap());
+    let (http, file) = (broker.http(), dir.path().join("secrets"));
+    fs::write(&file, "password=from-a-file\n").unwrap();
+    for (name, password) in
+        [("direct", "in-the-config".to_owned()), ("file", format!("${{file:{}:password}}", file.display()))]
+    {
+        deploy(http, name, source(json!({"act": "tell", "password": password})));
+        assert_eq!(task_in_state(http, name, "FAILED")["trace"], "the password Some(\"(hidden)\") is wrong");
+    }
+    // A script reads the config, changes it and sends it back.
+    deploy(http, "direct", with(rest(http, "GET", "/connectors/direct/config", None).1, json!({"count": 11})));
+    assert_eq!(task_in_state(http, "direct", "FAILED")["trace"], "the password Some(\"(hidden)\") is wrong");
+    let paths = ["/connectors?expand=info&expand=status", "/connectors/direct/tasks", "/v1/metadata"];
+    let dumped = command(http, &["metadata", "dump"]);
+    assert!(dumped.0 && dumped.1.contains("scripted-source"), "{}", dumped.1);
+    for shown in
+        paths.map(|path| rest(http, "GET", path, None).1.to_string()).into_iter().chain([broker.log(), dumped.1])
+    {
+        assert!(!shown.contains("in-the-config") && !shown.contains("from-a-file"), "{shown}");
+    }
+    assert!(refusal(http, "x", source(json!({"password": "${env:NO_SUCH_VARIABLE}"}))).contains("is not set"));
+}
