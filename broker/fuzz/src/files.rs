@@ -1,9 +1,10 @@
 //! The files of operators, and the bodies of plan and apply requests.
 
+use millrace::config::connector::{ConnectorSettings, parse_connectors};
 use millrace::config::plan::{Defaults, Plan, Upload, resolve};
 use millrace::config::topic::{SourceFile, parse_all};
 use millrace::config::{ApplyRequest, NodeOptions, Overrides, Problems, TopicFile};
-use millrace_metadata::{BrokerRegistration, Command, ContentHash, Image, Plugin};
+use millrace_metadata::{BrokerRegistration, Command, ConnectorKind, ContentHash, Image, Plugin};
 use millrace_model::{NodeId, Random};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -38,6 +39,26 @@ pub(crate) fn topics(data: &[u8]) {
             );
         }
     }
+}
+
+/// A connector file, and the settings that it stands for.
+pub(crate) fn connectors(data: &[u8]) {
+    let Ok(text) = std::str::from_utf8(data) else { return };
+    let files = parse_connectors(&[SourceFile { file: FILE.to_owned(), text: text.to_owned() }]);
+    for file in files.inspect_err(|problems| fits(problems, text)).unwrap_or_default() {
+        let settings = file.settings.iter().map(|(key, text)| (key.clone(), text.value.clone())).collect();
+        for kind in [ConnectorKind::Source, ConnectorKind::Sink] {
+            let (read, problems) = ConnectorSettings::read(kind, &settings);
+            assert!(read.most_tasks > 0 && problems.iter().all(|problem| !problem.reason.is_empty()));
+            assert!(read.steps().all(|step| serde_json::from_str::<serde_json::Value>(&step.config).is_ok()));
+        }
+    }
+}
+
+pub(crate) fn connector_seeds() -> Vec<Vec<u8>> {
+    [include_str!("../../../examples/connect/log-in.toml"), include_str!("../../../examples/connect/errors-out.toml")]
+        .map(Vec::from)
+        .into()
 }
 
 /// A node file.

@@ -14,6 +14,7 @@
 //! journal                  the files of the Raft log and of the snapshot (only in builds for fuzzing)
 //! node-requests            requests between the nodes of a cluster (likewise)
 //! topic-files node-files   the files of operators
+//! connector-files          likewise, with the settings that the broker reads from them
 //! apply-requests           the bodies of plan and apply requests
 //! answers                  records as guests read them, and the results of guests
 //! ```
@@ -98,6 +99,7 @@ pub const TARGETS: &[Target] = &[
     },
     Target { name: "topic-files", run: files::topics, seeds: files::topic_seeds },
     Target { name: "node-files", run: files::nodes, seeds: files::node_seeds },
+    Target { name: "connector-files", run: files::connectors, seeds: files::connector_seeds },
     Target { name: "apply-requests", run: files::applies, seeds: files::apply_seeds },
     Target { name: "answers", run: guests::answers, seeds: guests::seeds },
 ];

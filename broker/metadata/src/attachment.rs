@@ -161,7 +161,9 @@ impl Attachment {
     /// Returns the first metadata version that has its options, and the names of those. Older nodes would ignore them.
     pub(crate) fn version(&self) -> (MetadataVersion, &'static str) {
         let has = |option: fn(&Follow) -> bool| self.follow.as_ref().is_some_and(option);
-        if self.limits.failures.is_some() || has(|it| it.rate.is_some() || it.standby) {
+        if self.follow.is_some() && self.grants != Grants::default() {
+            (MetadataVersion::V6, "network, dirs and env")
+        } else if self.limits.failures.is_some() || has(|it| it.rate.is_some() || it.standby) {
             (MetadataVersion::V4, "rate, standby and limits.failures")
         } else if has(|it| it.state_bytes.is_some() || it.table.is_some() || it.deletes_processed)
             || has(|it| matches!(it.from, StartAt::Offset(_) | StartAt::Time(_)))

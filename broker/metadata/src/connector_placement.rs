@@ -20,15 +20,22 @@ impl Image {
     pub(crate) fn place_connectors(&mut self) {
         let mut loads = self.loads();
         // Tasks without a broker are placed first, because they may restore the balance.
-        for gap in [usize::MAX, 2] {
-            for before in self.connectors.clone().iter() {
-                let mut connector = Connector::clone(before);
-                self.place_runs(&mut connector, &mut loads, gap);
-                if connector != **before {
-                    self.connectors.insert(Arc::new(connector));
-                }
+        self.place_all(&mut loads, usize::MAX);
+        // Each move makes the loads more even, so this ends.
+        while self.place_all(&mut loads, 2) {}
+    }
+
+    /// Returns true if a connector has changed.
+    fn place_all(&mut self, loads: &mut Loads, gap: usize) -> bool {
+        let before = self.connectors.clone();
+        for present in before.iter() {
+            let mut connector = Connector::clone(present);
+            self.place_runs(&mut connector, loads, gap);
+            if connector != **present {
+                self.connectors.insert(Arc::new(connector));
             }
         }
+        self.connectors != before
     }
 
     fn is_alive(&self, broker: BrokerEpoch) -> bool {

@@ -8,6 +8,7 @@
 )]
 
 mod cluster;
+mod connectors;
 mod goals;
 mod histories;
 mod moves;
