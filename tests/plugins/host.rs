@@ -553,12 +553,12 @@ fn a_refusal_names_the_limit_and_how_to_build_the_component() {
     let (runtime, _) = dynamic();
     let [empty, with_memory, with_table] = MODULES;
     // An instance type without functions, and an import of this type.
-    let http = [EMPTY, b"\x07\x03\x01\x42\0\x0a\x1a\x01\0\x15wasi:http/types@0.2.0\x05\0"].concat();
+    let unknown = [EMPTY, b"\x07\x03\x01\x42\0\x0a\x1a\x01\0\x15wasi:grpc/types@0.2.0\x05\0"].concat();
     for (component, limit, advice) in [
         (with_instances(EMPTY, empty, 101), "more than 100 core instances", "build the plugin as one component"),
         (with_instances(EMPTY, with_memory, 5), "more than 4 linear memories", "build the plugin as one component"),
         (with_instances(EMPTY, with_table, 33), "more than 32 tables", "build the plugin as one component"),
-        (http, "imports wasi:http/types@0.2.0", "componentize-js: `--disable http --disable fetch-event`"),
+        (unknown, "imports wasi:grpc/types@0.2.0", "build it against wit/ of this broker"),
         (empty.to_vec(), "core WebAssembly module", "build it for wasm32-wasip2"),
     ] {
         let error = runtime.load(&component).unwrap_err().to_string();

@@ -1,5 +1,6 @@
 //! The result of a call: the guest's answer or a fault.
 
+use crate::state::State;
 use std::time::Duration;
 use thiserror::Error;
 use wasmtime::component::{ComponentType, Lift};
@@ -92,6 +93,18 @@ impl Answer {
         matches!(self.0, AnswerContent::Unchanged)
     }
 
+    /// Removes the secrets of an instance from the reasons.
+    pub(crate) fn without_secrets(mut self, state: &State) -> Self {
+        if let AnswerContent::Selection(Selection { rejected, .. })
+        | AnswerContent::Changes(Changes { rejected, .. })
+        | AnswerContent::Routes(Routes { rejected, .. })
+        | AnswerContent::Emitted(Emitted { rejected, .. }) = &mut self.0
+        {
+            rejected.iter_mut().for_each(|it| it.reason = state.without_secrets(std::mem::take(&mut it.reason)));
+        }
+        self
+    }
+
     /// Returns the records that the plugin refuses.
     pub fn rejected(&self) -> &[Rejection] {
         match &self.0 {
@@ -158,6 +171,9 @@ pub enum Fault {
     /// The plugin used more CPU time than the attachment's `limits.time`.
     #[error("the plugin ran longer than its limit of {0:?}")]
     Time(Duration),
+    /// The call has waited too long for another system.
+    #[error("the plugin has waited for more than {0:?}")]
+    Wait(Duration),
     /// The plugin requested more memory than the attachment's `limits.memory`.
     #[error("the plugin needs more memory than its limit of {0} bytes")]
     Memory(u64),
@@ -212,7 +228,7 @@ impl Fault {
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::Trap(_) => "trap",
-            Self::Time(_) => "time",
+            Self::Time(_) | Self::Wait(_) => "time",
             Self::Memory(_) => "memory",
             Self::HostMemory(_) => "host-memory",
             Self::StateFull(_) => "state-full",
@@ -234,7 +250,12 @@ impl Fault {
     pub const fn is_of_host(&self) -> bool {
         matches!(
             self,
-            Self::StateFull(_) | Self::StateStore(_) | Self::HostMemory(_) | Self::Instance(_) | Self::Cancelled
+            Self::StateFull(_)
+                | Self::StateStore(_)
+                | Self::HostMemory(_)
+                | Self::Instance(_)
+                | Self::Cancelled
+                | Self::Wait(_)
         )
     }
 }

@@ -3,6 +3,7 @@
 use crate::answer::{Answer, Fault};
 use crate::budget::{IdleInstance, IdleInstances};
 use crate::cancel::CancelToken;
+use crate::connector::Granted;
 use crate::error::AttachError;
 use crate::host::Host;
 use crate::instance::Instance;
@@ -10,6 +11,7 @@ use crate::keyed::Stores;
 use crate::limits::{AttachmentOptions, LimitError};
 use crate::plugin::{Kind, Plugin};
 use crate::records::{NULL, Records, WORDS};
+use crate::ticker::RunningGuard;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +22,8 @@ pub struct Attachment {
     runtime: Arc<Host>,
     plugin: Plugin,
     kind: Kind,
+    /// `None` if the attachment has no grants.
+    granted: Option<Granted>,
     options: AttachmentOptions,
     idle: Arc<IdleInstances>,
 }
@@ -35,18 +39,21 @@ impl Attachment {
     /// Starts and configures the first instance, which shows that the plugin works.
     pub(crate) fn new(
         runtime: Arc<Host>,
-        plugin: Plugin,
+        (plugin, granted): (Plugin, Option<Granted>),
         options: AttachmentOptions,
         cancel: &CancelToken,
     ) -> Result<Self, AttachError> {
         let kind = plugin.kind().ok_or(AttachError::Connector)?;
+        if plugin.0.uses_http && granted.is_none() {
+            return Err(AttachError::Http);
+        }
         options.limits.check()?;
         let (given, host) = (options.limits.memory, runtime.budget.limit());
         if given > host {
             return Err(LimitError::HostMemory { given, host }.into());
         }
         let idle = runtime.budget.new_idle();
-        let attachment = Self { runtime, plugin, kind, options, idle };
+        let attachment = Self { runtime, plugin, kind, granted, options, idle };
         let mut waited = Duration::ZERO;
         let first = attachment.start(cancel, &mut waited)?;
         attachment.put_back(first);
@@ -151,7 +158,7 @@ impl Attachment {
             ),
             reads => (select(records, range, reads, &mut parts, &mut checked_out.index), &parts[..]),
         };
-        let (_running, _call) = (self.runtime.running(), self.runtime.calls.begin());
+        let (_running, _call) = (self.running(), self.runtime.calls.begin());
         let answer = checked_out.instance.call(data, index, stores, time, cancel)?;
         if !checked_out.instance.is_bloated() {
             self.put_back(checked_out);
@@ -168,7 +175,8 @@ impl Attachment {
     /// memory or all places, waits until there is enough, or until this attachment has an idle instance.
     fn start(&self, cancel: &CancelToken, waited: &mut Duration) -> Result<IdleInstance, AttachError> {
         loop {
-            match Instance::new(&self.runtime, &self.plugin, &self.options, cancel) {
+            let _running = self.running();
+            match Instance::new(&self.runtime, (&self.plugin, self.granted.as_ref()), &self.options, cancel) {
                 Ok(instance) => return Ok(IdleInstance { instance, index: Vec::new() }),
                 Err(AttachError::Fault(Fault::Instance(_))) if self.runtime.budget.drop_idle() => continue,
                 Err(AttachError::Fault(Fault::HostMemory(_) | Fault::Instance(_)))
@@ -179,6 +187,11 @@ impl Attachment {
                 return Ok(idle);
             }
         }
+    }
+
+    /// Returns a guard. Instances can be interrupted while it exists.
+    fn running(&self) -> Option<RunningGuard<'_>> {
+        self.granted.as_ref().map_or_else(|| self.runtime.running(), |granted| Some(granted.host.ticker.running()))
     }
 
     fn put_back(&self, mut idle: IdleInstance) {

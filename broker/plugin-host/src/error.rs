@@ -97,12 +97,12 @@ pub enum LoadError {
     Compiler(String),
     /// The component uses the asynchronous ABI. An engine that supports it is slower in every call.
     #[error(
-        "it uses the asynchronous ABI of components, which a plugin at stage produce does not get; build it with \
+        "it uses the asynchronous ABI of components, which this broker does not support; build it with \
          synchronous functions (componentize-qjs: `--sync`)"
     )]
     Async,
     /// The component imports an interface that this host does not provide.
-    #[error("it imports {name}, which a plugin at stage produce does not get{}", how_to_build_without(name))]
+    #[error("it imports {name}, which no plugin gets; build it against wit/ of this broker, without other worlds")]
     Import {
         /// The name of the interface.
         name: String,
@@ -136,6 +136,12 @@ pub enum AttachError {
     /// The plugin is a source or a sink.
     #[error("this plugin is a connector, which is not attached to a topic; write a file that begins with [connector]")]
     Connector,
+    /// The plugin imports wasi:http, but has no grant for it.
+    #[error(
+        "it imports wasi:http, which needs stage = \"follow\" and network = [\"HOST:PORT\"]; or build it without HTTP \
+         (componentize-js: `--disable http --disable fetch-event`)"
+    )]
+    Http,
     /// An exported function is missing or has the wrong type.
     #[error("its function {name} does not match the interface: {reason}")]
     Signature {
@@ -164,13 +170,5 @@ impl From<Fault> for AttachError {
             Fault::Memory(limit) => Self::Memory(limit),
             fault => Self::Fault(fault),
         }
-    }
-}
-
-/// Returns how to build the component without this import.
-fn how_to_build_without(import: &str) -> &'static str {
-    match import.split_once('/').map(|(package, _)| package) {
-        Some("wasi:http") => "; build it without HTTP (componentize-js: `--disable http --disable fetch-event`)",
-        _ => "; build it against wit/ of this broker, without other worlds",
     }
 }

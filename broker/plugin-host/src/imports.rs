@@ -7,7 +7,7 @@ use crate::keyed::{Entries, KeyedStore};
 use crate::state::{Level, State};
 use crate::wasi;
 use std::sync::MutexGuard;
-use wasmtime::component::{Component, Linker, LinkerInstance};
+use wasmtime::component::{Component, ComponentNamedList, Lift, Linker, LinkerInstance, Lower};
 use wasmtime::{Engine, Result, StoreContextMut};
 
 /// Returns a linker with all imports of the component.
@@ -31,43 +31,68 @@ fn define(linker: &mut Linker<State>, name: &str) -> Result<(), LoadError> {
     if ours.is_none() && !wasi::is_allowed(interface) {
         return Err(LoadError::Import { name: name.to_owned() });
     }
-    let define = |linker: &mut Linker<State>| {
-        let mut instance = linker.instance(name)?;
-        match interface {
-            "millrace:plugin/types" => Ok(()),
-            "millrace:plugin/logging" => instance.func_wrap("log", log),
-            "millrace:plugin/clock" => instance.func_wrap("now", |store, ()| Ok((now(&store),))),
-            "millrace:plugin/random" => instance.func_wrap("next", |store, ()| Ok((random(&store),))),
-            "millrace:plugin/reads" => instance.func_wrap("declare", |mut store, parts: (bool, bool, bool)| {
-                store.data_mut().reads = parts.into();
-                Ok(())
-            }),
-            "millrace:plugin/state" => define_state(&mut instance),
-            "millrace:plugin/table" => instance.func_wrap("get", |store, (key,): (Vec<u8>,)| {
-                Ok((granted(store.data().stores.table.as_ref(), "table")?.get(&key)?,))
-            }),
-            _ => wasi::define(interface, &mut instance),
-        }
-    };
-    if ours.is_some_and(|name| !["types", "logging", "clock", "random", "reads", "state", "table"].contains(&name)) {
+    if ours.is_some_and(|name| !OURS.contains(&name)) {
         return Err(LoadError::Import { name: name.to_owned() });
     }
-    define(linker).map_err(|error| LoadError::Link(error.to_string()))
+    let defined = linker.instance(name).and_then(|mut instance| match ours {
+        Some(ours) => define_ours(ours, &mut instance),
+        None => wasi::define(interface, &mut instance),
+    });
+    defined.map_err(|error| LoadError::Link(error.to_string()))
 }
 
-fn define_state(instance: &mut LinkerInstance<'_, State>) -> Result<()> {
-    fn state(data: &State) -> Result<MutexGuard<'_, Entries>> {
-        granted(data.stores.state.as_ref(), "state")
+/// The interfaces of `millrace:plugin` that a plugin can import.
+pub(crate) const OURS: [&str; 8] =
+    ["types", "connector-types", "logging", "clock", "random", "reads", "state", "table"];
+
+/// Defines the functions of one of [`OURS`].
+pub(crate) fn define_ours<T: AsMut<State> + 'static>(name: &str, instance: &mut LinkerInstance<'_, T>) -> Result<()> {
+    match name {
+        "logging" => define_function(instance, "log", |host, (level, line): (Level, String)| {
+            host.log(level, line);
+            Ok(())
+        }),
+        "clock" => define_function(instance, "now", |host, ()| Ok((host.clock.now().get(),))),
+        "random" => define_function(instance, "next", |host, ()| Ok((host.random.u64(),))),
+        "reads" => define_function(instance, "declare", |host, parts: (bool, bool, bool)| {
+            host.reads = parts.into();
+            Ok(())
+        }),
+        "state" => define_state(instance),
+        "table" => define_function(instance, "get", |host, (key,): (Vec<u8>,)| {
+            Ok((granted(host.stores.table.as_ref(), "table")?.get(&key)?,))
+        }),
+        _ => Ok(()),
     }
-    instance.func_wrap("begin-record", |store, (time,): (i64,)| Ok((state(store.data())?.begin_record(time),)))?;
-    instance.func_wrap("undo-record", |store, ()| state(store.data()).map(|mut state| state.undo_record()))?;
-    instance.func_wrap("get", |store, (key,): (Vec<u8>,)| Ok((state(store.data())?.get(&key)?,)))?;
-    instance.func_wrap("put", |store, (key, value, expires): (Vec<u8>, Vec<u8>, Option<i64>)| {
-        Ok(state(store.data())?.put(&key, &value, expires)?)
+}
+
+fn define_function<T: AsMut<State> + 'static, P, R>(
+    instance: &mut LinkerInstance<'_, T>,
+    name: &str,
+    function: impl Fn(&mut State, P) -> Result<R> + Send + Sync + 'static,
+) -> Result<()>
+where
+    P: ComponentNamedList + Lift + 'static,
+    R: ComponentNamedList + Lower + 'static,
+{
+    instance.func_wrap(name, move |mut store: StoreContextMut<'_, T>, arguments| {
+        function(store.data_mut().as_mut(), arguments)
+    })
+}
+
+fn define_state<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_, T>) -> Result<()> {
+    fn state(host: &State) -> Result<MutexGuard<'_, Entries>> {
+        granted(host.stores.state.as_ref(), "state")
+    }
+    define_function(instance, "begin-record", |host, (time,): (i64,)| Ok((state(host)?.begin_record(time),)))?;
+    define_function(instance, "undo-record", |host, ()| state(host).map(|mut state| state.undo_record()))?;
+    define_function(instance, "get", |host, (key,): (Vec<u8>,)| Ok((state(host)?.get(&key)?,)))?;
+    define_function(instance, "put", |host, (key, value, expires): (Vec<u8>, Vec<u8>, Option<i64>)| {
+        Ok(state(host)?.put(&key, &value, expires)?)
     })?;
-    instance.func_wrap("delete", |store, (key,): (Vec<u8>,)| Ok(state(store.data())?.delete(&key)?))?;
-    instance.func_wrap("scan", |store, (start, end, limit): (Vec<u8>, Option<Vec<u8>>, u32)| {
-        Ok((state(store.data())?.scan(&start, end.as_deref(), limit)?,))
+    define_function(instance, "delete", |host, (key,): (Vec<u8>,)| Ok(state(host)?.delete(&key)?))?;
+    define_function(instance, "scan", |host, (start, end, limit): (Vec<u8>, Option<Vec<u8>>, u32)| {
+        Ok((state(host)?.scan(&start, end.as_deref(), limit)?,))
     })
 }
 
@@ -88,9 +113,4 @@ pub(crate) fn now(store: &StoreContextMut<'_, State>) -> i64 {
 
 pub(crate) fn random(store: &StoreContextMut<'_, State>) -> u64 {
     store.data().random.u64()
-}
-
-fn log(mut store: StoreContextMut<'_, State>, (level, line): (Level, String)) -> Result<()> {
-    store.data_mut().log(level, line);
-    Ok(())
 }

@@ -2,15 +2,18 @@
 
 use crate::answer::{Answer, Changes, Emitted, Fault, Routes, Selection};
 use crate::cancel::CancelToken;
+use crate::connector::{ConnectorState, Granted};
 use crate::error::AttachError;
 use crate::host::{Host, Interrupt};
 use crate::keyed::Stores;
-use crate::limits::{AttachmentOptions, Limits};
+use crate::limits::AttachmentOptions;
 use crate::plugin::{Kind, Linked, Plugin};
 use crate::state::State;
 use std::fmt;
 use std::time::Duration;
-use wasmtime::component::{ComponentExportIndex, ComponentType, Func, Lower, TypedFunc};
+use wasmtime::component::{
+    ComponentExportIndex, ComponentNamedList, ComponentType, Func, InstancePre, Lift, Lower, TypedFunc,
+};
 use wasmtime::{PoolConcurrencyLimitError, Store, StoreContextMut, Trap, UpdateDeadline};
 
 #[derive(Clone, Copy, ComponentType, Lower)]
@@ -30,8 +33,43 @@ struct Setup<'a> {
 /// The results of `configure`.
 type Configured = (core::result::Result<(), String>,);
 
+/// How the functions of an instance with this data are called.
+pub(crate) trait Mode: AsMut<State> + Sized + 'static {
+    fn instantiate(pre: &InstancePre<Self>, store: &mut Store<Self>)
+    -> wasmtime::Result<wasmtime::component::Instance>;
+
+    fn call<P, R>(func: TypedFunc<P, R>, store: &mut Store<Self>, arguments: P) -> wasmtime::Result<R>
+    where
+        P: ComponentNamedList + Lower + Send + Sync,
+        R: ComponentNamedList + Lift + Send + Sync + 'static;
+}
+
+impl Mode for State {
+    fn instantiate(
+        pre: &InstancePre<Self>,
+        store: &mut Store<Self>,
+    ) -> wasmtime::Result<wasmtime::component::Instance> {
+        pre.instantiate(store)
+    }
+
+    #[inline]
+    fn call<P, R>(func: TypedFunc<P, R>, store: &mut Store<Self>, arguments: P) -> wasmtime::Result<R>
+    where
+        P: ComponentNamedList + Lower + Send + Sync,
+        R: ComponentNamedList + Lift + Send + Sync + 'static,
+    {
+        func.call(store, arguments)
+    }
+}
+
+/// The store of an instance without grants, or with some.
+enum AnyStore {
+    Inline(Store<State>),
+    Granted(Store<ConnectorState>),
+}
+
 pub(crate) struct Instance {
-    store: Store<State>,
+    store: AnyStore,
     kind: Kind,
     /// The exported function `filter`, `transform`, `route` or `aggregate`. Its type was checked when the instance was created.
     func: Func,
@@ -50,63 +88,28 @@ impl Instance {
     /// Starts and configures an instance.
     pub(crate) fn new(
         runtime: &Host,
-        plugin: &Plugin,
+        (plugin, granted): (&Plugin, Option<&Granted>),
         options: &AttachmentOptions,
         cancel: &CancelToken,
     ) -> Result<Self, AttachError> {
-        let compiled = &plugin.0;
-        let Linked::OfRecords { kind, pre, lifecycle, interface } = &compiled.linked else {
+        let Linked::OfRecords { kind, pre, lifecycle, interface } = &plugin.0.linked else {
             return Err(AttachError::Connector);
         };
-        let Limits { memory, .. } = options.limits;
-        let mut state = State::new(runtime, options);
+        let (mut state, interrupt, exports) =
+            (State::new(runtime, options), runtime.interrupt, (*kind, &**lifecycle, &**interface));
         state.cancel = cancel.clone();
-        let mut store = Store::new(&runtime.engine, state);
-        store.limiter(|state| &mut state.memory);
-        // The values that a guest passes to the host are in its memory, so they need not be larger than its memory limit.
-        store.set_hostcall_fuel(usize::try_from(memory).unwrap_or(usize::MAX));
-        let interrupt = runtime.interrupt;
-        if interrupt == Interrupt::Epochs {
-            store.epoch_deadline_callback(|mut store: StoreContextMut<'_, State>| {
-                if store.data_mut().must_stop() { Err(Trap::Interrupt.into()) } else { Ok(UpdateDeadline::Continue(1)) }
-            });
-        }
-        arm(&mut store, interrupt);
-        let _running = runtime.running();
-        let instance = pre.instantiate(&mut store).map_err(|error| fault(store.data_mut(), &error))?;
-        let configure = {
-            let index = export(&instance, &mut store, lifecycle, "configure")?;
-            let configure = instance.get_func(&mut store, index).ok_or_else(|| missing("configure"))?;
-            configure.typed::<(Setup<'_>,), Configured>(&store).map_err(|error| signature("configure", &error))?
+        let (store, func) = match granted {
+            None => {
+                start(runtime, (pre, state), exports, options).map(|(store, func)| (AnyStore::Inline(store), func))?
+            }
+            Some(granted) => {
+                let (store, func) = start(runtime, (&granted.pre, granted.state(state)?), exports, options)?;
+                (AnyStore::Granted(store), func)
+            }
         };
-        let name = kind.name();
-        let index = export(&instance, &mut store, interface, name)?;
-        let func = instance.get_func(&mut store, index).ok_or_else(|| missing(name))?;
-        match kind {
-            Kind::Filter => func.typed::<(BatchArgument<'_>,), (Selection,)>(&store).map(drop),
-            Kind::Transform => func.typed::<(BatchArgument<'_>,), (Changes,)>(&store).map(drop),
-            Kind::Router => func.typed::<(BatchArgument<'_>,), (Routes,)>(&store).map(drop),
-            Kind::Aggregate => func.typed::<(BatchArgument<'_>,), (Emitted,)>(&store).map(drop),
-        }
-        .map_err(|error| signature(name, &error))?;
-        let outputs = options.outputs.join(",");
-        let mut context = vec![
-            ("host", runtime.host.as_str()),
-            ("plugin", &options.name),
-            ("topic", &options.topic),
-            ("stage", options.stage),
-        ];
-        if !outputs.is_empty() {
-            context.push(("outputs", &outputs));
-        }
-        arm(&mut store, interrupt);
-        let (answer,) = configure
-            .call(&mut store, (Setup { config: &options.config, context: &context },))
-            .map_err(|error| fault(store.data_mut(), &error))?;
-        answer.map_err(AttachError::Configure)?;
-        store.data_mut().end_lines();
-        let baseline = store.data().memory.used;
-        Ok(Self { store, kind: *kind, func, baseline, interrupt })
+        let mut instance = Self { store, kind: *kind, func, baseline: 0, interrupt };
+        instance.baseline = instance.memory();
+        Ok(instance)
     }
 
     /// Calls the plugin with a time limit. After an error the caller must discard the instance.
@@ -118,52 +121,35 @@ impl Instance {
         time: Duration,
         cancel: &CancelToken,
     ) -> Result<Answer, Fault> {
-        let state = self.store.data_mut();
-        (state.time, state.cancel, state.stores) = (time, cancel.clone(), stores.clone());
         if let Some(keyed) = &stores.state {
             keyed.lock().undo_call();
         }
-        arm(&mut self.store, self.interrupt);
-        let argument = (BatchArgument { data, index },);
-        // SAFETY: `new` has checked that the function of this kind has exactly these types.
-        #[expect(
-            unsafe_code,
-            reason = "as wasmtime's own bindings do: a check for each batch would cost as much as the call"
-        )]
-        let answer = unsafe {
-            match self.kind {
-                Kind::Filter => TypedFunc::<(BatchArgument<'_>,), (Selection,)>::new_unchecked(self.func)
-                    .call(&mut self.store, argument)
-                    .map(|(selection,)| selection.into()),
-                Kind::Transform => TypedFunc::<(BatchArgument<'_>,), (Changes,)>::new_unchecked(self.func)
-                    .call(&mut self.store, argument)
-                    .map(|(changes,)| changes.into()),
-                Kind::Router => TypedFunc::<(BatchArgument<'_>,), (Routes,)>::new_unchecked(self.func)
-                    .call(&mut self.store, argument)
-                    .map(|(routes,)| routes.into()),
-                Kind::Aggregate => TypedFunc::<(BatchArgument<'_>,), (Emitted,)>::new_unchecked(self.func)
-                    .call(&mut self.store, argument)
-                    .map(|(emitted,)| emitted.into()),
-            }
-        };
-        self.store.data_mut().stores = Stores::default();
-        match answer {
-            Ok(answer) => {
-                self.store.data_mut().end_lines();
-                Ok(answer)
-            }
-            Err(error) => Err(fault(self.store.data_mut(), &error)),
+        let (function, argument, setting) = (
+            (self.kind, self.func, self.interrupt),
+            BatchArgument { data, index },
+            (time, cancel.clone(), stores.clone()),
+        );
+        match &mut self.store {
+            AnyStore::Inline(store) => call(store, function, argument, setting),
+            AnyStore::Granted(store) => call(store, function, argument, setting),
+        }
+    }
+
+    fn state(&self) -> &State {
+        match &self.store {
+            AnyStore::Inline(store) => store.data(),
+            AnyStore::Granted(store) => &store.data().base,
         }
     }
 
     /// Returns whether the guest reads keys, values and headers.
     pub(crate) fn reads(&self) -> [bool; 3] {
-        self.store.data().reads
+        self.state().reads
     }
 
     /// Returns the bytes of linear memory that the instance uses.
     pub(crate) fn memory(&self) -> u64 {
-        self.store.data().memory.used
+        self.state().memory.used
     }
 
     /// Returns true if the memory has grown so much that a new instance should take its place. Linear memory never shrinks.
@@ -172,9 +158,101 @@ impl Instance {
     }
 }
 
+/// Starts and configures an instance of a plugin of this kind, which exports `lifecycle` and `interface`. Returns the function for its records.
+fn start<T: Mode>(
+    runtime: &Host,
+    (pre, state): (&InstancePre<T>, T),
+    (kind, lifecycle, interface): (Kind, &str, &str),
+    options: &AttachmentOptions,
+) -> Result<(Store<T>, Func), AttachError> {
+    let (mut store, interrupt) = (Store::new(pre.engine(), state), runtime.interrupt);
+    store.limiter(|state| &mut state.as_mut().memory);
+    // The values that a guest passes to the host are in its memory, so they need not be larger than its memory limit.
+    store.set_hostcall_fuel(usize::try_from(options.limits.memory).unwrap_or(usize::MAX));
+    if interrupt == Interrupt::Epochs {
+        store.epoch_deadline_callback(|mut store: StoreContextMut<'_, T>| {
+            if store.data_mut().as_mut().must_stop() {
+                Err(Trap::Interrupt.into())
+            } else {
+                Ok(UpdateDeadline::Continue(1))
+            }
+        });
+    }
+    arm(&mut store, interrupt);
+    let instance = T::instantiate(pre, &mut store).map_err(|error| fault(store.data_mut().as_mut(), &error))?;
+    let configure = {
+        let index = export(&instance, &mut store, lifecycle, "configure")?;
+        let configure = instance.get_func(&mut store, index).ok_or_else(|| missing("configure"))?;
+        configure.typed::<(Setup<'_>,), Configured>(&store).map_err(|error| signature("configure", &error))?
+    };
+    let name = kind.name();
+    let index = export(&instance, &mut store, interface, name)?;
+    let func = instance.get_func(&mut store, index).ok_or_else(|| missing(name))?;
+    match kind {
+        Kind::Filter => func.typed::<(BatchArgument<'_>,), (Selection,)>(&store).map(drop),
+        Kind::Transform => func.typed::<(BatchArgument<'_>,), (Changes,)>(&store).map(drop),
+        Kind::Router => func.typed::<(BatchArgument<'_>,), (Routes,)>(&store).map(drop),
+        Kind::Aggregate => func.typed::<(BatchArgument<'_>,), (Emitted,)>(&store).map(drop),
+    }
+    .map_err(|error| signature(name, &error))?;
+    let outputs = options.outputs.join(",");
+    let mut context = vec![
+        ("host", runtime.host.as_str()),
+        ("plugin", &options.name),
+        ("topic", &options.topic),
+        ("stage", options.stage),
+    ];
+    if !outputs.is_empty() {
+        context.push(("outputs", &outputs));
+    }
+    arm(&mut store, interrupt);
+    let configured = T::call(configure, &mut store, (Setup { config: &options.config, context: &context },));
+    let state = store.data_mut().as_mut();
+    let (answer,) = configured.map_err(|error| fault(state, &error))?;
+    answer.map_err(|reason| AttachError::Configure(state.without_secrets(reason)))?;
+    state.end_lines();
+    Ok((store, func))
+}
+
+/// Calls the function that [`start`] has returned for this store and kind.
+#[inline]
+fn call<T: Mode>(
+    store: &mut Store<T>,
+    (kind, func, interrupt): (Kind, Func, Interrupt),
+    batch: BatchArgument<'_>,
+    setting: (Duration, CancelToken, Stores),
+) -> Result<Answer, Fault> {
+    let state = store.data_mut().as_mut();
+    (state.time, state.cancel, state.stores) = setting;
+    arm(store, interrupt);
+    // SAFETY: `start` has checked that the function of this kind has exactly these types.
+    #[expect(
+        unsafe_code,
+        reason = "as wasmtime's own bindings do: a check for each batch would cost as much as the call"
+    )]
+    let answer = unsafe {
+        match kind {
+            Kind::Filter => {
+                T::call(TypedFunc::new_unchecked(func), store, (batch,)).map(|(it,): (Selection,)| it.into())
+            }
+            Kind::Transform => {
+                T::call(TypedFunc::new_unchecked(func), store, (batch,)).map(|(it,): (Changes,)| it.into())
+            }
+            Kind::Router => T::call(TypedFunc::new_unchecked(func), store, (batch,)).map(|(it,): (Routes,)| it.into()),
+            Kind::Aggregate => {
+                T::call(TypedFunc::new_unchecked(func), store, (batch,)).map(|(it,): (Emitted,)| it.into())
+            }
+        }
+    };
+    let state = store.data_mut().as_mut();
+    state.stores = Stores::default();
+    state.end_lines();
+    answer.map(|answer: Answer| answer.without_secrets(state)).map_err(|error| fault(state, &error))
+}
+
 /// Sets the time limit of the next call.
-fn arm(store: &mut Store<State>, interrupt: Interrupt) {
-    let state = store.data_mut();
+fn arm<T: Mode>(store: &mut Store<T>, interrupt: Interrupt) {
+    let state = store.data_mut().as_mut();
     (state.began, state.last_error) = (None, None);
     let microseconds = u64::try_from(state.time.as_micros()).unwrap_or(u64::MAX);
     match interrupt {
@@ -187,9 +265,9 @@ fn arm(store: &mut Store<State>, interrupt: Interrupt) {
     }
 }
 
-fn export(
+fn export<T>(
     instance: &wasmtime::component::Instance,
-    store: &mut Store<State>,
+    store: &mut Store<T>,
     interface: &str,
     name: &'static str,
 ) -> Result<ComponentExportIndex, AttachError> {
@@ -229,6 +307,7 @@ pub(crate) fn fault(state: &mut State, error: &wasmtime::Error) -> Fault {
         Some(line) => line,
         None => error.root_cause().to_string(),
     };
+    reason = state.without_secrets(reason);
     crate::answer::cut(&mut reason, 512);
     Fault::Trap(reason)
 }

@@ -74,6 +74,7 @@ pub(crate) struct Compiled {
     pub hash: ContentHash,
     pub direction: Option<Direction>,
     pub uses_table: bool,
+    pub uses_http: bool,
     pub linked: Linked,
 }
 
@@ -126,7 +127,7 @@ impl Plugin {
         if direction.is_some() {
             let pre = connector::link(engine)?.instantiate_pre(component);
             let linked = Linked::Connector(pre.map_err(|error| LoadError::Link(format!("{error:#}")))?);
-            return Ok(Self(Arc::new(Compiled { hash, direction, uses_table: false, linked })));
+            return Ok(Self(Arc::new(Compiled { hash, direction, uses_table: false, uses_http: false, linked })));
         }
         let linker = link(engine, component)?;
         let ty = component.component_type();
@@ -152,8 +153,9 @@ impl Plugin {
         let lifecycle = lifecycle.ok_or(LoadError::NoLifecycle)?;
         let pre = linker.instantiate_pre(component).map_err(|error| LoadError::Link(format!("{error:#}")))?;
         let uses_table = ty.imports(engine).any(|(name, _)| name.starts_with("millrace:plugin/table@"));
+        let uses_http = ty.imports(engine).any(|(name, _)| name.starts_with("wasi:http/"));
         let linked = Linked::OfRecords { kind, pre, lifecycle, interface };
-        Ok(Self(Arc::new(Compiled { hash, direction, uses_table, linked })))
+        Ok(Self(Arc::new(Compiled { hash, direction, uses_table, uses_http, linked })))
     }
 }
 

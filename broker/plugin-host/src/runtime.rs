@@ -6,12 +6,12 @@ use crate::budget::Budget;
 use crate::cache::Cache;
 use crate::cancel::CancelToken;
 use crate::compiler::{self, Compiler};
-use crate::connector::{ConnectorInstance, ConnectorOptions, Failure};
+use crate::connector::{ConnectorInstance, ConnectorOptions, Failure, Granted, Grants};
 use crate::error::{AttachError, LoadError, RuntimeError};
 use crate::host::{Host, Interrupt};
 use crate::interfaces::Interfaces;
 use crate::limits::AttachmentOptions;
-use crate::plugin::{Plugin, check_bytes, check_nesting, compile, too_many_parts};
+use crate::plugin::{Linked, Plugin, check_bytes, check_nesting, compile, too_many_parts};
 use crate::shortage::RunningCalls;
 use crate::threads::will_take_long;
 use crate::ticker::Ticker;
@@ -196,7 +196,24 @@ impl Runtime {
         options: AttachmentOptions,
         cancel: &CancelToken,
     ) -> Result<Attachment, AttachError> {
-        Attachment::new(Arc::clone(&self.0), plugin.clone(), options, cancel)
+        Attachment::new(Arc::clone(&self.0), (plugin.clone(), None), options, cancel)
+    }
+
+    /// Like [`Self::attach`], with grants. The calls of the attachment may wait, so no task may make them. `secrets` are removed from its log
+    /// lines and its reasons.
+    ///
+    /// # Errors
+    /// Like [`Self::attach`].
+    pub fn attach_granted(
+        &self,
+        plugin: &Plugin,
+        options: AttachmentOptions,
+        (grants, secrets): (Grants, Vec<String>),
+        cancel: &CancelToken,
+    ) -> Result<Attachment, AttachError> {
+        let Linked::OfRecords { pre, .. } = &plugin.0.linked else { return Err(AttachError::Connector) };
+        let granted = Granted::new(&self.0, pre.component(), grants, secrets)?;
+        Attachment::new(Arc::clone(&self.0), (plugin.clone(), Some(granted)), options, cancel)
     }
 
     /// Starts an instance of a connector. It opens the granted directories on the caller's thread.

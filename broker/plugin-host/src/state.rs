@@ -39,6 +39,8 @@ pub(crate) struct State {
     pub(crate) stores: Stores,
     /// Whether the guest reads keys, values and headers.
     pub(crate) reads: [bool; 3],
+    /// Whether a call may wait, so that its duration says nothing about its work.
+    pub(crate) waits: bool,
     /// Texts that must not be shown.
     pub(crate) secrets: Vec<String>,
     logs: Arc<WaitingLines>,
@@ -86,6 +88,12 @@ pub(crate) struct Memory {
     pub(crate) refused: Option<Fault>,
 }
 
+impl AsMut<Self> for State {
+    fn as_mut(&mut self) -> &mut Self {
+        self
+    }
+}
+
 impl State {
     /// Creates the data of a new instance. The limit on its first call is the start time, if that is longer.
     pub(crate) fn new(host: &Host, options: &AttachmentOptions) -> Self {
@@ -99,6 +107,7 @@ impl State {
         Self {
             plugin,
             topic,
+            waits: false,
             secrets: Vec::new(),
             clock: Arc::clone(&host.clock),
             random: Arc::clone(&host.random),
@@ -117,7 +126,11 @@ impl State {
     }
 
     pub(crate) fn without_secrets(&self, text: String) -> String {
-        self.secrets.iter().fold(text, |text, secret| text.replace(secret, "(hidden)"))
+        // Replacing a very short secret would garble other words.
+        self.secrets
+            .iter()
+            .filter(|secret| secret.len() >= 4)
+            .fold(text, |text, secret| text.replace(secret, "(hidden)"))
     }
 
     /// Writes a line of the plugin to the broker's log.
@@ -210,7 +223,7 @@ impl State {
         computing(now);
         let used = now.since(*self.began.get_or_insert(now));
         let limit = u64::try_from(self.time.as_nanos()).unwrap_or(u64::MAX);
-        self.cancel.is_cancelled() || used.cpu >= limit || used.wall >= limit.saturating_mul(WALL.into())
+        self.cancel.is_cancelled() || used.cpu >= limit || !self.waits && used.wall >= limit.saturating_mul(WALL.into())
     }
 }
 

@@ -11,8 +11,9 @@ use wasmtime::component::{ComponentType, Lift, LinkerInstance, Lower, Resource};
 use wasmtime::{Result, StoreContextMut, bail};
 
 /// The WASI packages that a plugin may import. Sockets are included because the C library of some languages always imports them.
-const ALLOWED: [&str; 6] =
-    ["wasi:cli/", "wasi:io/", "wasi:clocks/", "wasi:filesystem/", "wasi:random/", "wasi:sockets/"];
+/// HTTP is included because the plugin may be attached with a grant, and then gets the real functions.
+const ALLOWED: [&str; 7] =
+    ["wasi:cli/", "wasi:io/", "wasi:clocks/", "wasi:filesystem/", "wasi:random/", "wasi:sockets/", "wasi:http/"];
 
 /// The most random bytes that a guest gets in one call.
 const RANDOM: u64 = 64 << 10;

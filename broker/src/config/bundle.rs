@@ -74,8 +74,7 @@ impl Bundle {
 
     fn new(files: Vec<SourceFile>, source: &Place) -> Result<Self, Problems> {
         if files.is_empty() {
-            let reason =
-                "there are no topic files; a topic file is a *.toml that begins with [topic] and name = \"...\"";
+            let reason = "there are no topic files or connector files; such a file is a *.toml that begins with [topic] or [connector]";
             return Err(source.problem(reason).into());
         }
         let (topics, connectors) = match (parse_all(&files), parse_connectors(&files)) {

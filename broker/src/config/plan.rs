@@ -13,7 +13,7 @@ use super::suggest::nearest;
 use super::topic::{Component, PluginUse, TopicFile};
 use super::units::exact_bytes;
 use millrace_metadata::{
-    ApplyError, Attachment, Command, ContentHash, FaultPolicy, Follow, Grants, Image, Limits, NewPartitions, NewTopic,
+    ApplyError, Attachment, Command, ContentHash, FaultPolicy, Follow, Image, Limits, NewPartitions, NewTopic,
     Placement, Plugin, PluginReference, Topic,
 };
 use millrace_model::{NodeId, PartitionId, Random, TopicId};
@@ -243,7 +243,7 @@ fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference) -> At
             failures: plugin.failures,
         },
         on_fault: plugin.on_fault,
-        grants: Grants::default(),
+        grants: plugin.grants.clone(),
         outputs: plugin.follow.as_ref().map(|options| options.outputs.value.clone()).unwrap_or_default(),
         follow,
     }
@@ -519,7 +519,11 @@ impl<'a> Differences<'a> {
                     self.push(format!("plugin[{at}]{name}"), before, after);
                 }
             }
-            self.plugin_config(at, old, new);
+            self.with_secrets(format!("plugin[{at}].config"), [old, new].map(|one| Some(one?.config.clone())));
+            self.with_secrets(
+                format!("plugin[{at}].env"),
+                [old, new].map(|one| Some(json!(one?.grants.env).to_string())),
+            );
             if let (Some(old), Some(new)) = (old, new)
                 && old.plugin.to_string() == new.plugin.to_string()
                 && old.plugin.hash != new.plugin.hash
@@ -530,13 +534,12 @@ impl<'a> Differences<'a> {
         }
     }
 
-    /// Compares the real configs, and adds them without their secrets.
-    fn plugin_config(&mut self, at: usize, old: Option<&Attachment>, new: Option<&Attachment>) {
-        let config = |one: Option<&'_ Attachment>| one.map(|one| one.config.clone()).filter(|config| config != "{}");
-        let (old, new) = (config(old), config(new));
+    /// Compares two JSON objects, and adds them without their secrets.
+    fn with_secrets(&mut self, what: String, objects: [Option<String>; 2]) {
+        let [old, new] = objects.map(|object| object.filter(|object| object != "{}"));
         if old != new {
             let after = new.map(|new| secrets::hide(&new, old.as_deref()));
-            self.push(format!("plugin[{at}].config"), old.map(|old| secrets::hide(&old, None)), after);
+            self.push(what, old.map(|old| secrets::hide(&old, None)), after);
         }
     }
 }
@@ -544,7 +547,7 @@ impl<'a> Differences<'a> {
 type PartOf = fn(&Attachment) -> Option<Value>;
 
 /// The parts of an attachment in the notation of topic files. Empty parts have no value.
-const PARTS: [(&str, PartOf); 15] = [
+const PARTS: [(&str, PartOf); 16] = [
     ("", |one| Some(one.plugin.to_string().into())),
     (".stage", |one| Some(one.stage.name().into())),
     (".on-fault", |one| Some(one.on_fault.name().into())),
@@ -553,7 +556,8 @@ const PARTS: [(&str, PartOf); 15] = [
         Some(json!({"memory": exact_bytes(one.limits.memory_bytes), "time": time}))
     }),
     (".limits.failures", |one| one.limits.failures.map(Into::into)),
-    (".grants", |one| serde_json::to_value(&one.grants).ok().filter(|_| one.grants != Grants::default())),
+    (".network", |one| Some(one.grants.network.clone()).filter(|all| !all.is_empty()).map(Into::into)),
+    (".dirs", |one| Some(one.grants.dirs.clone()).filter(|all| !all.is_empty()).map(Into::into)),
     (".name", |one| one.follow.as_ref().map(|follow| follow.name.as_str().into())),
     (".outputs", |one| one.follow.as_ref().map(|_| one.outputs.clone().into())),
     (".from", |one| one.follow.as_ref().map(|follow| follow.from.to_string().into())),

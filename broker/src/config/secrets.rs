@@ -19,13 +19,15 @@ pub fn hide(config: &str, replaced: Option<&str>) -> Value {
     hidden(&parse(config), replaced.map(parse).as_ref())
 }
 
-/// Replaces the configs of plugins in a value by configs without secrets. They are texts in the field `config`.
+/// Replaces the configs of plugins in a value by configs without secrets. They are texts in the field `config`, and objects
+/// in the field `env`.
 pub fn hide_in(value: &mut Value) {
     match value {
         Value::Object(fields) => {
             for (name, value) in fields {
                 match value.as_str().filter(|_| name == "config") {
                     Some(config) => *value = hide(config, None),
+                    None if name == "env" => *value = hidden(value, None),
                     None => hide_in(value),
                 }
             }

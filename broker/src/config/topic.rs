@@ -28,8 +28,7 @@
 //! ```
 //!
 //! This module checks everything that can be checked without a broker. The broker checks that a plugin exists and
-//! accepts its config. Stages, fault policies and grants that are planned but not implemented are errors, never
-//! ignored.
+//! accepts its config.
 
 use super::connector::describes_connector;
 use super::document::{Document, Located, Section};
@@ -39,7 +38,7 @@ use super::problem::{Place, Problem, Problems};
 use super::repartition;
 use super::suggest::did_you_mean;
 use super::units;
-use millrace_metadata::{FaultPolicy, Stage};
+use millrace_metadata::{FaultPolicy, Grants, Stage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -90,6 +89,8 @@ pub struct PluginUse {
     pub failures: Option<u32>,
     /// The place of the limits.
     pub limits: Place,
+    /// What it may reach.
+    pub grants: Grants,
     /// The options of a plugin at the stage follow.
     pub follow: Option<FollowOptions>,
 }
@@ -212,7 +213,10 @@ fn read(root: &Section<'_, '_>) -> Option<TopicFile> {
     let plugins = plugins(root, topic.as_ref().is_some_and(|topic| topic.has("kind")));
     let Some(topic) = topic else {
         if !root.has("topic") {
-            root.complain("topic", "missing: a topic file begins with [topic] and name = \"...\"");
+            root.complain(
+                "topic",
+                "missing: a topic file begins with [topic] and name = \"...\", and a connector file with [connector]",
+            );
         }
         return None;
     };
@@ -365,9 +369,9 @@ fn plugin(section: &Section<'_, '_>, is_view: bool) -> Option<PluginUse> {
         }
         None => (MEMORY.2, default_time, None, section.place()),
     };
-    refuse_what_is_not_there_yet(section);
+    let grants = grants(section, stage);
     let (component, stage, on_fault, follow) = (component?, stage?, on_fault?, follow?);
-    Some(PluginUse { component, stage, on_fault, config, memory, time, failures, limits, follow })
+    Some(PluginUse { component, stage, on_fault, config, memory, time, failures, limits, grants, follow })
 }
 
 pub(super) fn component(section: &Section<'_, '_>) -> Option<Located<Component>> {
@@ -500,11 +504,15 @@ fn time(limits: &Section<'_, '_>, default: Duration) -> Duration {
     })
 }
 
-/// These grants are not implemented, so their keys would have no effect.
-fn refuse_what_is_not_there_yet(section: &Section<'_, '_>) {
-    for grant in ["network", "env", "dirs"] {
-        if section.has(grant) {
-            section.complain(grant, format!("{grant} cannot be granted yet: a plugin has access to its records only"));
+/// Reads the grants. Clients would have to wait for a plugin at another stage than follow, so it has none.
+fn grants(section: &Section<'_, '_>, stage: Option<Stage>) -> Grants {
+    if stage != Some(Stage::Follow) {
+        for grant in ["network", "env", "dirs"].into_iter().filter(|grant| section.has(grant)) {
+            section.complain(grant, format!("{grant} is for plugins at the stage follow"));
         }
+        return Grants::default();
     }
+    let [network, dirs] = ["network", "dirs"].map(|key| section.texts(key).map(|it| it.value).unwrap_or_default());
+    let env = section.table("env").map(|table| table.scalars()).unwrap_or_default();
+    Grants { network, dirs, env: env.into_iter().map(|(name, text)| (name, text.value)).collect(), state: false }
 }

@@ -200,7 +200,6 @@ impl Node {
                 options.plugins.state_memory,
             ),
             brokers: processor::Brokers::new(cluster.clone(), Arc::<KafkaApi>::clone(&service)),
-            policy: Arc::new(options.connectors.clone().without(private_paths(options))),
             metrics: Metrics::clone(&metrics),
         };
         let positions = Positions::default();
@@ -541,6 +540,7 @@ async fn open_plugins(
         dir,
         decompressed_limit: DECOMPRESSED_LIMIT,
         cluster: options.cluster.is_some().then(|| cluster.clone()),
+        policy: Arc::new(options.connectors.clone().without(private_paths(options))),
     };
     let (disk, clock) = (Arc::clone(&seams.disk), Arc::clone(&seams.clock));
     let plugins = Plugins::open(plugin_options, disk, clock, runtime, Arc::clone(&seams.guests), metrics.clone())

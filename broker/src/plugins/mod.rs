@@ -34,6 +34,7 @@ pub use stage::{Halt, TopicStage};
 pub use millrace_plugin_host::{KeyChange, KeyedStore, Route, RoutePartition, StoredValue, Stores, Values};
 
 use crate::cluster::ClusterHandle;
+use crate::config::connector::ConnectorPolicy;
 use crate::metrics::Metrics;
 use crate::partition::{BatchStage, StageProvider};
 use bytes::Bytes;
@@ -72,6 +73,8 @@ pub struct Options {
     pub decompressed_limit: usize,
     /// The cluster from which missing components are fetched, if it has other nodes.
     pub cluster: Option<ClusterHandle>,
+    /// What plugins may be granted on this node.
+    pub policy: Arc<ConnectorPolicy>,
 }
 
 /// The plugins of this node. Clones share them.
@@ -85,6 +88,7 @@ struct PluginsInner {
     clock: Arc<dyn Clock>,
     metrics: Metrics,
     decompressed_limit: usize,
+    policy: Arc<ConnectorPolicy>,
     /// The pipelines in use.
     stages: Mutex<BTreeMap<TopicId, Weak<TopicStage>>>,
     refusals: RecentRefusals,
@@ -126,6 +130,7 @@ impl Plugins {
             clock,
             metrics,
             decompressed_limit: options.decompressed_limit,
+            policy: options.policy,
             stages: Mutex::default(),
             refusals: RecentRefusals::default(),
         })))
@@ -254,6 +259,11 @@ impl Plugins {
         self.0.runtime.connect(&self.compiled(hash).await.map_err(Failure::retriable)?, options).await
     }
 
+    /// Returns what plugins may be granted on this node.
+    pub fn policy(&self) -> &Arc<ConnectorPolicy> {
+        &self.0.policy
+    }
+
     /// Returns the runtime of the plugins.
     pub fn runtime(&self) -> &Runtime {
         &self.0.runtime
@@ -307,8 +317,8 @@ fn components_to_fetch(image: &Image) -> Vec<ContentHash> {
 fn check_support(attachment: &Attachment) -> Result<(), AttachmentError> {
     let unsupported =
         |reason: String| Err(AttachmentError::new(&attachment.plugin, AttachmentFault::Unsupported(reason)));
-    if attachment.grants != Grants::default() {
-        return unsupported("a plugin cannot be granted anything yet".to_owned());
+    if attachment.grants != Grants::default() && attachment.stage != Stage::Follow {
+        return unsupported("only a plugin at the stage follow can have grants".to_owned());
     }
     match (attachment.stage, attachment.on_fault) {
         (_, FaultPolicy::Drop | FaultPolicy::Pass)
@@ -364,10 +374,18 @@ impl PluginsInner {
                 time: Duration::from_millis(attachment.limits.time_ms.into()),
             },
         };
-        let runtime = self.runtime.clone();
-        let start = move |cancel: &_| runtime.attach(&plugin, options, cancel);
+        let (runtime, policy, grants) = (self.runtime.clone(), Arc::clone(&self.policy), attachment.grants.clone());
+        let start = move |cancel: &_| match grants == Grants::default() {
+            true => runtime.attach(&plugin, options, cancel).map_err(AttachmentFault::from),
+            false => Ok(runtime.attach_granted(
+                &plugin,
+                options,
+                policy.grant(&grants).map_err(AttachmentFault::Unsupported)?,
+                cancel,
+            )?),
+        };
         match job::run(&*self.threads, &Lane::control(), start).await {
-            Some(attached) => attached.map_err(|error| failed(AttachmentFault::from(error))),
+            Some(attached) => attached.map_err(failed),
             None => Err(failed(ComponentError::Interrupted.into())),
         }
     }

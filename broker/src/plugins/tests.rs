@@ -40,8 +40,12 @@ impl Room {
         let cache = options.cache.map(|name| dir.path().join(name));
         let options = RuntimeOptions { instances: options.instances.min(64), cache, ..options };
         let runtime = Runtime::new(options, Arc::clone(&clock), random).unwrap();
-        let options =
-            Options { dir: dir.path().join("plugins"), decompressed_limit: DECOMPRESSED_LIMIT, cluster: None };
+        let options = Options {
+            dir: dir.path().join("plugins"),
+            decompressed_limit: DECOMPRESSED_LIMIT,
+            cluster: None,
+            policy: Arc::default(),
+        };
         let metrics = Metrics::new();
         let plugins = Plugins::open(options, Arc::new(OsDisk), clock, runtime, threads, metrics.clone()).unwrap();
         let tokio = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_time().build().unwrap();

@@ -47,7 +47,6 @@ pub use source::AbortedProducers;
 pub use state_file::StateFiles;
 
 use crate::cluster::ClusterHandle;
-use crate::config::connector::ConnectorPolicy;
 use crate::config::kafka_keys::BrokerKeys;
 use crate::coordinator::groups::GroupCoordinator;
 use crate::coordinator::transactions::TxnCoordinator;
@@ -94,8 +93,6 @@ pub struct Parts {
     pub state_files: Arc<StateFiles>,
     /// Sends requests to all brokers.
     pub brokers: Brokers,
-    /// What connectors may be granted on this node.
-    pub policy: Arc<ConnectorPolicy>,
     /// Counts the records of connectors.
     pub metrics: Metrics,
 }

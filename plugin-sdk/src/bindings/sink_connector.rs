@@ -1209,6 +1209,7 @@ pub mod exports {
                     ) -> ::core::result::Result<_rt::Vec<Position>, Failure>;
                     /// Writes or buffers records of one partition, in order. `offsets` has the offset of each. Returns the records that are not
                     /// confirmed, in ascending order. To keep the order, a sink must return `retry` for all records after one that is put again.
+                    /// A slow sink can confirm the first records and return `retry` for all others; the broker then continues without a pause.
                     #[allow(async_fn_in_trait)]
                     fn put(
                         topic: _rt::String,

@@ -106,7 +106,7 @@ impl ConnectorInstance {
         let ConnectorOptions { plugin, subject, limits, grants, secrets } = options;
         let mut base = State::named(host, plugin, subject, limits.memory, &connectors.budget);
         base.secrets = secrets;
-        let state = ConnectorState::new(base, &grants).map_err(Failure::retriable)?;
+        let state = ConnectorState::new(base, &grants, &connectors).map_err(Failure::retriable)?;
         let mut store = Store::new(&connectors.engine, state);
         store.limiter(|state| &mut state.base.memory);
         store.set_hostcall_fuel(usize::try_from(limits.memory).unwrap_or(usize::MAX));

@@ -8,6 +8,7 @@
 //! - Each call has a limit on its CPU time and on its duration. After a failure the instance is gone, and its files and sockets are closed.
 //! - Secrets are removed from what an instance logs, and from its errors.
 
+mod granted;
 mod grants;
 mod http;
 mod instance;
@@ -20,6 +21,7 @@ pub use instance::{ConnectorInstance, ConnectorLimits, ConnectorOptions};
 pub use polled::{Polled, PolledRecord};
 pub use types::{Failure, Field, FieldProblem, FieldType, Outcome, Position, SourceOffset, TaskSetup, Unconfirmed};
 
+pub(crate) use granted::Granted;
 pub(crate) use store::{ConnectorState, link};
 
 use crate::budget::Budget;
@@ -41,7 +43,7 @@ const BLOCKING_THREADS: usize = 256;
 pub(crate) struct ConnectorHost {
     pub engine: Engine,
     budget: Arc<Budget>,
-    ticker: Ticker,
+    pub ticker: Ticker,
     threads: Handle,
     runtime: Option<Runtime>,
 }

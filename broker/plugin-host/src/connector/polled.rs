@@ -56,12 +56,19 @@ impl Polled {
         self.index.is_empty()
     }
 
-    /// Returns the bytes of the records and of their index.
+    /// Returns the bytes of the records, of their index, and of the texts.
     pub fn bytes(&self) -> usize {
         let len = |len: u32| if len == NULL { 0 } else { len as usize };
         let record =
             |[_, _, _, key, _, value, _, headers, _, _]: &[u32; WORDS]| len(*key) + len(*value) + len(*headers);
-        self.data.len().max(self.index.as_chunks().0.iter().map(record).sum()) + 4 * self.index.len()
+        let texts = self
+            .topics
+            .iter()
+            .chain(self.rejected.iter().map(|it| &it.reason))
+            .map(|text| size_of::<String>() + text.len());
+        self.data.len().max(self.index.as_chunks().0.iter().map(record).sum())
+            + 4 * self.index.len()
+            + texts.sum::<usize>()
     }
 
     /// Returns the record at a position.

@@ -1,14 +1,17 @@
 //! The host's data of an instance of a connector, and the interfaces that it can import.
 
+use super::ConnectorHost;
 use super::grants::{Gate, Grants};
 use super::http::Client;
 use crate::error::LoadError;
-use crate::state::{Level, Output, State};
+use crate::imports::{OURS, define_ours};
+use crate::state::{Output, State};
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use tokio::io::AsyncWrite;
+use tokio::runtime::Handle;
 use wasmtime::component::{Linker, Resource, ResourceTable};
 use wasmtime::{Engine, StoreContextMut};
 use wasmtime_wasi::cli::{IsTerminal, StdoutStream};
@@ -27,8 +30,10 @@ const NAME_LOOKUP: &str = "wasi:sockets/ip-name-lookup@0.2.12";
 
 /// The data of a [`wasmtime::Store`].
 pub(crate) struct ConnectorState {
-    pub(super) base: State,
+    pub(crate) base: State,
     pub(super) gate: Arc<Gate>,
+    /// The threads that serve its sockets and timers.
+    pub(super) threads: Handle,
     wasi: WasiCtx,
     http: WasiHttpCtx,
     client: Client,
@@ -38,7 +43,7 @@ pub(crate) struct ConnectorState {
 
 impl ConnectorState {
     /// Opens the granted directories. Blocks.
-    pub(super) fn new(base: State, grants: &Grants) -> Result<Self, String> {
+    pub(super) fn new(base: State, grants: &Grants, host: &ConnectorHost) -> Result<Self, String> {
         let (gate, stdout, stderr) = (Arc::new(Gate::new(grants)), Printed::default(), Printed::default());
         let mut wasi = WasiCtx::builder();
         wasi.stdout(stdout.clone()).stderr(stderr.clone()).envs(&grants.env).max_random_size(64 << 10);
@@ -57,7 +62,16 @@ impl ConnectorState {
         let mut table = ResourceTable::new();
         table.set_max_capacity(RESOURCES);
         let (client, printed) = (Client::new(Arc::clone(&gate)), [(Output::Stdout, stdout), (Output::Stderr, stderr)]);
-        Ok(Self { base, gate, wasi: wasi.build(), http: WasiHttpCtx::new(), client, table, printed })
+        Ok(Self {
+            base,
+            gate,
+            threads: host.threads.clone(),
+            wasi: wasi.build(),
+            http: WasiHttpCtx::new(),
+            client,
+            table,
+            printed,
+        })
     }
 
     /// Logs what the guest has written to its standard streams.
@@ -66,6 +80,12 @@ impl ConnectorState {
             self.base.write(*output, &std::mem::take(&mut *printed.0.lock().unwrap_or_else(PoisonError::into_inner)));
         }
         self.base.end_lines();
+    }
+}
+
+impl AsMut<State> for ConnectorState {
+    fn as_mut(&mut self) -> &mut State {
+        &mut self.base
     }
 }
 
@@ -99,15 +119,8 @@ pub(crate) fn link(engine: &Engine) -> Result<Linker<ConnectorState>, LoadError>
                 },))
             },
         )?;
-        let mut logging = linker.instance("millrace:plugin/logging@0.1.0")?;
-        logging.func_wrap("log", |mut store: Store<'_>, (level, line): (Level, String)| {
-            store.data_mut().base.log(level, line);
-            Ok(())
-        })?;
-        let mut clock = linker.instance("millrace:plugin/clock@0.1.0")?;
-        clock.func_wrap("now", |store: Store<'_>, ()| Ok((store.data().base.clock.now().get(),)))?;
-        let mut random = linker.instance("millrace:plugin/random@0.1.0")?;
-        random.func_wrap("next", |store: Store<'_>, ()| Ok((store.data().base.random.u64(),)))
+        OURS.into_iter()
+            .try_for_each(|name| define_ours(name, &mut linker.instance(&format!("millrace:plugin/{name}@0.1.0"))?))
     };
     let mut linker = Linker::new(engine);
     define(&mut linker).map_err(|error: wasmtime::Error| LoadError::Link(error.to_string()))?;

@@ -135,6 +135,30 @@ impl ConnectorPolicy {
         resolved
     }
 
+    /// Checks the grants of an attachment, and resolves the references to secrets in its environment. Returns them with these secrets. Blocks.
+    ///
+    /// # Errors
+    /// Fails with the key and the reason.
+    pub fn grant(&self, wanted: &millrace_metadata::Grants) -> Result<(Grants, Vec<String>), String> {
+        let (mut grants, mut secrets) = (Grants::default(), Vec::new());
+        for text in &wanted.network {
+            grants
+                .network
+                .push(address(text, "network", self.network.as_ref()).map_err(|it| format!("network: {it}"))?);
+        }
+        for text in &wanted.dirs {
+            grants
+                .read
+                .push(self.path(text, "read", self.read.as_ref(), Path::is_dir).map_err(|it| format!("dirs: {it}"))?);
+        }
+        for (name, text) in &wanted.env {
+            let value = self.substitute(text, &mut secrets).map_err(|reason| format!("env.{name}: {reason}"))?;
+            secrets.extend(crate::config::secrets::names_a_secret(name).then(|| value.clone()));
+            grants.env.push((name.clone(), value));
+        }
+        Ok((grants, secrets))
+    }
+
     /// Checks a path after its links were followed.
     fn path(
         &self,

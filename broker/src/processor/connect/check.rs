@@ -109,8 +109,7 @@ impl Connectors {
         if stored.iter().map(|(key, text)| key.len() + text.len() + 64).sum::<usize>() > CONFIG_BYTES {
             return Err(ConnectError::Request(format!("the config of a connector may have {CONFIG_BYTES} bytes")));
         }
-        let Resolved { settings, mut secrets, problems: of_node, .. } = self.parts.resolve(&stored).await?;
-        secrets.retain(|secret| !secret.is_empty());
+        let Resolved { settings, secrets, problems: of_node, .. } = self.parts.resolve(&stored).await?;
         let class = stored.get(CLASS).map_or("", String::as_str);
         let (Described { plugin, kind, fields }, mut instance) = self.start(image, class, secrets).await?;
         let (common, mut problems) = ConnectorSettings::read(kind, &settings);
@@ -151,7 +150,7 @@ impl Connectors {
         if let Some(node) = settings.node.filter(|node| image.broker(*node).is_none()) {
             return Some(problem("node", format!("the cluster has no broker {node}")));
         }
-        let all = self.parts.policy.memory;
+        let all = self.parts.plugins.policy().memory;
         let reason = || {
             format!(
                 "all connectors of this node have {} together (`memory` in [connectors] of its config)",

@@ -234,10 +234,8 @@ async fn read(
     most: usize,
 ) -> Result<Option<Chunk>, FollowError> {
     if ErrorCode::from_code(data.error_code) == Some(ErrorCode::OffsetOutOfRange) {
-        // Records before the log start were deleted. If the log ends before the position, an unclean election has removed records.
-        let next = from
-            .min(boundary(parts, at, Boundary::HighWatermark).await?)
-            .max(boundary(parts, at, Boundary::LogStart).await?);
+        // If the log ends before the position, it is not known which of its records the sink has. So it gets all of them.
+        let next = boundary(parts, at, Boundary::LogStart).await?;
         if from > Offset::ZERO {
             tracing::warn!(topic, partition = %at.partition, position = %from, %next, "the position of a sink is not in the log");
         }

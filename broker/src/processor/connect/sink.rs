@@ -138,7 +138,7 @@ impl SinkTask<'_> {
         }
     }
 
-    /// Puts records until each is confirmed or refused. If the task must stop before, returns the source of the first that is neither.
+    /// Puts records until each is confirmed or refused. If it ends before, returns the source of the first that is neither.
     async fn put(
         &mut self,
         (topic, at): (&Arc<str>, TopicPartition),
@@ -146,7 +146,7 @@ impl SinkTask<'_> {
         offsets: &[Offset],
         refused: &mut Vec<Refused>,
     ) -> Result<Option<usize>, Failure> {
-        let (mut stuck, mut pause) = ((0, Instant::now()), FIRST_PAUSE);
+        let (mut stuck, mut pause, all) = ((0, Instant::now()), FIRST_PAUSE, rows.sources.len());
         while let Some(batch) = &rows.batch {
             let (mut records, header) = (Records::default(), batch.header());
             records
@@ -173,6 +173,11 @@ impl SinkTask<'_> {
             };
             let uncertain = again.iter().filter(|it| it.outcome == Outcome::Uncertain).count();
             self.worker.metrics.uncertain.inc_by(uncertain as u64);
+            // If the sink has confirmed all records up to one, the position moves there, so that it can be saved before the others are put.
+            let confirmed = rows.sources.partition_point(|other| *other < source(&first));
+            if confirmed > 0 && confirmed + again.len() == rows.sources.len() && rows.sources.len() == all {
+                return Ok(Some(source(&first)));
+            }
             self.worker.metrics.retried.inc_by((again.len() - uncertain) as u64);
             // Each record has its own time, which begins when it is the first that is not confirmed.
             if source(&first) != stuck.0 {

@@ -20,12 +20,12 @@ use tokio::time::{Instant, sleep, sleep_until};
 const GRACE: Duration = Duration::from_secs(5);
 /// The first pause after a failure of a connector. It doubles with each one that follows.
 pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(100);
+/// The time after which a task that works begins with the first pause again.
+const STABLE: Duration = Duration::from_secs(3);
 /// The time for which requests to the brokers are repeated before the task is opened again and reports the error.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// The most bytes of the settings of all tasks of a connector, which are part of the metadata.
 const TASK_SETTINGS: usize = 256 << 10;
-/// Shorter passwords are not removed from errors, because that would garble other words.
-const SHORTEST_SECRET: usize = 4;
 
 /// The pauses between the attempts of a request to the brokers. Such errors are usual while a leader or a coordinator changes.
 #[derive(Debug)]
@@ -82,8 +82,10 @@ pub(super) struct Worker {
     latest: watch::Receiver<Arc<Connector>>,
     closing: watch::Receiver<bool>,
     reported: Option<(RunState, Option<String>)>,
-    /// When the first of the failures since the last success occurred, and the next pause.
-    failing: Option<(Instant, Duration)>,
+    /// When the first of the failures since the last success occurred.
+    failing: Option<Instant>,
+    /// The end of the last pause after a failure, and its length.
+    paused: Option<(Instant, Duration)>,
 }
 
 fn is_replaced(connector: &Connector, id: RunId) -> bool {
@@ -104,6 +106,7 @@ impl Worker {
             closing,
             reported: None,
             failing: None,
+            paused: None,
         }
     }
 
@@ -227,7 +230,10 @@ impl Worker {
             return false;
         }
         self.metrics.failures.inc();
-        let (since, pause) = self.failing.unwrap_or((Instant::now(), FIRST_PAUSE));
+        let since = *self.failing.get_or_insert_with(Instant::now);
+        // A task that fails again and again between short successes also gets longer pauses.
+        let recent = self.paused.filter(|(ended, _)| since.saturating_duration_since(*ended) < STABLE);
+        let pause = recent.map_or(FIRST_PAUSE, |(_, last)| (2 * last).min(settings.longest_pause).max(FIRST_PAUSE));
         let again = retriable && settings.retry_timeout.is_none_or(|timeout| since.elapsed() < timeout);
         let state = if again { RunState::Restarting } else { RunState::Failed };
         if self.reported.as_ref().is_none_or(|reported| *reported != (state, Some(reason.clone()))) {
@@ -235,7 +241,7 @@ impl Worker {
             tracing::warn!(connector, task, reason, ?state, "a connector has failed");
         }
         self.report(state, Some(reason)).await;
-        self.failing = Some((since, (2 * pause).min(settings.longest_pause).max(FIRST_PAUSE)));
+        self.paused = Some((Instant::now() + pause, pause));
         if again {
             self.pause_until(Instant::now() + pause).await;
         }
@@ -252,7 +258,6 @@ impl Worker {
             return Err(Failure::retriable(format!("{}: {}", problem.field, problem.reason)));
         }
         secrets.extend(spec.passwords.iter().filter_map(|key| settings.get(key)).cloned());
-        secrets.retain(|secret| secret.len() >= SHORTEST_SECRET);
         let (plugin, subject) = (spec.plugin.to_string().into(), connector_subject(&self.connector.name).into());
         let options = ConnectorOptions { plugin, subject, limits: common.limits, grants, secrets };
         let mut instance = self.parts.plugins.connect(spec.plugin.hash, options).await?;
@@ -310,7 +315,7 @@ impl Worker {
 impl Parts {
     /// Resolves the secrets and the grants of a config on this node.
     pub(super) async fn resolve(&self, settings: &Settings) -> Result<Resolved, Failure> {
-        let (policy, settings) = (Arc::clone(&self.policy), settings.clone());
+        let (policy, settings) = (Arc::clone(self.plugins.policy()), settings.clone());
         Ok(self.compute(move || policy.resolve(&settings)).await?)
     }
 }

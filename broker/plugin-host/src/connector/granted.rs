@@ -1,0 +1,102 @@
+//! Plugins at the stage follow that are granted the network, directories or an environment. They run in the engine of the connectors.
+
+use super::{ConnectorHost, ConnectorState, Grants, link};
+use crate::answer::Fault;
+use crate::cancel::CancelToken;
+use crate::error::AttachError;
+use crate::host::Host;
+use crate::instance::Mode;
+use crate::state::State;
+use crate::threads::will_take_long;
+use std::fmt;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, timeout};
+use wasmtime::component::{Component, ComponentNamedList, Instance, InstancePre, Lift, Lower, TypedFunc};
+use wasmtime::{Result, Store};
+
+/// The longest duration of a call, most of which is spent waiting.
+const LONGEST_CALL: Duration = Duration::from_secs(60);
+/// How often a call that waits checks whether it is cancelled.
+const CHECK: Duration = Duration::from_millis(50);
+
+/// A plugin that is linked with WASI, and what its instances may reach.
+pub(crate) struct Granted {
+    pub host: Arc<ConnectorHost>,
+    pub pre: InstancePre<ConnectorState>,
+    grants: Grants,
+    secrets: Vec<String>,
+}
+
+impl fmt::Debug for Granted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Granted")
+    }
+}
+
+impl Granted {
+    /// Loads the compiled code of a component into the engine of the connectors.
+    pub(crate) fn new(
+        host: &Host,
+        component: &Component,
+        grants: Grants,
+        secrets: Vec<String>,
+    ) -> Result<Self, AttachError> {
+        let failed = |error: &dyn fmt::Display| AttachError::Fault(Fault::Instance(format!("{error:#}")));
+        let host = host.connectors().map_err(|error| failed(&error))?;
+        let code = component.serialize().map_err(|error| failed(&error))?;
+        // SAFETY: this process has just serialized the code, and the engine checks that its options are compatible.
+        #[expect(unsafe_code, reason = "compiling the component again would take seconds")]
+        let component = unsafe { Component::deserialize(&host.engine, code) }.map_err(|error| failed(&error))?;
+        let linker = link(&host.engine).map_err(|error| failed(&error))?;
+        let pre = linker.instantiate_pre(&component).map_err(|error| failed(&error))?;
+        Ok(Self { host, pre, grants, secrets })
+    }
+
+    /// Returns the data of a new instance.
+    pub(crate) fn state(&self, mut base: State) -> Result<ConnectorState, AttachError> {
+        (base.secrets, base.waits) = (self.secrets.clone(), true);
+        ConnectorState::new(base, &self.grants, &self.host).map_err(|reason| Fault::Instance(reason).into())
+    }
+}
+
+/// Runs a call on this guest thread, which gives up its slot for that. The threads of the connectors wake it when the guest can continue.
+fn wait_for<T>((threads, cancel): (Handle, CancelToken), call: impl Future<Output = Result<T>>) -> Result<T> {
+    will_take_long();
+    threads.block_on(async {
+        let (mut call, began) = (pin!(call), Instant::now());
+        loop {
+            match timeout(CHECK, &mut call).await {
+                Ok(result) => return result,
+                Err(_) if cancel.is_cancelled() => return Err(Fault::Cancelled.into()),
+                Err(_) if began.elapsed() > LONGEST_CALL => return Err(Fault::Wait(LONGEST_CALL).into()),
+                Err(_) => {}
+            }
+        }
+    })
+}
+
+fn waiting(store: &Store<ConnectorState>) -> (Handle, CancelToken) {
+    (store.data().threads.clone(), store.data().base.cancel.clone())
+}
+
+impl Mode for ConnectorState {
+    fn instantiate(pre: &InstancePre<Self>, store: &mut Store<Self>) -> Result<Instance> {
+        wait_for(waiting(store), pre.instantiate_async(store))
+    }
+
+    fn call<P, R>(func: TypedFunc<P, R>, store: &mut Store<Self>, arguments: P) -> Result<R>
+    where
+        P: ComponentNamedList + Lower + Send + Sync,
+        R: ComponentNamedList + Lift + Send + Sync + 'static,
+    {
+        let result = wait_for(waiting(store), func.call_async(&mut *store, arguments));
+        store.data_mut().log_printed();
+        if let Some(denied) = store.data().gate.take_denied() {
+            store.data_mut().base.log(crate::state::Level::Warn, denied.replacen("grants.", "", 1));
+        }
+        result
+    }
+}

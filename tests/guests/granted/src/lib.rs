@@ -1,0 +1,27 @@
+//! A transform that needs grants. It replaces `get URL`, `read FILE` and `env NAME` by what it finds there, rejects `tell NAME` with the value of the
+//! variable, and obeys `loop` and `sleep`.
+
+use millrace::connector::http::Request;
+use millrace::{Change, Record};
+use std::error::Error;
+use std::time::Duration;
+
+#[millrace::transform]
+fn look_up(record: &Record) -> Result<Change, Box<dyn Error>> {
+    let text = record.text().unwrap_or_default();
+    let (act, subject) = text.split_once(' ').unwrap_or((text, ""));
+    let timeout = Duration::from_secs(3600);
+    Ok(Change::Value(match act {
+        "get" => Request { method: "GET", url: subject, headers: &[], body: &[], timeout, most_bytes: 99 }.send()?.body,
+        "read" => std::fs::read(subject)?,
+        "env" => std::env::var(subject)?.into(),
+        "tell" => return Err(std::env::var(subject)?.into()),
+        "sleep" => {
+            std::thread::sleep(timeout);
+            Vec::new()
+        }
+        _ => loop {
+            std::hint::black_box(());
+        },
+    }))
+}
