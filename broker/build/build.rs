@@ -1,4 +1,4 @@
-//! Compiles the first-party plugins, and lists the sources from which `millrace plugin new` makes a project.
+//! Compiles the first-party plugins and connectors, and lists the sources from which `millrace plugin new` makes a project.
 
 mod components;
 
@@ -24,9 +24,12 @@ fn build() -> Result<(), String> {
     let out = directory("OUT_DIR")?;
     list_sources(root, &out.join("sources.rs")).map_err(|error| format!("the sources cannot be listed: {error}"))?;
     // OUT_DIR is <target>/<profile>/build/<package>/out. All profiles share one build of the plugins.
-    let target = out.ancestors().nth(4).unwrap_or(&out).join("plugins");
-    let built = components::build(&workspace, &target)?;
-    copy_components(&built, &out).map_err(|error| format!("{}: {error}", built.display()))
+    let target = out.ancestors().nth(4).unwrap_or(&out);
+    for (workspace, name) in [(workspace.join("connectors"), "connectors"), (workspace, "plugins")] {
+        let built = components::build(&workspace, &target.join(name))?;
+        copy_components(&built, &out).map_err(|error| format!("{}: {error}", built.display()))?;
+    }
+    Ok(())
 }
 
 /// Copies the components, so that the crate finds them after the target directory was moved, and writes their hashes.

@@ -13,7 +13,17 @@ mod guests;
 mod support;
 
 mod apply;
+mod commands;
+mod cost;
 mod failover;
+mod files;
+mod granted;
 mod hostile;
+mod http;
 mod ingest;
+mod mqtt;
+mod postgres;
+mod redis;
+mod rest;
 mod runtime;
+mod syslog;

@@ -85,6 +85,23 @@ pub struct Usage {
     pub cpu: Duration,
 }
 
+impl Usage {
+    /// Returns what the process with this id uses.
+    pub fn of(pid: u32) -> Self {
+        let dir = PathBuf::from(format!("/proc/{pid}"));
+        let [status, stat] = ["status", "stat"].map(|name| std::fs::read_to_string(dir.join(name)).expect("it runs"));
+        let kb =
+            |name| status.split_whitespace().skip_while(|word| *word != name).nth(1).and_then(|it| it.parse().ok());
+        let ticks = stat.split(' ').skip(13).take(2).map(|ticks| ticks.parse::<u64>().expect("user and system time"));
+        Self {
+            resident_kb: kb("VmRSS:").expect("a size"),
+            heap_kb: kb("RssAnon:").expect("a size"),
+            descriptors: dir.join("fd").read_dir().expect("it runs").count() as u64,
+            cpu: Duration::from_millis(10 * ticks.sum::<u64>()),
+        }
+    }
+}
+
 /// One of its nodes.
 #[derive(Debug)]
 struct Node {
@@ -265,17 +282,7 @@ impl Cluster {
 
     /// Returns what the process of a node uses.
     pub fn usage(&mut self, id: usize) -> Usage {
-        let dir = PathBuf::from(format!("/proc/{}", self.node(id).process.as_mut().expect("it runs").child().id()));
-        let [status, stat] = ["status", "stat"].map(|name| std::fs::read_to_string(dir.join(name)).expect("it runs"));
-        let kb =
-            |name| status.split_whitespace().skip_while(|word| *word != name).nth(1).and_then(|it| it.parse().ok());
-        let ticks = stat.split(' ').skip(13).take(2).map(|ticks| ticks.parse::<u64>().expect("user and system time"));
-        Usage {
-            resident_kb: kb("VmRSS:").expect("a size"),
-            heap_kb: kb("RssAnon:").expect("a size"),
-            descriptors: dir.join("fd").read_dir().expect("it runs").count() as u64,
-            cpu: Duration::from_millis(10 * ticks.sum::<u64>()),
-        }
+        Usage::of(self.node(id).process.as_mut().expect("it runs").child().id())
     }
 
     /// Starts the process of a node.

@@ -51,6 +51,8 @@ pub struct HttpError {
     pub reason: String,
     /// True if the server may have got the request.
     pub may_have_arrived: bool,
+    /// The status of the response, if the reason is that its body has more than [`Request::most_bytes`].
+    pub oversized_status: Option<u16>,
 }
 
 impl fmt::Display for HttpError {
@@ -68,11 +70,11 @@ impl From<HttpError> for super::Error {
 }
 
 fn not_sent(reason: impl fmt::Display) -> HttpError {
-    HttpError { reason: reason.to_string(), may_have_arrived: false }
+    HttpError { reason: reason.to_string(), may_have_arrived: false, oversized_status: None }
 }
 
 fn interrupted(reason: impl fmt::Display) -> HttpError {
-    HttpError { reason: reason.to_string(), may_have_arrived: true }
+    HttpError { reason: reason.to_string(), may_have_arrived: true, oversized_status: None }
 }
 
 fn failed(code: ErrorCode) -> HttpError {
@@ -152,7 +154,8 @@ impl Request<'_> {
             match stream.read(256 << 10) {
                 Ok(part) if part.is_empty() => deadline.wait(&ready)?,
                 Ok(part) if body.len() + part.len() > self.most_bytes => {
-                    return Err(interrupted(format!("the response has more than {} bytes", self.most_bytes)));
+                    let error = interrupted(format!("the response has more than {} bytes", self.most_bytes));
+                    return Err(HttpError { oversized_status: Some(response.status()), ..error });
                 }
                 Ok(part) => body.extend(part),
                 Err(StreamError::Closed) => return Ok(Response { status: response.status(), headers, body }),

@@ -1,0 +1,65 @@
+//! A sink that appends records to a file, or writes rolling files to a directory. README.md describes it.
+
+mod config;
+mod disk;
+mod format;
+mod layout;
+mod rolling;
+mod single;
+mod staging;
+#[cfg(test)]
+mod tests;
+
+use config::{Config, Target};
+use millrace::connector::{Error, Field, Position, Problem, Settings, Sink, SinkRecords, Task, Unconfirmed};
+use rolling::RollingFiles;
+use single::SingleFile;
+
+enum FileSink {
+    Single(SingleFile),
+    Rolling(RollingFiles),
+}
+
+impl Sink for FileSink {
+    type Config = Config;
+    const FIELDS: &[Field] = config::FIELDS;
+
+    fn validate(config: &Config) -> Vec<Problem> {
+        config.problems()
+    }
+
+    fn split(config: &Config, most: u32) -> Result<Vec<Settings>, Error> {
+        let tasks = if matches!(config.target()?, Target::File(_)) { 1 } else { most };
+        Ok((0..tasks).map(|_| Settings::new()).collect())
+    }
+
+    fn open(config: Config, _: &Task, assigned: &[Position]) -> Result<Self, Error> {
+        match config.target()? {
+            Target::File(path) => SingleFile::open(path, config.format).map(Self::Single),
+            Target::Directory(path) => RollingFiles::open(path, &config, assigned).map(Self::Rolling),
+        }
+    }
+
+    fn positions(&self) -> Vec<Position> {
+        match self {
+            Self::Single(_) => Vec::new(),
+            Self::Rolling(files) => files.positions(),
+        }
+    }
+
+    fn put(&mut self, records: SinkRecords<'_>, _: &mut Unconfirmed) -> Result<(), Error> {
+        match self {
+            Self::Single(file) => file.put(records),
+            Self::Rolling(files) => files.put(records),
+        }
+    }
+
+    fn flush(&mut self, force: bool) -> Result<Vec<Position>, Error> {
+        match self {
+            Self::Single(file) => file.flush().map(|()| Vec::new()),
+            Self::Rolling(files) => files.flush(force),
+        }
+    }
+}
+
+millrace::sink!(FileSink);

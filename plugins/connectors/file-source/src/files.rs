@@ -1,0 +1,190 @@
+//! All files of a task.
+//!
+//! A file is known from the time when it is found until it is deleted, also after its rotation. So a rotated file that is not known
+//! has never been read, and no clock decides that.
+
+use crate::config::{Config, Selection};
+use crate::directory::{Directory, if_found};
+use crate::format::Decoder;
+use crate::rotation::Search;
+use crate::tail::Tail;
+use millrace::connector::{Error, Offsets, Polled};
+use millrace::{Level, log};
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::io;
+use std::time::Duration;
+
+/// The number of files that stay open. The others are opened for each read.
+const OPEN_FILES: usize = 64;
+/// A poll ends after this many bytes, even if they contain no records.
+const POLL_BYTES: usize = 8 << 20;
+
+pub struct Files {
+    selection: Selection,
+    directory: Directory,
+    /// The known files, the oldest first.
+    tails: Vec<Tail>,
+    /// The source partitions whose offsets must be deleted.
+    obsolete: Vec<Value>,
+    /// True until the first search of a new connector, which skips the files that were rotated before.
+    is_new: bool,
+    /// True if the next round must search the directory.
+    must_search: bool,
+    rotate_wait: Duration,
+    last_line_wait: Duration,
+}
+
+/// Returns the error of a task for an error of a file.
+pub fn failure(selection: &Selection, name: &str, error: &io::Error) -> Error {
+    let retriable = error.kind() != io::ErrorKind::InvalidData;
+    Error { reason: format!("cannot read {}: {error}", selection.path(name)), retriable }
+}
+
+impl Files {
+    pub fn open(config: &Config, saved: &Offsets) -> Result<Self, Error> {
+        let selection = config.selection()?;
+        let directory = Directory::new(&selection.directory).ok_or_else(|| {
+            Error::fatal(format!("{} is not granted; add this directory to `grants.read`", selection.directory))
+        })?;
+        let mut tails = Vec::new();
+        for (partition, offset) in &saved.0 {
+            tails.extend(Tail::restore(&selection, partition, offset)?);
+        }
+        tails.sort_by_key(|tail| (tail.fingerprint.is_none(), tail.sequence));
+        // An offset without a fingerprint has no sequence number either.
+        let mut next = 0;
+        for tail in &mut tails {
+            tail.sequence = tail.sequence.max(next);
+            next = tail.sequence.saturating_add(1);
+        }
+        Ok(Self {
+            is_new: tails.iter().all(|tail| tail.fingerprint.is_none()),
+            selection,
+            directory,
+            tails,
+            obsolete: Vec::new(),
+            must_search: true,
+            rotate_wait: Duration::from_millis(config.rotate_wait_ms),
+            last_line_wait: config.last_line_wait_ms.map_or(Duration::MAX, Duration::from_millis),
+        })
+    }
+
+    /// Returns true if the current round is not complete.
+    pub fn has_unread(&self) -> bool {
+        !self.must_search && self.tails.iter().any(|tail| tail.is_unread)
+    }
+
+    /// Returns true if the next round will begin to read a file.
+    pub fn has_preview(&self) -> bool {
+        self.tails.iter().any(|tail| tail.preview.is_some() && tail.stat.size == 0)
+    }
+
+    /// Begins a round. Returns false if files were rotated meanwhile, so that nothing may be read before another check.
+    pub fn check(&mut self) -> Result<bool, Error> {
+        self.check_tails(false)?;
+        let needs_search = |tail: &Tail| tail.is_missing || (tail.is_unread && tail.is_ambiguous());
+        if self.must_search || self.tails.iter().any(needs_search) || self.has_new_name()? {
+            self.must_search = true;
+            self.check_tails(true)?;
+            if !(Search { selection: &self.selection, directory: &self.directory }).run(&mut self.tails, self.is_new)? {
+                return Ok(false);
+            }
+            self.is_new = false;
+            if self.check_tails(false)? {
+                return Ok(false);
+            }
+            self.must_search = false;
+            Search { selection: &self.selection, directory: &self.directory }.sort_unread(&mut self.tails);
+            self.forget_deleted();
+        }
+        for tail in self.tails.iter_mut().filter(|tail| tail.position < tail.stat.size) {
+            let is_rotated = tail.is_missing || !self.selection.contains(&tail.name);
+            let wait = if is_rotated { self.rotate_wait.min(self.last_line_wait) } else { self.last_line_wait };
+            tail.is_finished = tail.changed.elapsed() >= wait;
+            tail.is_unread |= tail.is_finished;
+        }
+        Ok(true)
+    }
+
+    /// Checks the files that may change, or all. Returns true if one has lost its name.
+    ///
+    /// The newest is checked first. So if a round sees a line in it, the round also sees all earlier lines in its predecessor.
+    fn check_tails(&mut self, all: bool) -> Result<bool, Error> {
+        let (mut open, mut has_lost) = (0, false);
+        for tail in self.tails.iter_mut().rev() {
+            let is_followed = self.selection.contains(&tail.name) || tail.changed.elapsed() < self.rotate_wait;
+            let was_missing = tail.is_missing;
+            if all || is_followed || tail.file.is_some() || tail.stat.size != tail.position || tail.is_unsaved {
+                tail.check(&self.directory).map_err(|error| failure(&self.selection, &tail.name, &error))?;
+            }
+            has_lost |= tail.is_missing && !was_missing;
+            open += usize::from(tail.file.is_some());
+            if !tail.is_missing && (open > OPEN_FILES || !(is_followed || tail.is_unread)) {
+                tail.file = None;
+            }
+        }
+        Ok(has_lost)
+    }
+
+    fn has_new_name(&self) -> Result<bool, Error> {
+        let Selection { name, is_pattern, .. } = &self.selection;
+        if !is_pattern {
+            let exists = || if_found(self.directory.stat(name)).map_err(|error| failure(&self.selection, name, &error));
+            return Ok(!self.tails.iter().any(|tail| tail.name == *name) && exists()?.is_some());
+        }
+        let known: BTreeSet<&String> = self.tails.iter().map(|tail| &tail.name).collect();
+        let names = if_found(self.directory.names()).map_err(|error| failure(&self.selection, "", &error))?;
+        Ok(names.iter().flatten().any(|name| self.selection.contains(name) && !known.contains(name)))
+    }
+
+    /// A listing can miss a file that is being renamed. So a file counts as deleted only after `rotate.wait.ms`.
+    fn forget_deleted(&mut self) {
+        let is_deleted = |tail: &mut Tail| {
+            let is_read = tail.file.is_none() || tail.position >= tail.stat.size;
+            tail.is_missing && is_read && tail.changed.elapsed() >= self.rotate_wait
+        };
+        for tail in self.tails.extract_if(.., is_deleted) {
+            if tail.file.is_none() && self.selection.contains(&tail.name) {
+                let (path, position) = (self.selection.path(&tail.name), tail.position);
+                let what = "was truncated or removed, and no copy was found";
+                log(Level::Warn, &format!("{path} {what}; any lines after byte {position} are lost"));
+            }
+            self.obsolete.extend(tail.saved_as);
+        }
+    }
+
+    /// Continues the round until the poll is full. Returns true if a position has moved.
+    pub fn read(&mut self, decoder: &mut Decoder, polled: &mut Polled) -> Result<bool, Error> {
+        let (mut bytes, mut has_advanced) = (0, false);
+        while !polled.is_full() && bytes < POLL_BYTES {
+            let Some(tail) = self.tails.iter_mut().find(|tail| tail.is_unread) else { break };
+            let (position, was_open) = (tail.position, tail.file.is_some());
+            let read = tail.read(&self.directory, decoder, polled);
+            bytes += read.map_err(|error| failure(&self.selection, &tail.name, &error))?;
+            has_advanced |= tail.position > position;
+            if tail.file.is_none() {
+                // The rest of this file must be found before its successor is read.
+                self.must_search = true;
+                return Ok(true);
+            }
+            if !was_open {
+                tail.file = None;
+            }
+        }
+        Ok(has_advanced)
+    }
+
+    /// Adds the offsets that have changed. The deletions come first, because another file may have taken over a name.
+    pub fn save(&mut self, polled: &mut Polled) {
+        let unsaved = self.tails.iter_mut().filter(|tail| tail.is_unsaved);
+        for partition in self.obsolete.drain(..).chain(unsaved.filter_map(|tail| tail.saved_as.take())) {
+            polled.offset(&partition, &Value::Null);
+        }
+        for tail in self.tails.iter_mut().filter(|tail| tail.is_unsaved) {
+            let partition = tail.partition(&self.selection);
+            polled.offset(&partition, &tail.offset());
+            (tail.saved_as, tail.is_unsaved) = (Some(partition), false);
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! A source that follows files, and writes their lines to a topic. README.md describes it.
+//!
+//! The task works in rounds. A round first checks where the files are and how long they are. It then reads each up to that length,
+//! the oldest first. So a file that grows fast does not starve the others, and a rotated file is read before its successor.
+
+mod config;
+mod csv;
+mod directory;
+mod files;
+mod fingerprint;
+mod format;
+mod rotation;
+mod tail;
+#[cfg(test)]
+mod tests;
+
+use config::Config;
+use files::Files;
+use format::Decoder;
+use millrace::connector::{Error, Field, Offsets, Polled, Problem, Source, Task};
+use std::time::Duration;
+
+/// The pause after a round with new bytes. It doubles with each round without, up to `poll.interval.ms`.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
+
+struct FileSource {
+    files: Files,
+    decoder: Decoder,
+    pause: Duration,
+    longest_pause: Duration,
+}
+
+impl Source for FileSource {
+    type Config = Config;
+    const FIELDS: &[Field] = config::FIELDS;
+
+    fn validate(config: &Config) -> Vec<Problem> {
+        config.problems()
+    }
+
+    fn open(config: Config, _: &Task, saved: &Offsets) -> Result<Self, Error> {
+        let (files, longest_pause) = (Files::open(&config, saved)?, Duration::from_millis(config.poll_interval_ms));
+        Ok(Self { files, decoder: Decoder::new(config), pause: longest_pause, longest_pause })
+    }
+
+    fn poll(&mut self, _: Duration, polled: &mut Polled) -> Result<(), Error> {
+        let is_certain = self.files.has_unread() || self.files.check()?;
+        let has_advanced = is_certain && self.files.read(&mut self.decoder, polled)?;
+        self.files.save(polled);
+        let pause =
+            if has_advanced || !is_certain || self.files.has_preview() { SHORTEST_PAUSE } else { 2 * self.pause };
+        self.pause = pause.min(self.longest_pause);
+        if !is_certain || !self.files.has_unread() {
+            polled.idle(self.pause);
+        }
+        Ok(())
+    }
+}
+
+millrace::source!(FileSource);

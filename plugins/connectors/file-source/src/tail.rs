@@ -1,0 +1,228 @@
+//! The progress in one file, whatever its name is.
+//!
+//! No bytes are kept between two reads: an incomplete line is read again when the file has grown. So the offset is the whole state.
+
+use crate::config::Selection;
+use crate::directory::{Directory, File, Inode, Stat, if_found};
+use crate::fingerprint::{self, Fingerprint, WINDOW};
+use crate::format::{Chunk, Decoder, Syntax};
+use millrace::connector::{Error, Polled};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::io;
+use std::time::{Duration, Instant};
+
+/// The bytes of one read, unless a line is longer.
+const CHUNK: usize = 256 << 10;
+/// File times are coarse. For this time after a change, an equal size and time do not prove that nothing has changed.
+const CLOCK_RESOLUTION: Duration = Duration::from_secs(2);
+
+/// The saved offset. Kafka's FileStreamSource has only `position`.
+#[derive(Default, Deserialize, Serialize)]
+#[serde(default)]
+struct Offset {
+    position: u64,
+    fingerprint: Option<String>,
+    inode: Option<String>,
+    sequence: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    origin: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    skipping: bool,
+}
+
+pub struct Tail {
+    /// The name under which the file was last seen.
+    pub name: String,
+    /// The selected name under which it was written.
+    pub origin: String,
+    /// True if the file no longer has that name, and has not been found yet.
+    pub is_missing: bool,
+    /// Files are read in the order of this number.
+    pub sequence: u64,
+    pub position: u64,
+    /// An offset from an operator or from Kafka Connect has no fingerprint and no inode.
+    pub fingerprint: Option<Fingerprint>,
+    pub inode: Option<Inode>,
+    /// At position 0, a later position and its fingerprint. They are taken before the directory is searched for copies, and prove that the
+    /// file has not been truncated since.
+    pub preview: Option<(u64, Fingerprint)>,
+    /// An open file can be read to its end even if it is deleted.
+    pub file: Option<File>,
+    pub stat: Stat,
+    pub changed: Instant,
+    /// True if the current round has yet to read this file.
+    pub is_unread: bool,
+    /// True if the current round takes the end of the file for the end of a line.
+    pub is_finished: bool,
+    /// True if the offset differs from the saved one.
+    pub is_unsaved: bool,
+    /// The source partition under which the offset is saved.
+    pub saved_as: Option<Value>,
+    syntax: Syntax,
+}
+
+impl Tail {
+    pub fn new(name: &str, origin: &str, sequence: u64) -> Self {
+        Self {
+            name: name.to_owned(),
+            origin: origin.to_owned(),
+            is_missing: false,
+            sequence,
+            position: 0,
+            fingerprint: Some(Fingerprint::empty()),
+            inode: None,
+            preview: None,
+            file: None,
+            stat: Stat::default(),
+            changed: Instant::now(),
+            is_unread: false,
+            is_finished: false,
+            is_unsaved: true,
+            saved_as: None,
+            syntax: Syntax::default(),
+        }
+    }
+
+    /// Returns `None` if the offset belongs to a file that the config does not select.
+    pub fn restore(selection: &Selection, partition: &Value, offset: &Value) -> Result<Option<Self>, Error> {
+        let name = partition["filename"].as_str().and_then(|path| path.strip_prefix(&selection.directory));
+        let Some(name) = name.filter(|name| !name.contains('/')) else { return Ok(None) };
+        let offset = Offset::deserialize(offset).map_err(|error| {
+            Error::fatal(format!(
+                r#"the offset of {partition} is not valid ({error}); set it to {{"position": BYTES}}"#
+            ))
+        })?;
+        let origin = offset.origin.as_deref().unwrap_or(name);
+        Ok((selection.contains(origin) || selection.origin(origin).is_some()).then(|| Self {
+            is_missing: partition.get("missing").is_some() || offset.fingerprint.is_none(),
+            position: offset.position,
+            fingerprint: offset.fingerprint.as_deref().and_then(Fingerprint::parse),
+            inode: offset.inode.and_then(|text| u64::from_str_radix(&text, 16).ok()).map(Inode),
+            is_unsaved: false,
+            saved_as: Some(partition.clone()),
+            syntax: Syntax { is_skipping: offset.skipping, columns: None },
+            ..Self::new(name, origin, offset.sequence)
+        }))
+    }
+
+    /// Returns the source partition. That of a missing file differs from that of the file which now has its name.
+    pub fn partition(&self, selection: &Selection) -> Value {
+        match self.is_missing {
+            true => json!({"filename": selection.path(&self.name), "missing": self.sequence}),
+            false => json!({"filename": selection.path(&self.name)}),
+        }
+    }
+
+    pub fn offset(&self) -> Value {
+        json!(Offset {
+            position: self.position,
+            fingerprint: self.fingerprint.map(|fingerprint| fingerprint.to_string()),
+            inode: self.inode.map(|inode| format!("{:016x}", inode.0)),
+            sequence: self.sequence,
+            origin: (self.origin != self.name).then(|| self.origin.clone()),
+            skipping: self.syntax.is_skipping,
+        })
+    }
+
+    /// Returns true if a file has the bytes that have been read.
+    pub fn continues_in(&self, file: &File) -> io::Result<bool> {
+        match self.fingerprint {
+            Some(known) => Ok(known == Fingerprint::of(file, self.position)?),
+            None => Ok(file.stat()?.size >= self.position),
+        }
+    }
+
+    /// Checks whether the file still has its name and its bytes, and whether it has grown.
+    pub fn check(&mut self, directory: &Directory) -> io::Result<()> {
+        let mut stat = None;
+        if !self.is_missing {
+            stat = if_found(directory.stat(&self.name))?;
+            if stat == Some(self.stat) && self.changed.elapsed() > CLOCK_RESOLUTION {
+                return Ok(());
+            }
+            if stat.is_none() || if_found(directory.inode(&self.name))? != self.inode {
+                self.lose_name();
+            }
+        }
+        self.open(directory)?;
+        let Some(file) = &self.file else { return Ok(()) };
+        let stat = stat.filter(|_| !self.is_missing).map_or_else(|| file.stat(), Ok)?;
+        if !self.continues_in(file)? || !self.has_previewed_bytes(file)? {
+            self.lose_file();
+        } else if self.position == 0 && stat.size > 0 && self.preview.is_none() && !self.is_rotated() {
+            let position = stat.size.min(WINDOW as u64);
+            self.preview = Some((position, Fingerprint::of(file, position)?));
+        } else if stat != self.stat {
+            (self.stat, self.changed, self.is_unread) = (stat, Instant::now(), stat.size > self.position);
+        }
+        Ok(())
+    }
+
+    fn is_rotated(&self) -> bool {
+        self.is_missing || self.name != self.origin
+    }
+
+    fn has_previewed_bytes(&self, file: &File) -> io::Result<bool> {
+        self.preview.map_or(Ok(true), |(position, known)| Ok(known == Fingerprint::of(file, position)?))
+    }
+
+    fn open(&mut self, directory: &Directory) -> io::Result<()> {
+        if self.file.is_none() && !self.is_missing {
+            match if_found(directory.open(&self.name))? {
+                Some(file) if Some(file.inode()?) == self.inode => self.file = Some(file),
+                _ => self.lose_file(),
+            }
+        }
+        Ok(())
+    }
+
+    fn lose_name(&mut self) {
+        (self.is_missing, self.is_unsaved, self.changed) = (true, true, Instant::now());
+    }
+
+    fn lose_file(&mut self) {
+        self.lose_name();
+        (self.file, self.preview, self.stat, self.is_unread) = (None, None, Stat::default(), false);
+    }
+
+    /// Adds the records of the next chunk, and returns the number of bytes that it has read.
+    pub fn read(&mut self, directory: &Directory, decoder: &mut Decoder, polled: &mut Polled) -> io::Result<usize> {
+        self.open(directory)?;
+        let rest = usize::try_from(self.stat.size.saturating_sub(self.position)).unwrap_or(usize::MAX);
+        let mut length = rest.min(CHUNK);
+        loop {
+            let (Some(file), Some(known)) = (&self.file, self.fingerprint) else {
+                self.is_unread = false;
+                return Ok(0);
+            };
+            decoder.prepare(file, self.position, &mut self.syntax)?;
+            let bytes = file.read(self.position, length)?;
+            // This comes after the read. So it proves that the file was not truncated and written again before or during the read.
+            let window = fingerprint::window(file, self.position)?;
+            if bytes.len() < length || !known.ends_with(&window) || !self.has_previewed_bytes(file)? {
+                self.lose_file();
+                return Ok(length);
+            }
+            let is_last = self.is_finished && length == rest;
+            let chunk =
+                Chunk { bytes: &bytes, position: self.position, is_last, name: &self.name, origin: &self.origin };
+            let used = decoder.decode(chunk, &mut self.syntax, polled)?;
+            if used == 0 && length < rest {
+                length = rest.min(length.saturating_mul(4));
+                continue;
+            }
+            self.fingerprint = Some(known.advanced(window, bytes.split_at(used).0));
+            self.position += used as u64;
+            self.preview = self.preview.filter(|_| used == 0);
+            self.is_unsaved |= used > 0;
+            self.is_unread = 0 < used && used < rest;
+            return Ok(length);
+        }
+    }
+
+    /// Returns true if so few bytes have been read that another file may well begin with the same.
+    pub fn is_ambiguous(&self) -> bool {
+        self.position < WINDOW as u64
+    }
+}

@@ -1,0 +1,199 @@
+//! Sends records to a webhook, one request at a time.
+//!
+//! The sink buffers nothing: a record is confirmed when the server has responded with 2xx. After a request that must be
+//! repeated, it sends no later record of that call.
+
+mod config;
+mod signature;
+#[cfg(test)]
+mod tests;
+mod webhook;
+
+use config::{Config, Format, NullValues};
+use http_client::{Transport, within};
+use millrace::connector::{Error, Field, Position, Problem, Sink, SinkRecords, Task, Unconfirmed};
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+use webhook::{Cause, Message, Undelivered, Webhook};
+
+/// The time after which a call begins no further request and returns the rest as `retry`. The broker can stop the task and
+/// keep its progress only between two calls.
+const TIME_PER_CALL: Duration = Duration::from_secs(3);
+
+struct HttpSink {
+    webhook: Webhook,
+    connector: String,
+    format: Format,
+    null_values: NullValues,
+    most_records: usize,
+    most_bytes: usize,
+    /// Whether the task continues after a rejected record.
+    skips_rejected: bool,
+    /// Whether the broker puts a record again. Otherwise it would skip a record that a slow call has left, or fail.
+    is_retried: bool,
+    /// For each partition, the first offset and the length of the batch that must be repeated. The next call may have more
+    /// records, but only the same batch has the same idempotency key.
+    repeats: BTreeMap<String, (i64, usize)>,
+    /// The end of the pause that the server has asked for, and its response.
+    pause: Option<(Instant, String)>,
+}
+
+/// The request at which a call ends early.
+struct Interruption {
+    /// The position of its first message.
+    start: usize,
+    length: usize,
+    undelivered: Undelivered,
+}
+
+impl Sink for HttpSink {
+    type Config = Config;
+    const FIELDS: &[Field] = config::FIELDS;
+
+    fn validate(config: &Config) -> Vec<Problem> {
+        Self::new(config, "").err().into_iter().collect()
+    }
+
+    fn open(config: Config, task: &Task, _: &[Position]) -> Result<Self, Error> {
+        Ok(Self::new(&config, &task.connector)?)
+    }
+
+    fn put(&mut self, records: SinkRecords<'_>, unconfirmed: &mut Unconfirmed) -> Result<(), Error> {
+        self.deliver(&mut |request| request.send(), records, unconfirmed, Instant::now() + TIME_PER_CALL)
+    }
+}
+
+impl HttpSink {
+    fn new(config: &Config, connector: &str) -> Result<Self, Problem> {
+        let (format, most_records) =
+            (config.request_body_format, within("batch.max.size", config.batch_max_size, 1..=100_000)?);
+        Ok(Self {
+            webhook: Webhook::new(config)?,
+            connector: connector.to_owned(),
+            format,
+            null_values: config.behavior_on_null_values,
+            most_records: if format == Format::Value { 1 } else { most_records },
+            most_bytes: within("batch.max.bytes", config.batch_max_bytes, 1..=1 << 30)?,
+            skips_rejected: config.errors_tolerance.as_deref().is_some_and(|it| it.trim().eq_ignore_ascii_case("all")),
+            is_retried: config.errors_retry_timeout != Some(0),
+            repeats: BTreeMap::new(),
+            pause: None,
+        })
+    }
+
+    fn deliver(
+        &mut self,
+        transport: Transport<'_>,
+        records: SinkRecords<'_>,
+        unconfirmed: &mut Unconfirmed,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let count = records.offsets.len();
+        if let Some((_, reason)) = self.pause.as_ref().filter(|(end, _)| Instant::now() < *end) {
+            unconfirmed.retry(0..count, reason);
+            return Ok(());
+        }
+        let origin = format!("{}\n{}\n{}", self.connector, records.topic, records.partition);
+        let (messages, mut rejected) = (self.messages(records), Vec::new());
+        let interruption = self.send_all(transport, &origin, &messages, deadline, &mut rejected).err();
+        // All records with one offset are put again together, so that their ordinals and thus their keys stay the same.
+        let resumed = interruption.as_ref().and_then(|it| messages.get(it.start));
+        let resume_at = resumed.map_or(count, |message| message.index - message.ordinal as usize);
+        for (index, reason) in rejected.into_iter().filter(|(index, _)| *index < resume_at) {
+            unconfirmed.reject(index, reason);
+            if !self.skips_rejected {
+                unconfirmed.retry(index + 1..count, "an earlier record is rejected");
+            }
+        }
+        let Some(Interruption { start, length, undelivered }) = interruption else { return Ok(()) };
+        let Undelivered { cause, reason, retry_after } = undelivered;
+        let uncertain_end = match cause {
+            Cause::Config => return Err(Error::fatal(reason)),
+            Cause::NoResponse => messages.get(start + length).map_or(count, |message| message.index),
+            Cause::Content | Cause::Unavailable => resume_at,
+        };
+        unconfirmed.uncertain(resume_at..uncertain_end, &reason);
+        unconfirmed.retry(uncertain_end..count, &reason);
+        self.repeats.extend(resumed.map(|message| (origin, (message.offset, length))));
+        self.pause = retry_after.map(|pause| (Instant::now() + pause, reason));
+        Ok(())
+    }
+
+    fn messages<'a>(&self, records: SinkRecords<'a>) -> Vec<Message<'a>> {
+        let (mut messages, mut previous, mut ordinal) = (Vec::with_capacity(records.offsets.len()), None, 0);
+        for (index, (offset, record)) in records.iter().enumerate() {
+            ordinal = if previous.replace(offset) == Some(offset) { ordinal + 1 } else { 0 };
+            let value = match record.value() {
+                None if self.null_values == NullValues::Ignore => continue,
+                None => Err("the value is null, and `behavior.on.null.values` is fail".to_owned()),
+                Some(value) if self.format == Format::Value => Ok(value),
+                Some(value) => serde_json::from_slice::<&RawValue>(value)
+                    .map(|json| json.get().as_bytes())
+                    .map_err(|error| format!("the value is not JSON, which `request.body.format` needs: {error}")),
+            };
+            messages.push(Message { index, offset, ordinal, value });
+        }
+        messages
+    }
+
+    /// Sends the messages in order. A batch that the server refuses is halved until single records are refused, which are
+    /// added to `rejected` by their index.
+    fn send_all(
+        &mut self,
+        transport: Transport<'_>,
+        origin: &str,
+        messages: &[Message<'_>],
+        deadline: Instant,
+        rejected: &mut Vec<(usize, String)>,
+    ) -> Result<(), Interruption> {
+        let repeat =
+            self.repeats.remove(origin).filter(|(offset, _)| messages.first().is_some_and(|it| it.offset == *offset));
+        // The lengths of the next batches, with the first on top.
+        let mut planned = Vec::from_iter(repeat.map(|(_, length)| length));
+        let mut start = 0;
+        while let Some(rest @ [first, ..]) = messages.get(start..) {
+            let length = self.batch_length(rest, planned.pop().unwrap_or(self.most_records));
+            let failure =
+                |cause, reason: &str| Err(Undelivered { cause, reason: reason.to_owned(), retry_after: None });
+            let has_progress = messages.first().is_some_and(|it| it.offset != first.offset);
+            let result = match &first.value {
+                Err(reason) => failure(Cause::Content, reason),
+                Ok(_) if self.is_retried && has_progress && Instant::now() >= deadline => {
+                    failure(Cause::Unavailable, "the server is slow, so the record is left for the next call")
+                }
+                Ok(_) => self.webhook.send(transport, origin, rest.split_at(length).0),
+            };
+            match result {
+                Ok(()) => {}
+                Err(undelivered) if undelivered.cause != Cause::Content => {
+                    return Err(Interruption { start, length, undelivered });
+                }
+                Err(undelivered) if length == 1 => rejected.push((first.index, undelivered.reason)),
+                Err(_) => {
+                    planned.extend([length - length / 2, length / 2]);
+                    continue;
+                }
+            }
+            if !self.skips_rejected && !rejected.is_empty() {
+                break;
+            }
+            start += length;
+        }
+        Ok(())
+    }
+
+    /// Returns how many of the messages go into the next request: at least one, and none after one that cannot be sent.
+    fn batch_length(&self, messages: &[Message<'_>], most: usize) -> usize {
+        // Each value needs a separator, and an array has one more bracket.
+        let mut bytes = usize::from(self.format == Format::JsonArray);
+        let values = messages.iter().take(most).map_while(|message| message.value.as_ref().ok());
+        let fitting = values.take_while(|value| {
+            bytes += value.len() + 1;
+            bytes <= self.most_bytes
+        });
+        fitting.count().max(1)
+    }
+}
+
+millrace::sink!(HttpSink);

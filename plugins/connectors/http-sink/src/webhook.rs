@@ -1,0 +1,150 @@
+//! One request: its body, its headers, and the meaning of its response.
+
+use crate::config::{Config, Format};
+use crate::signature::Signer;
+use http_client::{Headers, Transport, Url, add_default, describe, is_transient, retry_after};
+use millrace::connector::Problem;
+use millrace::connector::http::{Request, Response};
+use sha2::{Digest as _, Sha256};
+use std::time::{Duration, SystemTime};
+
+/// The most bytes of a response that are read. The status of a longer response still counts.
+const MOST_RESPONSE_BYTES: usize = 1 << 20;
+
+/// A record that is to be sent.
+pub struct Message<'a> {
+    /// The index in the call of `put`.
+    pub index: usize,
+    pub offset: i64,
+    /// The number of earlier records with the same offset, which a transform has made from one record.
+    pub ordinal: u32,
+    /// The value, or the reason why it cannot be sent.
+    pub value: Result<&'a [u8], String>,
+}
+
+/// The reason why the server has not confirmed a request.
+pub struct Undelivered {
+    pub cause: Cause,
+    pub reason: String,
+    pub retry_after: Option<Duration>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    /// The server refuses the body.
+    Content,
+    /// The server refuses every request of this config.
+    Config,
+    /// The server cannot take the request now.
+    Unavailable,
+    /// The server may have processed the request.
+    NoResponse,
+}
+
+pub struct Webhook {
+    url: Url,
+    method: String,
+    headers: Headers,
+    timeout: Duration,
+    format: Format,
+    signer: Option<Signer>,
+    /// The buffer for bodies.
+    body: Vec<u8>,
+}
+
+impl Webhook {
+    pub fn new(config: &Config) -> Result<Self, Problem> {
+        let url = Url::parse(&config.http_api_url).map_err(|why| Problem::new("http.api.url", why))?;
+        if config.http_api_url.contains("${topic}") || config.http_api_url.contains("${key}") {
+            return Err(Problem::new(
+                "http.api.url",
+                "this sink does not replace ${topic} and ${key}; write a fixed URL",
+            ));
+        }
+        let method = config.request_method.to_ascii_uppercase();
+        if !matches!(method.as_str(), "POST" | "PUT" | "PATCH") {
+            return Err(Problem::new("request.method", "write POST, PUT or PATCH"));
+        }
+        let (mut headers, format) = (config.client.headers()?, config.request_body_format);
+        let is_own =
+            |name: &str| matches!(name, "idempotency-key" | "webhook-id" | "webhook-timestamp" | "webhook-signature");
+        if let Some((name, _)) = headers.iter().find(|(name, _)| is_own(name)) {
+            return Err(Problem::new("", format!("the sink sets the header {name} itself; remove its setting")));
+        }
+        let content_type = if format == Format::JsonLines { "application/x-ndjson" } else { "application/json" };
+        add_default(&mut headers, "content-type", content_type);
+        add_default(&mut headers, "user-agent", "millrace-http-sink");
+        let signer = config.signing_secret.as_deref().map(Signer::parse).transpose()?;
+        Ok(Self { url, method, headers, timeout: config.client.timeout()?, format, signer, body: Vec::new() })
+    }
+
+    /// Sends messages in one request. `origin` names their connector and partition.
+    pub fn send(
+        &mut self,
+        transport: Transport<'_>,
+        origin: &str,
+        messages: &[Message<'_>],
+    ) -> Result<(), Undelivered> {
+        self.fill_body(messages);
+        let (key, fixed_headers) = (idempotency_key(origin, messages, &self.body), self.headers.len());
+        self.headers.extend(self.signer.iter().flat_map(|it| it.headers(&key, millrace::now() / 1000, &self.body)));
+        self.headers.push(("idempotency-key".to_owned(), key));
+        let Self { url, method, headers, body, timeout, .. } = &*self;
+        let request =
+            Request { method, url: url.as_str(), headers, body, timeout: *timeout, most_bytes: MOST_RESPONSE_BYTES };
+        let response = transport(&request).or_else(|error| {
+            error.oversized_status.map(|status| Response { status, ..Response::default() }).ok_or(error)
+        });
+        self.headers.truncate(fixed_headers);
+        let (cause, reason, retry_after) = match response {
+            Ok(Response { status: 200..=299, .. }) => return Ok(()),
+            Ok(response) => (cause_of(response.status), describe(&response), retry_after(&response, SystemTime::now())),
+            Err(error) if error.may_have_arrived => (Cause::NoResponse, error.reason, None),
+            Err(error) => (Cause::Unavailable, error.reason, None),
+        };
+        Err(Undelivered { cause, reason: format!("{} {}: {reason}", self.method, self.url), retry_after })
+    }
+
+    fn fill_body(&mut self, messages: &[Message<'_>]) {
+        self.body.clear();
+        for value in messages.iter().filter_map(|message| message.value.as_deref().ok()) {
+            match self.format {
+                Format::Value => self.body.extend_from_slice(value),
+                Format::JsonArray => {
+                    self.body.push(if self.body.is_empty() { b'[' } else { b',' });
+                    self.body.extend_from_slice(value);
+                }
+                Format::JsonLines => {
+                    // In valid JSON, a line break is white space between tokens.
+                    self.body.extend(value.iter().filter(|byte| !matches!(byte, b'\n' | b'\r')));
+                    self.body.push(b'\n');
+                }
+            }
+        }
+        self.body.extend((self.format == Format::JsonArray).then_some(b']'));
+    }
+}
+
+fn cause_of(status: u16) -> Cause {
+    match status {
+        // A gateway has passed the request on, and has got no valid response.
+        502 | 504 => Cause::NoResponse,
+        _ if is_transient(status) => Cause::Unavailable,
+        401 | 403 | 404 | 405 | 407 | 410 | 415 => Cause::Config,
+        400..=499 => Cause::Content,
+        _ => Cause::Config,
+    }
+}
+
+/// Returns 32 hexadecimal digits that are equal for two requests only if they have the same records and the same body.
+/// Servers remember these keys, so the function must not change.
+fn idempotency_key(origin: &str, messages: &[Message<'_>], body: &[u8]) -> String {
+    let mut hash = Sha256::new_with_prefix(format!("{origin}\n{}\n", messages.len()));
+    for message in messages {
+        hash.update(message.offset.to_be_bytes());
+        hash.update(message.ordinal.to_be_bytes());
+    }
+    let mut key = format!("{:x}", hash.chain_update(body).finalize());
+    key.truncate(32);
+    key
+}

@@ -1,0 +1,187 @@
+//! The settings.
+
+use crate::event::Operation;
+use crate::table::TableName;
+use millrace::connector::{Field, Problem};
+use postgres_client::{Options, sql};
+use regex_lite::{Regex, RegexBuilder};
+use serde::Deserialize;
+use std::time::Duration;
+
+pub const FIELDS: &[Field] = &[
+    Field::text("database.hostname", "The name or the address of the server.").required(),
+    Field::integer("database.port", "The port of the server.").default("5432"),
+    Field::text("database.user", "The role. It needs REPLICATION, and SELECT on the tables.").required(),
+    Field::password("database.password", "The password of the role."),
+    Field::text("database.dbname", "The database.").required(),
+    Field::text("database.sslmode", "disable, allow or prefer. The connection has no TLS.").default("disable"),
+    Field::integer("database.query.timeout.ms", "The time after which a silent server is lost.").default("120000"),
+    Field::text("topic.prefix", "The beginning of the topics, which are PREFIX.SCHEMA.TABLE.").required(),
+    Field::texts("table.include.list", "Regular expressions for schema.table. The default is all tables.").default(""),
+    Field::texts("table.exclude.list", "Regular expressions for the tables to leave out.").default(""),
+    Field::text("slot.name", "The replication slot. Each connector needs its own.").default("millrace"),
+    Field::text("publication.name", "The publication. The default is the name of the slot."),
+    Field::text("publication.autocreate.mode", "filtered, all_tables or disabled.").default("filtered"),
+    Field::boolean("publish.via.partition.root", "Whether a partitioned table is one table.").default("true"),
+    Field::text("snapshot.mode", "initial reads the existing rows first, and no_data does not.").default("initial"),
+    Field::integer("snapshot.max.threads", "The connections that read a table at the same time.").default("2"),
+    Field::integer("heartbeat.interval.ms", "How often the position is saved without changes.").default("10000"),
+    Field::boolean("tombstones.on.delete", "Whether a record without a value follows a deletion.").default("true"),
+    Field::texts("skipped.operations", "The operations to leave out: c, u, d, t, or none.").default("none"),
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PublicationMode {
+    Filtered,
+    AllTables,
+    Disabled,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SnapshotMode {
+    Initial,
+    #[serde(alias = "never")]
+    NoData,
+}
+
+/// Regular expressions for the whole of `schema.table`.
+#[derive(Debug, Deserialize)]
+#[serde(try_from = "Vec<String>")]
+struct Patterns(Vec<Regex>);
+
+impl TryFrom<Vec<String>> for Patterns {
+    type Error = String;
+
+    fn try_from(patterns: Vec<String>) -> Result<Self, String> {
+        let compile = |pattern: &String| {
+            let regex = RegexBuilder::new(&format!("^(?:{pattern})$")).case_insensitive(true).build();
+            regex.map_err(|error| {
+                format!("`{pattern}` is no regular expression ({error}); write one like public.orders")
+            })
+        };
+        patterns.iter().map(compile).collect::<Result<_, _>>().map(Self)
+    }
+}
+
+#[derive(Deserialize)]
+pub struct Config {
+    database_hostname: String,
+    database_port: u16,
+    database_user: String,
+    database_password: Option<String>,
+    pub database_dbname: String,
+    database_sslmode: String,
+    database_query_timeout_ms: u64,
+    pub topic_prefix: String,
+    table_include_list: Patterns,
+    table_exclude_list: Patterns,
+    pub slot_name: String,
+    publication_name: Option<String>,
+    pub publication_autocreate_mode: PublicationMode,
+    pub publish_via_partition_root: bool,
+    pub snapshot_mode: SnapshotMode,
+    pub snapshot_max_threads: usize,
+    pub heartbeat_interval_ms: u64,
+    pub tombstones_on_delete: bool,
+    skipped_operations: Vec<String>,
+}
+
+/// Returns true if the name of a topic may contain the character, apart from the dot.
+pub fn is_topic_character(character: char) -> bool {
+    character.is_ascii_alphanumeric() || matches!(character, '_' | '-')
+}
+
+impl Config {
+    pub fn problems(&self) -> Vec<Problem> {
+        let (prefix, slot) = (&self.topic_prefix, &self.slot_name);
+        let is_prefix =
+            (1..=120).contains(&prefix.len()) && prefix.chars().all(|it| it == '.' || is_topic_character(it));
+        let is_slot = sql::is_valid_name(slot) && slot.chars().all(|it| matches!(it, 'a'..='z' | '0'..='9' | '_'));
+        let is_plain = ["disable", "allow", "prefer"].contains(&self.database_sslmode.as_str());
+        let are_operations =
+            self.skipped_operations.iter().all(|it| ["c", "u", "d", "t", "none"].contains(&it.as_str()));
+        let is_timeout = (1000..=280_000).contains(&self.database_query_timeout_ms);
+        let checks = [
+            ("topic.prefix", is_prefix, "write 1 to 120 letters, digits, dots, hyphens or underscores"),
+            ("slot.name", is_slot, "write 1 to 63 lower-case letters, digits or underscores"),
+            ("publication.name", sql::is_valid_name(self.publication()), "write a name of 1 to 63 bytes"),
+            (
+                "database.sslmode",
+                is_plain,
+                "this connector has no TLS; write disable, and use a trusted network or a tunnel",
+            ),
+            ("database.query.timeout.ms", is_timeout, "write a number from 1000 to 280000"),
+            ("snapshot.max.threads", (1..=16).contains(&self.snapshot_max_threads), "write a number from 1 to 16"),
+            ("heartbeat.interval.ms", self.heartbeat_interval_ms > 0, "write at least 1, or an idle slot retains WAL"),
+            ("skipped.operations", are_operations, "write some of c, u, d and t, or none"),
+        ];
+        checks.into_iter().filter(|check| !check.1).map(|(field, _, reason)| Problem::new(field, reason)).collect()
+    }
+
+    pub fn publication(&self) -> &str {
+        self.publication_name.as_ref().unwrap_or(&self.slot_name)
+    }
+
+    pub fn connection(&self) -> Options {
+        Options {
+            host: self.database_hostname.clone(),
+            port: self.database_port,
+            user: self.database_user.clone(),
+            password: self.database_password.clone(),
+            database: self.database_dbname.clone(),
+            application: format!("millrace postgres-cdc {}", self.slot_name),
+            timeout: Duration::from_millis(self.database_query_timeout_ms),
+        }
+    }
+
+    pub fn includes(&self, table: &TableName) -> bool {
+        let name = table.to_string();
+        let matches = |patterns: &Patterns| patterns.0.iter().any(|pattern| pattern.is_match(&name));
+        (self.table_include_list.0.is_empty() || matches(&self.table_include_list))
+            && !matches(&self.table_exclude_list)
+    }
+
+    pub fn skips(&self, operation: Operation) -> bool {
+        self.skipped_operations.iter().any(|skipped| skipped == operation.code())
+    }
+}
+
+#[cfg(test)]
+pub mod tests {
+    use super::*;
+    use millrace::connector::read_config;
+
+    pub fn config(settings: &[(&str, &str)]) -> Result<Config, Problem> {
+        let required =
+            [("database.hostname", "h"), ("database.user", "u"), ("database.dbname", "d"), ("topic.prefix", "p")];
+        read_config(FIELDS, &[&required, settings].concat())
+    }
+
+    #[test]
+    fn patterns_match_whole_names_without_regard_to_case() {
+        let config =
+            config(&[("table.include.list", "public.a|public.b, s\\..*"), ("table.exclude.list", "s.x")]).unwrap();
+        let names = [("public", "A"), ("public", "ab"), ("s", "y"), ("s", "x")];
+        assert_eq!(
+            names.map(|(schema, table)| config.includes(&TableName::new(schema, table))),
+            [true, false, true, false]
+        );
+    }
+
+    #[test]
+    fn bad_settings_are_refused_by_name() {
+        assert!(config(&[]).unwrap().problems().is_empty());
+        let bad = [
+            ("slot.name", "a b"),
+            ("database.sslmode", "require"),
+            ("table.include.list", "("),
+            ("snapshot.mode", "x"),
+        ];
+        for setting in bad {
+            let problem = config(&[setting]).map_or_else(|problem| problem, |config| config.problems().remove(0));
+            assert_eq!(problem.field, setting.0);
+        }
+    }
+}

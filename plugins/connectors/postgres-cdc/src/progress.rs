@@ -1,0 +1,216 @@
+//! The offsets: the position in the log, and how far each table has been read.
+
+use crate::table::{Oid, TableName};
+use millrace::connector::{Error, Offsets, Polled};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::str::FromStr;
+
+/// A position in the write-ahead log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Lsn(u64);
+
+impl Lsn {
+    pub const fn new(bytes: u64) -> Self {
+        Self(bytes)
+    }
+
+    pub const fn get(self) -> u64 {
+        self.0
+    }
+}
+
+impl fmt::Display for Lsn {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:X}/{:X}", self.0 >> 32, self.0 & 0xffff_ffff)
+    }
+}
+
+impl FromStr for Lsn {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let half = |digits| u32::from_str_radix(digits, 16).map(u64::from).map_err(drop);
+        let (high, low) = text.split_once('/').ok_or(())?;
+        Ok(Self(half(high)? << 32 | half(low)?))
+    }
+}
+
+/// The point after all transactions that commit before `lsn`, and after `changes` changes of the one that commits there.
+///
+/// All changes that the server sends count, also those that give no event. So the count does not depend on the config.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LogPosition {
+    pub lsn: Lsn,
+    pub changes: u64,
+}
+
+/// The offset of the source partition `{"server": PREFIX}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamOffset {
+    /// The system identifier of the server.
+    pub system: String,
+    pub slot: String,
+    #[serde(flatten)]
+    pub position: LogPosition,
+}
+
+impl StreamOffset {
+    pub fn load(prefix: &str, saved: &Offsets) -> Result<Option<Self>, Error> {
+        let partition = json!({"server": prefix});
+        saved.get(&partition).map(|offset| parse(&partition, offset)).transpose()
+    }
+}
+
+fn parse<'a, T: Deserialize<'a>>(partition: &Value, offset: &'a Value) -> Result<T, Error> {
+    let invalid =
+        |error| Error::fatal(format!("the offset of {partition} is not valid ({error}); correct or reset it"));
+    T::deserialize(offset).map_err(invalid)
+}
+
+/// The keys that are greater than `after` and not greater than `last`. A key is the text of each of its columns.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyRange {
+    pub after: Option<Vec<String>>,
+    pub last: Option<Vec<String>>,
+}
+
+/// The offset of the source partition `{"server": PREFIX, "schema": …, "table": …}`. It exists as soon as the topic has an event.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableOffset {
+    /// The table whose changes the topic has without a gap, or [`Oid::INVALID`].
+    pub oid: Oid,
+    /// The name and the type of each column of the key, in the order of its index.
+    #[serde(default)]
+    pub key: Vec<(String, u32)>,
+    /// The ranges that are not read yet.
+    #[serde(default)]
+    pub ranges: Vec<KeyRange>,
+}
+
+/// All offsets, and which of them the broker has not got yet.
+#[derive(Debug)]
+pub struct Progress {
+    prefix: String,
+    pub stream: StreamOffset,
+    /// The last position that a poll has returned.
+    returned: Option<LogPosition>,
+    tables: BTreeMap<TableName, TableOffset>,
+    changed: BTreeSet<TableName>,
+}
+
+impl Progress {
+    pub fn load(prefix: &str, stream: StreamOffset, saved: &Offsets) -> Result<Self, Error> {
+        let mut tables = BTreeMap::new();
+        for (partition, offset) in saved.0.iter().filter(|(partition, _)| partition["server"] == prefix) {
+            if let (Some(schema), Some(table)) = (partition["schema"].as_str(), partition["table"].as_str()) {
+                tables.insert(TableName::new(schema, table), parse(partition, offset)?);
+            }
+        }
+        Ok(Self { prefix: prefix.to_owned(), stream, returned: None, tables, changed: BTreeSet::new() })
+    }
+
+    pub fn table(&self, name: &TableName) -> Option<&TableOffset> {
+        self.tables.get(name)
+    }
+
+    pub fn set_table(&mut self, name: &TableName, offset: TableOffset) {
+        self.tables.insert(name.clone(), offset);
+        self.changed.insert(name.clone());
+    }
+
+    /// Fails if the topic of a table belongs to another one.
+    pub fn check_topic(&self, name: &TableName) -> Result<(), Error> {
+        let topic = name.topic(&self.prefix);
+        let mut owners = self.tables.iter().filter(|(other, offset)| *other != name && offset.oid != Oid::INVALID);
+        owners.find(|(other, _)| other.topic(&self.prefix) == topic).map_or(Ok(()), |(other, _)| {
+            let advice = "add one of them to `table.exclude.list`";
+            Err(Error::fatal(format!("the tables {other} and {name} would share the topic {topic}; {advice}")))
+        })
+    }
+
+    /// Returns true if the table is read completely.
+    pub fn is_read(&self, name: &TableName, oid: Oid) -> bool {
+        self.table(name).is_some_and(|offset| offset.oid == oid && offset.ranges.is_empty())
+    }
+
+    /// Returns true if the changes of a table belong into its topic. Otherwise a later snapshot contains them.
+    pub fn is_streamed(&self, name: &TableName, oid: Oid) -> bool {
+        self.table(name).is_some_and(|offset| offset.oid == oid && (offset.ranges.is_empty() || !offset.key.is_empty()))
+    }
+
+    /// Notes that the topics of some tables miss changes from now on, so that a snapshot must begin again.
+    pub fn invalidate(&mut self, has_gap: impl Fn(&TableName, Oid) -> bool) {
+        for (name, offset) in &mut self.tables {
+            if offset.oid != Oid::INVALID && has_gap(name, offset.oid) {
+                *offset = TableOffset { oid: Oid::INVALID, key: Vec::new(), ranges: Vec::new() };
+                self.changed.insert(name.clone());
+            }
+        }
+    }
+
+    pub fn returned(&self) -> Option<LogPosition> {
+        self.returned
+    }
+
+    /// Returns true if the broker lacks more than the movement of the position.
+    pub fn is_urgent(&self) -> bool {
+        self.returned.is_none() || !self.changed.is_empty()
+    }
+
+    /// Adds the offsets that have changed to a poll.
+    pub fn save(&mut self, polled: &mut Polled) {
+        for name in std::mem::take(&mut self.changed) {
+            let partition = json!({"server": self.prefix, "schema": name.schema, "table": name.table});
+            polled.offset(&partition, &json!(self.tables.get(&name)));
+        }
+        if self.returned.replace(self.stream.position) != Some(self.stream.position) {
+            polled.offset(&json!({"server": self.prefix}), &json!(self.stream));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn saved() -> Offsets {
+        let table = |name| json!({"server": "p", "schema": "s", "table": name});
+        Offsets(vec![
+            (json!({"server": "p"}), json!({"system": "7", "slot": "a", "lsn": 4_294_967_306_u64, "changes": 3})),
+            (table("read"), json!({"oid": 1})),
+            (table("keyed"), json!({"oid": 2, "key": [["id", 23]], "ranges": [{"after": ["5"], "last": null}]})),
+            (table("no key"), json!({"oid": 3, "key": [], "ranges": [{"after": null, "last": null}]})),
+        ])
+    }
+
+    fn progress() -> Progress {
+        Progress::load("p", StreamOffset::load("p", &saved()).unwrap().unwrap(), &saved()).unwrap()
+    }
+
+    #[test]
+    fn the_format_of_the_offsets_is_frozen() {
+        let (mut progress, mut polled, mut stored) = (progress(), Polled::default(), Offsets::default());
+        assert_eq!(progress.stream.position, LogPosition { lsn: "1/A".parse().unwrap(), changes: 3 });
+        let name = TableName::new("s", "keyed");
+        progress.set_table(&name, progress.table(&name).unwrap().clone());
+        progress.save(&mut polled);
+        polled.save_to(&mut stored);
+        assert_eq!(stored.0, [saved().0[2].clone(), saved().0[0].clone()]);
+    }
+
+    #[test]
+    fn only_tables_that_need_not_be_read_from_their_beginning_are_streamed() {
+        let tables = [("read", 1), ("read", 9), ("keyed", 2), ("no key", 3), ("new", 4)];
+        let streamed = tables.map(|(name, oid)| progress().is_streamed(&TableName::new("s", name), Oid::new(oid)));
+        assert_eq!(streamed, [true, false, true, false, false]);
+    }
+
+    #[test]
+    fn two_tables_cannot_share_a_topic() {
+        let error = progress().check_topic(&TableName::new("s", "no.key")).unwrap_err();
+        assert!(error.reason.contains("would share the topic p.s.no_key"), "{error}");
+    }
+}

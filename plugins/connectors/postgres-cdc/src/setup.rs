@@ -1,0 +1,182 @@
+//! Creates the publication and the slot, and checks that they continue the saved offset.
+
+use crate::catalog;
+use crate::config::{Config, PublicationMode};
+use crate::progress::{LogPosition, Lsn, StreamOffset};
+use crate::table::TableName;
+use millrace::connector::Error;
+use postgres_client::{Connection, PostgresError, Protocol, sql};
+
+/// Returns the error for changes that cannot be had any more.
+fn gap(reason: impl std::fmt::Display) -> Error {
+    Error::fatal(format!(
+        "{reason}, so changes may be missing. To begin again with a snapshot, stop the connector, drop its slot, reset its \
+         offsets, empty its topics and their copies, and resume it"
+    ))
+}
+
+/// Returns the offset at which the stream begins.
+pub fn prepare(config: &Config, session: &mut Connection, saved: Option<StreamOffset>) -> Result<StreamOffset, Error> {
+    let settings = "SELECT current_setting('server_version_num'), current_setting('wal_level')";
+    let settings = session.execute(settings)?.first();
+    if settings.get::<u32>(0)? < 130_000 || settings.text(1) != Some("logical") {
+        return Err(Error::fatal(
+            "the server must be PostgreSQL 13 or later with wal_level = logical; set it and restart",
+        ));
+    }
+    let mut replication = Connection::open(&config.connection(), Protocol::Replication)?;
+    let identity = replication.execute("IDENTIFY_SYSTEM")?.first();
+    let (system, slot) = (identity.get::<String>(0)?, config.slot_name.clone());
+    if let Some(saved) = &saved {
+        check_server(saved, &system, &slot, identity.get(2)?)?;
+        check_slot(session, &slot, saved.position.lsn)?;
+    }
+    let in_use = "SELECT FROM pg_replication_slots WHERE slot_name = $1 AND active AND confirmed_flush_lsn IS NOT NULL";
+    if saved.is_none() && !session.query(in_use, &[&slot])?.rows.is_empty() {
+        return Err(Error::retriable(format!(
+            "another client uses the replication slot {slot}; choose another `slot.name`"
+        )));
+    }
+    // The server looks the publication up as of each change, so it must be older than the slot.
+    let subject = format!("the publication {}", config.publication());
+    publish(config, session, saved.is_some()).map_err(|error| error.about(subject))?;
+    if let Some(saved) = saved {
+        return Ok(saved);
+    }
+    let lsn = match slot_position(session, &slot)? {
+        Some(lsn) => lsn,
+        None => create_slot(&mut replication, &slot)?,
+    };
+    Ok(StreamOffset { system, slot, position: LogPosition { lsn, changes: 0 } })
+}
+
+fn create_slot(replication: &mut Connection, slot: &str) -> Result<Lsn, Error> {
+    let command = format!("CREATE_REPLICATION_SLOT {} LOGICAL pgoutput NOEXPORT_SNAPSHOT", sql::identifier(slot));
+    let subject = format!("creating the replication slot {slot}, which waits for all running transactions");
+    Ok(replication.execute(&command).map_err(|error| Error::from(error).about(subject))?.first().get(1)?)
+}
+
+fn check_server(saved: &StreamOffset, system: &str, slot: &str, end: Lsn) -> Result<(), Error> {
+    let StreamOffset { system: saved_system, slot: saved_slot, position: LogPosition { lsn, .. } } = saved;
+    if saved_system != system {
+        let reason =
+            format!("the server has the system identifier {system}, and the slot {slot} was on {saved_system}");
+        return Err(gap(reason));
+    }
+    if saved_slot != slot {
+        return Err(gap(format!("the saved offset belongs to the replication slot {saved_slot}, and not to {slot}")));
+    }
+    if *lsn > end {
+        return Err(gap(format!("the log of the server ends at {end}, before the offset {lsn} of the slot {slot}")));
+    }
+    Ok(())
+}
+
+/// Fails unless the slot can send all changes from `lsn` on.
+pub fn check_slot(session: &mut Connection, slot: &str, lsn: Lsn) -> Result<(), Error> {
+    match slot_position(session, slot)? {
+        None => Err(gap(format!("the replication slot {slot} does not exist any more"))),
+        Some(confirmed) if confirmed > lsn => Err(gap(format!(
+            "the replication slot {slot} was recreated or used by another client: it is at {confirmed}, after the offset {lsn}"
+        ))),
+        Some(_) => Ok(()),
+    }
+}
+
+/// Returns the position that was confirmed to the slot, if the slot exists.
+fn slot_position(session: &mut Connection, slot: &str) -> Result<Option<Lsn>, Error> {
+    // Older servers do not have the column `conflicting`.
+    let query = "SELECT confirmed_flush_lsn, plugin = 'pgoutput' AND database = current_database(),
+            wal_status = 'lost' OR to_jsonb(s) ->> 'conflicting' = 'true' OR to_jsonb(s) ->> 'invalidation_reason' IS NOT NULL
+        FROM pg_replication_slots s WHERE slot_name = $1";
+    let Some(row) = session.query(query, &[slot])?.rows.pop() else { return Ok(None) };
+    if !row.is_true(1) {
+        let reason =
+            format!("the replication slot {slot} is for another database or plugin; choose another `slot.name`");
+        return Err(Error::fatal(reason));
+    }
+    if row.is_true(2) {
+        return Err(gap(format!(
+            "the server has invalidated the replication slot {slot} (see max_slot_wal_keep_size)"
+        )));
+    }
+    if row.text(0).is_none() {
+        return Err(Error::retriable(format!(
+            "the creation of the replication slot {slot} waits for running transactions"
+        )));
+    }
+    Ok(Some(row.get(0)?))
+}
+
+fn publish(config: &Config, session: &mut Connection, has_offset: bool) -> Result<(), Error> {
+    let query = "SELECT puballtables, pubviaroot FROM pg_publication WHERE pubname = $1";
+    let existing = session.query(query, &[config.publication()])?.rows.pop();
+    let (name, via_root) = (sql::identifier(config.publication()), config.publish_via_partition_root);
+    let create =
+        |tables| format!("CREATE PUBLICATION {name} FOR {tables} WITH (publish_via_partition_root = {via_root})");
+    let statement = match (existing, config.publication_autocreate_mode) {
+        (None, _) if has_offset => return Err(gap("it does not exist any more")),
+        (None, PublicationMode::Disabled) => {
+            return Err(Error::fatal("it does not exist; create it, or set `publication.autocreate.mode` to filtered"));
+        }
+        (None, PublicationMode::AllTables) => create("ALL TABLES".to_owned()),
+        (None, PublicationMode::Filtered) => {
+            create(format!("TABLE {}", table_list(&included(config, session, via_root)?)?))
+        }
+        (Some(row), PublicationMode::Filtered) if !row.is_true(0) => {
+            let wanted = included(config, session, row.is_true(1))?;
+            let published = catalog::published(session, config.publication())?;
+            if wanted.is_empty() || wanted.iter().eq(published.keys()) {
+                return Ok(());
+            }
+            format!("ALTER PUBLICATION {name} SET TABLE {}", table_list(&wanted)?)
+        }
+        (Some(_), _) => return Ok(()),
+    };
+    session.execute(&statement).map(drop).map_err(|error| match error.has_code(&["42501"]) {
+        true => {
+            Error::fatal(format!("{error}; let an owner create it, and set `publication.autocreate.mode` to disabled"))
+        }
+        false => error.into(),
+    })
+}
+
+/// Returns the tables that the config includes and that can be published, in order.
+fn included(config: &Config, session: &mut Connection, via_root: bool) -> Result<Vec<TableName>, PostgresError> {
+    let kinds = if via_root { "relkind IN ('r', 'p') AND NOT relispartition" } else { "relkind = 'r'" };
+    // The tables of the system have numbers below 16384.
+    let query = format!(
+        "SELECT nspname, relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+        WHERE {kinds} AND relpersistence = 'p' AND c.oid >= 16384 AND nspname <> 'information_schema'"
+    );
+    let rows = session.execute(&query)?.rows;
+    let names = rows.iter().filter_map(|row| Some(TableName::new(row.text(0)?, row.text(1)?)));
+    let mut names: Vec<_> = names.filter(|name| config.includes(name)).collect();
+    names.sort();
+    Ok(names)
+}
+
+fn table_list(tables: &[TableName]) -> Result<String, Error> {
+    if tables.is_empty() {
+        return Err(Error::fatal("no table matches `table.include.list`; write names such as public.orders"));
+    }
+    Ok(sql::list(tables.iter().map(|table| format!("ONLY {}", table.quoted()))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_server_another_slot_and_an_older_log_are_fatal() {
+        let position = LogPosition { lsn: Lsn::new(100), changes: 0 };
+        let saved = StreamOffset { system: "1".into(), slot: "a".into(), position };
+        assert_eq!(check_server(&saved, "1", "a", Lsn::new(100)), Ok(()));
+        for (system, slot, end, words) in
+            [("2", "a", 100, "identifier 2"), ("1", "b", 100, "not to b"), ("1", "a", 99, "0/63")]
+        {
+            let error = check_server(&saved, system, slot, Lsn::new(end)).unwrap_err();
+            assert!(!error.retriable && error.reason.contains(words), "{error}");
+        }
+    }
+}

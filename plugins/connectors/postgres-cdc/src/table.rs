@@ -1,0 +1,60 @@
+//! The names and the columns of tables.
+
+use crate::config::is_topic_character;
+use postgres_client::sql;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The identity of a table in the catalog. It survives a change of the name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Oid(u32);
+
+impl Oid {
+    /// The identity of no table.
+    pub const INVALID: Self = Self(0);
+
+    pub const fn new(number: u32) -> Self {
+        Self(number)
+    }
+}
+
+impl fmt::Display for Oid {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TableName {
+    pub schema: String,
+    pub table: String,
+}
+
+impl TableName {
+    pub fn new(schema: &str, table: &str) -> Self {
+        Self { schema: schema.to_owned(), table: table.to_owned() }
+    }
+
+    pub fn quoted(&self) -> String {
+        format!("{}.{}", sql::identifier(&self.schema), sql::identifier(&self.table))
+    }
+
+    pub fn topic(&self, prefix: &str) -> String {
+        let part = |name: &str| name.replace(|character| !is_topic_character(character), "_");
+        format!("{prefix}.{}.{}", part(&self.schema), part(&self.table))
+    }
+}
+
+impl fmt::Display for TableName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.schema, self.table)
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Column {
+    pub name: String,
+    /// The number of its type in `pg_type`.
+    pub type_id: u32,
+    pub is_key: bool,
+}

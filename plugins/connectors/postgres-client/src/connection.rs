@@ -1,0 +1,318 @@
+//! A session with the server. It has at most one request under way.
+
+use crate::authentication::authenticate;
+use crate::socket::{self, Socket};
+use crate::{Cells, Message, PostgresError};
+use bytes::BytesMut;
+use millrace::connector::Error;
+use postgres_protocol::IsNull;
+use postgres_protocol::message::frontend;
+use std::str::FromStr;
+use std::time::{Duration, Instant};
+
+/// The settings of every session. They make the text of a value independent of the defaults of the server and of the user.
+const SESSION: &[(&str, &str)] = &[
+    ("client_encoding", "UTF8"),
+    ("client_min_messages", "error"),
+    ("DateStyle", "ISO"),
+    ("IntervalStyle", "iso_8601"),
+    ("TimeZone", "UTC"),
+    ("bytea_output", "hex"),
+    ("extra_float_digits", "3"),
+    ("jit", "off"),
+];
+/// The most bytes of the rows that [`Connection::finish`] collects.
+const LARGEST_RESPONSE: usize = 32 << 20;
+
+/// Where and how to connect.
+#[derive(Clone)]
+pub struct Options {
+    /// The name or the address of the server.
+    pub host: String,
+    /// Its port.
+    pub port: u16,
+    /// The role.
+    pub user: String,
+    /// Its password.
+    pub password: Option<String>,
+    /// The name of the database.
+    pub database: String,
+    /// The name of the client in `pg_stat_activity`.
+    pub application: String,
+    /// The longest time for which the server may be silent when it owes an answer.
+    pub timeout: Duration,
+}
+
+/// The kind of a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    /// An ordinary session.
+    Sql,
+    /// A session that accepts the commands of logical replication, and simple queries.
+    Replication,
+}
+
+/// A row of a result.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Row(pub Vec<Option<String>>);
+
+impl Row {
+    /// Returns a value, or `None` if it is NULL.
+    pub fn text(&self, column: usize) -> Option<&str> {
+        self.0.get(column)?.as_deref()
+    }
+
+    /// Returns true if the value is the boolean true.
+    pub fn is_true(&self, column: usize) -> bool {
+        self.text(column) == Some("t")
+    }
+
+    /// Parses a value.
+    ///
+    /// # Errors
+    /// Fails if it is NULL or has another type.
+    pub fn get<T: FromStr>(&self, column: usize) -> Result<T, PostgresError> {
+        let value = self.text(column).and_then(|text| text.parse().ok());
+        value.ok_or_else(|| PostgresError::malformed(format!("an unexpected value in column {column} of a result")))
+    }
+}
+
+/// The response to a request.
+#[derive(Debug, Default)]
+pub struct Response {
+    /// The rows of all statements.
+    pub rows: Vec<Row>,
+}
+
+impl Response {
+    /// Returns the first row, or a row of NULLs if there is none.
+    pub fn first(self) -> Row {
+        self.rows.into_iter().next().unwrap_or_default()
+    }
+}
+
+/// A session. Its methods fail if the server sends an error, is silent for [`Options::timeout`], or breaks the protocol. After an
+/// error of the server, the session can be used for the next request.
+#[derive(Debug)]
+pub struct Connection {
+    socket: Socket,
+    input: BytesMut,
+    pub(crate) output: BytesMut,
+    timeout: Duration,
+    /// True until `ReadyForQuery` has ended the response to the last request.
+    is_busy: bool,
+}
+
+impl Connection {
+    /// Connects and logs in. The error names the server.
+    pub fn open(options: &Options, protocol: Protocol) -> Result<Self, Error> {
+        let Options { user, host, port, database, .. } = options;
+        let subject = format!("PostgreSQL at {user}@{host}:{port}/{database}");
+        Self::log_in(options, protocol).map_err(|error| Error::from(error).about(subject))
+    }
+
+    fn log_in(options: &Options, protocol: Protocol) -> Result<Self, PostgresError> {
+        let (socket, timeout) = (Socket::connect(&options.host, options.port)?, options.timeout);
+        let mut connection = Self { socket, input: BytesMut::new(), output: BytesMut::new(), timeout, is_busy: true };
+        let identity =
+            [("user", &options.user), ("database", &options.database), ("application_name", &options.application)];
+        let replication = (protocol == Protocol::Replication).then_some(("replication", "database"));
+        let parameters = identity.into_iter().map(|(name, value)| (name, value.as_str()));
+        frontend::startup_message(
+            parameters.chain(replication).chain(SESSION.iter().copied()),
+            &mut connection.output,
+        )?;
+        authenticate(&mut connection, options)?;
+        connection.finish()?;
+        Ok(connection)
+    }
+
+    /// Runs one or more statements.
+    pub fn execute(&mut self, sql: &str) -> Result<Response, PostgresError> {
+        self.send(sql)?;
+        self.finish()
+    }
+
+    /// Runs a statement with the parameters `$1`, `$2` and so on. It needs [`Protocol::Sql`].
+    pub fn query(&mut self, sql: &str, parameters: &[&str]) -> Result<Response, PostgresError> {
+        self.begin_request()?;
+        let write = |value: &&str, output: &mut BytesMut| {
+            output.extend_from_slice(value.as_bytes());
+            Ok(IsNull::No)
+        };
+        frontend::parse("", sql, [], &mut self.output)?;
+        frontend::bind("", "", [], parameters, write, [], &mut self.output)
+            .map_err(|_| PostgresError::Unusable("the parameters of a query are too large".into()))?;
+        frontend::execute("", 0, &mut self.output)?;
+        frontend::sync(&mut self.output);
+        self.is_busy = true;
+        self.flush()?;
+        self.finish()
+    }
+
+    /// Runs statements of which one is `COPY … FROM STDIN` and gets `data`.
+    pub fn copy_in(&mut self, sql: &str, data: &[u8]) -> Result<Response, PostgresError> {
+        self.send(sql)?;
+        self.skip_to(Message::COPY_IN)?;
+        frontend::CopyData::new(data)?.write(&mut self.output);
+        frontend::copy_done(&mut self.output);
+        self.flush()?;
+        self.finish()
+    }
+
+    /// Runs `START_REPLICATION`. Afterwards both sides send `CopyData`.
+    pub fn copy_both(&mut self, command: &str) -> Result<(), PostgresError> {
+        self.send(command)?;
+        self.skip_to(Message::COPY_BOTH)
+    }
+
+    /// Sends a `CopyData`.
+    pub fn send_copy_data(&mut self, data: &[u8]) -> Result<(), PostgresError> {
+        frontend::CopyData::new(data)?.write(&mut self.output);
+        self.flush()
+    }
+
+    /// Sends statements without waiting. The caller must read the response with [`Self::try_receive`] or [`Self::finish`].
+    pub fn send(&mut self, sql: &str) -> Result<(), PostgresError> {
+        self.begin_request()?;
+        frontend::query(sql, &mut self.output)?;
+        self.is_busy = true;
+        self.flush()
+    }
+
+    /// Waits for the rest of the response.
+    pub fn finish(&mut self) -> Result<Response, PostgresError> {
+        let (mut response, mut bytes) = (Response::default(), 0);
+        while self.is_busy {
+            let message = self.receive()?;
+            if message.tag == Message::DATA_ROW {
+                bytes += message.body.len() + size_of::<Row>();
+                if bytes > LARGEST_RESPONSE {
+                    return Err(PostgresError::Unusable(format!("a result has more than {LARGEST_RESPONSE} bytes")));
+                }
+                let text = |cell: Option<&[u8]>| cell.map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+                response.rows.push(Row(Cells::new(&message.body)?.map(text).collect()));
+            }
+        }
+        Ok(response)
+    }
+
+    /// Returns the next message if it has arrived.
+    pub fn try_receive(&mut self) -> Result<Option<Message>, PostgresError> {
+        loop {
+            match Message::take(&mut self.input)? {
+                Some(Message { tag: Message::ERROR, body }) => return Err(PostgresError::from_response(&body)),
+                Some(Message { tag: Message::NOTICE | Message::PARAMETER_STATUS, .. }) => {}
+                Some(message) => {
+                    self.is_busy &= message.tag != Message::READY;
+                    return Ok(Some(message));
+                }
+                None if self.socket.read(&mut self.input)? => {}
+                None => return Ok(None),
+            }
+        }
+    }
+
+    /// Waits until bytes arrive on one of the connections, at most until `deadline`. The caller must have called
+    /// [`Self::try_receive`] on each until it returned `None`.
+    pub fn wait_for_any<'a>(all: impl IntoIterator<Item = &'a Self>, deadline: Instant) -> Result<(), PostgresError> {
+        Ok(socket::wait(all.into_iter().map(|connection| &connection.socket), libc::POLLIN, deadline)?)
+    }
+
+    /// Fails if the server has been silent for too long since this time.
+    pub fn check_silence(&self, since: Instant) -> Result<(), PostgresError> {
+        if since.elapsed() < self.timeout {
+            return Ok(());
+        }
+        Err(PostgresError::Network(format!("PostgreSQL has not answered within {:?}", self.timeout)))
+    }
+
+    pub(crate) fn receive(&mut self) -> Result<Message, PostgresError> {
+        let began = Instant::now();
+        loop {
+            if let Some(message) = self.try_receive()? {
+                return Ok(message);
+            }
+            self.check_silence(began)?;
+            Self::wait_for_any([&*self], began + self.timeout)?;
+        }
+    }
+
+    pub(crate) fn flush(&mut self) -> Result<(), PostgresError> {
+        let written = self.socket.write(&self.output, self.timeout);
+        self.output.clear();
+        written
+    }
+
+    /// Discards what a failed request has left.
+    fn begin_request(&mut self) -> Result<(), PostgresError> {
+        self.output.clear();
+        self.finish().map(drop)
+    }
+
+    fn skip_to(&mut self, tag: u8) -> Result<(), PostgresError> {
+        while self.receive()?.tag != tag {
+            if !self.is_busy {
+                return Err(PostgresError::malformed("no response to COPY"));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Connection {
+    /// Says goodbye if that is possible without waiting, so that the server logs no broken connection.
+    fn drop(&mut self) {
+        self.output.clear();
+        frontend::terminate(&mut self.output);
+        drop(self.socket.write(&self.output, Duration::ZERO));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::{Read as _, Write as _};
+    use std::net::TcpListener;
+
+    /// Returns the error of a login to a server that answers with these bytes and is then silent.
+    fn login_error(answer: &'static [u8]) -> Error {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            stream.write_all(answer).unwrap();
+            drop(stream.read_to_end(&mut Vec::new()));
+        });
+        let (user, database, application) = ("u".into(), "d".into(), "a".into());
+        let timeout = Duration::from_millis(if answer.is_empty() { 50 } else { 60_000 });
+        let options = Options {
+            host: "127.0.0.1".into(),
+            port,
+            user,
+            password: Some("p".into()),
+            database,
+            application,
+            timeout,
+        };
+        Connection::open(&options, Protocol::Sql).unwrap_err()
+    }
+
+    #[test]
+    fn a_silent_server_is_tried_again() {
+        let error = login_error(b"");
+        assert!(error.retriable && error.reason.ends_with("has not answered within 50ms"), "{error}");
+    }
+
+    #[test]
+    fn a_server_cannot_skip_its_part_of_scram() {
+        let error = login_error(b"R\0\0\0\x17\0\0\0\x0aSCRAM-SHA-256\0\0R\0\0\0\x08\0\0\0\0");
+        assert!(!error.retriable && error.reason.contains("request 0 instead of 11"), "{error}");
+    }
+
+    #[test]
+    fn an_error_of_the_server_has_its_code_and_tells_whether_to_try_again() {
+        let error = login_error(b"E\0\0\0\x16C57P03\0Mstarting\0\0");
+        assert!(error.retriable && error.reason.ends_with("/d: starting (SQLSTATE 57P03)"), "{error}");
+    }
+}

@@ -1,0 +1,166 @@
+//! The settings.
+
+use millrace::connector::{Field, Problem};
+use postgres_client::{Options, sql};
+use serde::Deserialize;
+use std::time::Duration;
+
+pub const FIELDS: &[Field] = &[
+    Field::text("connection.url", "The server and the database: postgresql://HOST:PORT/DATABASE.").required(),
+    Field::text("connection.user", "The role.").required(),
+    Field::password("connection.password", "The password of the role."),
+    Field::integer("connection.timeout.ms", "The time after which a silent server is lost.").default("120000"),
+    Field::text("table.name.format", "TABLE or SCHEMA.TABLE, with ${topic}, ${topic.schema} or ${topic.table}.")
+        .default("${topic}"),
+    Field::text("value.format", "plain, debezium, or auto, which tells them apart by their fields.").default("auto"),
+    Field::text("insert.mode", "upsert replaces a row with the same key, and insert does not.").default("upsert"),
+    Field::texts("pk.fields", "The columns of the key. The default is the primary key of the table.").default(""),
+    Field::boolean("delete.enabled", "Whether tombstones and deletions delete rows.").default("true"),
+    Field::boolean("truncate.enabled", "Whether a truncation empties the table.").default("true"),
+    Field::boolean("auto.create", "Whether missing tables are created.").default("false"),
+    Field::boolean("auto.evolve", "Whether missing columns are added.").default("false"),
+    Field::text("offsets.table", "The table in which the positions are stored.").default("millrace_offsets"),
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ValueFormat {
+    Auto,
+    Plain,
+    Debezium,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum InsertMode {
+    Insert,
+    Upsert,
+}
+
+#[derive(Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+struct Url {
+    host: String,
+    port: u16,
+    database: String,
+}
+
+impl TryFrom<String> for Url {
+    type Error = &'static str;
+
+    fn try_from(url: String) -> Result<Self, Self::Error> {
+        Self::parse(&url).ok_or("write postgresql://HOST:PORT/DATABASE, without a user, a password or parameters")
+    }
+}
+
+impl Url {
+    fn parse(url: &str) -> Option<Self> {
+        let (scheme, rest) = url.strip_prefix("jdbc:").unwrap_or(url).split_once("://")?;
+        let (address, database) = rest.split_once('/')?;
+        let (host, port) = match address.rsplit_once(':') {
+            Some((host, port)) if !port.ends_with(']') => (host, port.parse().ok()?),
+            _ => (address, 5432),
+        };
+        let is_plain = !rest.contains(['@', '?', '\0']) && !host.is_empty() && !database.is_empty();
+        let (host, database) = (host.trim_matches(['[', ']']).to_owned(), database.to_owned());
+        (is_plain && matches!(scheme, "postgresql" | "postgres")).then_some(Self { host, port, database })
+    }
+}
+
+#[derive(Deserialize)]
+pub struct Config {
+    connection_url: Url,
+    connection_user: String,
+    connection_password: Option<String>,
+    connection_timeout_ms: u64,
+    table_name_format: String,
+    pub value_format: ValueFormat,
+    pub insert_mode: InsertMode,
+    pub pk_fields: Vec<String>,
+    pub delete_enabled: bool,
+    pub truncate_enabled: bool,
+    pub auto_create: bool,
+    pub auto_evolve: bool,
+    offsets_table: String,
+}
+
+/// Returns `TABLE` or `SCHEMA.TABLE` in quotes.
+fn quoted(field: &str, name: &str) -> Result<String, Problem> {
+    let parts: Vec<_> = name.split('.').collect();
+    if parts.len() > 2 || name.contains("${") || !parts.iter().all(|part| sql::is_valid_name(part)) {
+        let reason = format!("`{name}` is no name of a table; write TABLE or SCHEMA.TABLE, each of 1 to 63 bytes");
+        return Err(Problem::new(field, reason));
+    }
+    Ok(parts.into_iter().map(sql::identifier).collect::<Vec<_>>().join("."))
+}
+
+impl Config {
+    pub fn problems(&self) -> Vec<Problem> {
+        let is_timeout = (1000..=280_000).contains(&self.connection_timeout_ms);
+        let timeout =
+            (!is_timeout).then(|| Problem::new("connection.timeout.ms", "write a number from 1000 to 280000"));
+        let are_names = self.pk_fields.iter().all(|name| sql::is_valid_name(name));
+        let key = (!are_names).then(|| Problem::new("pk.fields", "write names of 1 to 63 bytes"));
+        [timeout, key, self.table("s.t").err(), self.offsets_table().err()].into_iter().flatten().collect()
+    }
+
+    pub fn connection(&self, connector: &str) -> Options {
+        Options {
+            host: self.connection_url.host.clone(),
+            port: self.connection_url.port,
+            user: self.connection_user.clone(),
+            password: self.connection_password.clone(),
+            database: self.connection_url.database.clone(),
+            application: format!("millrace postgres-sink {connector}"),
+            timeout: Duration::from_millis(self.connection_timeout_ms),
+        }
+    }
+
+    /// Returns the quoted name of the table for a topic.
+    pub fn table(&self, topic: &str) -> Result<String, Problem> {
+        let mut parts = topic.rsplit('.');
+        let name = self.table_name_format.replace("${topic}", &topic.replace('.', "_"));
+        let name = name.replace("${topic.table}", parts.next().unwrap_or_default());
+        quoted("table.name.format", &name.replace("${topic.schema}", parts.next().unwrap_or_default()))
+    }
+
+    /// Returns the quoted name of the table of the positions.
+    pub fn offsets_table(&self) -> Result<String, Problem> {
+        quoted("offsets.table", &self.offsets_table)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millrace::connector::read_config;
+
+    fn table(format: &str, topic: &str) -> Option<String> {
+        let settings = [("connection.url", "postgres://h/d"), ("connection.user", "u"), ("table.name.format", format)];
+        read_config::<Config>(FIELDS, &settings).unwrap().table(topic).ok()
+    }
+
+    #[test]
+    fn a_topic_cannot_choose_the_schema_or_get_a_truncated_name() {
+        assert_eq!(table("${topic}", "pg_catalog.pg_class").unwrap(), r#""pg_catalog_pg_class""#);
+        assert_eq!(table("${topic.schema}.\"${topic.table}", "a.b.c").unwrap(), r#""b"."""c""#);
+        assert_eq!(table("${topic}", &"x".repeat(64)), None);
+        assert_eq!(table("${table}", "a"), None);
+    }
+
+    #[test]
+    fn a_url_has_no_secrets_and_no_parameters() {
+        let url = |host: &str, port| Some(Url { host: host.into(), port, database: "d".into() });
+        assert_eq!(Url::parse("jdbc:postgresql://h:1/d"), url("h", 1));
+        assert_eq!(Url::parse("postgres://[::1]/d"), url("::1", 5432));
+        for bad in [
+            "postgres://u:p@h:1/d",
+            "postgres://h/d?sslmode=require",
+            "mysql://h/d",
+            "postgres://h",
+            "postgres://h:x/d",
+        ] {
+            assert_eq!(Url::parse(bad), None, "{bad}");
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Writes JSON objects and change events to PostgreSQL tables. The README states the guarantee.
+//!
+//! `put` writes into an open transaction, and `flush` commits it with the positions. So the position passes a rejected record only
+//! after the broker has decided to skip that record.
+
+mod change;
+mod config;
+mod record;
+mod statement;
+mod table;
+mod transaction;
+mod writer;
+
+use change::Changes;
+use config::Config;
+use millrace::Record;
+use millrace::connector::{Error, Field, Position, Problem, Sink, SinkRecords, Task, Unconfirmed};
+use postgres_client::{Connection, Protocol};
+use record::{Operation, Parsed};
+use std::collections::BTreeMap;
+use table::Table;
+use transaction::{Transaction, WriteError};
+use writer::Writer;
+
+struct PostgresSink {
+    config: Config,
+    transaction: Transaction,
+    /// The tables by their quoted names.
+    tables: BTreeMap<String, Table>,
+    /// The buffer for the data of `COPY`.
+    data: Vec<u8>,
+}
+
+impl Sink for PostgresSink {
+    type Config = Config;
+    const FIELDS: &[Field] = config::FIELDS;
+
+    fn validate(config: &Config) -> Vec<Problem> {
+        config.problems()
+    }
+
+    fn open(config: Config, task: &Task, assigned: &[Position]) -> Result<Self, Error> {
+        let connection = Connection::open(&config.connection(&task.connector), Protocol::Sql)?;
+        let offsets = config.offsets_table()?;
+        let subject = format!("the table {offsets} (`offsets.table`)");
+        let transaction = Transaction::claim(connection, &task.connector, offsets, assigned);
+        let transaction = transaction.map_err(|error| Error::from(error).about(subject))?;
+        Ok(Self { config, transaction, tables: BTreeMap::new(), data: Vec::new() })
+    }
+
+    fn positions(&self) -> Vec<Position> {
+        self.transaction.positions()
+    }
+
+    fn put(&mut self, records: SinkRecords<'_>, unconfirmed: &mut Unconfirmed) -> Result<(), Error> {
+        let name = self.config.table(records.topic)?;
+        let mut rejected = self.write(&name, records).map_err(|error| error.about(format!("the table {name}")))?;
+        rejected.sort();
+        for (index, reason) in rejected {
+            unconfirmed.reject(index, format!("the table {name}: {reason}"));
+        }
+        records
+            .offsets
+            .last()
+            .map_or(Ok(()), |last| self.transaction.advance(records.topic, records.partition, last + 1))
+    }
+
+    fn flush(&mut self, _force: bool) -> Result<Vec<Position>, Error> {
+        self.transaction.commit().map(|()| Vec::new())
+    }
+}
+
+impl PostgresSink {
+    /// Returns the index of each rejected record with the reason.
+    fn write(&mut self, name: &str, records: SinkRecords<'_>) -> Result<Vec<(usize, String)>, Error> {
+        let Self { config, transaction, tables, data } = self;
+        transaction.begin()?;
+        let table = tables.entry(name.to_owned()).or_insert_with(|| Table::new(name.to_owned()));
+        table.is_fresh = false;
+        if !table.exists {
+            table.load(config, transaction)?;
+        }
+        let (parsed, changes) = (Parsed::default(), Changes::default());
+        let mut decoder = Decoder { config, transaction, table, topic: records.topic, parsed, changes };
+        let mut rejected = Vec::new();
+        for (index, record) in records.batch.records().enumerate() {
+            match decoder.add(index, record) {
+                Ok(()) => {}
+                Err(WriteError::Rejected(reason)) => rejected.push((index, reason)),
+                Err(WriteError::Failed(error)) => return Err(error),
+            }
+        }
+        let changes = decoder.changes;
+        Writer { transaction, table, all: &changes, data, rejected: &mut rejected }.write_all()?;
+        Ok(rejected)
+    }
+}
+
+/// Collects the changes of a batch, and adapts the table to them.
+struct Decoder<'d, 'a> {
+    config: &'d Config,
+    transaction: &'d mut Transaction,
+    table: &'d mut Table,
+    topic: &'a str,
+    parsed: Parsed<'a>,
+    changes: Changes<'a>,
+}
+
+impl<'a> Decoder<'_, 'a> {
+    fn add(&mut self, index: usize, record: Record<'a>) -> Result<(), WriteError> {
+        let Self { config, transaction, table, topic, parsed, changes } = self;
+        let operation =
+            parsed.parse(record.key(), record.value(), config.value_format).map_err(WriteError::Rejected)?;
+        match operation {
+            Operation::Message => return Ok(()),
+            Operation::Delete if !config.delete_enabled => return Ok(()),
+            Operation::Truncate if !config.truncate_enabled => return Ok(()),
+            Operation::Delete | Operation::Truncate if !table.exists && config.auto_create => return Ok(()),
+            // All records without a key are in one partition.
+            Operation::Truncate if !table.key.is_empty() && transaction.has_several_partitions(topic)? => {
+                let reason = "a truncation has no order with other partitions; use a topic with one, or unset `truncate.enabled`";
+                return Err(WriteError::Rejected(reason.into()));
+            }
+            _ => table.fit(parsed, config, transaction)?,
+        }
+        changes.add(index, (operation, config.insert_mode), parsed, table).map_err(WriteError::Rejected)
+    }
+}
+
+millrace::sink!(PostgresSink);

@@ -1,0 +1,187 @@
+//! The open transaction, and the positions that commit with it.
+//!
+//! Each partition has a row with its position and an epoch. Opening a task raises the epoch, and a commit requires the task's own.
+//! A commit that is under way holds the lock of the row, so the next task either sees its position or makes it fail.
+
+use millrace::connector::{Error, Position};
+use postgres_client::{Connection, PostgresError, sql};
+use std::collections::BTreeMap;
+
+/// The reason why records were not written.
+#[derive(Debug, PartialEq, Eq)]
+pub enum WriteError {
+    /// The data is at fault, and the transaction can go on.
+    Rejected(String),
+    /// The task cannot go on.
+    Failed(Error),
+}
+
+impl From<Error> for WriteError {
+    fn from(error: Error) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl From<PostgresError> for WriteError {
+    fn from(error: PostgresError) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+/// The SQLSTATEs for which data is at fault: cardinality, data, constraints, check options, sizes, triggers, and a field that occurs
+/// twice or has the name of a system column.
+const DATA_ERRORS: &[&str] = &["21", "22", "23", "44", "54", "P0", "42701"];
+
+#[derive(Debug)]
+struct Claim {
+    epoch: i64,
+    /// The position in the table.
+    stored: Option<i64>,
+    /// The position after the records of the open transaction.
+    written: Option<i64>,
+}
+
+#[derive(Debug)]
+pub struct Transaction {
+    pub connection: Connection,
+    connector: String,
+    /// The quoted name of the table of the positions.
+    offsets: String,
+    claims: BTreeMap<(String, i32), Claim>,
+    is_open: bool,
+}
+
+impl Transaction {
+    /// Takes the partitions over from earlier tasks.
+    pub fn claim(
+        connection: Connection,
+        connector: &str,
+        offsets: String,
+        assigned: &[Position],
+    ) -> Result<Self, PostgresError> {
+        let mut this =
+            Self { connection, connector: connector.to_owned(), offsets, claims: BTreeMap::new(), is_open: false };
+        // The timeout frees the locks of a task whose node has vanished.
+        this.connection.execute("SET idle_in_transaction_session_timeout = '60s'")?;
+        this.create_table()?;
+        let statement = format!(
+            "INSERT INTO {} AS o (connector, topic, partition, epoch) VALUES ($1, $2, $3, 1)
+            ON CONFLICT (connector, topic, partition) DO UPDATE SET epoch = o.epoch + 1 RETURNING epoch, next_offset",
+            this.offsets
+        );
+        this.begin()?;
+        // All tasks lock the rows in the same order.
+        let mut assigned: Vec<_> = assigned.iter().collect();
+        assigned.sort();
+        for Position { topic, partition, .. } in assigned {
+            let row = this.connection.query(&statement, &[connector, topic, &partition.to_string()])?.first();
+            let stored = row.text(1).map(|_| row.get(1)).transpose()?;
+            this.claims.insert((topic.clone(), *partition), Claim { epoch: row.get(0)?, stored, written: stored });
+        }
+        this.end()?;
+        Ok(this)
+    }
+
+    fn create_table(&mut self) -> Result<(), PostgresError> {
+        let offsets = self.offsets.clone();
+        if self.connection.query("SELECT to_regclass($1) IS NOT NULL", &[&offsets])?.first().is_true(0) {
+            return Ok(());
+        }
+        self.begin()?;
+        self.lock_name(&offsets)?;
+        self.connection.execute(&format!(
+            "CREATE TABLE IF NOT EXISTS {offsets} (connector text, topic text, partition int, next_offset bigint,
+                epoch bigint NOT NULL, PRIMARY KEY (connector, topic, partition))"
+        ))?;
+        self.end()
+    }
+
+    pub fn positions(&self) -> Vec<Position> {
+        let position = |((topic, partition), claim): (&(String, i32), &Claim)| {
+            Some(Position { topic: topic.clone(), partition: *partition, offset: claim.stored? })
+        };
+        self.claims.iter().filter_map(position).collect()
+    }
+
+    /// Returns true if a task of the connector has had a further partition of the topic.
+    pub fn has_several_partitions(&mut self, topic: &str) -> Result<bool, PostgresError> {
+        let query =
+            format!("SELECT FROM {} WHERE connector = $1 AND topic = $2 AND partition > 0 LIMIT 1", self.offsets);
+        Ok(!self.connection.query(&query, &[&self.connector, topic])?.rows.is_empty())
+    }
+
+    /// Opens the transaction unless it is open.
+    pub fn begin(&mut self) -> Result<(), PostgresError> {
+        if !std::mem::replace(&mut self.is_open, true) {
+            // A deferred constraint would fail in the commit, where no record can be blamed. The broker must not save a position
+            // that a crash of the server can undo.
+            self.connection.execute(
+                "BEGIN ISOLATION LEVEL READ COMMITTED; SET CONSTRAINTS ALL IMMEDIATE;
+                SELECT set_config('synchronous_commit', 'local', true) WHERE current_setting('synchronous_commit') = 'off'",
+            )?;
+        }
+        Ok(())
+    }
+
+    fn end(&mut self) -> Result<(), PostgresError> {
+        self.is_open = false;
+        self.connection.execute("COMMIT").map(drop)
+    }
+
+    /// Keeps other tasks from creating or altering a table until the transaction ends.
+    pub fn lock_name(&mut self, name: &str) -> Result<(), PostgresError> {
+        self.connection.query("SELECT pg_advisory_xact_lock(hashtext('millrace'), hashtext($1))", &[name]).map(drop)
+    }
+
+    /// Runs statements under a savepoint. One of them is a `COPY` if there is data.
+    pub fn attempt(&mut self, statements: &str, data: Option<&[u8]>) -> Result<(), WriteError> {
+        let statements = format!("SAVEPOINT attempt; {statements}; RELEASE attempt");
+        let result = match data {
+            Some(data) => self.connection.copy_in(&statements, data),
+            None => self.connection.execute(&statements),
+        };
+        match result {
+            Ok(_) => Ok(()),
+            Err(error) if error.has_code(DATA_ERRORS) => {
+                self.connection.execute("ROLLBACK TO attempt; RELEASE attempt")?;
+                Err(WriteError::Rejected(error.to_string()))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Notes that the transaction has the records of a partition before `next`.
+    pub fn advance(&mut self, topic: &str, partition: i32, next: i64) -> Result<(), Error> {
+        let claim = self.claims.get_mut(&(topic.to_owned(), partition));
+        claim.ok_or_else(|| Error::retriable(format!("the task was not opened for {topic}-{partition}")))?.written =
+            Some(next);
+        Ok(())
+    }
+
+    /// Commits the rows and the positions.
+    pub fn commit(&mut self) -> Result<(), Error> {
+        if !self.is_open {
+            return Ok(());
+        }
+        let moved = self.claims.iter().filter(|(_, claim)| claim.written != claim.stored);
+        let row = |((topic, partition), claim): (&(String, i32), &Claim)| {
+            Some(format!("({}, {partition}, {}, {})", sql::literal(topic), claim.epoch, claim.written?))
+        };
+        let rows: Vec<_> = moved.filter_map(row).collect();
+        let count = rows.len();
+        let statement = format!(
+            "UPDATE {} o SET next_offset = v.next FROM (VALUES {}) v (topic, partition, epoch, next)
+            WHERE connector = $1 AND (o.topic, o.partition, o.epoch) = (v.topic, v.partition, v.epoch) RETURNING 1",
+            self.offsets,
+            sql::list(rows)
+        );
+        if count > 0 && self.connection.query(&statement, &[&self.connector])?.rows.len() != count {
+            let reason =
+                format!("another task has taken over a partition in {}, so this one may not commit", self.offsets);
+            return Err(Error::retriable(reason));
+        }
+        self.end()?;
+        self.claims.values_mut().for_each(|claim| claim.stored = claim.written);
+        Ok(())
+    }
+}

@@ -1,0 +1,133 @@
+//! A connection to Redis, and the meaning of its errors.
+
+use crate::config::Config;
+use crate::resp::{self, Pipeline, Reply};
+use millrace::connector::Error;
+use std::io::{self, BufReader, ErrorKind, Read as _, Write as _};
+use std::net::{TcpStream, ToSocketAddrs as _};
+use std::time::Duration;
+
+/// The reason why the records of a call are not confirmed.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// Redis has none of them, and may accept them later.
+    NotWritten(String),
+    /// Redis may have them.
+    Uncertain(String),
+    /// The task cannot continue.
+    Task(Error),
+}
+
+impl Failure {
+    /// Returns the failure for an error that Redis has sent instead of executing or queuing a command.
+    pub fn refused(error: &str) -> Self {
+        let fatal = |advice| Self::Task(Error::fatal(format!("{}; {advice}", error.trim_end_matches('.'))));
+        match error.split(' ').next().unwrap_or_default() {
+            "NOAUTH" | "WRONGPASS" => fatal("check `redis.username` and `redis.password`"),
+            "ERR" if error.contains("password") => fatal("check `redis.username` and `redis.password`"),
+            "ERR" if error.contains("DB index") => fatal("check `redis.database`"),
+            "ERR" if error.contains("unknown command") => fatal("use Redis 5 or later, and do not disable the command"),
+            "NOPERM" => fatal("allow the user this command and key with ACL SETUSER"),
+            "DENIED" => fatal("set a password in Redis, or turn off its protected mode"),
+            "WRONGTYPE" => fatal("delete the key of the position, which is no string"),
+            "MOVED" | "ASK" | "CROSSSLOT" | "CLUSTERDOWN" => fatal("use a server that is not part of a Redis Cluster"),
+            // Among these are OOM, LOADING, BUSY, READONLY, MISCONF, NOREPLICAS and MASTERDOWN.
+            _ => Self::NotWritten(error.to_owned()),
+        }
+    }
+
+    pub fn into_error(self, config: &Config) -> Error {
+        let error = match self {
+            Self::NotWritten(reason) | Self::Uncertain(reason) => Error::retriable(reason),
+            Self::Task(error) => error,
+        };
+        error.about(format_args!("Redis at {}", config.address()))
+    }
+}
+
+fn reason(error: io::Error) -> String {
+    match error.kind() {
+        ErrorKind::WouldBlock | ErrorKind::TimedOut => "there was no answer within `redis.timeout`".to_owned(),
+        _ => error.to_string(),
+    }
+}
+
+fn connect(config: &Config) -> Result<TcpStream, Failure> {
+    let addresses = (config.redis_host.as_str(), config.redis_port).to_socket_addrs().map_err(|error| {
+        Failure::NotWritten(format!("cannot resolve the name ({error}); check `redis.host` and `grants.network`"))
+    })?;
+    let (timeout, mut errors) = (Duration::from_secs(config.redis_timeout), Vec::new());
+    for address in addresses {
+        let connected = TcpStream::connect_timeout(&address, timeout).and_then(|stream| {
+            // On this target `connect_timeout` also succeeds if the attempt fails while it waits.
+            stream.take_error()?.map_or_else(|| stream.peer_addr(), Err)?;
+            stream.set_read_timeout(Some(timeout))?;
+            stream.set_write_timeout(Some(timeout))?;
+            stream.set_nodelay(true)?;
+            Ok(stream)
+        });
+        match connected {
+            Ok(stream) => return Ok(stream),
+            Err(error) => errors.push(error),
+        }
+    }
+    Err(match errors.into_iter().find(|error| error.kind() != ErrorKind::PermissionDenied) {
+        Some(error) => Failure::NotWritten(format!("cannot connect: {}", reason(error))),
+        None => Failure::Task(Error::fatal("access denied; add the address to `grants.network`")),
+    })
+}
+
+pub struct Connection {
+    stream: BufReader<TcpStream>,
+    reply: Vec<u8>,
+}
+
+impl Connection {
+    pub fn open(config: &Config) -> Result<Self, Failure> {
+        let mut connection = Self { stream: BufReader::with_capacity(32 << 10, connect(config)?), reply: Vec::new() };
+        if let Some(password) = &config.redis_password {
+            let words = ["AUTH"].into_iter().chain(config.redis_username.as_deref()).chain([password.as_str()]);
+            connection.call(&words.map(str::as_bytes).collect::<Vec<_>>())?;
+        }
+        if config.redis_database != 0 {
+            connection.call(&[b"SELECT", config.redis_database.to_string().as_bytes()])?;
+        }
+        // If the user may not call MULTI, the commands behind it in a pipeline would be executed one by one.
+        connection.call(&[b"MULTI"])?;
+        connection.call(&[b"EXEC"])?;
+        Ok(connection)
+    }
+
+    /// Returns `None` if the server has closed the connection, as it may with an idle one. Records that were sent over it would be uncertain.
+    pub fn if_alive(mut self) -> Option<Self> {
+        self.stream.get_ref().set_nonblocking(true).ok()?;
+        let is_silent = self.stream.read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+        self.stream.get_ref().set_nonblocking(false).ok()?;
+        is_silent.then_some(self)
+    }
+
+    /// Sends all commands before any reply is read. That cannot block, because Redis buffers its replies.
+    pub fn send(&mut self, pipeline: &Pipeline) -> Result<(), String> {
+        self.stream.get_mut().write_all(&pipeline.bytes).map_err(reason)
+    }
+
+    pub fn reply(&mut self) -> Result<Reply<'_>, String> {
+        resp::read(&mut self.stream, &mut self.reply).map_err(reason)
+    }
+
+    /// Reads the reply to a command that writes nothing, and fails if it is an error.
+    pub fn success(&mut self) -> Result<Reply<'_>, Failure> {
+        match self.reply().map_err(Failure::NotWritten)? {
+            Reply::Error(error) => Err(Failure::refused(&error)),
+            reply => Ok(reply),
+        }
+    }
+
+    /// Calls a command that writes nothing.
+    pub fn call(&mut self, arguments: &[&[u8]]) -> Result<Reply<'_>, Failure> {
+        let mut pipeline = Pipeline::default();
+        pipeline.command(arguments);
+        self.send(&pipeline).map_err(Failure::NotWritten)?;
+        self.success()
+    }
+}

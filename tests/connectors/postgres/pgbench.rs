@@ -1,0 +1,189 @@
+//! Copies the tables of pgbench from one server to another while it runs, and while the brokers and the servers are killed.
+//!
+//! `MILLRACE_CONNECTOR_KILLS=20` chooses the long form: that many kills, three nodes, all accounts, and a higher rate.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use millrace_tests::broker::Broker;
+use millrace_tests::cluster::Cluster;
+use millrace_tests::leash::Leashed;
+use millrace_tests::patience::until;
+use millrace_tests::seed::Seed;
+use serde_json::{Value, json};
+
+use super::server::{Postgres, run};
+use super::{events, sink_config, source_config, source_offset, troubles, wait_until_identical, wait_until_read};
+use crate::support::deploy;
+
+/// The tables with a key, and the column of each that a transaction changes.
+const BALANCES: [(&str, &str); 3] =
+    [("pgbench_accounts", "abalance"), ("pgbench_branches", "bbalance"), ("pgbench_tellers", "tbalance")];
+
+enum Brokers {
+    One(Box<Broker>),
+    Three(Box<Cluster>),
+}
+
+impl Brokers {
+    fn http(&self) -> u16 {
+        match self {
+            Self::One(broker) => broker.http(),
+            Self::Three(cluster) => cluster.http(1),
+        }
+    }
+
+    fn bootstrap(&self) -> String {
+        match self {
+            Self::One(broker) => broker.bootstrap(),
+            Self::Three(cluster) => cluster.bootstrap(),
+        }
+    }
+
+    fn kill_and_restart(&mut self, seed: &mut Seed) {
+        match self {
+            Self::One(broker) => {
+                broker.kill();
+                broker.restart();
+            }
+            Self::Three(cluster) => {
+                let node = usize::try_from(seed.between(1, 4)).unwrap();
+                cluster.kill(node);
+                std::thread::sleep(Duration::from_millis(seed.between(0, 4000)));
+                cluster.spawn(node);
+                cluster.wait_for_brokers(node, 3);
+            }
+        }
+    }
+}
+
+fn load(server: &Postgres, rate: &str) -> Leashed {
+    let mut pgbench = server.client("pgbench", "a");
+    Leashed::spawn(
+        pgbench.args(["-n", "-c", "2", "-T", "3600", "-R", rate]).stdout(Stdio::null()).stderr(Stdio::null()),
+    )
+}
+
+/// Ends pgbench after some more transactions, and returns the number of all.
+fn end_load(pgbench: Leashed, server: &Postgres) -> u64 {
+    let count = || server.sql("a", "SELECT count(*) FROM pgbench_history").parse::<u64>().unwrap();
+    let so_far = count();
+    until(count, |count| *count > so_far + 50);
+    drop(pgbench);
+    server.wait_for("a", "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pgbench'", "0");
+    count()
+}
+
+/// Returns the offsets that show the progress of the source.
+fn progress(http: u16) -> (Value, Value) {
+    (source_offset(http, Some("pgbench_accounts")), source_offset(http, None))
+}
+
+#[test]
+fn the_tables_of_pgbench_are_identical_after_kills_of_brokers_and_servers() {
+    let (Some(mut original), Some(mut copy)) = (Postgres::start(), Postgres::start()) else { return };
+    let mut seed = Seed::from_environment("pgbench");
+    let long = std::env::var("MILLRACE_CONNECTOR_KILLS").ok().map(|kills| kills.parse::<u64>().unwrap());
+    let (kills, rate) = long.map_or((6, "200"), |kills| (kills, "1000"));
+    run(original.client("pgbench", "a").args(["-i", "-q"]));
+    run(copy.client("pgbench", "b").args(["-i", "-I", "dtp"]));
+    let mut brokers = if long.is_some() {
+        Brokers::Three(Cluster::start().into())
+    } else {
+        original.sql("a", "DELETE FROM pgbench_accounts WHERE aid % 4 > 0");
+        Brokers::One(Broker::start().into())
+    };
+    let (began, http, mut pgbench) = (Instant::now(), brokers.http(), load(&original, rate));
+    deploy(http, "sink", sink_config(&copy, &json!({"topics.regex": "a[.]public[.].*", "tasks.max": "2"})));
+    // The limit makes the snapshot last for several kills.
+    let source = json!({"limits.rate": "10000", "topic.creation.default.partitions": "3"});
+    deploy(http, "source", source_config(&original, &source));
+    let (mut seen, mut during_snapshot) = (progress(http), 0);
+    for kill in 0..kills {
+        if kill == kills / 2 {
+            wait_until_read(http, "pgbench_tellers");
+        }
+        seen = until(|| (progress(http), troubles(http)), |(now, _)| !now.0.is_null() && *now != seen).0;
+        std::thread::sleep(Duration::from_millis(seed.between(0, if kill < 2 { 200 } else { 1000 })));
+        during_snapshot += u32::from(progress(http).0["ranges"] != json!([]));
+        eprintln!("kill {kill} after {:.0?}, at {}", began.elapsed(), seen.1);
+        // The first six kills hit every kind of victim.
+        match if kill < 6 { kill % 4 } else { seed.between(0, 4) } {
+            0 => {
+                original.kill();
+                original.restart();
+                pgbench = load(&original, rate);
+            }
+            2 => {
+                copy.kill();
+                copy.restart();
+            }
+            _ => brokers.kill_and_restart(&mut seed),
+        }
+    }
+    let transactions = end_load(pgbench, &original);
+    for table in BALANCES.map(|(table, _)| table).into_iter().chain(["pgbench_history"]) {
+        wait_until_identical(http, (&original, &copy), table);
+    }
+    let (time, checked) = (began.elapsed(), check_topics(&brokers.bootstrap()));
+    eprintln!(
+        "{kills} kills, {during_snapshot} during the snapshot; {transactions} transactions; {checked} events; {time:.0?}"
+    );
+}
+
+/// Checks that no change is lost, doubled or out of order: each update adds the amount of its transaction to the balance before it.
+/// Returns the number of events.
+fn check_topics(bootstrap: &str) -> usize {
+    let history = events(bootstrap, "a.public.pgbench_history");
+    let mut amounts = BTreeMap::new();
+    for (_, event) in history.iter().filter(|(_, event)| event["op"] == "c") {
+        let earlier = amounts.insert(event["source"]["lsn"].as_u64(), event["after"]["delta"].as_i64().unwrap());
+        assert_eq!(earlier, None, "doubled: {event}");
+    }
+    let mut count = history.len();
+    for (table, column) in BALANCES {
+        let (mut latest, mut read) = (BTreeMap::new(), BTreeSet::new());
+        for (key, event) in events(bootstrap, &format!("a.public.{table}")) {
+            let (lsn, balance) = (event["source"]["lsn"].as_u64(), event["after"][column].as_i64().unwrap());
+            let is_update = event["op"] == "u";
+            assert!(is_update || (event["op"] == "r" && read.insert(key.to_string())), "unexpected: {event}");
+            if let Some((place, before)) = latest.insert(key.to_string(), ((lsn, is_update), balance)) {
+                assert!(place < (lsn, is_update), "doubled or out of order: {event}");
+                // The amount is unknown if the snapshot of the history contains the transaction.
+                let amount = if is_update { amounts.get(&lsn).copied() } else { Some(0) };
+                assert!(amount.is_none_or(|amount| before + amount == balance), "{before} and {amount:?}: {event}");
+            }
+            count += 1;
+        }
+    }
+    count
+}
+
+#[test]
+#[ignore = "a measurement"]
+fn rows_and_events_per_second() {
+    const ROWS: u32 = 300_000;
+    let Some(server) = Postgres::start() else { return };
+    let broker = Broker::start();
+    let print = |what: &str, began: Instant| {
+        eprintln!("{what}: {:.0} per second", f64::from(ROWS) / began.elapsed().as_secs_f64())
+    };
+    run(server.client("pgbench", "a").args(["-i", "-q", "-s", "3"]));
+    run(server.client("pgbench", "b").args(["-i", "-I", "dtp"]));
+    deploy(broker.http(), "source", source_config(&server, &json!({"heartbeat.interval.ms": "100"})));
+    until(|| source_offset(broker.http(), None), |offset| !offset.is_null());
+    let began = Instant::now();
+    wait_until_read(broker.http(), "pgbench_accounts");
+    print("rows of the snapshot", began);
+    wait_until_read(broker.http(), "pgbench_tellers");
+    server.sql("a", "UPDATE pgbench_accounts SET abalance = 1");
+    let (began, end) = (Instant::now(), server.sql("a", "SELECT pg_current_wal_flush_lsn() - '0/0'").parse().unwrap());
+    until(|| source_offset(broker.http(), None), |offset| offset["lsn"].as_u64() >= Some(end));
+    print("streamed events", began);
+    deploy(broker.http(), "sink", sink_config(&server, &json!({"topics": "a.public.pgbench_accounts"})));
+    server.wait_for("b", "SELECT count(*) FROM millrace_offsets", "1");
+    let began = Instant::now();
+    server.wait_for("b", &format!("SELECT next_offset >= {} FROM millrace_offsets", 2 * ROWS), "t");
+    print("pairs of an insert and an update in the sink", began);
+}

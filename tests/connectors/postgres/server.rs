@@ -1,0 +1,168 @@
+//! A PostgreSQL server with the databases `a` and `b`, and the superuser `owner`, who logs in with SCRAM.
+
+use std::fs;
+use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use millrace_tests::leash::Leashed;
+use millrace_tests::patience::until;
+use millrace_tests::{ports, tools};
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+
+pub const PASSWORD: &str = "s\u{e9}cret '\\ word";
+
+const SETTINGS: &str = "
+listen_addresses = '127.0.0.1'
+unix_socket_directories = ''
+wal_level = logical
+fsync = off
+shared_buffers = 32MB
+dynamic_shared_memory_type = mmap
+timezone = 'Asia/Kolkata'
+datestyle = 'German'
+";
+const ACCESS: &str = "
+host all owner 127.0.0.1/32 scram-sha-256
+host all old 127.0.0.1/32 md5
+host all plain 127.0.0.1/32 password
+host all postgres 127.0.0.1/32 trust
+";
+
+pub struct Postgres {
+    programs: PathBuf,
+    /// The user and the group of the server if the tests run as root, as which it refuses to run.
+    account: Option<(u32, u32)>,
+    port: u16,
+    process: Option<Leashed>,
+    dir: TempDir,
+}
+
+fn account() -> Option<(u32, u32)> {
+    let users = fs::read_to_string("/etc/passwd").unwrap();
+    let entry = |name| users.lines().map(|line| line.split(':').collect::<Vec<_>>()).find(|entry| entry[0] == name);
+    let entry = entry("postgres").or_else(|| entry("nobody")).filter(|_| rustix::process::geteuid().is_root())?;
+    Some((entry[2].parse().unwrap(), entry[3].parse().unwrap()))
+}
+
+/// Runs a command that must succeed, and returns what it has printed.
+pub fn run(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap().trim_end().to_owned()
+}
+
+impl Postgres {
+    /// Starts a server. Returns `None` if PostgreSQL is not installed.
+    pub fn start() -> Option<Self> {
+        let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+        let Some(programs) = versions.map(|it| it.path().join("bin")).filter(|it| it.join("initdb").exists()).max()
+        else {
+            tools::missing("PostgreSQL", "install the Debian package postgresql");
+            return None;
+        };
+        // The temporary directory of the environment may be closed to other users.
+        let dir = tempfile::tempdir_in("/tmp").unwrap();
+        let mut server = Self { programs, account: account(), port: ports::free(), process: None, dir };
+        if let Some((user, group)) = server.account {
+            std::os::unix::fs::chown(server.dir.path(), Some(user), Some(group)).unwrap();
+        }
+        run(server.server_command("initdb").args(["-U", "postgres", "-E", "UTF8", "--locale=C", "--no-sync"]));
+        fs::write(server.dir.path().join("data/postgresql.conf"), format!("{SETTINGS}port = {}\n", server.port))
+            .unwrap();
+        fs::write(server.dir.path().join("data/pg_hba.conf"), ACCESS).unwrap();
+        server.restart();
+        let owner = format!("CREATE ROLE owner LOGIN SUPERUSER PASSWORD $${PASSWORD}$$");
+        run(server.psql("postgres").args(["-c", &owner, "-c", "CREATE DATABASE a", "-c", "CREATE DATABASE b"]));
+        Some(server)
+    }
+
+    pub const fn port(&self) -> u16 {
+        self.port
+    }
+
+    pub fn address(&self) -> String {
+        format!("127.0.0.1:{}", self.port)
+    }
+
+    fn server_command(&self, program: &str) -> Command {
+        let mut command = Command::new(self.programs.join(program));
+        command.current_dir(self.dir.path()).env_clear().args(["-D", "data"]);
+        if let Some((user, group)) = self.account {
+            command.uid(user).gid(group);
+        }
+        command
+    }
+
+    /// Returns the command for a client program such as pgbench.
+    pub fn client(&self, program: &str, database: &str) -> Command {
+        let mut command = Command::new(self.programs.join(program));
+        command.env_clear().env("PGPORT", self.port.to_string()).env("PGDATABASE", database);
+        command
+            .envs([("PGHOST", "127.0.0.1"), ("PGUSER", "postgres"), ("PGCLIENTENCODING", "UTF8")])
+            .stdin(Stdio::null());
+        command
+    }
+
+    pub fn psql(&self, database: &str) -> Command {
+        let mut command = self.client("psql", database);
+        command.args(["-XqAt", "-v", "ON_ERROR_STOP=1"]);
+        command
+    }
+
+    /// Runs statements in one transaction. Returns the rows, with `|` between the columns.
+    pub fn sql(&self, database: &str, statements: &str) -> String {
+        run(self.psql(database).args(["-c", statements]))
+    }
+
+    /// Waits until a query returns this text. The query may fail meanwhile.
+    #[track_caller]
+    pub fn wait_for(&self, database: &str, query: &str, expected: &str) {
+        let output = || self.psql(database).args(["-c", query]).output().unwrap();
+        until(output, |output| output.status.success() && output.stdout.trim_ascii_end() == expected.as_bytes());
+    }
+
+    /// Sends SIGKILL to all processes of the server.
+    pub fn kill(&mut self) {
+        let mut process = self.process.take().unwrap();
+        // Each child has a session of its own. The stopped parent neither starts children nor frees their ids.
+        process.signal(Signal::STOP);
+        let parent = process.child().id().to_string();
+        for entry in fs::read_dir("/proc").unwrap().flatten() {
+            let status = fs::read_to_string(entry.path().join("status")).unwrap_or_default();
+            let is_child = status.lines().any(|line| line.strip_prefix("PPid:").map(str::trim) == Some(&parent));
+            let pid = entry.file_name().to_str().and_then(|name| name.parse().ok()).and_then(Pid::from_raw);
+            if let Some(pid) = pid.filter(|_| is_child) {
+                _ = kill_process(pid, Signal::KILL);
+            }
+        }
+    }
+
+    /// Shuts the server down in order. It waits until its clients of replication have confirmed the whole log.
+    pub fn shut_down(&mut self) {
+        assert!(self.process.take().unwrap().end(Signal::INT, "postgres").success());
+    }
+
+    /// Starts the server and waits until it accepts connections. It refuses to start while processes of its predecessor exist.
+    pub fn restart(&mut self) {
+        let log = self.dir.path().join("log");
+        let attempt = || {
+            if !self.process.as_mut().is_some_and(Leashed::is_running) {
+                let file = fs::File::create(&log).unwrap();
+                self.process = Some(Leashed::spawn(self.server_command("postgres").stdout(Stdio::null()).stderr(file)));
+            }
+            (self.client("pg_isready", "postgres").arg("-q").status().unwrap(), fs::read_to_string(&log).ok())
+        };
+        until(attempt, |(status, _)| status.success());
+    }
+}
+
+impl Drop for Postgres {
+    /// An immediate shutdown, unlike SIGKILL, removes the shared memory.
+    fn drop(&mut self) {
+        if let Some(process) = self.process.take() {
+            process.end(Signal::QUIT, "postgres");
+        }
+    }
+}

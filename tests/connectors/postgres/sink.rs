@@ -1,0 +1,116 @@
+//! `postgres-sink` with plain objects: its tables, rejected records, its position, and logging in.
+
+use millrace_tests::broker::Broker;
+use millrace_tests::patience::until;
+use millrace_tests::record::Record;
+use serde_json::json;
+
+use super::server::Postgres;
+use super::sink_config;
+use crate::support::{committed, deploy, produce, rest, task_in_state};
+
+fn record(key: Option<&str>, value: Option<&str>) -> Record {
+    Record::new(key.map(str::as_bytes), value.map(str::as_bytes), 0)
+}
+
+fn row(value: &serde_json::Value) -> Record {
+    record(None, Some(&value.to_string()))
+}
+
+#[test]
+fn tables_and_columns_are_created_whatever_their_names() {
+    let Some(server) = Postgres::start() else { return };
+    let broker = Broker::start();
+    let records = [
+        record(Some(r#"{"id":1}"#), Some(r#"{"name":"a","later":null,"x\"); DROP TABLE t; --":1.5}"#)),
+        record(Some(r#"{"id":2}"#), Some(r#"{"name":"b","flag":true,"nested":{"a":[1]}}"#)),
+        record(Some(r#"{"id":3}"#), Some(r#"{"name":"c"}"#)),
+        record(Some("1"), Some(r#"{"later":"'\\"}"#)),
+        record(Some("3"), None),
+        row(&json!({"id": 4, "xmin": 1})),
+        row(&json!({"id": 5, "n".repeat(64): 1})),
+    ];
+    produce(&broker.bootstrap(), "t", &records);
+    let settings = json!({"topics": "t", "auto.create": "true", "auto.evolve": "true", "errors.tolerance": "all"});
+    deploy(broker.http(), "sink", sink_config(&server, &settings));
+    server.wait_for("b", "SELECT next_offset FROM millrace_offsets", "7");
+    assert_eq!(server.sql("b", "SELECT * FROM t ORDER BY id"), "a|1.5|1|||'\\\nb||2|t|{\"a\": [1]}|");
+    let types = "SELECT string_agg(atttypid::regtype::text, ' ' ORDER BY attnum) FROM pg_attribute WHERE attrelid = 't'::regclass AND attnum > 0";
+    assert_eq!(server.sql("b", types), "text numeric bigint boolean jsonb text");
+}
+
+#[test]
+fn exactly_the_bad_records_are_rejected_and_none_is_passed_without_tolerance() {
+    let Some(server) = Postgres::start() else { return };
+    let broker = Broker::start();
+    server.sql("b", "CREATE TABLE t (id int PRIMARY KEY, n int UNIQUE CHECK (n >= 0), short varchar(2), list int[])");
+    let good = |id: usize, n: usize| row(&json!({"id": id, "n": n, "short": "ab", "list": [id]}));
+    let mut records: Vec<_> = (0..400).map(|n| good(n % 100, n)).collect();
+    let bad = [
+        (17, row(&json!({"id": 1, "n": -1, "short": "ab", "list": []}))),
+        (18, record(None, Some("no JSON"))),
+        (150, row(&json!({"id": 200, "n": 999, "short": "abc", "list": []}))),
+        (151, row(&json!({"id": "x", "n": 999, "short": "ab", "list": []}))),
+        (152, row(&json!({"id": 201, "unknown": 1}))),
+        (399, good(202, 390)),
+    ];
+    bad.iter().for_each(|(offset, record)| records.insert(*offset, record.clone()));
+    // Two rows exchange a unique value by way of a third.
+    records.extend([good(0, 1000), good(1, 300), good(0, 301)]);
+    produce(&broker.bootstrap(), "t", &records);
+    deploy(broker.http(), "sink", sink_config(&server, &json!({"topics": "t"})));
+    let trace = task_in_state(broker.http(), "sink", "FAILED")["trace"].to_string();
+    assert!(trace.contains("t_n_check"), "{trace}");
+    assert_eq!(server.sql("b", "SELECT coalesce(next_offset, 0) <= 17 FROM millrace_offsets"), "t");
+
+    let settings = json!({"topics": "t", "errors.tolerance": "all", "errors.deadletterqueue.topic.name": "dead"});
+    deploy(broker.http(), "sink", sink_config(&server, &settings));
+    server.wait_for("b", "SELECT next_offset FROM millrace_offsets", &records.len().to_string());
+    let wrong = "SELECT count(*), string_agg(id || '=' || n, ' ' ORDER BY id) FILTER (WHERE n <> id + 300 OR list[1] <> id) FROM t";
+    assert_eq!(server.sql("b", wrong), "100|0=301 1=300");
+    let dead = until(|| committed(&broker.bootstrap(), "dead"), |dead| dead.len() >= bad.len());
+    assert_eq!(dead.into_iter().map(|seen| seen.record.value).collect::<Vec<_>>(), bad.map(|(_, record)| record.value));
+}
+
+#[test]
+fn a_task_that_was_taken_over_commits_nothing() {
+    let Some(server) = Postgres::start() else { return };
+    let broker = Broker::start();
+    server.sql("b", "CREATE TABLE t (n int)");
+    produce(&broker.bootstrap(), "t", &[row(&json!({"n": 0}))]);
+    deploy(broker.http(), "sink", sink_config(&server, &json!({"topics": "t"})));
+    server.wait_for("b", "SELECT next_offset FROM millrace_offsets", "1");
+    // This is what a successor does that opens and writes the next record, of which the running task knows nothing.
+    server.sql("b", "UPDATE millrace_offsets SET epoch = epoch + 1, next_offset = 2; INSERT INTO t VALUES (1)");
+    produce(&broker.bootstrap(), "t", &[row(&json!({"n": 1})), row(&json!({"n": 2}))]);
+    server.wait_for("b", "SELECT next_offset FROM millrace_offsets", "3");
+    assert_eq!(server.sql("b", "SELECT n FROM t ORDER BY n"), "0\n1\n2");
+}
+
+#[test]
+fn older_methods_log_in_and_a_wrong_password_or_a_missing_grant_is_named() {
+    let Some(server) = Postgres::start() else { return };
+    let broker = Broker::start();
+    let http = broker.http();
+    let roles = "CREATE ROLE old LOGIN SUPERUSER PASSWORD 'p'; CREATE ROLE plain LOGIN SUPERUSER PASSWORD 'p'";
+    server.sql("b", &format!("SET password_encryption = md5; {roles}; CREATE TABLE t (n int)"));
+    produce(&broker.bootstrap(), "t", &[row(&json!({"n": 0}))]);
+    for user in ["old", "plain"] {
+        deploy(
+            http,
+            user,
+            sink_config(&server, &json!({"topics": "t", "connection.user": user, "connection.password": "p"})),
+        );
+    }
+    server.wait_for("b", "SELECT count(*) FROM t", "2");
+    let cases = [
+        ("connection.password", "wrong", "password authentication failed"),
+        ("grants.network", "127.0.0.1:1", "`grants.network`"),
+    ];
+    for (setting, value, words) in cases {
+        deploy(http, setting, sink_config(&server, &json!({"topics": "t", setting: value})));
+        let trace = task_in_state(http, setting, "FAILED")["trace"].to_string();
+        assert!(trace.contains(words), "{trace}");
+        rest(http, "DELETE", &format!("/connectors/{setting}"), None);
+    }
+}
