@@ -8,7 +8,7 @@ use super::remote::compiling;
 use crate::cluster::ClusterError;
 use crate::config::topic::read_files;
 use crate::config::{Bundle, NodeOptions};
-use crate::http::AtStart;
+use crate::http::{AtStart, LogLevels};
 use crate::node::{Running, StartError, new_runtime};
 use futures::FutureExt;
 use millrace_storage::StorageError;
@@ -180,6 +180,7 @@ fn kafka_of(running: &Running) -> Result<SocketAddr, CliError> {
 /// Writes the log to stderr.
 pub(super) fn start_log(default: &str) {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(default));
+    let directives = filter.to_string();
     let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     // With `log_internal_errors`, a failed write to the log is reported on stderr, which is the log itself, and a
     // second failure panics. A full disk would then end every task that logs. Without it, such lines are lost.
@@ -187,9 +188,13 @@ pub(super) fn start_log(default: &str) {
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
         .with_ansi(colours)
-        .log_internal_errors(false);
+        .log_internal_errors(false)
+        .with_filter_reloading();
+    let handle = log.reload_handle();
     // A program that embeds the command line may have installed its own subscriber.
-    let _ = log.try_init();
+    if log.try_init().is_ok() {
+        LogLevels::install(&directives, move |filter| handle.reload(filter).map_err(|error| error.to_string()));
+    }
 }
 
 /// Runs a future in a new runtime.

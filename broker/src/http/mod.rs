@@ -20,7 +20,7 @@
 //! DELETE /v1/plugins/NAME/VERSION    removes a plugin that no topic uses
 //! PUT  /v1/components/HASH           uploads a component that a topic file names by path
 //! GET  /v1/components/HASH           a component, for `millrace plugin replay` and `shadow`
-//! /connectors, /connector-plugins    Kafka Connect's REST API; see `connect`
+//! /connectors, /connector-plugins, /admin/loggers   Kafka Connect's REST API; see `connect`
 //! ```
 //!
 //! Invariants:
@@ -50,6 +50,7 @@ pub use answer::{
     StatusAnswer, TopicInfo, UnansweredBroker, VersionsAnswer,
 };
 pub use apply::{Applier, AtStart, ClusterMetadata, PluginStore};
+pub use connect::{LogLevels, path_segment};
 pub use connections::{HttpPort, serve};
 pub use error::{ControlError, ErrorAnswer, ErrorKind};
 pub use moves::{MoveInfo, MovesAnswer, MovesRequest};

@@ -11,7 +11,7 @@ use crate::config::secrets;
 use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, JsonRejection};
 use axum::extract::{DefaultBodyLimit, Path, Request, State};
-use axum::http::{StatusCode, header};
+use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post, put};
 use axum::{Json, Router, middleware};
@@ -87,8 +87,11 @@ async fn not_started(State(state): State<Starting>, request: Request) -> Respons
     }
 }
 
-async fn nothing_here() -> ErrorAnswer {
-    ErrorAnswer::new(ErrorKind::NotFound, "this path does not exist")
+async fn nothing_here(uri: Uri) -> Response {
+    match connect::not_found(uri.path()) {
+        Some(error) => error.into_response(),
+        None => ErrorAnswer::new(ErrorKind::NotFound, "this path does not exist").into_response(),
+    }
 }
 
 async fn health() -> &'static str {
@@ -187,7 +190,7 @@ async fn plan(State(context): State<HttpContext>, request: JsonBody<ApplyRequest
 
 async fn apply(State(context): State<HttpContext>, request: JsonBody<ApplyRequest>) -> Answer<PlanAnswer> {
     let plan = within_limit(context.applier.apply(&request?.0)).await?;
-    tracing::info!(differences = plan.differences.len(), "topic files applied");
+    tracing::info!(differences = plan.differences.len(), "files applied");
     Ok(Json(PlanAnswer::new(plan, true)))
 }
 

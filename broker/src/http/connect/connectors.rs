@@ -1,18 +1,16 @@
 //! The paths below `/connectors`.
 
-use super::{Answer, RestError};
+use super::{Answer, Body, RestError, path_segment};
 use crate::config::connector::{CLASS, shown};
 use crate::processor::{ConnectorOffset, Connectors};
 use axum::Json;
-use axum::extract::rejection::JsonRejection;
 use axum::extract::{Path, Query};
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use millrace_metadata::{Connector, ConnectorChange, Image, Run, RunState, Settings, TargetState};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-type Body<T> = Result<Json<T>, JsonRejection>;
 type Parameters = Query<Vec<(String, String)>>;
 
 /// Returns the settings of a request. Numbers and booleans count as their text, and null removes a key from `settings`.
@@ -29,8 +27,11 @@ pub(super) fn merged(mut settings: Settings, given: Map<String, Value>) -> Answe
 }
 
 fn info_of(connector: &Connector) -> Value {
-    let tasks: Vec<_> =
-        (0..connector.tasks.len()).map(|task| json!({"connector": connector.name, "task": task})).collect();
+    info_with(connector, connector.tasks.len())
+}
+
+fn info_with(connector: &Connector, tasks: usize) -> Value {
+    let tasks: Vec<_> = (0..tasks).map(|task| json!({"connector": connector.name, "task": task})).collect();
     json!({"name": connector.name, "config": shown(&connector.spec), "tasks": tasks, "type": connector.spec.kind})
 }
 
@@ -64,6 +65,7 @@ pub(super) async fn list(connectors: Connectors, Query(parameters): Parameters) 
 /// Stores a config, which gets the name of its connector.
 async fn store(
     connectors: &Connectors,
+    headers: &HeaderMap,
     name: &str,
     mut settings: Settings,
     initial: Option<TargetState>,
@@ -77,40 +79,52 @@ async fn store(
     if !settings.contains_key(CLASS) {
         return Err(RestError::invalid(format!("Connector config contains no connector type: {CLASS} is missing")));
     }
-    let status = if connectors.get(name).is_ok() { StatusCode::OK } else { StatusCode::CREATED };
+    let before = connectors.get(name).ok();
     connectors.put(name, settings, initial).await?;
-    Ok((status, Json(info_of(&*connectors.get(name)?))).into_response())
+    // The new tasks are not known yet, so the answer has the earlier ones, as that of Kafka does.
+    let info = Json(info_with(&*connectors.get(name)?, before.as_ref().map_or(0, |before| before.tasks.len())));
+    if before.is_some() {
+        return Ok(info.into_response());
+    }
+    let origin = headers.get(header::HOST).and_then(|host| host.to_str().ok()).map(|host| format!("http://{host}"));
+    let location = format!("{}/connectors/{}", origin.unwrap_or_default(), path_segment(name));
+    Ok((StatusCode::CREATED, [(header::LOCATION, location)], info).into_response())
 }
 
 #[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object with the fields name and config")]
 pub(super) struct Creation {
-    name: Option<String>,
+    #[serde(default)]
+    name: Value,
     config: Map<String, Value>,
     initial_state: Option<String>,
 }
 
-pub(super) async fn create(connectors: Connectors, body: Body<Creation>) -> Answer<Response> {
+pub(super) async fn create(connectors: Connectors, headers: HeaderMap, body: Body<Creation>) -> Answer<Response> {
     let Creation { name, config, initial_state } = body?.0;
     let initial =
         initial_state.map_or(Ok(TargetState::Running), |state| serde_json::from_value(state.to_lowercase().into()));
     let initial = initial.map_err(|_| RestError::invalid("initial_state must be RUNNING, PAUSED or STOPPED"))?;
-    store(&connectors, name.unwrap_or_default().trim(), merged(Settings::new(), config)?, Some(initial)).await
+    let name = merged(Settings::new(), Map::from_iter([("name".to_owned(), name)]))?.remove("name").unwrap_or_default();
+    store(&connectors, &headers, name.trim(), merged(Settings::new(), config)?, Some(initial)).await
 }
 
 pub(super) async fn put_config(
     connectors: Connectors,
     Path(name): Path<String>,
+    headers: HeaderMap,
     body: Body<Map<String, Value>>,
 ) -> Answer<Response> {
-    store(&connectors, &name, merged(Settings::new(), body?.0)?, None).await
+    store(&connectors, &headers, &name, merged(Settings::new(), body?.0)?, None).await
 }
 
 pub(super) async fn patch_config(
     connectors: Connectors,
     Path(name): Path<String>,
+    headers: HeaderMap,
     body: Body<Map<String, Value>>,
 ) -> Answer<Response> {
-    store(&connectors, &name, merged(connectors.get(&name)?.spec.settings.clone(), body?.0)?, None).await
+    store(&connectors, &headers, &name, merged(connectors.get(&name)?.spec.settings.clone(), body?.0)?, None).await
 }
 
 pub(super) async fn info(connectors: Connectors, Path(name): Path<String>) -> Answer {
@@ -122,7 +136,8 @@ pub(super) async fn config(connectors: Connectors, Path(name): Path<String>) -> 
 }
 
 pub(super) async fn status(connectors: Connectors, Path(name): Path<String>) -> Answer {
-    Ok(Json(status_of(&connectors.image(), &*connectors.get(&name)?)))
+    let connector = connectors.get(&name).map_err(RestError::unknown_as("No status found for connector"))?;
+    Ok(Json(status_of(&connectors.image(), &connector)))
 }
 
 pub(super) async fn delete(connectors: Connectors, Path(name): Path<String>) -> Answer<StatusCode> {
@@ -130,18 +145,25 @@ pub(super) async fn delete(connectors: Connectors, Path(name): Path<String>) -> 
     Ok(StatusCode::NO_CONTENT)
 }
 
+async fn set_target(connectors: &Connectors, name: &str, target: TargetState) -> Answer<()> {
+    connectors
+        .change(name, ConnectorChange::SetTarget(target))
+        .await
+        .map_err(RestError::unknown_as("Unknown connector"))
+}
+
 pub(super) async fn pause(connectors: Connectors, Path(name): Path<String>) -> Answer<StatusCode> {
-    connectors.change(&name, ConnectorChange::SetTarget(TargetState::Paused)).await?;
+    set_target(&connectors, &name, TargetState::Paused).await?;
     Ok(StatusCode::ACCEPTED)
 }
 
 pub(super) async fn resume(connectors: Connectors, Path(name): Path<String>) -> Answer<StatusCode> {
-    connectors.change(&name, ConnectorChange::SetTarget(TargetState::Running)).await?;
+    set_target(&connectors, &name, TargetState::Running).await?;
     Ok(StatusCode::ACCEPTED)
 }
 
 pub(super) async fn stop(connectors: Connectors, Path(name): Path<String>) -> Answer<StatusCode> {
-    connectors.change(&name, ConnectorChange::SetTarget(TargetState::Stopped)).await?;
+    set_target(&connectors, &name, TargetState::Stopped).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -152,8 +174,8 @@ pub(super) async fn restart(
 ) -> Answer<Response> {
     let is_set =
         |wanted: &str| parameters.iter().any(|(name, value)| name == wanted && value.eq_ignore_ascii_case("true"));
-    let (with_tasks, only_failed, mut connector) =
-        (is_set("includeTasks"), is_set("onlyFailed"), Connector::clone(&*connectors.get(&name)?));
+    let (with_tasks, only_failed) = (is_set("includeTasks"), is_set("onlyFailed"));
+    let mut connector = Connector::clone(&*connectors.get(&name).map_err(RestError::unknown_as("Unknown connector:"))?);
     let chosen = connector
         .runs()
         .filter(|(id, run)| (with_tasks || id.task.is_none()) && (!only_failed || run.state == RunState::Failed));
@@ -165,7 +187,7 @@ pub(super) async fn restart(
     // The response shows what is restarted, even if that has already happened.
     let tasks = (0..).map(Some).zip(connector.tasks.iter_mut().map(|task| &mut task.run));
     for (_, run) in tasks.chain([(None, &mut connector.run)]).filter(|(task, _)| chosen.contains(task)) {
-        (run.state, run.trace) = (RunState::Restarting, None);
+        run.state = RunState::Restarting;
     }
     Ok((StatusCode::ACCEPTED, Json(status_of(&connectors.image(), &connector))).into_response())
 }
@@ -179,23 +201,31 @@ pub(super) async fn tasks(connectors: Connectors, Path(name): Path<String>) -> A
     Ok(Json(tasks.collect()))
 }
 
-/// Returns the number and the run of a task.
-fn task<'a>(connector: &'a Connector, number: &str) -> Answer<(Option<u32>, &'a Run)> {
-    let found = connector.runs().map(|(id, run)| (id.task, run)).skip(1).find(|(task, _)| *task == number.parse().ok());
-    found.ok_or_else(|| RestError::new(StatusCode::NOT_FOUND, format!("Unknown task: {}-{number}", connector.name)))
+/// Returns the number of a task in a path.
+fn task_number(text: &str) -> Answer<i64> {
+    text.parse().map_err(|_| RestError::plain(StatusCode::NOT_FOUND))
+}
+
+fn find_task(connector: &Connector, number: i64) -> Option<(Option<u32>, &Run)> {
+    connector.runs().map(|(id, run)| (id.task, run)).find(|(task, _)| task.map(i64::from) == Some(number))
 }
 
 pub(super) async fn task_status(connectors: Connectors, Path((name, number)): Path<(String, String)>) -> Answer {
-    let connector = connectors.get(&name)?;
-    let (task, run) = task(&connector, &number)?;
-    Ok(Json(state_of(&connectors.image(), &connector, task, run)))
+    let (image, number) = (connectors.image(), task_number(&number)?);
+    let status = image.connector(&name).and_then(|connector| {
+        find_task(connector, number).map(|(task, run)| Json(state_of(&image, connector, task, run)))
+    });
+    status.ok_or_else(|| RestError::new(StatusCode::NOT_FOUND, format!("No status found for task {name}-{number}")))
 }
 
 pub(super) async fn restart_task(
     connectors: Connectors,
     Path((name, number)): Path<(String, String)>,
 ) -> Answer<StatusCode> {
-    let (task, _) = task(&*connectors.get(&name)?, &number)?;
+    let number = task_number(&number)?;
+    let connector = connectors.get(&name).map_err(RestError::unknown_as("Unknown connector:"))?;
+    let (task, _) = find_task(&connector, number)
+        .ok_or_else(|| RestError::new(StatusCode::NOT_FOUND, format!("Unknown task: {name}-{number}")))?;
     connectors.change(&name, ConnectorChange::Restart(vec![task])).await?;
     Ok(StatusCode::NO_CONTENT)
 }

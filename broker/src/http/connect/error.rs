@@ -5,6 +5,7 @@ use axum::Json;
 use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use millrace_plugin_host::connector::FieldProblem;
 use serde_json::json;
 
 /// A response with the fields `error_code` and `message`.
@@ -19,6 +20,19 @@ impl RestError {
     pub(super) fn invalid(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, message)
     }
+
+    /// Returns an error whose message only repeats the status.
+    pub(super) fn plain(status: StatusCode) -> Self {
+        Self::new(status, format!("HTTP {status}"))
+    }
+
+    /// Converts an error. Kafka has other words for an unknown connector on many paths: `words`, followed by the name.
+    pub(super) fn unknown_as(words: &'static str) -> impl Fn(ConnectError) -> Self {
+        move |error| match error {
+            ConnectError::Unknown(name) => Self::new(StatusCode::NOT_FOUND, format!("{words} {name}")),
+            error => error.into(),
+        }
+    }
 }
 
 impl IntoResponse for RestError {
@@ -29,8 +43,10 @@ impl IntoResponse for RestError {
 
 impl From<JsonRejection> for RestError {
     fn from(rejection: JsonRejection) -> Self {
-        let status = Some(rejection.status()).filter(|status| *status != StatusCode::UNPROCESSABLE_ENTITY);
-        Self::new(status.unwrap_or(StatusCode::BAD_REQUEST), rejection.body_text())
+        match rejection.status() {
+            status @ (StatusCode::UNSUPPORTED_MEDIA_TYPE | StatusCode::PAYLOAD_TOO_LARGE) => Self::plain(status),
+            _ => Self::invalid(rejection.body_text()),
+        }
     }
 }
 
@@ -40,16 +56,23 @@ impl From<ConnectError> for RestError {
             ConnectError::Unknown(name) => Self::new(StatusCode::NOT_FOUND, format!("Connector {name} not found")),
             ConnectError::Exists(name) => Self::new(StatusCode::CONFLICT, format!("Connector {name} already exists")),
             ConnectError::Config(problems) => {
-                let lines: String = problems.iter().map(|it| format!("{}: {}\n", it.field, it.reason)).collect();
+                let line =
+                    |FieldProblem { field, reason }: &_| match reason.contains(&format!("configuration \"{field}\"")) {
+                        true => format!("{reason}\n"),
+                        false => format!("{field}: {reason}\n"),
+                    };
+                let lines: String = problems.iter().map(line).collect();
                 Self::invalid(format!(
                     "Connector configuration is invalid and contains the following {} error(s):\n{lines}You can also find the above list of \
                      errors at the endpoint `/connector-plugins/{{connectorType}}/config/validate`",
                     problems.len()
                 ))
             }
-            ConnectError::Class(_) | ConnectError::Request(_) | ConnectError::NotStopped => {
-                Self::invalid(error.to_string())
-            }
+            ConnectError::Class(reason) | ConnectError::Request(reason) => Self::invalid(reason),
+            ConnectError::NotStopped(name) => Self::invalid(format!(
+                "Connectors must be in the STOPPED state before their offsets can be modified. This can be done for the specified \
+                 connector by issuing a 'PUT' request to the '/connectors/{name}/stop' endpoint"
+            )),
             ConnectError::Unavailable(reason) => Self::new(StatusCode::SERVICE_UNAVAILABLE, reason),
         }
     }

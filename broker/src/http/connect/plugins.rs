@@ -1,16 +1,18 @@
 //! The paths below `/connector-plugins`.
 
 use super::connectors::merged;
-use super::{Answer, RestError};
-use crate::config::connector::{CLASS, common_fields, shown};
-use crate::processor::{Checked, Connectors};
+use super::{Answer, Body, RestError};
+use crate::config::connector::{CLASS, common_fields, find_plugin, shown};
+use crate::processor::{Checked, Connectors, Described};
 use axum::Json;
-use axum::extract::rejection::JsonRejection;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
-use millrace_metadata::Settings;
+use millrace_metadata::{ConnectorKind, Settings};
 use millrace_plugin_host::connector::{Field, FieldType};
 use serde_json::{Map, Value, json};
+
+/// The group of the settings that the broker reads.
+const COMMON: &str = "Common";
 
 pub(super) async fn list(connectors: Connectors, Query(parameters): Query<Settings>) -> Json<Value> {
     let all = parameters.get("connectorsOnly").is_some_and(|value| value.eq_ignore_ascii_case("false"));
@@ -23,60 +25,73 @@ pub(super) async fn list(connectors: Connectors, Query(parameters): Query<Settin
     )
 }
 
-fn definition(field: &Field, group: &str, order: usize) -> Value {
-    let kind = match field.kind {
-        FieldType::Text => "STRING",
-        FieldType::Password => "PASSWORD",
-        FieldType::Boolean => "BOOLEAN",
-        FieldType::Integer => "LONG",
-        FieldType::Texts => "LIST",
-    };
-    json!({
-        "name": field.name, "type": kind, "required": field.required, "default_value": field.default,
-        "importance": if field.required { "HIGH" } else { "MEDIUM" }, "documentation": field.documentation,
-        "group": group, "width": "NONE", "display_name": field.name, "dependents": [], "order": order + 1,
-    })
+/// A setting with the group in which consoles show it.
+struct Definition<'a> {
+    field: Field,
+    group: &'a str,
+    order: usize,
+}
+
+/// Returns the settings that the broker reads, and then those of the plugin.
+fn definitions(kind: ConnectorKind, plugin: &str, fields: Vec<Field>) -> Vec<Definition<'_>> {
+    let common = common_fields(kind).into_iter().map(|mut field| {
+        // For Kafka, a list that is not set is empty.
+        field.default = field.default.or((field.kind == FieldType::Texts).then(String::new));
+        field
+    });
+    let own = fields.into_iter().zip(1..).map(|(field, order)| Definition { field, group: plugin, order });
+    common.zip(1..).map(|(field, order)| Definition { field, group: COMMON, order }).chain(own).collect()
+}
+
+impl Definition<'_> {
+    fn json(&self) -> Value {
+        let Self { field, group, order } = self;
+        let kind = match field.kind {
+            FieldType::Text => "STRING",
+            FieldType::Password => "PASSWORD",
+            FieldType::Boolean => "BOOLEAN",
+            FieldType::Integer if field.name == "tasks.max" => "INT",
+            FieldType::Integer => "LONG",
+            FieldType::Texts => "LIST",
+        };
+        json!({
+            "name": field.name, "type": kind, "required": field.required, "default_value": field.default,
+            "importance": if field.required { "HIGH" } else { "MEDIUM" }, "documentation": field.documentation,
+            "group": group, "width": "NONE", "display_name": field.name, "dependents": [], "order_in_group": order,
+        })
+    }
 }
 
 pub(super) async fn fields(connectors: Connectors, Path(class): Path<String>) -> Answer {
     let described = connectors.describe(&connectors.image(), &class).await;
-    let described = described.map_err(|error| RestError::new(StatusCode::NOT_FOUND, error.to_string()))?;
-    Ok(Json(
-        described
-            .fields
-            .iter()
-            .enumerate()
-            .map(|(order, field)| definition(field, &described.plugin.name, order))
-            .collect(),
-    ))
+    let Described { plugin, kind, fields } =
+        described.map_err(|error| RestError::new(StatusCode::NOT_FOUND, error.to_string()))?;
+    Ok(Json(definitions(kind, &plugin.name, fields).iter().map(Definition::json).collect()))
 }
 
 pub(super) async fn validate(
     connectors: Connectors,
     Path(class): Path<String>,
-    body: Result<Json<Map<String, Value>>, JsonRejection>,
+    body: Body<Map<String, Value>>,
 ) -> Answer {
-    let settings = merged([(CLASS.to_owned(), class)].into(), body?.0)?;
-    let Checked { spec, fields, problems, .. } = connectors.check(&connectors.image(), settings).await?;
-    let (common, values) = (common_fields(spec.kind), shown(&spec));
-    let all: Vec<_> = common
-        .iter()
-        .map(|field| (field, "Common"))
-        .chain(fields.iter().map(|field| (field, &*spec.plugin.name)))
-        .collect();
+    let (image, settings) = (connectors.image(), merged([(CLASS.to_owned(), class.clone())].into(), body?.0)?);
+    let plugin = |class| find_plugin(&image, class).map(|plugin| plugin.name).ok();
+    if let Some(included) = settings.get(CLASS).filter(|included| plugin(included.as_str()) != plugin(&class)) {
+        return Err(RestError::invalid(format!(
+            "Included connector type {included} does not match request type {class}"
+        )));
+    }
+    let Checked { spec, fields, problems, .. } = connectors.check(&image, settings).await?;
+    let (all, values) = (definitions(spec.kind, &spec.plugin.name, fields), shown(&spec));
     // A problem that belongs to no setting is shown with the class.
-    let owner = |key: &str| {
-        all.iter().map(|(field, _)| *field).find(|field| field.defines(key)).map_or(CLASS, |field| &field.name)
-    };
-    let configs = all.iter().enumerate().map(|(order, (field, group))| {
-        let errors: Vec<_> = problems.iter().filter(|it| owner(&it.field) == field.name).map(|it| &it.reason).collect();
-        let value = values.get(&field.name).or(field.default.as_ref());
-        let value =
-            json!({"name": field.name, "value": value, "recommended_values": [], "errors": errors, "visible": true});
-        json!({"definition": definition(field, group, order), "value": value})
+    let owner = |key: &str| all.iter().find(|it| it.field.defines(key)).map_or(CLASS, |it| &it.field.name);
+    let configs = all.iter().map(|definition| {
+        let Field { name, default, .. } = &definition.field;
+        let errors: Vec<_> = problems.iter().filter(|it| owner(&it.field) == name).map(|it| &it.reason).collect();
+        let value = values.get(name).or(default.as_ref());
+        let value = json!({"name": name, "value": value, "recommended_values": [], "errors": errors, "visible": true});
+        json!({"definition": definition.json(), "value": value})
     });
-    let configs: Vec<_> = configs.collect();
-    Ok(Json(
-        json!({"name": spec.plugin.name, "error_count": problems.len(), "groups": ["Common", spec.plugin.name], "configs": configs}),
-    ))
+    let (name, groups, configs) = (values.get(CLASS), [COMMON, &spec.plugin.name], configs.collect::<Vec<_>>());
+    Ok(Json(json!({"name": name, "error_count": problems.len(), "groups": groups, "configs": configs})))
 }

@@ -38,8 +38,8 @@ pub enum ConnectError {
     #[error("{}", .0.iter().map(|it| format!("{}: {}", it.field, it.reason)).collect::<Vec<_>>().join("; "))]
     Config(Vec<FieldProblem>),
     /// Offsets can be changed only while the connector is stopped.
-    #[error("the connector must be stopped before its offsets can be changed")]
-    NotStopped,
+    #[error("the connector {0} must be stopped before its offsets can be changed")]
+    NotStopped(String),
     /// The request is invalid in another way.
     #[error("{0}")]
     Request(String),
@@ -175,14 +175,20 @@ impl Connectors {
                 .map(|(key, it)| ConnectorOffset { partition: object(key), offset: object(it) })
                 .collect());
         }
-        let (mut patience, object) = (Patience::new(), |json: Value| json.as_object().cloned());
+        let object = |json: Value| json.as_object().cloned();
         let shown = |it: &GroupOffset| ConnectorOffset {
             partition: object(json!({"kafka_topic": &*it.topic, "kafka_partition": it.partition})),
             offset: object(json!({"kafka_offset": it.offset})),
         };
+        Ok(self.positions(&connector.group()).await?.iter().map(shown).collect())
+    }
+
+    /// Returns the committed offsets of a sink's group. Waits while a transaction with offsets is being completed.
+    async fn positions(&self, group: &str) -> Result<Vec<GroupOffset>, ConnectError> {
+        let mut patience = Patience::new();
         loop {
-            match group_offsets(&self.parts, &connector.group(), None).await {
-                Ok(saved) => return Ok(saved.iter().map(shown).collect()),
+            match group_offsets(&self.parts, group, None).await {
+                Ok(saved) => return Ok(saved),
                 Err(error) => patience.after(error).await?,
             }
         }
@@ -195,7 +201,7 @@ impl Connectors {
     pub async fn alter_offsets(&self, name: &str, wanted: Option<Vec<ConnectorOffset>>) -> Result<(), ConnectError> {
         let connector = self.wait(name, |it| it.target != TargetState::Stopped || it.is_stopped()).await?;
         if !connector.is_stopped() {
-            return Err(ConnectError::NotStopped);
+            return Err(ConnectError::NotStopped(name.to_owned()));
         }
         let wanted = match wanted {
             Some(wanted) => wanted,
@@ -231,7 +237,7 @@ impl Connectors {
         if !set.is_empty() {
             producer(&self.parts, &connector.name, "operator").await?.commit_with(&group, &set).await?;
         }
-        let saved = group_offsets(&self.parts, &group, None).await?;
+        let saved = self.positions(&group).await?;
         for it in saved
             .iter()
             .filter(|it| deleted.iter().any(|other| (&other.topic, other.partition) == (&it.topic, it.partition)))
@@ -250,23 +256,39 @@ impl Connectors {
     }
 }
 
-/// Reads an offset of a sink. It is -1 if it is to be deleted.
+/// Reads an offset of a sink. It is -1 if it is to be deleted. The errors have the words of Kafka Connect.
 fn sink_position(image: &Image, wanted: &ConnectorOffset) -> Result<GroupOffset, ConnectError> {
     let invalid = |reason: &str| ConnectError::Request(reason.to_owned());
-    let field = |object: &Option<Map<String, Value>>, key| {
-        object.as_ref()?.get(key).map(|it| it.as_str().map_or_else(|| it.to_string(), str::to_owned))
+    let number = |what: &str, title: &str, value: &Value| {
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        text.parse::<i64>().map_err(|_| {
+            invalid(&format!(
+                "Failed to parse the following Kafka {what} value in the provided offsets: '{text:.100}'. {title} values for sink connectors \
+                 need to be integers."
+            ))
+        })
     };
-    let partition = field(&wanted.partition, "kafka_partition").and_then(|text| text.parse().ok());
-    let (topic, partition) = field(&wanted.partition, "kafka_topic").zip(partition).ok_or_else(|| {
-        invalid("the partition of a sink has the fields kafka_topic and kafka_partition, which is a number")
+    let place = wanted.partition.as_ref();
+    let place = place.ok_or_else(|| invalid("The partition for a sink connector offset cannot be null or missing"))?;
+    let (topic, partition) = place.get("kafka_topic").zip(place.get("kafka_partition")).ok_or_else(|| {
+        invalid("The partition for a sink connector offset must contain the keys 'kafka_topic' and 'kafka_partition'")
     })?;
-    let offset = field(&wanted.offset, "kafka_offset").and_then(|text| text.parse().ok()).filter(|offset| *offset >= 0);
-    let offset = offset.or(wanted.offset.is_none().then_some(-1));
-    let offset = offset.ok_or_else(|| {
-        invalid("the offset of a sink is null, or has the field kafka_offset with a number from 0 on")
-    })?;
+    let topic = topic.as_str().ok_or_else(|| invalid("Kafka topic names must be valid strings and may not be null"))?;
+    let partition = i32::try_from(number("partition", "Partition", partition)?)
+        .map_err(|_| invalid("The partition is too large"))?;
+    let offset = match wanted.offset.as_ref().map(|offset| offset.get("kafka_offset")) {
+        None => -1,
+        Some(None) => {
+            return Err(invalid(
+                "The offset for a sink connector should either be null or contain the key 'kafka_offset'",
+            ));
+        }
+        Some(Some(value)) => Some(number("offset", "Offset", value)?)
+            .filter(|offset| *offset >= 0)
+            .ok_or_else(|| invalid("The offset for a sink connector cannot be negative"))?,
+    };
     let exists = image
-        .topic(&topic)
+        .topic(topic)
         .is_some_and(|it| image.source(it).partition(millrace_model::PartitionId::new(partition)).is_some());
     if !exists && offset >= 0 {
         return Err(invalid(&format!("there is no partition {partition} of {topic:.250}")));
