@@ -65,6 +65,7 @@ const NONDETERMINISM: [(&str, &[&str], &[&str]); 8] = [
             "plugin-host/src/compiler.rs",
             "plugin-host/src/shortage.rs",
             "src/cli/cluster/moves.rs",
+            "src/cli/connector/operate.rs",
         ],
     ),
     (

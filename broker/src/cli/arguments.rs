@@ -5,6 +5,7 @@ use super::attached::logs::LogsOptions;
 use super::attached::operate::OperateCommand;
 use super::attached::state::StateCommand;
 use super::cluster::{DrainOptions, ReassignOptions, RebalanceOptions, RecoverOptions};
+use super::connector::ConnectorCommand;
 use super::plugin::trial::{ReplayOptions, ShadowOptions};
 use crate::config::node::{DEFAULT_DATA_DIR, DEFAULT_HTTP, DEFAULT_LISTEN};
 use crate::config::topic::check_plugin_version;
@@ -53,22 +54,22 @@ Examples:
   millrace serve --config node.toml
   millrace serve --listen 0.0.0.0:9092 --advertised broker.example:9092 --data-dir /var/lib/millrace --topics topics")]
     Serve(NodeArguments),
-    /// Show what applying topic files would change.
+    /// Show what applying topic files and connector files would change.
     #[command(after_help = "\
 Examples:
   millrace plan topics
   millrace plan topics --exit-code && echo 'nothing to do'")]
     Plan(PlanOptions),
-    /// Apply topic files, either all of them or none.
+    /// Apply topic files and connector files, either all of them or none.
     #[command(after_help = "\
-A file describes its topic completely: configs and plugins that it does not contain are removed.
-Topics without a file do not change, and no topic is deleted.
+A file describes its topic or connector completely: configs and plugins that it does not contain are removed.
+Topics and connectors without a file do not change, and none is deleted.
 
 Examples:
   millrace apply topics
   millrace apply topics --broker 10.0.0.5:8092 --token-file secret")]
     Apply(ApplyOptions),
-    /// Add a plugin to the registry, so that topic files can use it.
+    /// Add a plugin to the registry, so that topic files or connector files can use it.
     #[command(after_help = "\
 Examples:
   millrace push target/wasm32-wasip2/release/mask_cards.wasm --version 1.0.0
@@ -79,6 +80,9 @@ Examples:
     /// Write, build and test a plugin, delete one from the registry, or operate those that are attached to topics.
     #[command(subcommand)]
     Plugin(PluginCommand),
+    /// Deploy and operate connectors, which copy records between topics and other systems.
+    #[command(subcommand)]
+    Connector(ConnectorCommand),
     /// Read the state of an aggregate.
     #[command(subcommand)]
     State(StateCommand),
@@ -137,15 +141,16 @@ Examples:
 /// `millrace plugin …`
 #[derive(Debug, Subcommand)]
 pub enum PluginCommand {
-    /// Create a directory with a plugin that builds, a test and a topic file.
+    /// Create a directory with a plugin that builds, a test, and a topic file or connector file.
     #[command(after_help = "\
 Examples:
   millrace plugin new only-errors
-  millrace plugin new mask-cards --lang python --kind transform")]
+  millrace plugin new mask-cards --lang python --kind transform
+  millrace plugin new my-export --kind sink")]
     New(NewPluginOptions),
     /// Compile a plugin with the tools of its language.
     #[command(after_help = "\
-The result is the component that topic.toml names.
+The result is the component that topic.toml or connector.toml names.
 Rust needs cargo with the target wasm32-wasip2, JavaScript needs npx, and Python needs python3 with venv.
 Go needs go and npx. C needs npx, and either the WASI SDK in WASI_SDK_PATH, or clang with lld and wasi-libc.")]
     Build(ProjectOptions),
@@ -317,7 +322,8 @@ impl Command {
             Self::Plugin(PluginCommand::Operate(command)) => command.connection(),
             Self::Plugin(PluginCommand::Replay(options)) => &options.connection.http,
             Self::Plugin(PluginCommand::Shadow(options)) => &options.connection.http,
-            Self::Plugin(PluginCommand::Logs(options)) => &options.connection.http,
+            Self::Plugin(PluginCommand::Logs(options)) => &options.tail.connection.http,
+            Self::Connector(command) => command.connection(),
             Self::Plugin(PluginCommand::Top(connection)) => connection,
             Self::DeadLetters(command) => &command.topic().connection.http,
             Self::State(StateCommand::Get { of, .. } | StateCommand::Scan { of, .. }) => &of.connection.http,
@@ -377,7 +383,7 @@ pub struct NodeArguments {
     #[doc = "The data directory"]
     #[arg(long, value_name = "DIR", help = format!("The data directory [default: {DEFAULT_DATA_DIR}]"))]
     pub data_dir: Option<PathBuf>,
-    /// A directory of topic files, which the first start applies and later ones compare
+    /// A directory of topic files and connector files, which the first start applies and later ones compare
     #[arg(long, value_name = "DIR")]
     pub topics: Option<PathBuf>,
     /// The id of the node [default: 1]
@@ -428,7 +434,7 @@ pub struct KafkaConnection {
 /// `millrace plan`
 #[derive(Clone, Debug, Args)]
 pub struct PlanOptions {
-    /// Topic files, and directories with topic files (*.toml)
+    /// Topic files, connector files, and directories with such files (*.toml)
     #[arg(required = true, value_name = "PATH")]
     pub paths: Vec<PathBuf>,
     /// Exit with 3 if there are differences
@@ -442,7 +448,7 @@ pub struct PlanOptions {
 /// `millrace apply`
 #[derive(Clone, Debug, Args)]
 pub struct ApplyOptions {
-    /// Topic files, and directories with topic files (*.toml)
+    /// Topic files, connector files, and directories with such files (*.toml)
     #[arg(required = true, value_name = "PATH")]
     pub paths: Vec<PathBuf>,
     /// How to reach the broker.
@@ -507,6 +513,10 @@ pub enum Kind {
     Route,
     /// Keeps state, and writes its results to another topic.
     Aggregate,
+    /// A connector that reads from another system (Rust only).
+    Source,
+    /// A connector that writes to another system (Rust only).
+    Sink,
 }
 
 /// `millrace plugin build`

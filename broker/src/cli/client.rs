@@ -9,8 +9,9 @@ use crate::config::node::DEFAULT_HTTP;
 use crate::config::paths::read_token;
 use crate::http::{ErrorAnswer, ErrorKind, StatusAnswer};
 use crate::peer::PeerError;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use std::path::PathBuf;
 use std::time::Duration;
 use ureq::http::{Request, StatusCode};
@@ -94,6 +95,14 @@ impl Client {
     /// Fails like [`Client::get`].
     pub fn delete(&self, path: &str) -> Result<(), CliError> {
         self.send("DELETE", path, "application/json", Vec::new()).map(drop)
+    }
+
+    /// Sends a request with an optional JSON body, and ignores the body of a successful response.
+    ///
+    /// # Errors
+    /// Fails like [`Client::get`].
+    pub fn order(&self, method: &str, path: &str, body: Option<&Value>) -> Result<(), CliError> {
+        self.send(method, path, "application/json", body.map(Value::to_string).unwrap_or_default().into()).map(drop)
     }
 
     /// Sends a PUT request with a component. If the component itself is invalid, the inner result has the reason,
@@ -223,6 +232,23 @@ fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CliError> {
 }
 
 fn refused(status: StatusCode, bytes: &[u8]) -> CliError {
+    /// An error of Kafka Connect's REST API.
+    #[derive(Deserialize)]
+    struct RestError {
+        error_code: u16,
+        message: String,
+    }
+    if let Ok(RestError { error_code, message }) = serde_json::from_slice(bytes) {
+        let kind = match error_code {
+            404 => ErrorKind::NotFound,
+            409 => ErrorKind::Conflict,
+            500.. => ErrorKind::Unavailable,
+            _ => ErrorKind::InvalidRequest,
+        };
+        let next =
+            (kind == ErrorKind::Unavailable).then(|| "check the nodes with `millrace cluster status`".to_owned());
+        return CliError { kind: Some(kind), next, ..CliError::new(message) };
+    }
     serde_json::from_slice::<ErrorAnswer>(bytes).map_or_else(
         |_| {
             let text: String = String::from_utf8_lossy(bytes).chars().take(300).collect();

@@ -61,6 +61,9 @@ impl From<ErrorAnswer> for CliError {
             (ErrorKind::NotInForce, _) => {
                 Some("correct the cause (the broker's log has it) and apply the files again".to_owned())
             }
+            (ErrorKind::ConnectorsDoNotRun, _) => {
+                Some("apply corrected files, or remove the cause and run `millrace connector restart NAME`".to_owned())
+            }
             _ => None,
         };
         Self { error: answer.error, kind: Some(answer.kind), problems: answer.problems, next }

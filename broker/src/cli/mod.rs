@@ -1,12 +1,13 @@
 //! The command line. `serve` and `quickstart` run a broker; all other commands are clients of a running one.
 //!
 //! Results are written to stdout; progress, notes and errors to stderr. With `--json`, errors are JSON on stdout. Exit
-//! codes: 0 success, 1 failure, 2 invalid arguments, 3 what `plan --exit-code` or `cluster status --exit-code` found.
+//! codes: 0 success, 1 failure, 2 invalid arguments, 3 what `plan --exit-code`, `cluster status --exit-code` or `connector status` found.
 
 mod arguments;
 mod attached;
 mod client;
 mod cluster;
+mod connector;
 mod consume;
 mod error;
 mod groups;
@@ -68,6 +69,7 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
         Command::Plugin(PluginCommand::Shadow(options)) => plugin::trial::shadow(&options, output),
         Command::Plugin(PluginCommand::Logs(options)) => attached::logs::run(&options, output),
         Command::Plugin(PluginCommand::Top(connection)) => attached::top::run(&connection, output),
+        Command::Connector(command) => return connector::run(&command, output),
         Command::DeadLetters(command) => attached::dead_letters::run(&command, output),
         Command::State(command) => attached::state::run(&command, output),
         Command::Group(command) => groups::run(&command, output),

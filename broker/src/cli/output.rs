@@ -1,6 +1,7 @@
 //! Writes text, tables and JSON. Text is coloured only on a terminal, and not if NO_COLOR is set.
 
 use super::error::CliError;
+use crate::config::connector::CLASS;
 use crate::config::plan::{Action, Difference};
 use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
@@ -121,7 +122,7 @@ impl Output {
         }
     }
 
-    /// Writes the differences of a plan, grouped by topic.
+    /// Writes the differences of a plan, grouped by topic or connector.
     pub fn differences(&mut self, differences: &[Difference]) {
         let width = differences.iter().map(|one| one.what.chars().count()).max().unwrap_or_default();
         let mut topic = "";
@@ -130,7 +131,13 @@ impl Output {
                 let heading = self.paint(Paint::Bold, &one.topic);
                 // An existing topic always has partitions.
                 let is_new = one.action == Action::Create && one.what == "partitions";
-                self.line(if is_new { format!("{heading} (new topic)") } else { heading });
+                let gets_class =
+                    |it: &Difference| it.topic == one.topic && it.action == Action::Create && it.what == CLASS;
+                let note = match one.topic.starts_with("connector ") {
+                    true => differences.iter().any(gets_class).then_some(" (new)"),
+                    false => is_new.then_some(" (new topic)"),
+                };
+                self.line(heading + note.unwrap_or_default());
                 topic = &one.topic;
             }
             let (sign, paint) = match one.action {

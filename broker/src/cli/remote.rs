@@ -11,6 +11,7 @@ use crate::http::{BrokerInfo, PlanAnswer, PluginInfo, RefusalInfo, RefusalsAnswe
 use crate::plugins::Effect;
 use indicatif::{ProgressBar, ProgressStyle};
 use millrace_model::{Clock, SystemClock, Timestamp};
+use millrace_plugin_host::Interfaces;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -76,6 +77,10 @@ pub fn push(options: &PushOptions, output: &mut Output) -> Result<(), CliError> 
         CliError::new(reason).next("build the plugin with: cargo build --release --target wasm32-wasip2")
     })?;
     let client = Client::new(&options.connection)?;
+    let purpose = match Interfaces::of(&bytes).direction() {
+        Some(_) => "deploy it in a connector file",
+        None => "attach it in a topic file",
+    };
     let working = compiling(&format!("compiling {name} on the broker"), output);
     let answer = client.put(&format!("/v1/plugins/{name}/{}", options.plugin_version), bytes);
     working.finish_and_clear();
@@ -84,7 +89,7 @@ pub fn push(options: &PushOptions, output: &mut Output) -> Result<(), CliError> 
         return output.json(&plugin);
     }
     output.line(format!("pushed {}@{} ({}, {})", plugin.name, plugin.version, show_bytes(plugin.size), plugin.hash));
-    output.line(format!("attach it in a topic file with: use = \"{}@{}\"", plugin.name, plugin.version));
+    output.line(format!("{purpose} with: use = \"{}@{}\"", plugin.name, plugin.version));
     Ok(())
 }
 
@@ -236,7 +241,7 @@ pub fn status(connection: &Connection, output: &mut Output) -> Result<(), CliErr
     Ok(())
 }
 
-/// Uploads the components that topic files name by path, and then sends the files.
+/// Uploads the components that the files name by path, and then sends the files.
 fn ask(path: &str, from: &[PathBuf], connection: &Connection, output: &mut Output) -> Result<PlanAnswer, CliError> {
     let bundle = Bundle::read(from)?;
     let client = Client::new(connection)?;
@@ -245,7 +250,7 @@ fn ask(path: &str, from: &[PathBuf], connection: &Connection, output: &mut Outpu
     let sent = bundle.components.into_iter().try_for_each(|mut one| {
         let bytes = std::mem::take(&mut one.bytes);
         let answer = client.put_checked(&format!("/v1/components/{}", one.hash), bytes)?;
-        // A problem with a component names the topic file that contains its path.
+        // A problem with a component names the file that contains its path.
         answer.map_err(|reason| Problems::from(one.refused(&reason)).into())
     });
     let answer = sent.and_then(|()| client.post(path, &bundle.request));
@@ -290,6 +295,6 @@ fn shown(paths: &[PathBuf]) -> String {
     paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(" ")
 }
 
-fn or_dash(text: String) -> String {
+pub(super) fn or_dash(text: String) -> String {
     if text.is_empty() { "-".to_owned() } else { text }
 }

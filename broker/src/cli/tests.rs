@@ -142,7 +142,7 @@ async fn an_error_is_shown_with_its_place_whether_the_file_or_the_broker_refuses
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_str().unwrap();
     let (said, done) = millrace(&port, &["apply", path]).await;
-    assert!(!done && said.contains(&format!("\n{path}: there are no topic files; a topic file is")), "{said}");
+    assert!(!done && said.contains(&format!("\n{path}: there are no topic files or connector files; ")), "{said}");
     write(dir.path(), "a.toml", "[topic]\nname = \"a\"\nsize = 1\n");
     let (said, done) = millrace(&port, &["apply", path]).await;
     assert!(!done);

@@ -93,9 +93,9 @@ impl AtStart {
         }
         match self {
             Self::Applied(plan) => {
-                tracing::info!(%dir, differences = plan.differences.len(), "topic files applied");
+                tracing::info!(%dir, differences = plan.differences.len(), "files applied");
             }
-            Self::Compared(plan) if plan.is_empty() => tracing::info!(%dir, "the topic files have not changed"),
+            Self::Compared(plan) if plan.is_empty() => tracing::info!(%dir, "the files have not changed"),
             Self::Compared(plan) => {
                 for one in &plan.differences {
                     let value = |value: &'_ Option<serde_json::Value>| value.as_ref().map(ToString::to_string);
@@ -106,14 +106,14 @@ impl AtStart {
                         action = one.action.name(),
                         before,
                         after,
-                        "topic file differs from the broker"
+                        "file differs from the broker"
                     );
                 }
                 tracing::warn!(%dir, "the topics keep their configs and plugins; run millrace apply to change them");
             }
             Self::Refused(problems) => {
                 for problem in problems.iter() {
-                    tracing::error!(%problem, "a topic file is invalid");
+                    tracing::error!(%problem, "a file is invalid");
                 }
                 tracing::error!(%dir, "the topics keep their configs and plugins");
             }

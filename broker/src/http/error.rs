@@ -18,12 +18,12 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 pub enum ControlError {
     /// At least one topic file is invalid. Nothing has changed.
-    #[error("the topic files are invalid; nothing has changed\n{0}")]
+    #[error("the files are invalid; nothing has changed\n{0}")]
     TopicFiles(#[from] Problems),
     /// The topic files are applied, but a broker has not confirmed it, or cannot run the plugins of a topic. Batches to
     /// such a topic fail.
     #[error(
-        "the topic files are applied, but not in force on every broker; a topic whose plugins do not run refuses records\n{0}"
+        "the files are applied, but not in force on every broker; a topic whose plugins do not run refuses records\n{0}"
     )]
     NotInForce(Problems),
     /// The files are applied, but connectors do not run.

@@ -19,6 +19,14 @@ const PAUSE: Duration = Duration::from_millis(250);
 pub struct LogsOptions {
     /// The topic or view
     topic: String,
+    /// The lines.
+    #[command(flatten)]
+    pub tail: TailOptions,
+}
+
+/// The lines of a log that are shown.
+#[derive(Clone, Debug, Args)]
+pub struct TailOptions {
     /// Continue with new lines
     #[arg(short, long)]
     follow: bool,
@@ -32,8 +40,12 @@ pub struct LogsOptions {
 
 /// `millrace plugin logs`
 pub fn run(options: &LogsOptions, output: &mut Output) -> Result<(), CliError> {
+    tail(&find_topic(&options.topic, &options.tail.connection.http)?.name, &options.tail, output)
+}
+
+/// Prints the log of a subject, which is the name of a topic or `connector/NAME`.
+pub fn tail(subject: &str, options: &TailOptions, output: &mut Output) -> Result<(), CliError> {
     let http = &options.connection.http;
-    let topic = find_topic(&options.topic, http)?.name;
     let mut exists = find_topic(PLUGIN_LOGS, http).is_ok();
     if !exists {
         output.note("no plugin has logged anything yet");
@@ -45,7 +57,7 @@ pub fn run(options: &LogsOptions, output: &mut Output) -> Result<(), CliError> {
             exists = exists || kafka.partitions(PLUGIN_LOGS).await.is_ok();
             if exists && let Some(stored) = kafka.ranges(PLUGIN_LOGS, Some(0)).await?.remove(&0) {
                 let keep = |record: Record| {
-                    lines.extend(record.value.filter(|_| record.key.as_deref() == Some(topic.as_bytes())));
+                    lines.extend(record.value.filter(|_| record.key.as_deref() == Some(subject.as_bytes())));
                     lines.drain(..lines.len().saturating_sub(most));
                 };
                 kafka.read(PLUGIN_LOGS, 0, stored.start.max(next)..stored.end, keep).await?;

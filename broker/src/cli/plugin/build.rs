@@ -1,6 +1,6 @@
 //! `millrace plugin build`: runs the tools of the plugin's language.
 
-use super::{Language, Project, cache};
+use super::{Language, Sources, cache};
 use crate::cli::arguments::ProjectOptions;
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
@@ -22,30 +22,30 @@ const INSTALL_PYTHON: &str =
 
 /// `millrace plugin build`
 pub fn build(options: &ProjectOptions, output: &mut Output) -> Result<(), CliError> {
-    let project = Project::open(&options.dir)?;
-    match project.language()? {
-        Language::Rust => rust(&project),
-        Language::Js => javascript(&project),
-        Language::Python => python(&project),
-        Language::Go => go(&project),
-        Language::C => c(&project),
+    let sources = Sources::open(&options.dir)?;
+    match sources.language()? {
+        Language::Rust => rust(&sources),
+        Language::Js => javascript(&sources),
+        Language::Python => python(&sources),
+        Language::Go => go(&sources),
+        Language::C => c(&sources),
     }?;
-    let component = project.component_path();
+    let component = sources.component_path();
     let built = std::fs::metadata(&component);
     let size = built.map_err(|error| CliError::new(format!("{}: {error}", component.display())))?.len();
     output.line(format!("built {} ({})", component.display(), show_bytes(size)));
     Ok(())
 }
 
-fn rust(project: &Project) -> Result<(), CliError> {
+fn rust(sources: &Sources) -> Result<(), CliError> {
     const TARGET: &str = "wasm32-wasip2";
     let install = "install Rust: https://rustup.rs";
-    let libraries = run(project.command("rustc").args(["--print", "target-libdir", "--target", TARGET]), install)?;
+    let libraries = run(sources.command("rustc").args(["--print", "target-libdir", "--target", TARGET]), install)?;
     if !Path::new(libraries.trim()).is_dir() {
         let missing = format!("the Rust toolchain of this directory cannot compile for {TARGET}");
         return Err(CliError::new(missing).next(format!("run `rustup target add {TARGET}` there")));
     }
-    let mut cargo = project.command("cargo");
+    let mut cargo = sources.command("cargo");
     cargo.args(["build", "--release", "--target", TARGET, "--message-format", "json-render-diagnostics"]);
     let messages = run(&mut cargo, install)?;
     let files = messages.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()?.get("filenames").cloned());
@@ -55,12 +55,12 @@ fn rust(project: &Project) -> Result<(), CliError> {
     let built = built.ok_or_else(|| {
         CliError::new("cargo has built no component").next("Cargo.toml needs `crate-type = [\"cdylib\"]` in [lib]")
     })?;
-    let copied = std::fs::copy(built, project.component_path());
+    let copied = std::fs::copy(built, sources.component_path());
     copied.map(drop).map_err(|error| CliError::new(format!("{built}: {error}")))
 }
 
-fn javascript(project: &Project) -> Result<(), CliError> {
-    let mut npx = project.command("npx");
+fn javascript(sources: &Sources) -> Result<(), CliError> {
+    let mut npx = sources.command("npx");
     // The broker calls plugins synchronously.
     npx.args([
         "--yes",
@@ -71,59 +71,59 @@ fn javascript(project: &Project) -> Result<(), CliError> {
         "--js",
         "plugin.js",
         "--output",
-        &project.component,
+        &sources.component,
     ]);
     run(npx.stdout(io::stderr()), INSTALL_NODE).map(drop)
 }
 
-fn python(project: &Project) -> Result<(), CliError> {
+fn python(sources: &Sources) -> Result<(), CliError> {
     let tool = componentize_py()?;
-    let mut command = project.command(tool);
-    command.args(["--wit-path", "wit", "componentize", "plugin", "--output", &project.component]);
+    let mut command = sources.command(tool);
+    command.args(["--wit-path", "wit", "componentize", "plugin", "--output", &sources.component]);
     run(command.stdout(io::stderr()), INSTALL_PYTHON).map(drop)
 }
 
-fn go(project: &Project) -> Result<(), CliError> {
-    let mut go = project.command("go");
+fn go(sources: &Sources) -> Result<(), CliError> {
+    let mut go = sources.command("go");
     go.env("GOOS", "wasip1").env("GOARCH", "wasm");
     // The SDK calls a function of Go's runtime by its link name.
     go.args(["build", "-buildmode=c-shared", "-buildvcs=false", "-trimpath", "-ldflags=-checklinkname=0 -s -w"]);
-    run(go.args(["-o", &project.module()]), "install Go 1.24 or later: https://go.dev/dl")?;
-    componentize(project)
+    run(go.args(["-o", &sources.module()]), "install Go 1.24 or later: https://go.dev/dl")?;
+    componentize(sources)
 }
 
-fn c(project: &Project) -> Result<(), CliError> {
+fn c(sources: &Sources) -> Result<(), CliError> {
     let (program, target) = match std::env::var_os("WASI_SDK_PATH") {
         Some(sdk) => (Path::new(&sdk).join("bin/clang"), "--target=wasm32-wasip1"),
         None => ("clang".into(), "--target=wasm32-wasi"),
     };
-    let files = std::fs::read_dir(&project.dir)
-        .map_err(|error| CliError::new(format!("{}: {error}", project.dir.display())))?;
-    let mut sources: Vec<_> = files.flatten().map(|file| Path::new(".").join(file.file_name())).collect();
-    sources.retain(|file| file.extension().is_some_and(|extension| extension == "c"));
-    sources.sort();
-    let mut clang = project.command(program);
+    let files = std::fs::read_dir(&sources.dir)
+        .map_err(|error| CliError::new(format!("{}: {error}", sources.dir.display())))?;
+    let mut files: Vec<_> = files.flatten().map(|file| Path::new(".").join(file.file_name())).collect();
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "c"));
+    files.sort();
+    let mut clang = sources.command(program);
     clang.args([target, "-O2", "-Wall", "-msimd128", "-mbulk-memory", "-mexec-model=reactor"]);
     // With the stack at the lowest addresses, its overflow traps instead of overwriting data.
-    clang.args(["-Wl,--strip-all,--stack-first", "-o", &project.module()]).args(sources);
+    clang.args(["-Wl,--strip-all,--stack-first", "-o", &sources.module()]).args(files);
     run(&mut clang, INSTALL_C).map_err(|error| match error.next {
         Some(_) => error,
         None => error.next(format!("if the linker or the C library is missing, {INSTALL_C}")),
     })?;
-    componentize(project)
+    componentize(sources)
 }
 
 /// Makes the component from a core module for WASI 0.1, and removes the module.
-fn componentize(project: &Project) -> Result<(), CliError> {
+fn componentize(sources: &Sources) -> Result<(), CliError> {
     let jco = |arguments: &[&str]| {
-        let mut npx = project.command("npx");
+        let mut npx = sources.command("npx");
         npx.args(["--yes", "--ignore-scripts", "--prefer-offline", JCO]).args(arguments);
         run(npx.stdout(io::stderr()), INSTALL_NODE)
     };
-    let module = project.module();
+    let module = sources.module();
     jco(&["embed", &module, "--wit", "wit", "--output", &module])?;
-    jco(&["new", &module, "--wasi-reactor", "--output", &project.component])?;
-    std::fs::remove_file(project.path(&module)).map_err(|error| CliError::new(format!("{module}: {error}")))
+    jco(&["new", &module, "--wasi-reactor", "--output", &sources.component])?;
+    std::fs::remove_file(sources.path(&module)).map_err(|error| CliError::new(format!("{module}: {error}")))
 }
 
 /// Returns the path of componentize-py. The first call installs it in a virtual environment, which all projects share.
@@ -140,7 +140,7 @@ fn componentize_py() -> Result<PathBuf, CliError> {
     Ok(tool)
 }
 
-impl Project {
+impl Sources {
     /// Returns the path, from the directory, of the core module from which the component is made.
     fn module(&self) -> String {
         format!("{}.core.wasm", self.component)

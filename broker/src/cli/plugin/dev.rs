@@ -33,7 +33,7 @@ pub fn dev(options: &DevPluginOptions, output: &mut Output) -> Result<(), CliErr
         return Err(CliError::new("plugin dev prints no JSON").next("leave out --json"));
     }
     start_log("info");
-    Project::open(&options.project.dir)?.language()?;
+    Project::open(&options.project.dir)?.sources.language()?;
     options.connection.run(async |mut kafka| {
         if let Some(input) = &options.input {
             kafka.partition_count(input, None).await?;
@@ -81,15 +81,17 @@ impl Session<'_> {
         let (options, http) = (self.options, &self.options.connection.http);
         build(&options.project, output)?;
         let project = Project::open(&options.project.dir)?;
-        let (plugin, examples) = ((attach(&project)?, stores(&project)?), project.path("test/input.jsonl"));
+        let (plugin, examples) = ((attach(&project)?, stores(&project)?), project.sources.path("test/input.jsonl"));
         if examples.exists() {
             let mut records = read(&examples, |line| serde_json::from_str(line))?;
             records.truncate(SHOWN);
             show(&records, Some(&plugin), output)?;
         }
-        let mut paths = vec![project.path("topic.toml")];
+        let mut paths = vec![project.sources.path("topic.toml")];
         paths.extend(
-            sources(&project.path("outputs")).into_keys().filter(|file| file.extension() == Some("toml".as_ref())),
+            sources(&project.sources.path("outputs"))
+                .into_keys()
+                .filter(|file| file.extension() == Some("toml".as_ref())),
         );
         apply(&ApplyOptions { paths, connection: http.clone() }, output)?;
 

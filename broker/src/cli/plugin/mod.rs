@@ -18,7 +18,7 @@ pub use inspect::inspect;
 use millrace_model::{ContentHash, SystemClock, SystemRandom};
 use millrace_plugin_host::{Compiler, LoadError, Plugin, Runtime, RuntimeOptions};
 pub use new::new;
-use project::Project;
+use project::{Project, Sources};
 use std::path::PathBuf;
 use std::sync::Arc;
 pub use test::test;
@@ -59,6 +59,8 @@ impl Kind {
             Self::Validate => "validate",
             Self::Route => "route",
             Self::Aggregate => "aggregate",
+            Self::Source => "source",
+            Self::Sink => "sink",
         }
     }
 }

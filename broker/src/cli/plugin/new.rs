@@ -22,6 +22,13 @@ pub fn new(options: &NewPluginOptions, output: &mut Output) -> Result<(), CliErr
     if !name.starts_with(|first: char| first.is_ascii_lowercase()) {
         return Err(CliError::new(format!("{name:?} cannot be the name of a project: it must begin with a letter")));
     }
+    if matches!(options.kind, Kind::Source | Kind::Sink) && language != Language::Rust {
+        let error = format!(
+            "there is no template of a {} in this language: only the Rust SDK has connectors",
+            options.kind.name()
+        );
+        return Err(CliError::new(error).next("leave out --lang"));
+    }
     let failed = |error: io::Error| CliError::new(format!("{name}: {error}"));
     fs::create_dir(name).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => failed(error).next("choose another name, or remove the directory"),
@@ -89,7 +96,7 @@ fn place(source: &Path, language: Language, kind: Kind) -> Option<PathBuf> {
     match path.file_stem()?.to_str()? {
         stem if stem == kind.name() => Some(language.source().into()),
         // The source of another kind, or that of the package which contains all kinds.
-        "filter" | "transform" | "validate" | "route" | "aggregate" | "lib" => None,
+        "filter" | "transform" | "validate" | "route" | "aggregate" | "source" | "sink" | "lib" => None,
         _ => Some(path.to_owned()),
     }
 }

@@ -1,24 +1,32 @@
-//! The directory of a plugin: its sources, and the topic file that names the component.
+//! The directory of a plugin: its sources, and the topic file or connector file that names the component.
 
 use super::Language;
 use crate::cli::error::CliError;
-use crate::config::topic::{Component, PluginUse};
+use crate::config::connector::{CLASS, parse_connectors};
+use crate::config::topic::{Component, PluginUse, read_files};
 use crate::config::{Problems, TopicFile};
 use std::path::{Path, PathBuf};
 
-/// A project that `millrace plugin new` has created.
+/// The sources of a plugin of any kind.
 #[derive(Debug)]
-pub struct Project {
+pub struct Sources {
     /// The directory.
     pub dir: PathBuf,
+    /// The path of the component from the directory.
+    pub component: String,
+}
+
+/// A project that `millrace plugin new` has created for a plugin of a topic.
+#[derive(Debug)]
+pub struct Project {
+    /// Its sources.
+    pub sources: Sources,
     /// The name of the topic in the topic file.
     pub topic: String,
     /// The topic whose stored records the plugin reads. There is none at the stage produce.
     pub input: Option<String>,
     /// The plugin in the topic file.
     pub plugin: PluginUse,
-    /// The path of the component from the directory.
-    pub component: String,
 }
 
 impl Project {
@@ -27,6 +35,14 @@ impl Project {
     /// # Errors
     /// Fails if the directory has no `topic.toml`, or if it does not attach one plugin by its path.
     pub fn open(dir: &Path) -> Result<Self, CliError> {
+        if let Some(file) = connector_file(dir) {
+            let error =
+                format!("{} describes a connector, and this command runs only the plugins of topics", file.display());
+            return Err(CliError::new(error).next(
+                "run its unit tests with `cargo test`; try it with `millrace plugin build && millrace connector apply connector.toml`, \
+                 and watch it with `millrace connector logs NAME -f`",
+            ));
+        }
         let path = below(dir, "topic.toml");
         let shown = path.display().to_string();
         let text = std::fs::read_to_string(&path).map_err(|error| {
@@ -44,9 +60,24 @@ impl Project {
             (Some((component, plugin)), None) => {
                 let followed = plugin.follow.is_some().then(|| topic.name.value.clone());
                 let input = topic.view_of.map(|source| source.value).or(followed);
-                Ok(Self { dir: dir.to_owned(), topic: topic.name.value, input, plugin, component })
+                Ok(Self { sources: Sources { dir: dir.to_owned(), component }, topic: topic.name.value, input, plugin })
             }
             _ => Err(Problems::from(place.problem("the file must have one [[plugin]] with a path")).into()),
+        }
+    }
+}
+
+impl Sources {
+    /// Reads the path of the component from `topic.toml` or `connector.toml`.
+    ///
+    /// # Errors
+    /// Fails if the directory has neither, or if the file does not name one plugin by its path.
+    pub fn open(dir: &Path) -> Result<Self, CliError> {
+        let Some(file) = connector_file(dir) else { return Ok(Project::open(dir)?.sources) };
+        let connector = parse_connectors(&read_files(&[&file]).map_err(Problems::from)?)?.pop();
+        match connector.and_then(|mut connector| connector.components.remove(CLASS)).map(|it| it.value) {
+            Some(Component::File(component)) => Ok(Self { dir: dir.to_owned(), component }),
+            _ => Err(CliError::new(format!("{}: the file must have [connector] with a path", file.display()))),
         }
     }
 
@@ -71,6 +102,11 @@ impl Project {
             CliError::new(format!("{} has no source of a plugin: {sources}", self.dir.display()))
         })
     }
+}
+
+/// Returns the connector file, if the directory has the sources of a connector. Its `topic.toml` would only describe a topic.
+fn connector_file(dir: &Path) -> Option<PathBuf> {
+    Some(below(dir, "connector.toml")).filter(|file| file.exists())
 }
 
 /// Joins two paths. The result is shown to the user, so it does not begin with `./`.

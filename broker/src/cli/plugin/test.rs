@@ -34,7 +34,7 @@ const SHOWN: usize = 20;
 pub fn test(options: &TestPluginOptions, output: &mut Output) -> Result<(), CliError> {
     start_log("info");
     let project = Project::open(&options.project.dir)?;
-    let (input, expected) = (project.path("test/input.jsonl"), project.path("test/expected.jsonl"));
+    let (input, expected) = (project.sources.path("test/input.jsonl"), project.sources.path("test/expected.jsonl"));
     let records = read(&input, |line| serde_json::from_str::<JsonRecord>(line))?;
     let attached = attach(&project)?;
     let (results, time) = run(&attached, &stores(&project)?, &records)?;
@@ -84,21 +84,29 @@ fn result(line: &str) -> serde_json::Result<Value> {
 
 /// Starts the plugin with the config and the limits of the topic file.
 pub(super) fn attach(project: &Project) -> Result<Attachment, CliError> {
-    let (path, use_of) = (project.component_path(), &project.plugin);
+    let (path, use_of) = (project.sources.component_path(), &project.plugin);
     let bytes = read_component(&path)
         .map_err(|reason| CliError::new(reason).next("build the plugin with `millrace plugin build`"))?;
     let refused = |reason: String| CliError::from(Problems::from(use_of.config.place.problem(reason)));
     let (runtime, plugin) = load(&bytes)?;
     let plugin = plugin.map_err(|error| refused(format!("{}: {error}", path.display())))?;
     let options = AttachmentOptions {
-        name: project.component.as_str().into(),
+        name: project.sources.component.as_str().into(),
         topic: project.topic.as_str().into(),
         stage: use_of.stage.name(),
         outputs: use_of.follow.as_ref().map(|follow| follow.outputs.value.clone()).unwrap_or_default(),
         config: use_of.config.value.clone(),
         limits: Limits { memory: use_of.memory, time: use_of.time },
     };
-    runtime.attach(&plugin, options, &CancelToken::default()).map_err(|error| refused(error.to_string()))
+    let attached = match use_of.grants == millrace_metadata::Grants::default() {
+        true => runtime.attach(&plugin, options, &CancelToken::default()),
+        false => {
+            let granted =
+                crate::config::connector::ConnectorPolicy::default().grant(&use_of.grants).map_err(refused)?;
+            runtime.attach_granted(&plugin, options, granted, &CancelToken::default())
+        }
+    };
+    attached.map_err(|error| refused(error.to_string()))
 }
 
 /// Returns an empty state and the table of the test, if the topic file grants them.
@@ -106,7 +114,8 @@ pub(super) fn stores(project: &Project) -> Result<Stores, CliError> {
     let Some(follow) = &project.plugin.follow else { return Ok(Stores::default()) };
     let table = follow.table.as_ref().map(|table| KeyedStore::new(table.value.memory_bytes));
     if let Some(table) = &table {
-        for record in read(&project.path("test/table.jsonl"), |line| serde_json::from_str::<JsonRecord>(line))? {
+        for record in read(&project.sources.path("test/table.jsonl"), |line| serde_json::from_str::<JsonRecord>(line))?
+        {
             let Some(key) = record.key else { continue };
             table.restore((
                 key.0.into(),

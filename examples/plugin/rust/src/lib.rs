@@ -3,6 +3,8 @@
 mod aggregate;
 mod filter;
 mod route;
+mod sink;
+mod source;
 mod transform;
 mod validate;
 

@@ -1,0 +1,187 @@
+//! `millrace connector`: deploys and operates sources and sinks, through Kafka Connect's REST API of a broker.
+
+mod offsets;
+mod operate;
+mod plugins;
+mod status;
+
+use super::arguments::{ApplyOptions, Connection, KafkaConnection};
+use super::attached::logs::{self, TailOptions};
+use super::client::Client;
+use super::error::CliError;
+use super::output::Output;
+use super::remote;
+use crate::http::{ErrorKind, path_segment};
+use crate::processor::connector_subject;
+use clap::{Args, Subcommand};
+use offsets::OffsetsOptions;
+use operate::RestartOptions;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use std::process::ExitCode;
+
+/// `millrace connector …`
+#[derive(Debug, Subcommand)]
+pub enum ConnectorCommand {
+    /// List connectors with their states.
+    #[command(after_help = "Example:\n  millrace connector list --json | jq '.[].name'")]
+    List(Connection),
+    /// Show the tasks of a connector with their nodes and errors, and the lag of a sink.
+    #[command(after_help = "\
+The exit code is 3 if the connector or a task has failed. The lag is a number of offsets.
+
+Example:
+  millrace connector status app-log || echo 'app-log needs attention'")]
+    Status {
+        /// The connector's name
+        name: String,
+        /// How to reach the broker.
+        #[command(flatten)]
+        connection: KafkaConnection,
+    },
+    /// Apply connector files and topic files, as `millrace apply` does.
+    #[command(after_help = "\
+The command waits until the connectors have started. It does not resume those that are paused or stopped.
+
+Examples:
+  millrace connector apply app-log.toml
+  millrace connector apply topics                    all files of a directory")]
+    Apply(ApplyOptions),
+    /// Show what a connector has logged, on all nodes.
+    #[command(after_help = "Example:\n  millrace connector logs app-log -f")]
+    Logs {
+        /// The connector's name
+        name: String,
+        /// The lines.
+        #[command(flatten)]
+        tail: TailOptions,
+    },
+    /// Let the tasks of a connector do nothing until it is resumed.
+    #[command(after_help = "Example:\n  millrace connector pause app-log")]
+    Pause(ConnectorOptions),
+    /// End the tasks of a connector. Its offsets can then be changed.
+    #[command(after_help = "Example:\n  millrace connector stop app-log")]
+    Stop(ConnectorOptions),
+    /// Let a paused or stopped connector continue at its offsets.
+    #[command(after_help = "Example:\n  millrace connector resume app-log")]
+    Resume(ConnectorOptions),
+    /// Restart a connector and its tasks. They continue at their offsets.
+    #[command(after_help = "\
+Examples:
+  millrace connector restart app-log
+  millrace connector restart app-log --failed
+  millrace connector restart app-log --task 2")]
+    Restart(RestartOptions),
+    /// Show the offsets of a connector, or change those of a stopped one.
+    #[command(after_help = "\
+The partition of a sink is TOPIC/NUMBER, and its offset is that of the next record. A source has JSON objects for both.
+
+Examples:
+  millrace connector offsets export
+  millrace connector offsets export --set orders/0=1500 --set orders/1=null
+  millrace connector offsets app-log --set '{\"filename\":\"/var/log/app/app.log\"}={\"position\":0}'
+  millrace connector offsets app-log --reset")]
+    Offsets(OffsetsOptions),
+    /// Delete a connector. Its topics and its offsets remain.
+    #[command(after_help = "\
+A new connector with the same name continues at the offsets. To avoid that, stop the connector and reset them first.
+
+Example:
+  millrace connector delete app-log")]
+    Delete(ConnectorOptions),
+    /// List the plugins that are sources or sinks, or show the settings of one.
+    #[command(after_help = "Examples:\n  millrace connector plugins\n  millrace connector plugins file-source")]
+    Plugins {
+        /// The plugin whose settings are shown
+        #[arg(value_name = "NAME[@VERSION]")]
+        plugin: Option<String>,
+        /// How to reach the broker.
+        #[command(flatten)]
+        connection: Connection,
+    },
+}
+
+/// A connector, and its broker.
+#[derive(Clone, Debug, Args)]
+pub struct ConnectorOptions {
+    /// The connector's name
+    name: String,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+impl ConnectorCommand {
+    /// Returns how to reach the broker.
+    pub const fn connection(&self) -> &Connection {
+        match self {
+            Self::List(connection) | Self::Plugins { connection, .. } => connection,
+            Self::Status { connection, .. } => &connection.http,
+            Self::Apply(options) => &options.connection,
+            Self::Logs { tail, .. } => &tail.connection.http,
+            Self::Pause(of) | Self::Stop(of) | Self::Resume(of) | Self::Delete(of) => &of.connection,
+            Self::Restart(RestartOptions { of, .. }) | Self::Offsets(OffsetsOptions { of, .. }) => &of.connection,
+        }
+    }
+}
+
+/// Runs one of the commands.
+pub fn run(command: &ConnectorCommand, output: &mut Output) -> Result<ExitCode, CliError> {
+    match command {
+        ConnectorCommand::List(connection) => status::list(connection, output),
+        ConnectorCommand::Status { name, connection } => return status::show(name, connection, output),
+        ConnectorCommand::Apply(options) => remote::apply(options, output),
+        ConnectorCommand::Logs { name, tail } => {
+            RemoteConnector::new(name, &tail.connection.http)?.get::<Value>("")?;
+            logs::tail(&connector_subject(name), tail, output)
+        }
+        ConnectorCommand::Pause(of) => operate::set_target(of, "/pause", output),
+        ConnectorCommand::Stop(of) => operate::set_target(of, "/stop", output),
+        ConnectorCommand::Resume(of) => operate::set_target(of, "/resume", output),
+        ConnectorCommand::Restart(options) => operate::restart(options, output),
+        ConnectorCommand::Offsets(options) => offsets::run(options, output),
+        ConnectorCommand::Delete(of) => operate::delete(of, output),
+        ConnectorCommand::Plugins { plugin: None, connection } => plugins::list(connection, output),
+        ConnectorCommand::Plugins { plugin: Some(plugin), connection } => plugins::settings(plugin, connection, output),
+    }
+    .map(|()| ExitCode::SUCCESS)
+}
+
+/// The paths below `/connectors/NAME` of a broker.
+struct RemoteConnector<'a> {
+    name: &'a str,
+    client: Client,
+}
+
+impl<'a> RemoteConnector<'a> {
+    fn new(name: &'a str, connection: &Connection) -> Result<Self, CliError> {
+        crate::config::connector::check_connector_name(name).map_err(CliError::new)?;
+        Ok(Self { name, client: Client::new(connection)? })
+    }
+
+    fn get<T: DeserializeOwned>(&self, below: &str) -> Result<T, CliError> {
+        self.client.get(&self.path(below)).map_err(|error| self.advised(error))
+    }
+
+    fn send(&self, method: &str, below: &str, body: Option<&Value>) -> Result<(), CliError> {
+        self.client.order(method, &self.path(below), body).map_err(|error| self.advised(error))
+    }
+
+    fn path(&self, below: &str) -> String {
+        format!("/connectors/{}{below}", path_segment(self.name))
+    }
+
+    fn advised(&self, error: CliError) -> CliError {
+        match error.kind {
+            Some(ErrorKind::NotFound) => CliError { error: format!("there is no connector {}", self.name), ..error }
+                .next("list connectors with `millrace connector list`"),
+            _ => error,
+        }
+    }
+
+    /// Returns a command for this connector that the user can copy to a shell.
+    fn command(&self, command: &str) -> String {
+        let is_plain = path_segment(self.name) == self.name;
+        let name = if is_plain { self.name.to_owned() } else { format!("'{}'", self.name.replace('\'', r"'\''")) };
+        format!("`millrace connector {}`", command.replacen("NAME", &name, 1))
+    }
+}

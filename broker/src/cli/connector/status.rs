@@ -1,0 +1,224 @@
+//! `millrace connector list` and `status`.
+
+use super::RemoteConnector;
+use crate::cli::arguments::{Connection, KafkaConnection};
+use crate::cli::client::Client;
+use crate::cli::error::CliError;
+use crate::cli::output::{Output, Paint, printable};
+use crate::cli::remote::{DIFFERS, or_dash};
+use crate::config::connector::{CLASS, ConnectorSettings};
+use crate::http::{StatusAnswer, TopicInfo};
+use millrace_metadata::{ConnectorKind, RunState, Settings};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::ExitCode;
+
+/// The status of a connector itself or of one task.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct RunStatus {
+    /// The number of the task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<u32>,
+    pub state: RunState,
+    /// The address of its broker.
+    worker_id: Option<String>,
+    /// The id of that broker, which the REST API does not have.
+    node: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trace: Option<String>,
+}
+
+/// The answer of `/connectors/NAME/status`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Status {
+    name: String,
+    #[serde(rename = "type")]
+    pub kind: ConnectorKind,
+    pub connector: RunStatus,
+    pub tasks: Vec<RunStatus>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Info {
+    config: Settings,
+}
+
+/// The position of a sink in a partition.
+#[derive(Debug, Serialize)]
+struct Position {
+    topic: String,
+    partition: i32,
+    committed_offset: Option<i64>,
+    end_offset: i64,
+    lag: Option<i64>,
+}
+
+#[derive(Debug, Serialize)]
+struct Description {
+    #[serde(flatten)]
+    status: Status,
+    plugin: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    positions: Option<Vec<Position>>,
+}
+
+impl RunStatus {
+    /// Returns `the connector` or `task N`.
+    pub fn subject(&self) -> String {
+        self.id.map_or_else(|| "the connector".to_owned(), |task| format!("task {task}"))
+    }
+}
+
+impl Status {
+    pub fn runs(&self) -> impl Iterator<Item = &RunStatus> {
+        std::iter::once(&self.connector).chain(&self.tasks)
+    }
+
+    /// Returns the state that needs the most attention. Kafka Connect calls a connector whose tasks have all failed RUNNING.
+    pub fn state(&self) -> RunState {
+        let worst = [RunState::Failed, RunState::Restarting, RunState::Unassigned];
+        worst.into_iter().find(|state| self.runs().any(|run| run.state == *state)).unwrap_or(self.connector.state)
+    }
+
+    /// Returns a text such as `2 running, 1 failed`.
+    fn task_counts(&self) -> String {
+        let mut counts = BTreeMap::<_, usize>::new();
+        self.tasks.iter().for_each(|task| *counts.entry(word(task.state)).or_default() += 1);
+        counts.iter().map(|(state, count)| format!("{count} {state}")).collect::<Vec<_>>().join(", ")
+    }
+}
+
+impl Description {
+    fn new(mut status: Status, info: &Info, cluster: &StatusAnswer) -> Self {
+        for run in status.tasks.iter_mut().chain([&mut status.connector]) {
+            run.node = cluster.brokers.iter().find(|it| Some(&it.address) == run.worker_id.as_ref()).map(|it| it.id);
+        }
+        Self { status, plugin: info.config.get(CLASS).cloned().unwrap_or_default(), positions: None }
+    }
+}
+
+/// Returns the name of a state or a kind in lower case.
+pub(super) fn word(value: impl std::fmt::Debug) -> String {
+    format!("{value:?}").to_lowercase()
+}
+
+pub(super) fn painted(state: RunState, output: &Output) -> String {
+    let paint = match state {
+        RunState::Running => Paint::Green,
+        RunState::Failed => Paint::Red,
+        _ => Paint::Yellow,
+    };
+    output.paint(paint, word(state))
+}
+
+fn number(value: Option<impl ToString>) -> String {
+    or_dash(value.map(|value| value.to_string()).unwrap_or_default())
+}
+
+/// `millrace connector list`
+pub(super) fn list(connection: &Connection, output: &mut Output) -> Result<(), CliError> {
+    #[derive(Deserialize)]
+    struct Expanded {
+        status: Status,
+        info: Info,
+    }
+    let client = Client::new(connection)?;
+    let all: BTreeMap<String, Expanded> = client.get("/connectors?expand=status&expand=info")?;
+    let cluster = client.get("/v1/status")?;
+    let all: Vec<_> = all.into_values().map(|it| Description::new(it.status, &it.info, &cluster)).collect();
+    if connection.json {
+        return output.json(&all);
+    }
+    if all.is_empty() {
+        output.line("there are no connectors; deploy one with: millrace connector apply FILE");
+        return Ok(());
+    }
+    let row = |Description { status, plugin, .. }| {
+        let nodes: BTreeSet<_> = status.tasks.iter().filter_map(|task| task.node).collect();
+        let nodes = or_dash(nodes.iter().map(i32::to_string).collect::<Vec<_>>().join(", "));
+        let (state, tasks) = (word(status.state()), or_dash(status.task_counts()));
+        vec![status.name, word(status.kind), plugin, state, tasks, nodes]
+    };
+    output.table(&["connector", "type", "plugin", "state", "tasks", "nodes"], all.into_iter().map(row));
+    Ok(())
+}
+
+/// `millrace connector status NAME`
+pub(super) fn show(name: &str, connection: &KafkaConnection, output: &mut Output) -> Result<ExitCode, CliError> {
+    let connector = RemoteConnector::new(name, &connection.http)?;
+    let info = connector.get("")?;
+    let mut description = Description::new(connector.get("/status")?, &info, &connector.client.get("/v1/status")?);
+    if description.status.kind == ConnectorKind::Sink {
+        // The states are of use without the lag, especially while brokers are down.
+        let positions = positions(&connector, &info, connection);
+        description.positions =
+            positions.map_err(|error| output.note(format!("note: the lag is unknown: {}", error.error))).ok();
+    }
+    if connection.http.json {
+        output.json(&description)?;
+    } else {
+        print(&description, output);
+    }
+    if description.status.state() != RunState::Failed {
+        return Ok(ExitCode::SUCCESS);
+    }
+    if !connection.http.json {
+        output.note(format!("\nnext: {}", advice(&connector)));
+    }
+    Ok(ExitCode::from(DIFFERS))
+}
+
+/// Returns what to do about a connector that has failed.
+pub(super) fn advice(connector: &RemoteConnector<'_>) -> String {
+    format!("apply a corrected config, or remove the cause and run {}", connector.command("restart NAME --failed"))
+}
+
+fn print(Description { status, plugin, positions }: &Description, output: &mut Output) {
+    let (name, state) = (output.paint(Paint::Bold, printable(&status.name)), painted(status.state(), output));
+    output.line(format!("{name}  {state}, {} {}\n", word(status.kind), printable(plugin)));
+    let row = |run: &RunStatus| {
+        let task = run.id.map_or_else(|| "connector".to_owned(), |task| task.to_string());
+        vec![task, word(run.state), number(run.node), number(run.worker_id.as_ref())]
+    };
+    output.table(&["task", "state", "node", "address"], status.runs().map(row));
+    if let Some(positions) = positions.as_ref().filter(|positions| !positions.is_empty()) {
+        let row = |it: &Position| {
+            let (committed, end) = (number(it.committed_offset), it.end_offset.to_string());
+            vec![it.topic.clone(), it.partition.to_string(), committed, end, number(it.lag)]
+        };
+        output.line("");
+        output.table(&["topic", "partition", "committed", "end", "lag"], positions.iter().map(row));
+    }
+    for (run, trace) in status.runs().filter_map(|run| Some((run, run.trace.as_ref()?))) {
+        let (paint, what) =
+            if run.state == RunState::Failed { (Paint::Red, "has failed") } else { (Paint::Yellow, "is tried again") };
+        output.line(output.paint(paint, format!("\n{} {what}:", run.subject())));
+        trace.lines().for_each(|line| output.line(format!("  {}", printable(line))));
+    }
+}
+
+/// Returns a position for each partition that a sink reads.
+fn positions(
+    connector: &RemoteConnector<'_>,
+    info: &Info,
+    connection: &KafkaConnection,
+) -> Result<Vec<Position>, CliError> {
+    let (settings, _) = ConnectorSettings::read(ConnectorKind::Sink, &info.config);
+    let topics: Vec<TopicInfo> = connector.client.get("/v1/topics")?;
+    let saved = super::offsets::saved(connector)?;
+    let saved: BTreeMap<_, _> = saved.iter().filter_map(super::offsets::sink_position).collect();
+    let mut positions = Vec::new();
+    connection.run(async |mut kafka| {
+        for topic in topics.iter().map(|topic| topic.name.as_str()).filter(|topic| settings.topics.contains(topic)) {
+            for (partition, stored) in kafka.ranges(topic, None).await? {
+                let (start, end_offset) = (stored.start.get(), stored.end.get());
+                let committed_offset = saved.get(&(topic, partition.into())).copied();
+                let next = committed_offset.or((!settings.begins_at_end).then_some(start));
+                let lag = next.map(|next| (end_offset - next.max(start)).max(0));
+                positions.push(Position { topic: topic.to_owned(), partition, committed_offset, end_offset, lag });
+            }
+        }
+        Ok(())
+    })?;
+    Ok(positions)
+}
