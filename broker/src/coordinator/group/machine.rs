@@ -354,8 +354,8 @@ impl GroupMachine {
             for (member, timeout_ms) in &members {
                 change.watch(member, *timeout_ms);
             }
-            // `group.max.size` may have been lowered.
-            if members.len() > change.options.max_size {
+            // `group.max.size` may have been lowered, or the last coordinator did not complete the rebalance after a conversion.
+            if members.len() > change.options.max_size || change.group.may_owe_rebalance() {
                 change.prepare_rebalance();
                 steps.push(change.step);
             }

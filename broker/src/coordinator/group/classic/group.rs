@@ -135,6 +135,13 @@ impl ClassicGroup {
         self.initial && matches!(self.state, State::PreparingRebalance)
     }
 
+    /// Returns true if the group was loaded from the record of a conversion, and partitions may have no owner. Kafka's format has no
+    /// field for a rebalance that is due, so such a record has no time. Records of Kafka before 2.1 have none either, which costs
+    /// one rebalance.
+    pub fn may_owe_rebalance(&self) -> bool {
+        self.state == State::Stable && self.state_since == Timestamp::NONE
+    }
+
     /// Changes the state.
     pub fn transition(&mut self, to: State, now: Timestamp) {
         self.initial = self.state == State::Empty && to == State::PreparingRebalance;

@@ -78,7 +78,7 @@ impl GroupMachine {
             let mut records = Vec::new();
             let after = draft.group().clone();
             records.extend(draft.into_records());
-            records.extend(downgraded(&join.group, &after, &[], &image));
+            records.extend(downgraded(&join.group, &after, &[], (!has_new_subscription).then_some(now.wall), &image));
             let action = Action::Downgrade { group: Arc::clone(&join.group), rebalance: has_new_subscription };
             return Ok(GroupStep { replies: Vec::new(), pending: Some(GroupAppend::new(records, held, action)) });
         }

@@ -80,7 +80,7 @@ impl GroupMachine {
             return GroupStep { replies: held, pending: None };
         };
         if self.may_downgrade(group, members) {
-            let records = super::migrate::downgraded(id, group, members, &image);
+            let records = super::migrate::downgraded(id, group, members, None, &image);
             let action = Action::Downgrade { group: Arc::clone(id), rebalance: true };
             return GroupStep { replies: Vec::new(), pending: Some(GroupAppend::new(records, held, action)) };
         }

@@ -153,14 +153,16 @@ fn records_of(members: &[ConsumerMember], epoch: i32) -> Vec<ConsumerRecord> {
     records
 }
 
-/// Returns the records that convert a consumer group without the leaving members to a classic group.
+/// Returns the records that convert a consumer group without the leaving members to a classic group. `stable_since` is `None` if the
+/// group must rebalance; see [`ClassicGroup::may_owe_rebalance`].
 pub(super) fn downgraded(
     id: &Arc<str>,
     group: &ConsumerGroup,
     leaving: &[Arc<str>],
+    stable_since: Option<Timestamp>,
     image: &Image,
 ) -> Vec<GroupRecord> {
-    let mut classic = ClassicGroup::new(Timestamp::NONE);
+    let mut classic = ClassicGroup::new(stable_since.unwrap_or(Timestamp::NONE));
     classic.protocol_type = Some(CONSUMER.to_owned());
     classic.generation = group.value.epoch;
     for member in group.members().filter(|member| !leaving.contains(&member.id)) {

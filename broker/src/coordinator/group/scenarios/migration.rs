@@ -80,8 +80,8 @@ fn a_classic_group_is_upgraded_by_its_first_new_member_and_downgraded_when_the_l
     stage.leave_consumer_group(&mut a, -1).unwrap();
     assert_eq!(stage.state(), Some(State::PreparingRebalance), "the classic members share the free partitions");
     let mut restarted = stage.restarted();
-    assert_eq!(restarted.state(), Some(State::Stable));
-    assert_eq!(restarted.beat(&classic, None, 2), Ok(()));
+    assert_eq!(restarted.state(), Some(State::PreparingRebalance), "a new coordinator repeats the rebalance");
+    assert_eq!(restarted.beat(&classic, None, 2), Err(GroupError::RebalanceInProgress));
     let token = stage.join(&cooperative("c", &kept), &classic);
     assert_eq!(stage.joined(token).generation, 3);
 }
