@@ -290,7 +290,10 @@ fn a_new_key_is_repartitioned_and_a_large_state_is_in_a_file() {
         done(broker, &["produce", "clicks", "--partition", partition], &lines);
         assert_eq!(until(|| read(&broker.bootstrap(), "first-clicks").len(), |found| *found >= expected), expected);
     };
-    let state_files = |broker: &Broker| std::fs::read_dir(broker.data_dir().join("plugins/state")).unwrap().count();
+    // Only a node that has led the partition has the directory.
+    let state_files = |broker: &Broker| {
+        broker.data_dirs().iter().flat_map(|dir| dir.join("plugins/state").read_dir()).flatten().count()
+    };
     click(&broker, "0", 0..1000, 1000);
     click(&broker, "1", 990..1001, 1001);
     broker.kill();

@@ -159,6 +159,12 @@ impl Broker {
         self.cluster.as_ref().map_or_else(|| kafka::data_dir(self.home()), |cluster| cluster.data_dir(1))
     }
 
+    /// Returns the directories of the partitions of all nodes.
+    pub fn data_dirs(&self) -> Vec<PathBuf> {
+        let of_nodes = |cluster: &Cluster| cluster.ids().map(|id| cluster.data_dir(id)).collect();
+        self.cluster.as_ref().map_or_else(|| vec![self.data_dir()], of_nodes)
+    }
+
     fn home(&self) -> &Path {
         self.dir.as_ref().expect("the directory lives as long as the broker").path()
     }

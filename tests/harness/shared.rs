@@ -11,8 +11,10 @@ use crate::librdkafka::Librdkafka;
 use crate::{patience, session};
 
 const KILL_EVERY: &str = "MILLRACE_KILL_EVERY";
-/// How a poll of librdkafka reports a connection to a killed node. The library connects again, and applications continue to poll.
-const LOST: [&str; 2] = ["BrokerTransportFailure", "AllBrokersDown"];
+/// How librdkafka and franz-go report a connection to a killed node. They connect again, and applications repeat the call.
+const LOST: [&str; 3] = ["BrokerTransportFailure", "AllBrokersDown", "EOF"];
+/// The commands that are repeated after such an error. They write nothing.
+const READS: [&str; 3] = ["poll", "consume", "committed"];
 
 type Slot = Mutex<Option<Box<dyn Client>>>;
 
@@ -86,7 +88,8 @@ impl Client for Shared {
     fn call(&mut self, command: &Value) -> Result<Value, String> {
         let mut slot = slot(self.0).lock().unwrap_or_else(PoisonError::into_inner);
         let client = slot.as_mut().expect("opened before the handle was given out");
-        let may_lose_connections = command["op"] == "poll" && std::env::var_os(KILL_EVERY).is_some();
+        let may_lose_connections =
+            READS.iter().any(|op| command["op"] == *op) && std::env::var_os(KILL_EVERY).is_some();
         let is_final = |answer: &Result<Value, String>| {
             !may_lose_connections || !answer.as_ref().is_err_and(|error| LOST.iter().any(|text| error.contains(text)))
         };

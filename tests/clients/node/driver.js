@@ -80,7 +80,8 @@ class Member {
       this.waiting = []
       this.next.clear()
     })
-    this.consumer.on(CRASH, ({ payload }) => { this.failed = payload.error })
+    // After a retriable error, such as a lost connection, kafkajs starts the consumer again.
+    this.consumer.on(CRASH, ({ payload }) => { if (!payload.restart) this.failed = payload.error })
   }
 
   async start() {
@@ -114,13 +115,15 @@ async function consume(command) {
   const deadline = Date.now() + timeout
   const partition = command.partition ?? 0
   const member = new Member(`consume-${randomUUID()}`, command.topic, { readUncommitted: !command.committed })
+  const position = { topic: command.topic, partition, offset: String(command.offset ?? 0) }
+  // `start` also returns if the consumer has crashed and is about to start again. A seek would then fail.
+  member.consumer.on(member.consumer.events.GROUP_JOIN, () => member.consumer.seek(position))
   await member.start()
-  member.consumer.seek({ topic: command.topic, partition, offset: String(command.offset ?? 0) })
   const records = []
   while (records.length < command.count && Date.now() < deadline) {
     const polled = await member.poll(deadline - Date.now())
     const asked = polled.records.filter(one => one.partition === partition && one.offset >= (command.offset ?? 0))
-    // The seek can cause duplicates.
+    // After another join, the consumer reads the same offsets again.
     records.push(...asked.filter(one => records.length === 0 || one.offset > records.at(-1).offset))
   }
   await member.consumer.disconnect()

@@ -14,6 +14,7 @@ from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import ConfigResource, ConfigResourceType, KafkaAdminClient, NewTopic
 from kafka.coordinator.assignors.cooperative_sticky import CooperativeStickyAssignor
 from kafka.coordinator.assignors.range import RangePartitionAssignor
+from kafka.errors import KafkaConnectionError
 from kafka.structs import MemberState, OffsetAndMetadata
 
 import lines
@@ -61,6 +62,9 @@ class Member:
     (3.0.12: coordinator/base.py, join_group_async). If the member is the leader, all other members must then join again.
     Applications are not affected, because they poll without pauses. If one thread polls two members alternately, the join of
     one completes during the poll of the other, and this can repeat for minutes, with Kafka too.
+
+    If new metadata caused such a join, kafka-python does not join again either, and the member stays without partitions and
+    heartbeats for ever (coordinator/consumer.py, need_rejoin). Therefore the driver requests the join.
     """
 
     STEP_MS = 100
@@ -76,6 +80,7 @@ class Member:
         for batch in self.consumer.poll(timeout_ms=timeout_ms).values():
             self.polled.extend(batch)
         if self.consumer.group_metadata().state == MemberState.REBALANCING:
+            self.consumer._coordinator.request_rejoin()
             self.thread.submit(self.go_on)
 
     def go_on(self):
@@ -107,6 +112,24 @@ class Member:
     def leave(self):
         self.do(self.consumer.close)
         self.thread.shutdown()
+
+
+def keep_requests_for_dead_coordinators(producer):
+    """Makes a transactional producer send a request again if it could not connect to the coordinator.
+
+    kafka-python drops such a request, and the call that waits for its response has no timeout (3.0.12: producer/sender.py,
+    _maybe_send_pending_request). The sender keeps the request if `await_ready` returns False, but that method raises an error.
+    """
+    client = producer._sender._client
+    await_ready = client.await_ready
+
+    def is_ready(*arguments, **options):
+        try:
+            return await_ready(*arguments, **options)
+        except KafkaConnectionError:
+            return False
+
+    client.await_ready = is_ready
 
 
 class Driver:
@@ -251,6 +274,7 @@ class Driver:
 
     def init(self, command):
         producer = self.producer(command, transactional_id=command["transactional"], transaction_timeout_ms=30_000)
+        keep_requests_for_dead_coordinators(producer)
         self.producers[command["producer"]] = producer
         producer.init_transactions()
         return {}
