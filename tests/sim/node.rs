@@ -264,11 +264,10 @@ impl Server {
         } else if machine.is_finished() {
             let reason = machine.outcome();
             self.note(&format!("the node ended: {reason:?}"));
-            // A supervisor would restart the process. Only a failed disk operation may end it.
-            if reason.is_err()
-                && self.disk.damage().failed_operations == 0
-                && !self.hardware.has_failed_disk.load(Ordering::Relaxed)
-            {
+            // A supervisor would restart the process. Only a failed disk operation may end it. A repaired disk stays
+            // offline until the restart, which is left out if the node is already stopping.
+            let has_offline_disk = self.hardware.has_failed_disk.load(Ordering::Relaxed) || self.must_restart;
+            if reason.is_err() && self.disk.damage().failed_operations == 0 && !has_offline_disk {
                 return Err(format!("node {} ended: {reason:?}", self.number));
             }
             self.setup.network.stop(self.address(), Stop::Process);
