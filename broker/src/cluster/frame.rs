@@ -35,7 +35,7 @@ pub(super) fn decode(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 /// Returns true if `bytes`, which is no valid frame, was once a whole one with a JSON payload. A write that a power loss interrupted leaves a file
-/// that is too short, or zeros, which JSON does not contain.
+/// that is too short, or zeros. JSON contains none, and a frame does not begin with one.
 pub(super) fn is_damaged(bytes: &[u8]) -> bool {
     let Some((head, payload)) = bytes.split_at_checked(HEAD) else { return false };
     let announced = head.get(MARK.len()..).and_then(|rest| rest.first_chunk()).map(|len| u32::from_le_bytes(*len));
@@ -43,7 +43,7 @@ pub(super) fn is_damaged(bytes: &[u8]) -> bool {
         let json = serde_json::from_slice::<serde::de::IgnoredAny>(payload);
         announced.is_some_and(|len| usize::try_from(len) == Ok(payload.len())) || json.is_ok()
     };
-    !payload.is_empty() && !payload.contains(&0) && is_complete()
+    !head.starts_with(&[0]) && !payload.is_empty() && !payload.contains(&0) && is_complete()
 }
 
 /// Returns true if `bytes` contains a valid frame at any position.
@@ -80,6 +80,10 @@ mod tests {
             let mut torn = frame.clone();
             torn[len..].fill(0);
             assert!(decode(&torn).is_none() && !is_damaged(&torn), "zeros from {len} on");
+            // A later sector can reach the disk before an earlier one.
+            let mut torn = frame.clone();
+            torn[..=len].fill(0);
+            assert!(decode(&torn).is_none() && !is_damaged(&torn), "zeros up to {len}");
         }
         for bit in 0..frame.len() * 8 {
             let mut bad = frame.clone();
