@@ -2,6 +2,7 @@
 
 use crate::runtime::{Target, broker, numbers, source, stored};
 use crate::support::{committed, deploy, refusal, rest, status_when, task_in_state};
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use serde_json::json;
 use std::io::ErrorKind;
 use std::net::{TcpListener, UdpSocket};
@@ -14,10 +15,12 @@ fn a_connector_reaches_only_what_it_is_granted() {
     let (forbidden, free) = (listener.local_addr().unwrap(), millrace_tests::ports::free());
     [&granted, &other].into_iter().for_each(|dir| std::fs::write(dir.path().join("file"), "x").unwrap());
     std::os::unix::fs::symlink(other.path(), granted.path().join("link")).unwrap();
+    std::fs::create_dir(other.path().join("writable")).unwrap();
+    rustix::fs::mkfifoat(rustix::fs::CWD, granted.path().join("pipe"), rustix::fs::Mode::RUSR).unwrap();
     let config = |act: &str, topic: &str| {
         let (network, listen) = (format!("localhost:{http}"), format!("127.0.0.1:{free}"));
         source(
-            json!({"act": act, "topic": topic, "count": 1, "grants.network": network, "grants.listen": listen, "grants.read": granted.path(), "grants.env": "PATH"}),
+            json!({"act": act, "topic": topic, "count": 1, "grants.network": network, "grants.listen": listen, "grants.read": granted.path(), "grants.write": other.path().join("writable"), "grants.env": "PATH"}),
         )
     };
     let denied = [
@@ -31,6 +34,9 @@ fn a_connector_reaches_only_what_it_is_granted() {
         (format!("read {inside}/link/file"), "read: "),
         (format!("read {inside}/../{}/file", other.path().file_name().unwrap().display()), "read: "),
         (format!("write {inside}/file"), "write: "),
+        (format!("read {inside}/pipe"), "read: "),
+        (format!("link {outside}/writable/link"), "link: "),
+        (format!("method http://localhost:{http}/"), "the method or the URL is not valid"),
         ("env HOME".to_owned(), "env: "),
         ("topic __consumer_offsets".to_owned(), "may not write to"),
         ("topic other".to_owned(), "may not write to"),
@@ -59,6 +65,7 @@ fn a_connector_reaches_only_what_it_is_granted() {
         [ErrorKind::WouldBlock; 2]
     );
     assert!(committed(&broker.bootstrap(), "denied").is_empty());
+    assert!(refusal(http, "x", source(json!({"grants.read": granted.path().join("link")}))).contains("has a link"));
     let own_data = refusal(http, "x", source(json!({"grants.read": broker.data_dir()})));
     assert!(own_data.contains("no connector may reach"), "{own_data}");
 }
@@ -103,4 +110,20 @@ fn connectors_that_loop_leak_or_hang_do_not_stop_their_neighbours() {
         }
     });
     assert!(broker.log().lines().count() < 1000, "the log was flooded");
+}
+
+#[test]
+fn connectors_leave_file_descriptors_for_the_broker() {
+    let (mut broker, dir) = (broker(), tempfile::tempdir().unwrap());
+    let (file, pid) = (dir.path().join("file"), Pid::from_raw(broker.pid().unwrap().cast_signed()));
+    std::fs::write(&file, "").unwrap();
+    prlimit(pid, Resource::Nofile, Rlimit { current: Some(400), maximum: Some(400) }).unwrap();
+    deploy(
+        broker.http(),
+        "in",
+        source(json!({"act": format!("open-all {}", file.display()), "grants.read": dir.path()})),
+    );
+    assert!(
+        task_in_state(broker.http(), "in", "RESTARTING")["trace"].to_string().contains("too few file descriptors left")
+    );
 }

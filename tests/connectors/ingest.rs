@@ -37,6 +37,9 @@ fn posted_records_pass_the_plugins_and_are_stored_together_or_not_at_all() {
         .into_iter()
         .for_each(|(path, kind, body, status)| assert_eq!(post(http, path, kind, body).0, status, "{path} {body}"));
 
+    let long_key = format!("orders/records?key={}", "k".repeat(5000));
+    assert!(post(http, &long_key, lines, &"1\n".repeat(10_000)).1.to_string().contains("the keys of the records"));
+
     let (status, first) = post(http, "orders/records?key=k", lines, "{\"id\":1}\r\n{\"id\":2}");
     let (_, second) = post(http, "orders/records?key=k", "application/json", "{\n\"id\":3}");
     let stored = committed(&broker.bootstrap(), "orders");

@@ -2,9 +2,22 @@
 
 use crate::guests::guest;
 use crate::support::{command, committed, deploy, produce, push, refusal, rest, status_when, task_in_state};
+use millrace_model::batch::HEADER_LEN;
+use millrace_model::builder::{BatchBuilder, Section};
+use millrace_model::record::encode::HeaderSource;
+use millrace_model::{Compression, Timestamp};
+use millrace_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use millrace_protocol::messages::delete_topics_request::DeleteTopicState;
+use millrace_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use millrace_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use millrace_protocol::messages::{
+    CreatePartitionsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest, MetadataRequest, ProduceRequest,
+    TopicName,
+};
 use millrace_tests::broker::Broker;
 use millrace_tests::patience::until;
 use millrace_tests::record::{Record, Seen};
+use millrace_tests::wire::ask;
 use serde_json::{Value, json};
 use std::fs;
 use tempfile::TempDir;
@@ -296,5 +309,153 @@ fn secrets_reach_the_connector_and_are_never_shown() {
     {
         assert!(!shown.contains("in-the-config") && !shown.contains("from-a-file"), "{shown}");
     }
+    let echoed = refusal(
+        http,
+        "x",
+        source(json!({"topics": "t", "limits.memory": format!("${{file:{}:password}}", file.display())})),
+    );
+    let changed = rest(
+        http,
+        "PATCH",
+        "/connectors/direct/config",
+        Some(Target::new().config(json!({"topics": "t", "grants.write": null, "pasword.secret": "in-the-config"}))),
+    );
+    assert!(
+        !echoed.contains("from-a-file") && changed.0 == 200 && !changed.1.to_string().contains("in-the-config"),
+        "{echoed} {changed:?}"
+    );
     assert!(refusal(http, "x", source(json!({"password": "${env:NO_SUCH_VARIABLE}"}))).contains("is not set"));
+}
+
+fn delete_topic(broker: &Broker, topic: &str) -> bool {
+    let request =
+        DeleteTopicsRequest::default().with_topics(vec![DeleteTopicState::default().with_name(Some(name(topic)))]);
+    ask(&broker.bootstrap(), &request.with_timeout_ms(10_000)).unwrap().responses[0].error_code == 0
+}
+
+fn name(topic: &str) -> TopicName {
+    TopicName(topic.to_owned().into())
+}
+
+#[test]
+fn a_sink_delivers_all_of_a_topic_that_was_created_anew_or_says_why_not() {
+    let (broker, targets) = (broker(), [Target::new(), Target::new()]);
+    write(&broker, "in", &["a", "hold", "b"]);
+    deploy(broker.http(), "plain", targets[0].config(json!({"topics": "in"})));
+    deploy(broker.http(), "keeping", targets[1].config(json!({"topics": "in", "keeps.positions": true})));
+    targets.iter().for_each(|target| assert_eq!(target.values(1), ["a"]));
+    assert!(delete_topic(&broker, "in"));
+    write(&broker, "in", &["c", "d", "e", "f"]);
+    assert_eq!(targets[0].values(7), ["a", "hold", "b", "c", "d", "e", "f"]);
+    assert!(
+        task_in_state(broker.http(), "keeping", "FAILED")["trace"]
+            .to_string()
+            .contains("the target has the position 3 for in-0")
+    );
+}
+
+#[test]
+fn a_partition_whose_records_are_tried_again_holds_up_no_other() {
+    let (broker, target) = (broker(), Target::new());
+    write(&broker, "stuck", &["a", "retry"]);
+    deploy(broker.http(), "out", target.config(json!({"topics": "stuck,other"})));
+    status_when(broker.http(), "out", |status| status["tasks"][0]["trace"].is_string());
+    until(|| position(broker.http(), "out"), |position| *position == 1);
+    write(&broker, "other", &["b"]);
+    assert_eq!(target.values(2), ["a", "b"]);
+}
+
+#[test]
+fn a_sink_that_begins_at_the_end_misses_nothing_while_it_cannot_be_opened() {
+    let (broker, target) = (broker(), Target::new());
+    let file = target.0.path().join("out");
+    fs::create_dir(&file).unwrap();
+    write(&broker, "in", &["old"]);
+    deploy(
+        broker.http(),
+        "out",
+        target.config(json!({"topics": "in", "consumer.override.auto.offset.reset": "latest"})),
+    );
+    task_in_state(broker.http(), "out", "RESTARTING");
+    write(&broker, "in", &["new"]);
+    fs::remove_dir(file).unwrap();
+    assert_eq!(target.values(1), ["new"]);
+}
+
+#[test]
+fn a_batch_that_cannot_be_read_is_refused_after_the_records_before_it() {
+    let (broker, target) = (broker(), Target::new());
+    write(&broker, "in", &["a"]);
+    let garbage = Section::encoded([&[0; HEADER_LEN][..], &[0xff; 30]].concat(), 1, Some(0));
+    let mut valid = BatchBuilder::new();
+    valid.append(Timestamp::new(1), None, None, HeaderSource::None).unwrap();
+    let batch = garbage.seal(*valid.build().unwrap().header(), Compression::Gzip, None).unwrap();
+    let id = ask(&broker.bootstrap(), &MetadataRequest::default().with_topics(None))
+        .unwrap()
+        .topics
+        .into_iter()
+        .find(|it| it.name == Some(name("in")))
+        .unwrap()
+        .topic_id;
+    let data = TopicProduceData::default()
+        .with_topic_id(id)
+        .with_partition_data(vec![PartitionProduceData::default().with_records(Some(batch.bytes().clone()))]);
+    let answer = ask(
+        &broker.bootstrap(),
+        &ProduceRequest::default().with_acks(-1).with_timeout_ms(10_000).with_topic_data(vec![data]),
+    )
+    .unwrap();
+    assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
+    write(&broker, "in", &["b"]);
+    deploy(broker.http(), "out", target.config(json!({"topics": "in"})));
+    assert!(
+        task_in_state(broker.http(), "out", "FAILED")["trace"].to_string().contains("the batch at offset 1 of in-0")
+    );
+    deploy(broker.http(), "out", target.config(json!({"topics": "in", "errors.tolerance": "all"})));
+    assert_eq!(target.values(2), ["a", "b"]);
+}
+
+#[test]
+fn a_record_that_is_too_large_for_any_topic_becomes_a_short_dead_letter() {
+    let broker = broker();
+    deploy(
+        broker.http(),
+        "in",
+        source(
+            json!({"act": "large 2000000", "count": 1, "errors.tolerance": "all", "errors.deadletterqueue.topic.name": "dead"}),
+        ),
+    );
+    let letter = &stored(&broker.bootstrap(), "dead", 1)[0];
+    assert_eq!(
+        (letter.record.value.as_ref().unwrap().len(), header(letter, "truncated")),
+        (1024, "2000000".to_owned())
+    );
+    assert_eq!(numbers(&stored(&broker.bootstrap(), "numbers", 1), 0), [0]);
+}
+
+#[test]
+fn no_client_can_take_the_offsets_of_sources_away() {
+    let (broker, offsets) = (broker(), "__connector_offsets");
+    let (address, set) = (
+        broker.bootstrap(),
+        AlterableConfig::default().with_name("cleanup.policy".into()).with_value(Some("delete".into())),
+    );
+    assert!(!command(broker.http(), &["topic", "create", offsets]).0);
+    deploy(broker.http(), "in", source(json!({})));
+    stored(&address, "numbers", 10);
+    assert!(!delete_topic(&broker, offsets));
+    let more = CreatePartitionsTopic::default().with_name(name(offsets)).with_count(13).with_assignments(None);
+    assert_ne!(
+        ask(&address, &CreatePartitionsRequest::default().with_topics(vec![more])).unwrap().results[0].error_code,
+        0
+    );
+    let topic = AlterConfigsResource::default()
+        .with_resource_type(2)
+        .with_resource_name(offsets.into())
+        .with_configs(vec![set]);
+    assert_ne!(
+        ask(&address, &IncrementalAlterConfigsRequest::default().with_resources(vec![topic])).unwrap().responses[0]
+            .error_code,
+        0
+    );
 }

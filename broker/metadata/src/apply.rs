@@ -18,7 +18,7 @@ impl Image {
     pub fn apply(&self, index: u64, command: &Command) -> (Self, Result<Response, ApplyError>) {
         let moved = Self { index, ..self.clone() };
         let mut next = moved.clone();
-        match next.change(command, 0) {
+        match next.change(command, 0).and_then(|response| next.check_connector_offsets(self).map(|()| response)) {
             Ok(response) => {
                 if !Arc::ptr_eq(&self.brokers, &next.brokers) && !next.connectors.is_empty() {
                     next.place_connectors();

@@ -236,7 +236,13 @@ impl Command {
             | Self::SetBrokerConfig { set, .. }
             | Self::SetGroupConfig { set, .. } => set.values().any(Option::is_some),
             Self::SetAttachments { attachments, .. } => !attachments.is_empty(),
-            Self::Connector { change, .. } => matches!(change, ConnectorChange::Create(..) | ConnectorChange::Put(_)),
+            Self::Connector { change, .. } => match change {
+                ConnectorChange::SetTasks(_, tasks) => !tasks.is_empty(),
+                _ => matches!(
+                    change,
+                    ConnectorChange::Create(..) | ConnectorChange::Put(_) | ConnectorChange::UseTopics(_)
+                ),
+            },
             Self::All(commands) => commands.iter().any(Self::adds),
             _ => false,
         }

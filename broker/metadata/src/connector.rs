@@ -8,7 +8,7 @@
 //! - A run that was replaced is in [`Connector::ending`] until its broker reports its end or is fenced. Its successor waits for that.
 
 use crate::sorted::Order;
-use crate::{ApplyError, BrokerEpoch, Image, MetadataVersion, PluginReference, Response};
+use crate::{ApplyError, BrokerEpoch, CONNECTOR_OFFSETS, Image, MetadataVersion, PluginReference, Response, Topic};
 use millrace_model::NodeId;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
@@ -299,6 +299,12 @@ impl Connector {
     }
 }
 
+/// Returns true if the topic is compacted, or was found on a disk and keeps all its records.
+fn is_compacted(topic: &Topic) -> bool {
+    let has = |key: &str, value: &str| topic.config.get(key).is_some_and(|found| found == value);
+    has("cleanup.policy", "compact") || has("retention.ms", "-1") && has("retention.bytes", "-1")
+}
+
 impl Image {
     /// Returns the connector with this name.
     pub fn connector(&self, name: &str) -> Option<&Arc<Connector>> {
@@ -313,6 +319,22 @@ impl Image {
     /// Returns the sink that has its positions in this consumer group.
     pub fn sink_of_group(&self, group: &str) -> Option<&Arc<Connector>> {
         self.connector(group.strip_prefix(GROUPS)?).filter(|connector| connector.spec.kind == ConnectorKind::Sink)
+    }
+
+    /// Refuses changes of the topic with the offsets of sources after which a source would not find its own. Any client can ask for them.
+    pub(crate) fn check_connector_offsets(&self, before: &Self) -> Result<(), ApplyError> {
+        let reason = match (before.topic(CONNECTOR_OFFSETS), self.topic(CONNECTOR_OFFSETS)) {
+            (old, new) if self.version < MetadataVersion::V6 || old == new => return Ok(()),
+            (_, None) if self.connectors().any(|it| it.spec.kind == ConnectorKind::Source) => {
+                "cannot be deleted while there are sources"
+            }
+            (Some(old), Some(new)) if old.partitions.len() != new.partitions.len() => "cannot get more partitions",
+            (old, Some(new)) if !is_compacted(new) && old.is_none_or(|old| is_compacted(old)) => {
+                "must have cleanup.policy=compact"
+            }
+            _ => return Ok(()),
+        };
+        Err(ApplyError::Request { reason: format!("{CONNECTOR_OFFSETS} has the offsets of connectors, and {reason}") })
     }
 
     pub(crate) fn change_connector(&mut self, name: &str, change: &ConnectorChange) -> Result<Response, ApplyError> {

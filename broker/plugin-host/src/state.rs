@@ -7,6 +7,7 @@ use crate::host::Host;
 use crate::keyed::Stores;
 use crate::limits::AttachmentOptions;
 use crate::logs::{LogLine, WaitingLines};
+use crate::runtime::{MOST_CORE_INSTANCES, MOST_MEMORIES, MOST_TABLES};
 use crate::threads::{ThreadTime, computing};
 use millrace_model::{Clock, Random};
 use rustix::time::{ClockId, clock_gettime};
@@ -249,6 +250,18 @@ impl ResourceLimiter for Memory {
 
     fn table_growing(&mut self, _: usize, desired: usize, _: Option<usize>) -> Result<bool> {
         Ok(desired <= TABLE)
+    }
+
+    fn instances(&self) -> usize {
+        MOST_CORE_INSTANCES as usize
+    }
+
+    fn tables(&self) -> usize {
+        MOST_TABLES as usize
+    }
+
+    fn memories(&self) -> usize {
+        MOST_MEMORIES as usize
     }
 }
 

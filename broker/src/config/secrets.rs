@@ -37,6 +37,11 @@ pub fn hide_in(value: &mut Value) {
     }
 }
 
+/// Returns a text without these secrets. Replacing a very short one would garble other words.
+pub fn without(secrets: &[String], text: &str) -> String {
+    secrets.iter().filter(|secret| secret.len() >= 4).fold(text.to_owned(), |text, secret| text.replace(secret, HIDDEN))
+}
+
 /// Replaces the hidden values of a config by those at the same places in `other`. Returns false if `other` lacks one.
 pub fn fill_in(config: &mut Value, other: Option<&Value>) -> bool {
     match config {

@@ -249,6 +249,6 @@ fn encode(
     }
     let route = |(record, _)| Route { record, output: 0, partition: RoutePartition::Same };
     let routes: Vec<_> = (0..records.count()).enumerate().map(route).collect();
-    let output = [Output { topic, partitions: i32::MAX, batch_bytes: BATCH_BYTES }];
+    let output = [Output { topic, partitions: i32::MAX, most_bytes: BATCH_BYTES }];
     output::distribute(&records.build().map_err(FollowError::new)?, &routes, partition, Compression::Lz4, &output)
 }

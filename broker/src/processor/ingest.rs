@@ -14,6 +14,8 @@ use std::time::Duration;
 
 /// How long a broker waits for the in-sync replicas.
 const TIMEOUT_MS: i32 = 8_000;
+/// The most bytes of all copies of the key.
+const KEY_BYTES: usize = 8 << 20;
 /// The number of attempts, and the pause between two, while a partition gets another leader.
 const ATTEMPTS: (usize, Duration) = (30, Duration::from_millis(100));
 
@@ -55,6 +57,12 @@ impl Processor {
             partition.unwrap_or_else(|| partition_of_key(key.unwrap_or(&parts.random.u64().to_le_bytes()), partitions));
         let at = image.locate(&topic.name, PartitionId::new(chosen));
         let at = at.ok_or_else(|| IngestError::NotFound(format!("{} has no partition {chosen}", topic.name)))?;
+        if key.map_or(0, <[u8]>::len).saturating_mul(values.len()) > KEY_BYTES {
+            return Err(IngestError::Refused(
+                format!("the keys of the records have more than {KEY_BYTES} bytes together"),
+                Vec::new(),
+            ));
+        }
         let (mut batch, now) = (BatchBuilder::new(), parts.clock.now());
         values
             .iter()

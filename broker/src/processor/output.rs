@@ -39,8 +39,8 @@ pub(super) struct Output {
     pub topic: TopicId,
     /// The number of its partitions.
     pub partitions: i32,
-    /// The size that a batch has at most when it is not compressed, unless it has only one record.
-    pub batch_bytes: usize,
+    /// Its `max.message.bytes`.
+    pub most_bytes: usize,
 }
 
 impl Output {
@@ -51,8 +51,13 @@ impl Output {
         Ok(Self {
             topic: topic.id,
             partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
-            batch_bytes: usize::try_from(settings.max_message_bytes).unwrap_or(usize::MAX).min(LARGEST_BATCH),
+            most_bytes: usize::try_from(settings.max_message_bytes).unwrap_or(usize::MAX),
         })
+    }
+
+    /// Returns the size that a batch has at most when it is not compressed, unless it has only one record.
+    pub fn batch_bytes(&self) -> usize {
+        self.most_bytes.min(LARGEST_BATCH)
     }
 
     fn partition_of(&self, key: Option<&[u8]>, source: PartitionId, choice: RoutePartition) -> TopicPartition {
@@ -89,7 +94,7 @@ impl<'a> NewRecord<'a> {
     }
 
     /// Returns the most bytes that it takes in a batch.
-    fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         let Self { key, value, headers, .. } = *self;
         RECORD_OVERHEAD + encoded_len(&RecordParts { offset_delta: 0, timestamp_delta: 0, key, value, headers })
     }
@@ -151,7 +156,7 @@ impl Batches {
     ) -> Result<(), FollowError> {
         let at = output.partition_of(record.key, from, choice);
         let batch = self.open.entry(at).or_insert_with(|| OpenBatch::new(self.codec));
-        if batch.records.len() + record.bytes() > output.batch_bytes && !batch.sources.is_empty() {
+        if batch.records.len() + record.bytes() > output.batch_bytes() && !batch.sources.is_empty() {
             self.closed.push(std::mem::replace(batch, OpenBatch::new(self.codec)).close(at)?);
         }
         batch.append(record, position)
@@ -252,7 +257,7 @@ mod tests {
     }
 
     fn output(number: u128, partitions: i32) -> Output {
-        Output { topic: TopicId::new(uuid::Uuid::from_u128(number)), partitions, batch_bytes: 200 }
+        Output { topic: TopicId::new(uuid::Uuid::from_u128(number)), partitions, most_bytes: 200 }
     }
 
     /// Returns the topic, the partition and the values of each batch.

@@ -33,6 +33,11 @@ pub(super) struct Chunk {
 }
 
 impl Chunk {
+    /// Returns no records, after which the next ones begin at an offset.
+    pub const fn empty(next: Offset) -> Self {
+        Self { records: None, offsets: Vec::new(), codec: Compression::None, next }
+    }
+
     /// Calls `visit` with each record.
     pub fn for_each(&self, mut visit: impl FnMut(RecordView<'_>)) -> Result<(), FollowError> {
         let Some(batch) = &self.records else { return Ok(()) };

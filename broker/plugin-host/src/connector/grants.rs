@@ -1,5 +1,6 @@
 //! What a connector may reach, and the checks of its network addresses.
 
+use super::restricted::has_spare_descriptors;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -137,7 +138,8 @@ impl Gate {
             SocketAddrUse::TcpBind | SocketAddrUse::UdpBind | SocketAddrUse::TcpListen => {
                 self.decide(self.listen.contains(&address.into()), "listen", &address)
             }
-            SocketAddrUse::TcpAccept | SocketAddrUse::UdpReceive if !self.listen.is_empty() => true,
+            SocketAddrUse::TcpAccept => has_spare_descriptors(),
+            SocketAddrUse::UdpReceive if !self.listen.is_empty() => true,
             _ => self.may_reach(address).await,
         }
     }

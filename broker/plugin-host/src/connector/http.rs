@@ -1,6 +1,7 @@
 //! Sends the requests of wasi:http. They do not pass the checks of sockets, so the grants are checked here.
 
 use super::grants::{Address, Gate};
+use super::restricted::has_spare_descriptors;
 use http_body_util::BodyExt;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::{Request, Response, Uri};
@@ -97,6 +98,9 @@ impl Client {
     }
 
     async fn connect(&self, (address, is_tls): &Origin) -> Result<SendRequest<WasiBody>, Error> {
+        if !has_spare_descriptors() {
+            return Err(Error::ConnectionRefused);
+        }
         let found = tokio::net::lookup_host((address.host.as_str(), address.port)).await;
         let found = found.map_err(|_| Error::DestinationNotFound)?;
         let allowed: Vec<_> = found.filter(|found| self.gate.may_resolve_to(address, *found)).collect();

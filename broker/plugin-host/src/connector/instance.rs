@@ -183,7 +183,19 @@ impl ConnectorInstance {
 
     /// Returns the further settings of each task.
     pub async fn split(&mut self, config: Settings, most: u32) -> Result<Vec<Settings>, Failure> {
-        self.ask(CONNECTOR, "split", (config, most)).await
+        self.run(move |guest| {
+            Box::pin(async move {
+                let (tasks,): (Result<Vec<Settings>, Failure>,) =
+                    guest.call(CONNECTOR, "split", (config, most)).await?;
+                let has_secret =
+                    |(_, text): &(String, String)| guest.store.data().base.without_secrets(text.clone()) != *text;
+                match tasks.iter().flatten().flatten().any(has_secret) {
+                    true => Ok(Err(Failure::fatal("the settings of a task contain a secret, and would be shown"))),
+                    false => Ok(tasks),
+                }
+            })
+        })
+        .await
     }
 
     /// Opens the task of a source.

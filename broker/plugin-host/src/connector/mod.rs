@@ -13,6 +13,7 @@ mod grants;
 mod http;
 mod instance;
 mod polled;
+mod restricted;
 mod store;
 mod types;
 

@@ -10,6 +10,8 @@ use wasmtime::component::{ComponentType, Lift};
 const WORDS: usize = 10;
 /// The most bytes of one poll. Records may share their bytes in the answer, so its size alone is no limit.
 const MOST_BYTES: usize = 64 << 20;
+/// The most bytes of its offsets, which the broker parses.
+const MOST_OFFSET_BYTES: usize = 2 << 20;
 
 /// The records and offsets of one poll.
 #[derive(Clone, Debug, ComponentType, Lift)]
@@ -69,6 +71,14 @@ impl Polled {
         self.data.len().max(self.index.as_chunks().0.iter().map(record).sum())
             + 4 * self.index.len()
             + texts.sum::<usize>()
+            + self.offset_bytes()
+    }
+
+    fn offset_bytes(&self) -> usize {
+        self.offsets
+            .iter()
+            .map(|it| size_of::<SourceOffset>() + it.partition.len() + it.offset.as_ref().map_or(0, String::len))
+            .sum()
     }
 
     /// Returns the record at a position.
@@ -94,6 +104,12 @@ impl Polled {
     pub(super) fn check(&self) -> Result<(), String> {
         if !self.index.len().is_multiple_of(WORDS) {
             return Err(format!("its index has {} words, and a record has {WORDS}", self.index.len()));
+        }
+        if self.offset_bytes() > MOST_OFFSET_BYTES {
+            return Err(format!(
+                "its offsets have {} bytes, and a poll may have {MOST_OFFSET_BYTES}",
+                self.offset_bytes()
+            ));
         }
         if self.bytes() > MOST_BYTES {
             return Err(format!("its records have {} bytes, and a poll may have {MOST_BYTES}", self.bytes()));

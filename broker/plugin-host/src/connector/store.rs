@@ -3,21 +3,20 @@
 use super::ConnectorHost;
 use super::grants::{Gate, Grants};
 use super::http::Client;
+use super::restricted::{open_without_links, restrict};
 use crate::error::LoadError;
 use crate::imports::{OURS, define_ours};
 use crate::state::{Output, State};
 use std::io;
+use std::os::fd::AsRawFd as _;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use tokio::io::AsyncWrite;
 use tokio::runtime::Handle;
-use wasmtime::component::{Linker, Resource, ResourceTable};
-use wasmtime::{Engine, StoreContextMut};
+use wasmtime::Engine;
+use wasmtime::component::{Linker, ResourceTable};
 use wasmtime_wasi::cli::{IsTerminal, StdoutStream};
-use wasmtime_wasi::p2::bindings::sockets::ip_name_lookup::Host as _;
-use wasmtime_wasi::p2::bindings::sockets::network::{ErrorCode, Network};
-use wasmtime_wasi::sockets::WasiSocketsView as _;
 use wasmtime_wasi::{FsPerms, WasiCtx, WasiCtxView, WasiView};
 use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
 
@@ -25,8 +24,6 @@ use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
 const RESOURCES: usize = 1024;
 /// The most bytes of a standard stream that are kept during a call.
 const PRINTED: usize = 16 << 10;
-/// The interface for name lookups, with the version that wasmtime defines.
-const NAME_LOOKUP: &str = "wasi:sockets/ip-name-lookup@0.2.12";
 
 /// The data of a [`wasmtime::Store`].
 pub(crate) struct ConnectorState {
@@ -56,8 +53,11 @@ impl ConnectorState {
         let read = grants.read.iter().filter(|dir| !grants.write.iter().any(|writable| dir.starts_with(writable)));
         let write = grants.write.iter().map(|dir| (dir, FsPerms::ReadWrite));
         for (dir, permissions) in read.map(|dir| (dir, FsPerms::ReadOnly)).chain(write) {
-            let opened = wasi.preopened_dir(dir, dir.to_string_lossy(), permissions);
-            opened.map_err(|error| format!("the directory {} cannot be opened: {error}", dir.display()))?;
+            let failed =
+                |error: &dyn std::fmt::Display| format!("the directory {} cannot be opened: {error}", dir.display());
+            let opened = open_without_links(dir).map_err(|error| failed(&error))?;
+            wasi.preopened_dir(format!("/dev/fd/{}", opened.as_raw_fd()), dir.to_string_lossy(), permissions)
+                .map_err(|error| failed(&error))?;
         }
         let mut table = ResourceTable::new();
         table.set_max_capacity(RESOURCES);
@@ -103,22 +103,10 @@ impl WasiHttpView for ConnectorState {
 
 /// Returns a linker with all interfaces for connectors.
 pub(crate) fn link(engine: &Engine) -> Result<Linker<ConnectorState>, LoadError> {
-    type Store<'a> = StoreContextMut<'a, ConnectorState>;
     let define = |linker: &mut Linker<ConnectorState>| {
         wasmtime_wasi::p2::add_to_linker_async(linker)?;
         wasmtime_wasi_http::p2::add_only_http_to_linker_async(linker)?;
-        linker.allow_shadowing(true).instance(NAME_LOOKUP)?.func_wrap(
-            "resolve-addresses",
-            |mut store: Store<'_>, (network, name): (Resource<Network>, String)| {
-                if !store.data().gate.may_resolve(&name) {
-                    return Ok((Err(ErrorCode::PermanentResolverFailure),));
-                }
-                Ok((match store.data_mut().sockets().resolve_addresses(network, name) {
-                    Ok(addresses) => Ok(addresses),
-                    Err(error) => Err(error.downcast()?),
-                },))
-            },
-        )?;
+        restrict(linker.allow_shadowing(true))?;
         OURS.into_iter()
             .try_for_each(|name| define_ours(name, &mut linker.instance(&format!("millrace:plugin/{name}@0.1.0"))?))
     };

@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-/// The largest file with secrets, in bytes.
+/// The most bytes of a file with secrets, and of all secrets of a config.
 const SECRETS_FILE: u64 = 1 << 20;
 /// Directories through which a connector could reach the memory or the disks of the broker.
 const SYSTEM: [&str; 3] = ["/proc", "/sys", "/dev"];
@@ -178,8 +178,12 @@ impl ConnectorPolicy {
         if let Some(private) = resolved(&self.private).iter().find(|it| it.starts_with(&real) || real.starts_with(it)) {
             return Err(format!("{text} would expose {}, which no connector may reach", private.display()));
         }
+        // A connector that can replace a link could lead the grant elsewhere.
+        if key != "secrets" && real != path {
+            return Err(format!("{text} has a link or .. in it; write {}", real.display()));
+        }
         let wanted = if key == "secrets" { "file" } else { "directory" };
-        is_of_kind(&real).then_some(path).ok_or_else(|| format!("{text} is not a {wanted}"))
+        is_of_kind(&real).then_some(real).ok_or_else(|| format!("{text} is not a {wanted}"))
     }
 
     fn variable(&self, name: &str) -> Result<Option<String>, String> {
@@ -204,6 +208,10 @@ impl ConnectorPolicy {
             };
             done.extend([before, secret.as_ref().unwrap_or(&format!("${{{reference}}}"))]);
             secrets.extend(secret);
+            if secrets.iter().map(|secret| secret.len() as u64).sum::<u64>() > SECRETS_FILE {
+                secrets.pop();
+                return Err(format!("the secrets of a config may have {SECRETS_FILE} bytes together"));
+            }
             text = after;
         }
         Ok(done + text)

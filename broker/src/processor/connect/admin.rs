@@ -1,12 +1,14 @@
 //! What operators do with connectors. Any node can do it.
 
 use super::offsets::{self, Changes, ConnectorOffset, SavedOffsets};
-use super::worker::{Patience, producer};
+use super::worker::{OPERATOR, Patience, fence, producer};
 use super::{Checked, Connectors};
 use crate::cluster::ProposeError;
 use crate::config::connector::keep_hidden;
 use crate::processor::error::FollowError;
+use crate::processor::output::OutputBatch;
 use crate::processor::producer::{GroupOffset, check, group_offsets, text};
+use millrace_metadata::RunId;
 use millrace_metadata::{
     ApplyError, CONNECTOR_OFFSETS, Command, Connector, ConnectorChange, ConnectorKind, Image, RunState, Settings,
     TargetState,
@@ -154,7 +156,10 @@ impl Connectors {
     /// Fails like [`Self::change`].
     pub async fn delete(&self, name: &str) -> Result<(), ConnectError> {
         self.change(name, ConnectorChange::SetTarget(TargetState::Stopped)).await?;
-        self.wait(name, |connector| connector.is_stopped() || connector.run.broker.is_none()).await?;
+        let connector = self.wait(name, |connector| connector.is_stopped() || connector.run.broker.is_none()).await?;
+        if !connector.is_stopped() {
+            fence(&self.parts, &connector).await?;
+        }
         self.change(name, ConnectorChange::Delete).await
     }
 
@@ -209,12 +214,34 @@ impl Connectors {
         };
         match connector.spec.kind {
             _ if wanted.is_empty() => Ok(()),
-            ConnectorKind::Source => self.alter_source(name, wanted).await,
+            ConnectorKind::Source => self.alter_source(&connector, wanted).await,
             ConnectorKind::Sink => self.alter_sink(&connector, &wanted).await,
         }
     }
 
-    async fn alter_source(&self, name: &str, wanted: Vec<ConnectorOffset>) -> Result<(), ConnectError> {
+    /// Commits offsets of a connector that has been stopped all the time since it was read. If it is resumed, this producer is fenced.
+    async fn commit(
+        &self,
+        connector: &Connector,
+        batches: Vec<OutputBatch>,
+        positions: &[GroupOffset],
+    ) -> Result<(), ConnectError> {
+        let (name, run) = (&connector.name, RunId { task: None, epoch: connector.run.epoch });
+        let mut operator = producer(&self.parts, name, OPERATOR).await?;
+        self.change(name, ConnectorChange::Confirm(run)).await.map_err(|_| ConnectError::NotStopped(name.clone()))?;
+        let committed = match operator.produce(batches).await.map(|refused| refused.into_iter().next()) {
+            Ok(None) => operator.commit_with(&connector.group(), positions).await.map_err(Into::into),
+            Ok(Some(refused)) => Err(ConnectError::Request(refused.reason)),
+            Err(error) => Err(error.into()),
+        };
+        if committed.is_err() {
+            // This aborts the transaction.
+            drop(producer(&self.parts, name, OPERATOR).await);
+        }
+        committed
+    }
+
+    async fn alter_source(&self, connector: &Connector, wanted: Vec<ConnectorOffset>) -> Result<(), ConnectError> {
         let (mut changes, json) = (Changes::new(), |object: Map<_, _>| Value::Object(object).to_string());
         for ConnectorOffset { partition, offset } in wanted {
             offsets::add(
@@ -222,21 +249,15 @@ impl Connectors {
                 &SourceOffset { partition: partition.map(json).unwrap_or_default(), offset: offset.map(json) },
             )?;
         }
-        let batches = SavedOffsets::read(&self.parts, name).await?.batches(&self.parts, &changes)?;
-        let mut producer = producer(&self.parts, name, "operator").await?;
-        if let Some(refused) = producer.produce(batches).await?.pop() {
-            return Err(ConnectError::Request(refused.reason));
-        }
-        Ok(producer.commit_records().await?)
+        let batches = SavedOffsets::read(&self.parts, &connector.name).await?.batches(&self.parts, &changes)?;
+        self.commit(connector, batches, &[]).await
     }
 
     async fn alter_sink(&self, connector: &Connector, wanted: &[ConnectorOffset]) -> Result<(), ConnectError> {
         let (image, group) = (self.image(), connector.group());
         let positions: Vec<_> = wanted.iter().map(|it| sink_position(&image, it)).collect::<Result<_, _>>()?;
         let (deleted, set): (Vec<_>, Vec<_>) = positions.into_iter().partition(|it| it.offset < 0);
-        if !set.is_empty() {
-            producer(&self.parts, &connector.name, "operator").await?.commit_with(&group, &set).await?;
-        }
+        self.commit(connector, Vec::new(), &set).await?;
         let saved = self.positions(&group).await?;
         for it in saved
             .iter()

@@ -6,6 +6,7 @@ use crate::config::connector::{
     CLASS, ConnectorSettings, DEFAULT_LIMITS, Resolved, check_connector_name, check_types, common_fields, find_plugin,
     for_plugin,
 };
+use crate::config::secrets::{names_a_secret, without};
 use crate::config::units::show_bytes;
 use millrace_metadata::{ConnectorKind, ConnectorSpec, Image, PluginReference, Settings};
 use millrace_plugin_host::connector::{
@@ -111,7 +112,7 @@ impl Connectors {
         }
         let Resolved { settings, secrets, problems: of_node, .. } = self.parts.resolve(&stored).await?;
         let class = stored.get(CLASS).map_or("", String::as_str);
-        let (Described { plugin, kind, fields }, mut instance) = self.start(image, class, secrets).await?;
+        let (Described { plugin, kind, fields }, mut instance) = self.start(image, class, secrets.clone()).await?;
         let (common, mut problems) = ConnectorSettings::read(kind, &settings);
         let name = stored.get("name").map_or("", String::as_str);
         problems.extend(check_connector_name(name).err().map(|reason| problem("name", reason)));
@@ -137,11 +138,18 @@ impl Connectors {
         let is_known = |key: &str| {
             all.iter().any(|field| field.defines(key)) || kind == ConnectorKind::Source && key == "topic.prefix"
         };
-        let is_password = |key: &&String| fields.iter().any(|it| it.kind == FieldType::Password && it.defines(key));
+        let before = image.connector(name).map(|connector| &connector.spec);
+        // An unknown key may be a misspelt password, and another plugin may not know the key of one.
+        let is_password = |key: &&String| {
+            fields.iter().any(|it| it.kind == FieldType::Password && it.defines(key))
+                || !is_known(key) && names_a_secret(key)
+                || before.is_some_and(|it| it.passwords.contains(*key) && it.settings.get(*key) == stored.get(*key))
+        };
         let (unknown, passwords) = (
             stored.keys().filter(|key| !is_known(key)).cloned().collect(),
             stored.keys().filter(is_password).cloned().collect(),
         );
+        problems.iter_mut().for_each(|problem| problem.reason = without(&secrets, &problem.reason));
         let spec = ConnectorSpec { kind, plugin, settings: stored, transforms, passwords, node: common.node };
         Ok(Checked { spec, fields, problems, unknown })
     }

@@ -4,7 +4,7 @@ use super::worker::{Patience, Worker};
 use crate::config::connector::{ConnectorSettings, Topics};
 use crate::processor::error::FollowError;
 use crate::processor::leaders::{self, Boundary};
-use crate::processor::producer::{check, group_offsets};
+use crate::processor::producer::{GroupOffset, check, group_offsets};
 use crate::processor::source::{self, AbortedProducers, Chunk};
 use crate::processor::{Brokers, Parts};
 use millrace_metadata::Image;
@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 /// The time for which a fetch waits for records.
 const WAIT_MS: i32 = 2000;
@@ -23,6 +24,11 @@ const WAIT_MS: i32 = 2000;
 const FETCH_BYTES: i32 = 4 << 20;
 /// The pause after a fetch that failed.
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// The time after which operators are shown why a partition cannot be fetched. Shorter failures are usual while its leader changes.
+const REPORTED: Duration = Duration::from_secs(10);
+/// The metadata of a saved position begins with this, and continues with the id of its topic.
+const TOPIC_ID: &str = "topic-id=";
 
 /// A partition of a task.
 #[derive(Debug)]
@@ -36,6 +42,8 @@ pub(super) struct Assigned {
     pub saved: i64,
     /// Whether the last fetch found no further records.
     is_at_end: bool,
+    /// Since when its fetches fail, and the last error.
+    error: Option<(Instant, FollowError)>,
 }
 
 /// The next records of a partition.
@@ -43,10 +51,12 @@ pub(super) struct Assigned {
 pub(super) struct Fetched {
     pub at: TopicPartition,
     pub chunk: Chunk,
+    /// The reason if the chunk stands for a batch whose records cannot be read.
+    pub unreadable: Option<FollowError>,
 }
 
-/// The leader, the partitions that it was asked for, and what it had for them.
-type Answered = (NodeId, Vec<TopicPartition>, Vec<Fetched>);
+/// What a leader had for each partition that it was asked for.
+type Answers = BTreeMap<TopicPartition, Result<Option<Fetched>, FollowError>>;
 
 /// The partitions of a task.
 #[derive(Debug)]
@@ -57,12 +67,13 @@ pub(super) struct Feed {
     topics: Topics,
     /// The number of the task, and that of all tasks.
     share: (u32, u32),
+    ids: BTreeMap<Arc<str>, TopicId>,
     /// The most records of a partition at a time.
     most: usize,
     /// The index of the metadata for which the partitions were last compared.
     index: u64,
     pub partitions: BTreeMap<TopicPartition, Assigned>,
-    fetches: JoinSet<Answered>,
+    fetches: JoinSet<(NodeId, Answers)>,
     asked: BTreeMap<NodeId, Vec<TopicPartition>>,
     /// The number of fetches so far. The partitions take turns at being the first, which is the only one that is sure to get records.
     turn: usize,
@@ -91,6 +102,10 @@ async fn boundary(parts: &Parts, at: TopicPartition, boundary: Boundary) -> Resu
     leaders::offset(parts, image.source(topic), at.partition, boundary).await
 }
 
+fn metadata(at: TopicPartition) -> String {
+    format!("{TOPIC_ID}{}", at.topic.get())
+}
+
 impl Feed {
     /// Finds the partitions of a task and their saved positions.
     pub async fn open(worker: &Worker, settings: &ConnectorSettings, setup: &TaskSetup) -> Result<Self, Failure> {
@@ -101,6 +116,7 @@ impl Feed {
             topics: settings.topics.clone(),
             share: (setup.index, setup.count),
             most: settings.rate.map_or(usize::MAX, |rate| rate.div_ceil(10) as usize),
+            ids: BTreeMap::new(),
             index: 0,
             partitions: BTreeMap::new(),
             fetches: JoinSet::new(),
@@ -118,17 +134,21 @@ impl Feed {
         let share = share_of(&image, &self.topics, self.share);
         let wanted: Vec<_> = share.iter().map(|(at, topic)| (Arc::clone(topic), at.partition.get())).collect();
         let saved = group_offsets(&self.parts, group, Some(&wanted)).await?;
-        let saved: BTreeMap<_, _> = saved.into_iter().map(|it| ((it.topic, it.partition), it.offset)).collect();
+        let saved: BTreeMap<_, _> = saved.into_iter().map(|it| ((Arc::clone(&it.topic), it.partition), it)).collect();
         (self.index, self.partitions) = (image.index(), BTreeMap::new());
+        self.ids = share.iter().map(|(at, topic)| (Arc::clone(topic), at.topic)).collect();
         for (at, topic) in share {
-            let saved = saved.get(&(Arc::clone(&topic), at.partition.get())).copied().unwrap_or(-1);
+            // A task may have saved a position just when its topic was deleted and created anew. One that an operator has set has no id.
+            let is_of_topic = |it: &&GroupOffset| !it.metadata.starts_with(TOPIC_ID) || it.metadata == metadata(at);
+            let saved =
+                saved.get(&(Arc::clone(&topic), at.partition.get())).filter(is_of_topic).map_or(-1, |it| it.offset);
             // If the log begins later, the first fetch finds that out.
             let next = if saved < 0 && begins_at_end {
                 boundary(&self.parts, at, Boundary::LastStable).await?
             } else {
                 Offset::new(saved.max(0))
             };
-            self.partitions.insert(at, Assigned { topic, next, durable: saved, saved, is_at_end: false });
+            self.partitions.insert(at, Assigned { topic, next, durable: saved, saved, is_at_end: false, error: None });
         }
         Ok(())
     }
@@ -147,31 +167,63 @@ impl Feed {
 
     /// Returns the partition that a sink names, if it is one of the task's.
     pub fn find(&mut self, position: &Position) -> Option<&mut Assigned> {
-        let topic = self.parts.cluster.image().topic(&position.topic)?.id;
+        let topic = *self.ids.get(position.topic.as_str())?;
         self.partitions.get_mut(&TopicPartition { topic, partition: PartitionId::new(position.partition) })
+    }
+
+    /// Returns true if a partition has advanced since the last flush.
+    pub fn has_moved(&self) -> bool {
+        self.partitions.values().any(|partition| partition.next.get() != partition.durable)
+    }
+
+    /// Returns the durable positions that are not saved, except those in deleted topics.
+    pub fn unsaved(&self) -> Vec<GroupOffset> {
+        let image = self.parts.cluster.image();
+        let moved = self
+            .partitions
+            .iter()
+            .filter(|(at, it)| it.durable != it.saved && it.durable >= 0 && image.topic_by_id(at.topic).is_some());
+        moved
+            .map(|(at, it)| GroupOffset {
+                topic: Arc::clone(&it.topic),
+                partition: at.partition.get(),
+                offset: it.durable,
+                metadata: metadata(*at),
+            })
+            .collect()
+    }
+
+    /// Returns the reason if a partition could not be fetched for some time.
+    pub fn lasting_error(&self) -> Option<String> {
+        self.partitions.iter().find_map(|(at, it)| {
+            let (_, error) = it.error.as_ref().filter(|(since, _)| since.elapsed() > REPORTED)?;
+            Some(format!("{}-{} cannot be fetched: {error}", it.topic, at.partition))
+        })
     }
 
     pub fn advance(&mut self, at: TopicPartition, next: Offset) {
         self.partitions.get_mut(&at).into_iter().for_each(|partition| partition.next = next);
     }
 
-    /// Waits for the next fetch to end. The caller must advance the partitions before the next call. Dropping the future loses nothing.
-    pub async fn next(&mut self) -> Result<Vec<Fetched>, Failure> {
-        self.ask_leaders();
+    /// Waits for the next fetch to end. It does not ask for partitions that are held. Dropping the future loses nothing.
+    pub async fn next(&mut self, is_held: impl Fn(&TopicPartition) -> bool) -> Result<Vec<Fetched>, Failure> {
+        self.ask_leaders(is_held);
         let Some(ended) = self.fetches.join_next().await else { return std::future::pending().await };
-        let (leader, asked, fetched) = ended.map_err(Failure::retriable)?;
+        let ((leader, answers), mut fetched) = (ended.map_err(Failure::retriable)?, Vec::new());
         self.asked.remove(&leader);
-        let has_records: BTreeSet<_> = fetched.iter().map(|it| it.at).collect();
-        for at in asked {
-            self.partitions.get_mut(&at).into_iter().for_each(|it| it.is_at_end = !has_records.contains(&at));
+        for (at, answer) in answers {
+            let Some(partition) = self.partitions.get_mut(&at) else { continue };
+            let since = partition.error.take().map_or_else(Instant::now, |(since, _)| since);
+            partition.is_at_end = matches!(answer, Ok(None));
+            fetched.extend(answer.map_err(|error| partition.error = Some((since, error))).unwrap_or_default());
         }
         Ok(fetched)
     }
 
-    fn ask_leaders(&mut self) {
+    fn ask_leaders(&mut self, is_held: impl Fn(&TopicPartition) -> bool) {
         let (image, mut leaders) = (self.parts.cluster.image(), BTreeMap::<NodeId, Vec<_>>::new());
         let busy: BTreeSet<_> = self.asked.values().flatten().collect();
-        for (at, partition) in self.partitions.iter().filter(|(at, _)| !busy.contains(at)) {
+        for (at, partition) in self.partitions.iter().filter(|(at, _)| !busy.contains(at) && !is_held(at)) {
             let leader =
                 image.topic_by_id(at.topic).and_then(|it| leaders::leader(image.source(it), at.partition).ok());
             if let Some(leader) = leader.filter(|leader| !self.asked.contains_key(leader)) {
@@ -182,10 +234,9 @@ impl Feed {
             self.turn += 1;
             let first = self.turn % wanted.len();
             wanted.rotate_left(first);
-            let asked: Vec<_> = wanted.iter().map(|(_, at, _)| *at).collect();
-            self.asked.insert(leader, asked.clone());
+            self.asked.insert(leader, wanted.iter().map(|(_, at, _)| *at).collect());
             let (parts, brokers, most) = (Arc::clone(&self.parts), self.brokers.clone(), self.most);
-            self.fetches.spawn(async move { (leader, asked, fetch(&parts, &brokers, leader, &wanted, most).await) });
+            self.fetches.spawn(async move { (leader, fetch(&parts, &brokers, leader, &wanted, most).await) });
         }
     }
 }
@@ -197,33 +248,28 @@ async fn fetch(
     leader: NodeId,
     wanted: &[(Arc<str>, TopicPartition, Offset)],
     most: usize,
-) -> Vec<Fetched> {
+) -> Answers {
     let request =
         leaders::fetch_request(wanted).with_max_wait_ms(WAIT_MS).with_min_bytes(1).with_max_bytes(FETCH_BYTES);
-    let (mut fetched, mut failed) = (Vec::new(), None);
     let answer =
         brokers.ask(leader, &request).await.and_then(|answer| check("Fetch", answer.error_code).map(|()| answer));
     let positions: BTreeMap<_, _> = wanted.iter().map(|(topic, at, from)| (*at, (topic, *from))).collect();
-    for topic in answer.map(|answer| answer.responses).map_err(|error| failed = Some(error)).unwrap_or_default() {
+    let mut answers: Answers =
+        positions.keys().map(|at| (*at, answer.as_ref().map(|_| None).map_err(Clone::clone))).collect();
+    for topic in answer.map(|answer| answer.responses).unwrap_or_default() {
         for data in topic.partitions {
             let at = TopicPartition {
                 topic: TopicId::new(topic.topic_id),
                 partition: PartitionId::new(data.partition_index),
             };
             let Some((name, from)) = positions.get(&at) else { continue };
-            match read(parts, (name, at), *from, data, most).await {
-                Ok(chunk) => {
-                    fetched.extend(chunk.filter(|chunk| chunk.next != *from).map(|chunk| Fetched { at, chunk }))
-                }
-                Err(error) => failed = Some(error),
-            }
+            answers.insert(at, read(parts, (name, at), *from, data, most).await);
         }
     }
-    if let Some(error) = failed.filter(|_| fetched.is_empty()) {
-        tracing::debug!(%leader, %error, "a sink cannot fetch records; it is tried again");
+    if answers.values().any(Result::is_err) && !answers.values().any(|answer| matches!(answer, Ok(Some(_)))) {
         tokio::time::sleep(PAUSE).await;
     }
-    fetched
+    answers
 }
 
 async fn read(
@@ -232,21 +278,28 @@ async fn read(
     from: Offset,
     data: PartitionData,
     most: usize,
-) -> Result<Option<Chunk>, FollowError> {
+) -> Result<Option<Fetched>, FollowError> {
     if ErrorCode::from_code(data.error_code) == Some(ErrorCode::OffsetOutOfRange) {
         // If the log ends before the position, it is not known which of its records the sink has. So it gets all of them.
         let next = boundary(parts, at, Boundary::LogStart).await?;
         if from > Offset::ZERO {
             tracing::warn!(topic, partition = %at.partition, position = %from, %next, "the position of a sink is not in the log");
         }
-        return source::merge(Vec::new(), AbortedProducers::of_response(&data), next..next, most).map(Some);
+        return Ok(Some(Fetched { at, chunk: Chunk::empty(next), unreadable: None }));
     }
     check("Fetch", data.error_code)?;
-    let aborted = AbortedProducers::of_response(&data);
     // The last batch of a response may be incomplete.
-    let batches: Vec<_> = Batch::all(data.records.unwrap_or_default()).map_while(Result::ok).collect();
-    if batches.is_empty() {
-        return Ok(None);
-    }
-    parts.compute(move || source::merge(batches, aborted, from..Offset::new(i64::MAX), most)).await?.map(Some)
+    let batches: Vec<_> = Batch::all(data.records.clone().unwrap_or_default()).map_while(Result::ok).collect();
+    let Some(first) = batches.first().cloned() else { return Ok(None) };
+    let merge_all = move || {
+        let merge =
+            |batches| source::merge(batches, AbortedProducers::of_response(&data), from..Offset::new(i64::MAX), most);
+        let after = first.header().next_offset();
+        // The broker stores compressed batches without reading their records. Those before a malformed one are delivered one by one.
+        match merge(batches).or_else(|_| merge(vec![first])) {
+            Ok(chunk) => Fetched { at, chunk, unreadable: None },
+            Err(error) => Fetched { at, chunk: Chunk::empty(after), unreadable: Some(error) },
+        }
+    };
+    parts.compute(merge_all).await.map(Some)
 }

@@ -58,6 +58,10 @@ pub(super) fn add(changes: &mut Changes, SourceOffset { partition, offset }: &So
     Ok(())
 }
 
+fn size(partition: &str, offset: Option<&String>) -> usize {
+    offset.map_or(0, |offset| 64 + partition.len() + offset.len())
+}
+
 /// The saved offsets of one source.
 #[derive(Debug)]
 pub(super) struct SavedOffsets {
@@ -67,6 +71,8 @@ pub(super) struct SavedOffsets {
     partition: PartitionId,
     /// The offsets by source partition.
     pub entries: BTreeMap<String, String>,
+    /// Their size.
+    bytes: usize,
 }
 
 impl SavedOffsets {
@@ -78,7 +84,7 @@ impl SavedOffsets {
         let output = topics::output(parts, CONNECTOR_OFFSETS, &creation).await?;
         let partition = PartitionId::new(partition_of_key(name.as_bytes(), output.partitions));
         let mut saved =
-            Self { prefix: format!("[{},", Value::from(name)), output, partition, entries: BTreeMap::new() };
+            Self { prefix: format!("[{},", Value::from(name)), output, partition, entries: BTreeMap::new(), bytes: 0 };
         let (mut patience, mut range) = (Patience::new(), None);
         while let Err(error) = saved.catch_up(parts, &mut range).await {
             patience.after(error).await?;
@@ -112,6 +118,7 @@ impl SavedOffsets {
     }
 
     pub fn set(&mut self, partition: String, offset: Option<String>) {
+        self.bytes = self.bytes + size(&partition, offset.as_ref()) - size(&partition, self.entries.get(&partition));
         match offset {
             Some(offset) => drop(self.entries.insert(partition, offset)),
             None => drop(self.entries.remove(&partition)),
@@ -120,12 +127,11 @@ impl SavedOffsets {
 
     /// Returns the batches that store changes.
     pub fn batches(&self, parts: &Parts, changes: &Changes) -> Result<Vec<OutputBatch>, Failure> {
-        if changes.iter().any(|(partition, offset)| offset.is_some() && !self.entries.contains_key(partition)) {
-            let new = changes.iter().filter_map(|(partition, offset)| Some((partition, offset.as_ref()?)));
-            let all = self.entries.iter().filter(|(partition, _)| !changes.contains_key(*partition)).chain(new);
-            if all.map(|(partition, offset)| partition.len() + offset.len() + 64).sum::<usize>() > MOST_OF_ALL {
-                return Err(Failure::fatal(format!("the offsets of the source have more than {MOST_OF_ALL} bytes")));
-            }
+        let changed = |all, (key, offset): (&String, &Option<String>)| {
+            all + size(key, offset.as_ref()) - size(key, self.entries.get(key))
+        };
+        if changes.iter().fold(self.bytes, changed) > MOST_OF_ALL {
+            return Err(Failure::fatal(format!("the offsets of the source have more than {MOST_OF_ALL} bytes")));
         }
         let (mut batches, timestamp) = (Batches::new(Compression::None), parts.clock.now());
         for (partition, offset) in changes {

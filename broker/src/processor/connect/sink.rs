@@ -1,6 +1,6 @@
 //! The task of a sink: passes the committed records of its partitions to the plugin, and saves the positions that the plugin has confirmed.
 
-use super::feed::{Feed, Fetched};
+use super::feed::{Assigned, Feed, Fetched};
 use super::topics::{self, DeadLetter, Refused};
 use super::transforms::{Rows, Transforms};
 use super::worker::{Attempt, FIRST_PAUSE, Patience, Worker};
@@ -11,8 +11,8 @@ use crate::processor::source::Chunk;
 use millrace_metadata::{ConnectorChange, RunState};
 use millrace_model::{Offset, TopicPartition};
 use millrace_plugin_host::Records;
-use millrace_plugin_host::connector::{ConnectorInstance, Failure, Outcome, Position, Unconfirmed};
-use std::collections::BTreeSet;
+use millrace_plugin_host::connector::{ConnectorInstance, Failure, Outcome, Position, TaskSetup, Unconfirmed};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
@@ -21,6 +21,29 @@ use tokio::time::{Instant, sleep_until};
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 /// The time between two flushes while the sink only buffers, and between two searches for new partitions.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// Kafka Connect's name for the stage at which a sink refuses a record.
+const PUT: &str = "TASK_PUT";
+/// While so many partitions wait for another attempt, no more records are fetched.
+const MOST_WAITING: usize = 16;
+
+/// Fetched records of a partition on their way to the sink.
+struct Delivery {
+    topic: Arc<str>,
+    /// The records as they were fetched, their offsets, and the offset after them.
+    fetched: Rows,
+    offsets: Vec<Offset>,
+    next: Offset,
+    /// Those that the sink has yet to confirm.
+    rows: Rows,
+    /// The refused ones to which `errors.tolerance` was not applied yet.
+    refused: Vec<Refused>,
+    /// The source of the first record that is not confirmed, and since when it is the first.
+    first: (usize, Instant),
+    /// The last pause for that record, and its reason.
+    waited: Option<(Duration, String)>,
+    /// The time of the next attempt.
+    due: Instant,
+}
 
 struct SinkTask<'a> {
     worker: &'a mut Worker,
@@ -29,27 +52,22 @@ struct SinkTask<'a> {
     transforms: Transforms,
     producer: Producer,
     feed: Feed,
+    /// The partitions whose records the sink gets again. The others continue meanwhile.
+    waiting: BTreeMap<TopicPartition, Delivery>,
     /// Whether the sink has records that may not be durable.
     buffers: bool,
 }
 
 /// Runs a task until it must stop, or must be opened again because it has other partitions.
 pub(super) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Failure> {
-    let Attempt { mut instance, setup, settings, transforms } = attempt;
-    let producer = worker.claim().await?;
-    let mut feed = Feed::open(worker, &settings, &setup).await?;
-    let saved = feed.partitions.iter().map(|(at, it)| Position {
-        topic: it.topic.to_string(),
-        partition: at.partition.get(),
-        offset: it.saved,
-    });
-    for stored in instance.open_sink(setup, saved.collect()).await?.iter().filter(|it| it.offset >= 0) {
-        feed.find(stored).into_iter().for_each(|partition| partition.next = Offset::new(stored.offset));
-    }
-    worker.opened().await;
-    let mut task = SinkTask { worker, instance, settings, transforms, producer, feed, buffers: false };
-    let (mut flushed, mut due) = (Instant::now(), Instant::now());
+    let Attempt { instance, setup, settings, transforms } = attempt;
+    let (producer, feed) = (worker.claim().await?, Feed::open(worker, &settings, &setup).await?);
+    let mut task =
+        SinkTask { worker, instance, settings, transforms, producer, feed, waiting: BTreeMap::new(), buffers: false };
+    task.open(setup).await?;
+    let (mut flushed, mut due) = (Instant::now(), Instant::now() + IDLE_INTERVAL);
     while !task.worker.must_stop() {
+        let again = task.waiting.iter().map(|(at, delivery)| (delivery.due, *at)).min();
         tokio::select! {
             biased;
             () = task.worker.stop() => break,
@@ -60,13 +78,21 @@ pub(super) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Fai
                 flushed = Instant::now();
                 task.flush(false).await?;
                 due = flushed + IDLE_INTERVAL;
+                continue;
             }
-            fetched = task.feed.next() => {
-                for Fetched { at, chunk } in fetched? {
-                    task.deliver(at, chunk).await?;
-                    due = due.min(flushed + FLUSH_INTERVAL);
+            fetched = task.feed.next(|at| task.waiting.contains_key(at)), if task.waiting.len() < MOST_WAITING => {
+                for fetched in fetched? {
+                    task.receive(fetched).await?;
                 }
             }
+            () = sleep_until(again.map_or(due, |(due, _)| due)), if again.is_some() => {
+                if let Some((at, delivery)) = again.and_then(|(_, at)| task.waiting.remove_entry(&at)) {
+                    task.deliver(at, delivery).await?;
+                }
+            }
+        }
+        if task.feed.has_moved() || !task.waiting.is_empty() {
+            due = due.min(flushed + FLUSH_INTERVAL);
         }
     }
     task.flush(true).await?;
@@ -74,155 +100,158 @@ pub(super) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Fai
 }
 
 impl SinkTask<'_> {
-    /// Passes the next records of a partition to the sink, and moves its position over those that are confirmed or skipped.
-    async fn deliver(
-        &mut self,
-        at: TopicPartition,
-        Chunk { records, offsets, mut next, .. }: Chunk,
-    ) -> Result<(), Failure> {
-        let Some(topic) =
-            self.feed.partitions.get(&at).filter(|_| !self.worker.must_stop()).map(|it| Arc::clone(&it.topic))
-        else {
-            return Ok(());
+    /// Opens the sink. Afterwards each partition has a saved position.
+    async fn open(&mut self, setup: TaskSetup) -> Result<(), Failure> {
+        let position = |(at, it): (&TopicPartition, &Assigned)| Position {
+            topic: it.topic.to_string(),
+            partition: at.partition.get(),
+            offset: it.saved,
         };
-        let (began, fetched, mut refused) =
-            (Instant::now(), Rows::new(records, (0..offsets.len()).collect()), Vec::new());
-        self.announce(&topic).await?;
+        let assigned: Vec<_> = self.feed.partitions.iter().map(position).collect();
+        // Otherwise each attempt would begin at a later end.
+        if self.settings.begins_at_end {
+            self.save(&[]).await?;
+        }
+        for stored in self.instance.open_sink(setup, assigned).await?.iter().filter(|it| it.offset >= 0) {
+            let Some(partition) = self.feed.find(stored) else { continue };
+            if partition.saved < 0 && stored.offset > 0 {
+                let Position { topic, partition, offset } = stored;
+                return Err(Failure::fatal(format!(
+                    "the target has the position {offset} for {topic}-{partition}, but this connector has none; if the topic was created \
+                     anew, or is to be delivered again, delete the position in the target; otherwise set the connector's offset to {offset}"
+                )));
+            }
+            partition.next = Offset::new(stored.offset);
+        }
+        self.save(&[]).await?;
+        self.worker.opened().await;
+        Ok(())
+    }
+
+    /// Runs the next records of a partition through the transforms, and delivers them.
+    async fn receive(&mut self, Fetched { at, chunk, unreadable }: Fetched) -> Result<(), Failure> {
+        let (Chunk { records, offsets, next, .. }, began) = (chunk, Instant::now());
+        let assigned =
+            self.feed.partitions.get(&at).filter(|_| !self.worker.must_stop() && self.waiting.len() < MOST_WAITING);
+        let Some((topic, from)) = assigned.map(|it| (Arc::clone(&it.topic), it.next)) else { return Ok(()) };
+        if let Some(reason) = unreadable {
+            self.flush(true).await?;
+            let batch = format!("the batch at offset {from} of {topic}-{}", at.partition);
+            topics::skip(self.worker, &self.settings, &batch, &format!("it cannot be read: {reason}"))?;
+            self.worker.metrics.skipped.inc_by(next.since(from).unsigned_abs());
+        }
+        let image = self.worker.parts.cluster.image();
+        if image.connector(&self.worker.connector.name).is_some_and(|it| !it.topics.contains(&*topic)) {
+            self.worker.propose(ConnectorChange::UseTopics([topic.to_string()].into())).await?;
+        }
+        let (fetched, count, mut refused) =
+            (Rows::new(records, (0..offsets.len()).collect()), offsets.len() as u64, Vec::new());
         let mut rows = self.transforms.apply(fetched.clone(), &mut refused).await?;
         // The records before the first refused one are delivered, even if that one ends the task.
-        let halt = refused.iter().map(|it| it.source).min().filter(|_| !self.settings.tolerates);
-        if let Some(halt) = halt {
+        if let Some(halt) = refused.iter().map(|it| it.source).min().filter(|_| !self.settings.tolerates) {
             rows = rows.select(|at| rows.sources.get(at).is_some_and(|source| *source < halt))?;
         }
-        let before = refused.len();
-        let left = self.put((&topic, at), rows, &offsets, &mut refused).await?;
-        let end = left.or(halt);
-        next = end.and_then(|source| offsets.get(source)).copied().unwrap_or(next);
-        // A sink that has rejected a record may store a position after it when it flushes.
-        if halt.is_some() && refused.len() == before {
-            self.feed.advance(at, next);
-            self.flush(true).await?;
-        }
-        refused.retain(|it| left.is_none_or(|left| it.source < left));
-        refused.sort();
-        refused.dedup_by_key(|it| it.source);
-        let mut rest = refused.iter().peekable();
-        let records = fetched.iter().zip(&offsets).take(refused.last().map_or(0, |last| last.source + 1));
-        let letter = |((source, record), offset): ((usize, _), &Offset)| {
-            Some(DeadLetter {
-                refused: rest.next_if(|it| it.source == source)?,
-                record,
-                topic: &topic,
-                place: Some((at.partition, *offset)),
-            })
-        };
-        let letters: Vec<_> = records.filter_map(letter).collect();
-        // They are committed before the next flush, for the same reason.
-        let batches = topics::tolerate(self.worker, &self.settings, &letters).await?;
-        self.commit(batches, &[]).await?;
-        self.feed.advance(at, next);
-        self.worker.metrics.records.inc_by(end.unwrap_or(offsets.len()).saturating_sub(refused.len()) as u64);
-        self.worker.metrics.skipped.inc_by(refused.len() as u64);
+        let first = (rows.sources.first().copied().unwrap_or_default(), began);
+        self.deliver(at, Delivery { topic, fetched, offsets, next, rows, refused, first, waited: None, due: began })
+            .await?;
         if let Some(rate) = self.settings.rate {
-            self.worker.pause_until(began + Duration::from_secs(offsets.len() as u64) / rate).await;
+            self.worker.pause_until(began + Duration::from_secs(count) / rate).await;
         }
         Ok(())
     }
 
-    /// Adds a topic to those that the connector has used.
-    async fn announce(&mut self, topic: &str) -> Result<(), Failure> {
-        let image = self.worker.parts.cluster.image();
-        match image.connector(&self.worker.connector.name).is_some_and(|it| it.topics.contains(topic)) {
-            true => Ok(()),
-            false => self.worker.propose(ConnectorChange::UseTopics([topic.to_owned()].into())).await,
+    /// Makes one attempt, and moves the position over the records that are confirmed or skipped. The others wait for the next attempt.
+    async fn deliver(&mut self, at: TopicPartition, mut delivery: Delivery) -> Result<(), Failure> {
+        let again = self.put(at, &mut delivery).await?;
+        delivery.keep(again, &self.settings)?;
+        let open = delivery.rows.sources.first().copied();
+        // A sink that has rejected a record may store a position after it when it flushes. So dead letters are committed before the next
+        // flush, and a task that must fail does not flush.
+        if self.settings.tolerates || delivery.refused.iter().any(|it| it.stage == PUT) {
+            self.tolerate(at, &mut delivery).await?;
         }
+        let end = open.or(delivery.refused.iter().map(|it| it.source).min());
+        self.feed.advance(at, end.and_then(|source| delivery.offsets.get(source)).copied().unwrap_or(delivery.next));
+        if open.is_some() {
+            self.waiting.insert(at, delivery);
+        } else if end.is_some() {
+            self.flush(true).await?;
+            self.tolerate(at, &mut delivery).await?;
+        }
+        Ok(())
     }
 
-    /// Puts records until each is confirmed or refused. If it ends before, returns the source of the first that is neither.
-    async fn put(
-        &mut self,
-        (topic, at): (&Arc<str>, TopicPartition),
-        mut rows: Rows,
-        offsets: &[Offset],
-        refused: &mut Vec<Refused>,
-    ) -> Result<Option<usize>, Failure> {
-        let (mut stuck, mut pause, all) = ((0, Instant::now()), FIRST_PAUSE, rows.sources.len());
-        while let Some(batch) = &rows.batch {
-            let (mut records, header) = (Records::default(), batch.header());
-            records
-                .parse(batch.records_section(), header.records_count, header.base_timestamp.get())
-                .map_err(Failure::retriable)?;
-            let of_rows =
-                rows.sources.iter().filter_map(|source| offsets.get(*source)).map(|offset| offset.get()).collect();
-            self.buffers = true;
-            let unconfirmed = self.instance.put((Arc::clone(topic), at.partition.get()), of_rows, records).await?;
-            let source = |record: &Unconfirmed| rows.sources.get(record.index as usize).copied().unwrap_or_default();
-            let (rejected, mut again): (Vec<_>, Vec<_>) =
-                unconfirmed.into_iter().partition(|it| it.outcome == Outcome::Rejected);
-            refused.extend(rejected.into_iter().map(|it| Refused {
-                source: source(&it),
-                stage: "TASK_PUT",
-                reason: it.reason,
-            }));
-            let Some(first) = again
-                .first()
-                .cloned()
-                .filter(|_| self.settings.tolerates || !refused.iter().any(|it| it.stage == "TASK_PUT"))
-            else {
-                break;
-            };
-            let uncertain = again.iter().filter(|it| it.outcome == Outcome::Uncertain).count();
-            self.worker.metrics.uncertain.inc_by(uncertain as u64);
-            // If the sink has confirmed all records up to one, the position moves there, so that it can be saved before the others are put.
-            let confirmed = rows.sources.partition_point(|other| *other < source(&first));
-            if confirmed > 0 && confirmed + again.len() == rows.sources.len() && rows.sources.len() == all {
-                return Ok(Some(source(&first)));
-            }
-            self.worker.metrics.retried.inc_by((again.len() - uncertain) as u64);
-            // Each record has its own time, which begins when it is the first that is not confirmed.
-            if source(&first) != stuck.0 {
-                (stuck, pause) = ((source(&first), Instant::now()), FIRST_PAUSE);
-            }
-            if self.settings.retry_timeout.is_some_and(|timeout| stuck.1.elapsed() >= timeout) {
-                let outcome =
-                    if first.outcome == Outcome::Uncertain { "the target may have it" } else { "it is not delivered" };
-                let reason = format!("errors.retry.timeout is over, and {outcome}: {}", first.reason);
-                refused.push(Refused { source: source(&first), stage: "TASK_PUT", reason });
-                again.drain(..if self.settings.tolerates { 1 } else { again.len() });
-            } else {
-                self.worker.report(RunState::Running, Some(format!("records are tried again: {}", first.reason))).await;
-                self.worker.pause_until(Instant::now() + pause).await;
-                pause = (2 * pause).min(self.settings.longest_pause).max(FIRST_PAUSE);
-            }
-            if self.worker.must_stop() {
-                return Ok(again.first().map(source));
-            }
-            let again: BTreeSet<_> = again.iter().map(|it| it.index as usize).collect();
-            rows = rows.select(|at| again.contains(&at))?;
-        }
-        Ok(None)
+    /// Passes the open records to the sink. Returns those that it wants again.
+    async fn put(&mut self, at: TopicPartition, delivery: &mut Delivery) -> Result<Vec<Unconfirmed>, Failure> {
+        let Delivery { topic, offsets, rows, refused, .. } = delivery;
+        let Some(batch) = &rows.batch else { return Ok(Vec::new()) };
+        let (mut records, header) = (Records::default(), batch.header());
+        records
+            .parse(batch.records_section(), header.records_count, header.base_timestamp.get())
+            .map_err(Failure::retriable)?;
+        let of_rows =
+            rows.sources.iter().filter_map(|source| offsets.get(*source)).map(|offset| offset.get()).collect();
+        self.buffers = true;
+        let unconfirmed = self.instance.put((Arc::clone(topic), at.partition.get()), of_rows, records).await?;
+        let (metrics, confirmed) = (&self.worker.metrics, rows.sources.len().saturating_sub(unconfirmed.len()));
+        let (rejected, again): (Vec<_>, Vec<_>) =
+            unconfirmed.into_iter().partition(|it| it.outcome == Outcome::Rejected);
+        refused.extend(rejected.into_iter().map(|it| Refused {
+            source: source(rows, &it),
+            stage: PUT,
+            reason: it.reason,
+        }));
+        let uncertain = again.iter().filter(|it| it.outcome == Outcome::Uncertain).count();
+        metrics.records.inc_by(confirmed as u64);
+        metrics.uncertain.inc_by(uncertain as u64);
+        metrics.retried.inc_by(if confirmed == 0 { (again.len() - uncertain) as u64 } else { 0 });
+        Ok(again)
     }
 
-    /// Lets the sink make its records durable, and saves the positions up to which they are.
+    /// Fails for refused records, or skips them.
+    async fn tolerate(&mut self, at: TopicPartition, delivery: &mut Delivery) -> Result<(), Failure> {
+        let mut refused = std::mem::take(&mut delivery.refused);
+        refused.sort();
+        refused.dedup_by_key(|it| it.source);
+        let (mut rest, topic) = (refused.iter().peekable(), &*delivery.topic);
+        let records =
+            delivery.fetched.iter().zip(&delivery.offsets).take(refused.last().map_or(0, |last| last.source + 1));
+        let letter = |((source, record), offset): ((usize, _), &Offset)| {
+            Some(DeadLetter {
+                refused: rest.next_if(|it| it.source == source)?,
+                record,
+                topic,
+                place: Some((at.partition, *offset)),
+            })
+        };
+        let letters: Vec<_> = records.filter_map(letter).collect();
+        let batches = topics::tolerate(self.worker, &self.settings, &letters).await?;
+        self.commit(batches, &[]).await?;
+        self.worker.metrics.skipped.inc_by(refused.len() as u64);
+        Ok(())
+    }
+
+    /// Lets the sink make its records durable, saves the positions up to which they are, and reports what keeps partitions from advancing.
     async fn flush(&mut self, force: bool) -> Result<(), Failure> {
         let buffered = if self.buffers { self.instance.flush(force).await? } else { Vec::new() };
-        if self.buffers || self.feed.is_at_end() {
-            self.worker.advanced().await;
+        let waiting =
+            self.waiting.values().find_map(|it| Some(format!("records are tried again: {}", it.waited.as_ref()?.1)));
+        match waiting.or_else(|| self.feed.lasting_error()) {
+            Some(trace) => self.worker.report(RunState::Running, Some(trace)).await,
+            None if self.buffers || self.feed.is_at_end() => self.worker.advanced().await,
+            None => {}
         }
         self.buffers = !buffered.is_empty();
+        self.save(&buffered).await
+    }
+
+    /// Saves the positions, but none after a record that the sink only buffers.
+    async fn save(&mut self, buffered: &[Position]) -> Result<(), Failure> {
         self.feed.partitions.values_mut().for_each(|partition| partition.durable = partition.next.get());
-        for first in &buffered {
+        for first in buffered {
             self.feed.find(first).into_iter().for_each(|it| it.durable = it.durable.min(first.offset.max(it.saved)));
         }
-        let moved = self.feed.partitions.iter().filter(|(_, it)| it.durable != it.saved && it.durable >= 0);
-        let position = |(at, it): (&TopicPartition, &super::feed::Assigned)| GroupOffset {
-            topic: Arc::clone(&it.topic),
-            partition: at.partition.get(),
-            offset: it.durable,
-            metadata: String::new(),
-        };
-        let positions: Vec<_> = moved.map(position).collect();
-        self.commit(Vec::new(), &positions).await?;
+        self.commit(Vec::new(), &self.feed.unsaved()).await?;
         self.feed.partitions.values_mut().for_each(|partition| partition.saved = partition.durable);
         Ok(())
     }
@@ -244,6 +273,43 @@ impl SinkTask<'_> {
             patience.after(error).await?;
             self.producer = self.worker.claim().await?;
         }
+        Ok(())
+    }
+}
+
+fn source(rows: &Rows, record: &Unconfirmed) -> usize {
+    rows.sources.get(record.index as usize).copied().unwrap_or_default()
+}
+
+impl Delivery {
+    /// Keeps the records that the sink wants again, and chooses the time of the next attempt. After progress, that is now.
+    fn keep(&mut self, mut again: Vec<Unconfirmed>, settings: &ConnectorSettings) -> Result<(), Failure> {
+        let Some(first) = again.first().cloned() else {
+            self.rows = Rows::default();
+            return Ok(());
+        };
+        let (source, now) = (source(&self.rows, &first), Instant::now());
+        self.due = now;
+        if source != self.first.0 {
+            (self.first, self.waited) = ((source, now), None);
+        } else if settings.retry_timeout.is_some_and(|timeout| now - self.first.1 >= timeout) {
+            let outcome =
+                if first.outcome == Outcome::Uncertain { "the target may have it" } else { "it is not delivered" };
+            self.refused.push(Refused {
+                source,
+                stage: PUT,
+                reason: format!("errors.retry.timeout is over, and {outcome}: {}", first.reason),
+            });
+            again.remove(0);
+        } else {
+            let pause = self
+                .waited
+                .as_ref()
+                .map_or(FIRST_PAUSE, |(last, _)| (2 * *last).min(settings.longest_pause).max(FIRST_PAUSE));
+            (self.due, self.waited) = (now + pause, Some((pause, first.reason)));
+        }
+        let again: BTreeSet<_> = again.iter().map(|it| it.index as usize).collect();
+        self.rows = self.rows.select(|at| again.contains(&at))?;
         Ok(())
     }
 }

@@ -8,7 +8,7 @@ use crate::config::connector::{ConnectorSettings, Topics};
 use crate::processor::error::FollowError;
 use crate::processor::output::{Batches, NewRecord, Output, OutputBatch};
 use crate::processor::producer::Producer;
-use millrace_metadata::{ConnectorChange, check_topic_name};
+use millrace_metadata::{ConnectorChange, MOST_CONNECTOR_TOPICS, check_topic_name};
 use millrace_model::{PartitionId, Timestamp, partition_of_key};
 use millrace_plugin_host::RoutePartition;
 use millrace_plugin_host::connector::{ConnectorInstance, Failure, Polled, SourceOffset};
@@ -50,9 +50,8 @@ impl Round {
         loop {
             let mut polled = instance.poll(if first.is_none() { WAIT } else { Duration::ZERO }).await?;
             let mut changes = Changes::new();
+            bytes += polled.bytes();
             std::mem::take(&mut polled.offsets).iter().try_for_each(|offset| offsets::add(&mut changes, offset))?;
-            bytes += polled.bytes()
-                + changes.iter().map(|(key, it)| key.len() + it.as_ref().map_or(0, String::len)).sum::<usize>();
             self.offsets.append(&mut changes);
             self.records += polled.len();
             self.idle = (polled.is_empty() || polled.idle_ms > 0).then(|| Duration::from_millis(polled.idle_ms.into()));
@@ -287,6 +286,9 @@ impl SourceTask<'_> {
         let known = image.connector(&self.worker.connector.name).map(|connector| &connector.topics);
         let new: BTreeSet<_> =
             names.iter().copied().filter(|name| known.is_none_or(|it| !it.contains(*name))).cloned().collect();
+        if new.len() > MOST_CONNECTOR_TOPICS {
+            return Err(Failure::fatal(format!("a connector can use at most {MOST_CONNECTOR_TOPICS} topics")));
+        }
         if !new.is_empty() {
             self.worker.propose(ConnectorChange::UseTopics(new)).await?;
         }

@@ -9,10 +9,15 @@ use crate::processor::Parts;
 use crate::processor::error::FollowError;
 use crate::processor::output::{Batches, NewRecord, Output, OutputBatch};
 use millrace_metadata::{ApplyError, Command, NewTopic, Placement, Response};
+use millrace_model::batch::HEADER_LEN;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Offset, PartitionId};
 use millrace_plugin_host::RoutePartition;
 use millrace_plugin_host::connector::Failure;
+
+/// A dead letter that is too large has this header with the size of the value, and only the first bytes of key and value.
+const TRUNCATED: &str = "__connect.errors.truncated";
+const KEPT: usize = 1024;
 
 /// Returns a topic as an output. Creates it if it does not exist.
 pub(super) async fn output(parts: &Parts, name: &str, creation: &TopicCreation) -> Result<Output, Failure> {
@@ -83,15 +88,7 @@ pub(super) async fn tolerate(
         Some((partition, offset)) => format!("the record at offset {offset} of {topic}-{partition}"),
         None => format!("a record for {topic}"),
     };
-    if !settings.tolerates {
-        return Err(Failure::fatal(format!(
-            "{record} is refused: {reason}; with errors.tolerance=all, it would be skipped"
-        )));
-    }
-    if let Some(suppressed) = worker.skipped.admit(worker.parts.clock.now()) {
-        let (connector, records) = (&worker.connector.name, letters.len());
-        tracing::warn!(connector, records, first = record, reason, suppressed, "a connector skips refused records");
-    }
+    skip(worker, settings, &record, reason)?;
     let Some(name) = &settings.dead_letter_topic else { return Ok(Vec::new()) };
     let output = output(&worker.parts, name, &TopicCreation { is_set: true, ..settings.creation.clone() }).await?;
     let mut batches = Batches::new(settings.codec);
@@ -99,6 +96,25 @@ pub(super) async fn tolerate(
         letter.append_to(&mut batches, &output, worker)?;
     }
     Ok(batches.close()?)
+}
+
+/// Fails unless the connector skips refused records.
+pub(super) fn skip(worker: &Worker, settings: &ConnectorSettings, record: &str, reason: &str) -> Result<(), Failure> {
+    if !settings.tolerates {
+        return Err(Failure::fatal(format!(
+            "{record} is refused: {reason}; with errors.tolerance=all, it would be skipped"
+        )));
+    }
+    if let Some(suppressed) = worker.skipped.admit(worker.parts.clock.now()) {
+        tracing::warn!(
+            connector = worker.connector.name,
+            first = record,
+            reason,
+            suppressed,
+            "a connector skips refused records"
+        );
+    }
+    Ok(())
 }
 
 /// Returns the failure for a record that the dead-letter topic refuses.
@@ -119,10 +135,17 @@ impl DeadLetter<'_> {
             ("__connect.errors.class.name", Some(worker.connector.spec.plugin.to_string())),
             ("__connect.errors.exception.message", Some(self.refused.reason.clone())),
         ];
-        let mut headers = self.record.headers.to_pairs();
-        headers
-            .extend(context.iter().filter_map(|(name, text)| Some((name.as_bytes(), Some(text.as_ref()?.as_bytes())))));
-        let record = NewRecord { headers: HeaderSource::Pairs(&headers), ..self.record };
+        let added = context.iter().filter_map(|(name, text)| Some((name.as_bytes(), Some(text.as_ref()?.as_bytes()))));
+        let headers: Vec<_> = self.record.headers.to_pairs().into_iter().chain(added.clone()).collect();
+        let mut record = NewRecord { headers: HeaderSource::Pairs(&headers), ..self.record };
+        // A record that was refused for its size is also too large for this topic, unless that has a higher limit.
+        let (size, shortened);
+        if HEADER_LEN + record.bytes() > output.most_bytes {
+            size = record.value.map_or(0, <[u8]>::len).to_string();
+            shortened = added.chain([(TRUNCATED.as_bytes(), Some(size.as_bytes()))]).collect::<Vec<_>>();
+            let [key, value] = [record.key, record.value].map(|part| part.map(|part| part.get(..KEPT).unwrap_or(part)));
+            record = NewRecord { key, value, headers: HeaderSource::Pairs(&shortened), ..record };
+        }
         let from = self.place.map_or(PartitionId::new(0), |(partition, _)| partition);
         batches.append(output, (from, RoutePartition::ByKey), record, 0)
     }

@@ -4,6 +4,7 @@ use super::transforms::Transforms;
 use super::{Connectors, connector_subject, sink, source};
 use crate::cluster::ProposeError;
 use crate::config::connector::{ConnectorSettings, Resolved, for_plugin};
+use crate::config::secrets::without;
 use crate::metrics::ConnectorMetrics;
 use crate::processor::Parts;
 use crate::processor::error::FollowError;
@@ -20,6 +21,10 @@ use tokio::time::{Instant, sleep, sleep_until};
 const GRACE: Duration = Duration::from_secs(5);
 /// The first pause after a failure of a connector. It doubles with each one that follows.
 pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(100);
+/// The pauses grow to at least this, because each attempt adds to the metadata log.
+const LEAST_LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// The time before a report that has only another reason, for the same cause.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// The time after which a task that works begins with the first pause again.
 const STABLE: Duration = Duration::from_secs(3);
 /// The time for which requests to the brokers are repeated before the task is opened again and reports the error.
@@ -61,6 +66,17 @@ pub(super) async fn producer(parts: &Arc<Parts>, name: &str, task: &str) -> Resu
     }
 }
 
+/// The name of the producer that changes the offsets of a stopped connector, in place of the number of a task.
+pub(super) const OPERATOR: &str = "operator";
+
+/// Fences all producers that can change the offsets of a connector.
+pub(super) async fn fence(parts: &Arc<Parts>, connector: &Connector) -> Result<(), Failure> {
+    for task in (0..connector.last_tasks).map(|task| task.to_string()).chain([OPERATOR.to_owned()]) {
+        producer(parts, &connector.name, &task).await?;
+    }
+    Ok(())
+}
+
 /// What a task needs for one attempt.
 pub(super) struct Attempt {
     pub instance: ConnectorInstance,
@@ -81,7 +97,8 @@ pub(super) struct Worker {
     pub skipped: LogLimiter,
     latest: watch::Receiver<Arc<Connector>>,
     closing: watch::Receiver<bool>,
-    reported: Option<(RunState, Option<String>)>,
+    /// The last report, and its time.
+    reported: Option<(RunState, Option<String>, Instant)>,
     /// When the first of the failures since the last success occurred.
     failing: Option<Instant>,
     /// The end of the last pause after a failure, and its length.
@@ -163,18 +180,28 @@ impl Worker {
             match self.parts.cluster.propose(command.clone()).await {
                 Ok(_) => return Ok(()),
                 Err(ProposeError::Refused(error)) => return Err(Failure::fatal(error)),
+                Err(error @ (ProposeError::TooLarge { .. } | ProposeError::MetadataFull { .. })) => {
+                    return Err(Failure::fatal(error));
+                }
                 Err(_) => sleep(FIRST_PAUSE).await,
             }
         }
     }
 
+    fn is_news(&self, state: RunState, trace: Option<&String>) -> bool {
+        self.reported.as_ref().is_none_or(|(before, reason, time)| {
+            *before != state
+                || reason.is_some() != trace.is_some()
+                || reason.as_ref() != trace && time.elapsed() > REPORT_INTERVAL
+        })
+    }
+
     /// Makes a state visible to operators.
     pub async fn report(&mut self, state: RunState, trace: Option<String>) {
-        let report = Some((state, trace.clone()));
-        if self.reported != report && !self.must_stop() {
+        if self.is_news(state, trace.as_ref()) && !self.must_stop() {
             // A run that was replaced learns that from the metadata.
-            drop(self.propose(ConnectorChange::Report(self.id, state, trace)).await);
-            self.reported = report;
+            drop(self.propose(ConnectorChange::Report(self.id, state, trace.clone())).await);
+            self.reported = Some((state, trace, Instant::now()));
         }
     }
 
@@ -206,6 +233,10 @@ impl Worker {
             _ = self.latest.wait_for(|connector| !connector.must_wait(id)) => {}
         }
         if self.connector.target == TargetState::Paused {
+            // A predecessor on a node that is cut off must pause, too. If this fails, so do its transactions.
+            if id.task.is_some() {
+                drop(self.claim().await);
+            }
             return self.report(RunState::Paused, None).await;
         }
         let (settings, _) = ConnectorSettings::read(self.connector.spec.kind, &self.connector.spec.settings);
@@ -233,10 +264,11 @@ impl Worker {
         let since = *self.failing.get_or_insert_with(Instant::now);
         // A task that fails again and again between short successes also gets longer pauses.
         let recent = self.paused.filter(|(ended, _)| since.saturating_duration_since(*ended) < STABLE);
-        let pause = recent.map_or(FIRST_PAUSE, |(_, last)| (2 * last).min(settings.longest_pause).max(FIRST_PAUSE));
+        let pause =
+            recent.map_or(FIRST_PAUSE, |(_, last)| (2 * last).min(settings.longest_pause.max(LEAST_LONGEST_PAUSE)));
         let again = retriable && settings.retry_timeout.is_none_or(|timeout| since.elapsed() < timeout);
         let state = if again { RunState::Restarting } else { RunState::Failed };
-        if self.reported.as_ref().is_none_or(|reported| *reported != (state, Some(reason.clone()))) {
+        if self.is_news(state, Some(&reason)) {
             let (connector, task) = (&self.connector.name, self.id.task);
             tracing::warn!(connector, task, reason, ?state, "a connector has failed");
         }
@@ -255,7 +287,7 @@ impl Worker {
         let (common, invalid) = ConnectorSettings::read(spec.kind, &settings);
         problems.extend(invalid);
         if let Some(problem) = problems.first() {
-            return Err(Failure::retriable(format!("{}: {}", problem.field, problem.reason)));
+            return Err(Failure::retriable(format!("{}: {}", problem.field, without(&secrets, &problem.reason))));
         }
         secrets.extend(spec.passwords.iter().filter_map(|key| settings.get(key)).cloned());
         let (plugin, subject) = (spec.plugin.to_string().into(), connector_subject(&self.connector.name).into());
@@ -287,9 +319,7 @@ impl Worker {
         if is_stopped || !present.tasks.iter().map(|task| &task.settings).eq(&wanted) {
             self.propose(ConnectorChange::SetTasks(self.id.epoch, Vec::new())).await?;
             drop(self.latest.wait_for(|connector| connector.tasks.is_empty() && connector.ending.is_empty()).await);
-            for task in 0..present.last_tasks {
-                producer(&self.parts, &present.name, &task.to_string()).await?;
-            }
+            fence(&self.parts, &present).await?;
             self.propose(ConnectorChange::SetTasks(self.id.epoch, wanted)).await?;
         }
         self.report(if is_stopped { RunState::Stopped } else { RunState::Running }, None).await;

@@ -96,6 +96,16 @@ impl Numbers {
                 let request = Request { method: "GET", url: subject, headers: &[], body: &[], timeout, most_bytes: 99 };
                 request.send().map_err(|error| Error::fatal(error).about(act))?;
             }
+            "large" => polled.push(&self.config.topic, SourceRecord::value(&vec![b'x'; subject.parse().unwrap_or(0)])),
+            "link" => {
+                #[expect(deprecated, reason = "the function for WASI is not stable")]
+                std::fs::soft_link("..", subject).map_err(fatal)?;
+            }
+            "method" => {
+                let (method, timeout) = (&"X".repeat(1 << 20), Duration::from_secs(10));
+                let request = Request { method, url: subject, headers: &[], body: &[], timeout, most_bytes: 99 };
+                request.send().map_err(|error| Error::fatal(error).about(act))?;
+            }
             "topic" => polled.push(subject, SourceRecord::value(b"x")),
             "offset" => polled.offset(&json!({}), &json!("x".repeat(subject.parse().unwrap_or(0)))),
             _ => {}

@@ -1,0 +1,160 @@
+//! The functions of WASI with which a guest could take more from the host than its limits allow. Each checks its arguments, and then calls
+//! wasmtime's own.
+
+use super::ConnectorState;
+use rustix::fs::{CWD, Mode, OFlags, openat};
+use rustix::process::{Resource as Limit, getrlimit};
+use std::io;
+use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
+use std::path::Path;
+use wasmtime::component::{Linker, Resource};
+use wasmtime::{Result, StoreContextMut, ensure};
+use wasmtime_wasi::WasiView as _;
+use wasmtime_wasi::filesystem::WasiFilesystemView as _;
+use wasmtime_wasi::p2::bindings::filesystem::types::{
+    self as files, Descriptor, DescriptorFlags, DescriptorType, HostDescriptor as _, OpenFlags, PathFlags,
+};
+use wasmtime_wasi::p2::bindings::io::streams::{Host as _, HostOutputStream, OutputStream};
+use wasmtime_wasi::p2::bindings::sockets::network::{ErrorCode, Host as _, IpAddressFamily, Network};
+use wasmtime_wasi::p2::bindings::sockets::{
+    ip_name_lookup::Host as _, tcp_create_socket::Host as _, udp_create_socket::Host as _,
+};
+use wasmtime_wasi::sockets::WasiSocketsView as _;
+use wasmtime_wasi_http::WasiHttpView as _;
+use wasmtime_wasi_http::p2::bindings::http::types::{HostOutgoingRequest as _, Method, OutgoingRequest};
+
+/// The version of WASI that wasmtime defines.
+const VERSION: &str = "0.2.12";
+/// The most bytes of one write. Each stream may hold that much.
+const WRITE: u64 = 256 << 10;
+/// The most bytes of the method and of the authority of an HTTP request.
+const NAME: usize = 1024;
+
+type Store<'a> = StoreContextMut<'a, ConnectorState>;
+
+/// Returns false if three quarters of the process's file descriptors are in use. The rest is for the logs and the clients of the broker.
+pub(super) fn has_spare_descriptors() -> bool {
+    // A new descriptor gets the lowest number that is free.
+    let lowest = io::stderr().as_fd().try_clone_to_owned().map(|probe| u64::from(probe.as_raw_fd().unsigned_abs()));
+    lowest.is_ok_and(|lowest| getrlimit(Limit::Nofile).current.is_none_or(|limit| lowest < limit / 4 * 3))
+}
+
+fn check_descriptors() -> Result<()> {
+    ensure!(has_spare_descriptors(), "the broker has too few file descriptors left for connectors");
+    Ok(())
+}
+
+/// Opens a directory. Fails if a part of its path is a link, which another guest may have put there after the grant was checked.
+pub(super) fn open_without_links(dir: &Path) -> io::Result<OwnedFd> {
+    #[cfg(target_os = "linux")]
+    const ACCESS: OFlags = OFlags::PATH;
+    #[cfg(not(target_os = "linux"))]
+    const ACCESS: OFlags = OFlags::RDONLY;
+    let flags = ACCESS | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let root = openat(CWD, "/", flags, Mode::empty())?;
+    Ok(dir.iter().try_fold(root, |parent, name| openat(parent, name, flags, Mode::empty()))?)
+}
+
+/// Replaces the functions in a linker that allows shadowing.
+pub(super) fn restrict(linker: &mut Linker<ConnectorState>) -> Result<()> {
+    restrict_sockets(linker)?;
+    restrict_files(linker)?;
+    let mut streams = linker.instance(&format!("wasi:io/streams@{VERSION}"))?;
+    streams.func_wrap(
+        "[method]output-stream.check-write",
+        |mut store: Store<'_>, (stream,): (Resource<OutputStream>,)| {
+            let table = store.data_mut().ctx().table;
+            let room = HostOutputStream::check_write(table, stream).map(|room| room.min(WRITE));
+            Ok((separate(room, |error| table.convert_stream_error(error))?,))
+        },
+    )?;
+    streams.func_wrap(
+        "[method]output-stream.write",
+        |mut store: Store<'_>, (stream, bytes): (Resource<OutputStream>, Vec<u8>)| {
+            ensure!(bytes.len() as u64 <= WRITE, "it writes more than check-write permits");
+            let table = store.data_mut().ctx().table;
+            let written = HostOutputStream::write(table, stream, bytes);
+            Ok((separate(written, |error| table.convert_stream_error(error))?,))
+        },
+    )?;
+    let mut http = linker.instance(&format!("wasi:http/types@{VERSION}"))?;
+    http.func_wrap(
+        "[method]outgoing-request.set-method",
+        |mut store: Store<'_>, (request, method): (Resource<OutgoingRequest>, Method)| {
+            let is_long = matches!(&method, Method::Other(name) if name.len() > NAME);
+            Ok((if is_long { Err(()) } else { store.data_mut().http().set_method(request, method)? },))
+        },
+    )?;
+    http.func_wrap(
+        "[method]outgoing-request.set-authority",
+        |mut store: Store<'_>, (request, name): (Resource<OutgoingRequest>, Option<String>)| {
+            let is_long = name.as_ref().is_some_and(|name| name.len() > NAME);
+            Ok((if is_long { Err(()) } else { store.data_mut().http().set_authority(request, name)? },))
+        },
+    )
+}
+
+/// Separates the errors that the guest gets from those that trap.
+fn separate<T, E, C>(
+    result: std::result::Result<T, E>,
+    convert: impl FnOnce(E) -> Result<C>,
+) -> Result<std::result::Result<T, C>> {
+    match result {
+        Ok(value) => Ok(Ok(value)),
+        Err(error) => convert(error).map(Err),
+    }
+}
+
+fn restrict_sockets(linker: &mut Linker<ConnectorState>) -> Result<()> {
+    let mut names = linker.instance(&format!("wasi:sockets/ip-name-lookup@{VERSION}"))?;
+    names.func_wrap("resolve-addresses", |mut store: Store<'_>, (network, name): (Resource<Network>, String)| {
+        if !store.data().gate.may_resolve(&name) {
+            return Ok((Err(ErrorCode::PermanentResolverFailure),));
+        }
+        let mut sockets = store.data_mut().sockets();
+        Ok((separate(sockets.resolve_addresses(network, name), |error| sockets.convert_error_code(error))?,))
+    })?;
+    let mut tcp = linker.instance(&format!("wasi:sockets/tcp-create-socket@{VERSION}"))?;
+    tcp.func_wrap("create-tcp-socket", |mut store: Store<'_>, (family,): (IpAddressFamily,)| {
+        check_descriptors()?;
+        let mut sockets = store.data_mut().sockets();
+        Ok((separate(sockets.create_tcp_socket(family), |error| sockets.convert_error_code(error))?,))
+    })?;
+    let mut udp = linker.instance(&format!("wasi:sockets/udp-create-socket@{VERSION}"))?;
+    udp.func_wrap_async("create-udp-socket", |mut store: Store<'_>, (family,): (IpAddressFamily,)| {
+        Box::new(async move {
+            check_descriptors()?;
+            let mut sockets = store.data_mut().sockets();
+            Ok((separate(sockets.create_udp_socket(family).await, |error| sockets.convert_error_code(error))?,))
+        })
+    })
+}
+
+fn restrict_files(linker: &mut Linker<ConnectorState>) -> Result<()> {
+    type Open = (Resource<Descriptor>, PathFlags, String, OpenFlags, DescriptorFlags);
+    let mut types = linker.instance(&format!("wasi:filesystem/types@{VERSION}"))?;
+    types.func_wrap_async(
+        "[method]descriptor.open-at",
+        |mut store: Store<'_>, (dir, links, path, flags, access): Open| {
+            Box::new(async move {
+                check_descriptors()?;
+                let mut files = store.data_mut().filesystem();
+                // A thread that waits for a pipe or a device is lost to all connectors.
+                let found = files.stat_at(Resource::new_borrow(dir.rep()), links, path.clone()).await;
+                if found.is_ok_and(|it| {
+                    !matches!(
+                        it.type_,
+                        DescriptorType::RegularFile | DescriptorType::Directory | DescriptorType::SymbolicLink
+                    )
+                }) {
+                    return Ok((Err(files::ErrorCode::Unsupported),));
+                }
+                Ok((separate(files.open_at(dir, links, path, flags, access).await, |error| error.downcast())?,))
+            })
+        },
+    )?;
+    // Other programs, and the broker when it reads secrets, would follow the link out of the directory.
+    types.func_wrap("[method]descriptor.symlink-at", |_, (_, _, _): (Resource<Descriptor>, String, String)| {
+        Ok((Err::<(), _>(files::ErrorCode::NotPermitted),))
+    })
+}
