@@ -69,7 +69,8 @@ impl Redis {
 
     /// Waits until the list `t` ends with the number, and returns it.
     fn list_up_to(&self, last: usize) -> Vec<usize> {
-        until(|| self.call("LINDEX t -1"), |found| *found == last.to_string());
+        let last = last.to_string();
+        until(|| self.call("LINDEX t -1"), |found| *found == last);
         let list = self.call("LRANGE t 0 -1");
         list.as_array().unwrap().iter().map(|item| item.as_str().unwrap().parse().unwrap()).collect()
     }

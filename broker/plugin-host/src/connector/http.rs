@@ -36,12 +36,14 @@ static TLS: LazyLock<Result<TlsConnector, rustls::Error>> = LazyLock::new(|| {
 type Completion = Box<dyn Future<Output = Result<(), Error>> + Send>;
 /// An address, and whether it speaks TLS.
 type Origin = (Address, bool);
+/// A connection, and when it was used.
+type Idle = (SendRequest<WasiBody>, Instant);
 
 /// The HTTP client of one instance. It keeps one connection to each origin.
 #[derive(Clone)]
 pub(super) struct Client {
     gate: Arc<Gate>,
-    idle: Arc<Mutex<BTreeMap<Origin, (SendRequest<WasiBody>, Instant)>>>,
+    idle: Arc<Mutex<BTreeMap<Origin, Idle>>>,
 }
 
 impl WasiHttpHooks for Client {
