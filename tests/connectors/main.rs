@@ -22,6 +22,7 @@ mod hostile;
 mod http;
 mod ingest;
 mod mqtt;
+mod object;
 mod postgres;
 mod redis;
 mod rest;

@@ -1,0 +1,202 @@
+//! The columns of a Parquet object, and the JSON values that fit them.
+
+use crate::line::{Text, each_field};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+/// The most fields of a record, and the number of columns at which an object is finished.
+pub const MOST_COLUMNS: usize = 1000;
+/// A double holds all integers up to this one.
+const LARGEST_EXACT: u64 = 1 << 53;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Boolean,
+    Int32,
+    Int64,
+    Double,
+    String,
+    Timestamp,
+    Json,
+}
+
+const KINDS: [(&str, Kind); 7] = [
+    ("boolean", Kind::Boolean),
+    ("int32", Kind::Int32),
+    ("int64", Kind::Int64),
+    ("double", Kind::Double),
+    ("string", Kind::String),
+    ("timestamp", Kind::Timestamp),
+    ("json", Kind::Json),
+];
+
+pub fn double(json: &str) -> Option<f64> {
+    json.parse().ok().filter(|number: &f64| number.is_finite())
+}
+
+pub fn string(json: &str) -> Option<Cow<'_, str>> {
+    json.starts_with('"').then(|| serde_json::from_str(json).ok()).flatten().map(|Text(text)| text)
+}
+
+/// Returns the milliseconds for a number of milliseconds or a time in the notation of RFC 3339.
+pub fn timestamp(json: &str) -> Option<i64> {
+    json.parse().ok().or_else(|| Some(chrono::DateTime::parse_from_rfc3339(&string(json)?).ok()?.timestamp_millis()))
+}
+
+impl Kind {
+    fn fits(self, json: &str) -> bool {
+        match self {
+            Self::Boolean => matches!(json, "true" | "false"),
+            Self::Int32 => json.parse::<i32>().is_ok(),
+            Self::Int64 => json.parse::<i64>().is_ok(),
+            Self::Double => double(json).is_some(),
+            Self::String => string(json).is_some(),
+            Self::Timestamp => timestamp(json).is_some(),
+            Self::Json => true,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        KINDS.iter().find(|(_, kind)| *kind == self).map_or("", |(name, _)| name)
+    }
+}
+
+/// What the values of an inferred column have been so far.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Inferred {
+    Null,
+    /// Integers that a double can hold, too.
+    SmallIntegers,
+    Only(Kind),
+}
+
+impl Inferred {
+    fn of(json: &str) -> Self {
+        match json.parse::<i64>() {
+            Ok(number) if number.unsigned_abs() <= LARGEST_EXACT => Self::SmallIntegers,
+            Ok(_) => Self::Only(Kind::Int64),
+            Err(_) if json == "null" => Self::Null,
+            Err(_) if Kind::String.fits(json) => Self::Only(Kind::String),
+            Err(_) if Kind::Boolean.fits(json) => Self::Only(Kind::Boolean),
+            Err(_) if Kind::Double.fits(json) && json.contains(['.', 'e', 'E']) => Self::Only(Kind::Double),
+            Err(_) => Self::Only(Kind::Json),
+        }
+    }
+
+    fn merged(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Null, wider) | (wider, Self::Null) => wider,
+            (Self::SmallIntegers, wider @ Self::Only(Kind::Int64 | Kind::Double))
+            | (wider @ Self::Only(Kind::Int64 | Kind::Double), Self::SmallIntegers) => wider,
+            _ if self == other => self,
+            _ => Self::Only(Kind::Json),
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+enum ColumnType {
+    Declared(Kind),
+    Inferred(Inferred),
+}
+
+/// What happens to a field that has no column.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnUnknown {
+    Infer,
+    Reject,
+    Ignore,
+}
+
+#[derive(Clone)]
+pub struct Columns {
+    /// The position and the type for each name.
+    by_name: BTreeMap<String, (usize, ColumnType)>,
+    on_unknown: OnUnknown,
+}
+
+impl Columns {
+    /// Parses the items of `schema`. Without any, the columns are inferred. Fails with the reason.
+    pub fn from_schema(items: &[String], ignores_unknown: bool) -> Result<Self, String> {
+        let on_unknown = match items {
+            [] => OnUnknown::Infer,
+            _ if ignores_unknown => OnUnknown::Ignore,
+            _ => OnUnknown::Reject,
+        };
+        let mut columns = Self { by_name: BTreeMap::new(), on_unknown };
+        for item in items {
+            let (name, kind) = item.rsplit_once(':').unwrap_or_default();
+            let (_, kind) = KINDS.iter().find(|(known, _)| *known == kind.trim()).ok_or_else(|| {
+                format!("at `{item}`: write NAME:TYPE with one of the types {}", KINDS.map(|(name, _)| name).join(", "))
+            })?;
+            columns.declare(name.trim(), *kind)?;
+        }
+        Ok(columns)
+    }
+
+    /// Adds a column with a fixed type. Fails with the reason.
+    pub fn declare(&mut self, name: &str, kind: Kind) -> Result<(), String> {
+        let column = (self.count(), ColumnType::Declared(kind));
+        if name.is_empty() || self.by_name.insert(name.to_owned(), column).is_some() {
+            return Err(format!("at `{name}`: give each column its own name"));
+        }
+        Ok(())
+    }
+
+    /// Fails with the reason for a rejection if a line does not fit. Inferred columns have no influence on this.
+    pub fn check(&self, line: &[u8]) -> Result<(), String> {
+        let mut fields = 0;
+        each_field(line, |name, json| {
+            fields += 1;
+            match self.by_name.get(name) {
+                Some((_, ColumnType::Declared(kind))) if json != "null" && !kind.fits(json) => {
+                    Err(format!("the field `{name}` does not fit the type {}", kind.name()))
+                }
+                None if self.on_unknown == OnUnknown::Reject => {
+                    Err(format!("the field `{name:.100}` is not in `schema`; add it, or set `schema.ignore.unknown`"))
+                }
+                _ => Ok(()),
+            }
+        })?;
+        if self.on_unknown == OnUnknown::Infer && !(1..=MOST_COLUMNS).contains(&fields) {
+            return Err(format!("the value has {fields} fields; without `schema`, it must have 1 to {MOST_COLUMNS}"));
+        }
+        Ok(())
+    }
+
+    /// Adds and widens inferred columns for a line that has been checked.
+    pub fn infer(&mut self, line: &[u8]) -> Result<(), String> {
+        if self.on_unknown != OnUnknown::Infer {
+            return Ok(());
+        }
+        each_field(line, |name, json| {
+            let next = self.count();
+            match self.by_name.get_mut(name) {
+                Some((_, ColumnType::Inferred(inferred))) => *inferred = inferred.merged(Inferred::of(json)),
+                Some(_) => {}
+                None => drop(self.by_name.insert(name.to_owned(), (next, ColumnType::Inferred(Inferred::of(json))))),
+            }
+            Ok(())
+        })
+    }
+
+    pub fn count(&self) -> usize {
+        self.by_name.len()
+    }
+
+    pub fn position(&self, name: &str) -> Option<usize> {
+        self.by_name.get(name).map(|(position, _)| *position)
+    }
+
+    /// Returns the names and types in the order of their positions.
+    pub fn ordered(&self) -> Vec<(&str, Kind)> {
+        let mut all: Vec<_> = self.by_name.iter().collect();
+        all.sort_by_key(|(_, (position, _))| *position);
+        let kind = |column| match column {
+            ColumnType::Declared(kind) | ColumnType::Inferred(Inferred::Only(kind)) => kind,
+            ColumnType::Inferred(Inferred::SmallIntegers) => Kind::Int64,
+            ColumnType::Inferred(Inferred::Null) => Kind::String,
+        };
+        all.into_iter().map(|(name, (_, column))| (name.as_str(), kind(*column))).collect()
+    }
+}

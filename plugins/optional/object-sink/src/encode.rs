@@ -1,0 +1,112 @@
+//! Converts lines of JSON to a Parquet file. All columns are optional, and compressed with Snappy.
+
+use crate::columns::{self, Columns, Kind};
+use crate::line::each_field;
+use parquet::basic::{Compression, LogicalType, Repetition, TimeUnit, Type as Physical};
+use parquet::data_type::{BoolType, ByteArrayType, DataType, DoubleType, Int32Type, Int64Type};
+use parquet::errors::{ParquetError, Result};
+use parquet::file::properties::WriterProperties;
+use parquet::file::writer::{SerializedColumnWriter, SerializedFileWriter};
+use parquet::schema::types::Type;
+use std::sync::Arc;
+
+/// The bytes of JSON after which a row group ends. Its cells need up to four times as much memory.
+const ROW_GROUP_BYTES: usize = 2 << 20;
+/// The rows that are passed to a column's writer at once.
+const STEP: usize = 1024;
+
+/// The values of a column that are not null: the row, in ascending order, and the JSON text.
+type Cells<'a> = Vec<(usize, &'a str)>;
+
+/// Encodes lines that fit the columns. Each ends with a line feed.
+pub fn parquet(columns: &Columns, lines: &[u8]) -> Result<Vec<u8>> {
+    let ordered = columns.ordered();
+    let fields = ordered.iter().map(|&(name, kind)| field(name, kind).map(Arc::new)).collect::<Result<_>>()?;
+    let schema = Type::group_type_builder("record").with_fields(fields).build()?;
+    let properties = WriterProperties::builder().set_compression(Compression::SNAPPY).build();
+    let mut file = SerializedFileWriter::new(Vec::new(), schema.into(), properties.into())?;
+    let mut lines = lines.split_inclusive(|byte| *byte == b'\n').peekable();
+    while lines.peek().is_some() {
+        let (rows, cells) = next_row_group(columns, &mut lines).map_err(ParquetError::General)?;
+        let mut group = file.next_row_group()?;
+        for (&(_, kind), cells) in ordered.iter().zip(cells) {
+            let mut writer = group.next_column()?.ok_or_else(|| ParquetError::General("a column is missing".into()))?;
+            write_column(&mut writer, kind, rows, &cells)?;
+            writer.close()?;
+        }
+        group.close()?;
+    }
+    file.into_inner()
+}
+
+fn field(name: &str, kind: Kind) -> Result<Type> {
+    let (physical, logical) = match kind {
+        Kind::Boolean => (Physical::BOOLEAN, None),
+        Kind::Int32 => (Physical::INT32, None),
+        Kind::Int64 => (Physical::INT64, None),
+        Kind::Double => (Physical::DOUBLE, None),
+        Kind::String => (Physical::BYTE_ARRAY, Some(LogicalType::String)),
+        Kind::Timestamp => (Physical::INT64, Some(LogicalType::timestamp(true, TimeUnit::MILLIS))),
+        Kind::Json => (Physical::BYTE_ARRAY, Some(LogicalType::Json)),
+    };
+    Type::primitive_type_builder(name, physical)
+        .with_repetition(Repetition::OPTIONAL)
+        .with_logical_type(logical)
+        .build()
+}
+
+/// Takes the lines of a row group. Returns their number, and the cells of each column.
+fn next_row_group<'a>(
+    columns: &Columns,
+    lines: &mut impl Iterator<Item = &'a [u8]>,
+) -> Result<(usize, Vec<Cells<'a>>), String> {
+    let (mut all, mut rows, mut bytes) = (vec![Cells::new(); columns.count()], 0, 0);
+    while bytes < ROW_GROUP_BYTES
+        && let Some(line) = lines.next()
+    {
+        each_field(line, |name, json| {
+            if let Some(cells) = columns.position(name).and_then(|position| all.get_mut(position)) {
+                // If a name occurs twice, its last value counts.
+                cells.pop_if(|(row, _)| *row == rows);
+                cells.extend((json != "null").then_some((rows, json)));
+            }
+            Ok(())
+        })?;
+        (rows, bytes) = (rows + 1, bytes + line.len());
+    }
+    Ok((rows, all))
+}
+
+fn write_column(writer: &mut SerializedColumnWriter<'_>, kind: Kind, rows: usize, cells: &Cells<'_>) -> Result<()> {
+    match kind {
+        Kind::Boolean => write::<BoolType>(writer, rows, cells, |json| json.parse().ok()),
+        Kind::Int32 => write::<Int32Type>(writer, rows, cells, |json| json.parse().ok()),
+        Kind::Int64 => write::<Int64Type>(writer, rows, cells, |json| json.parse().ok()),
+        Kind::Double => write::<DoubleType>(writer, rows, cells, columns::double),
+        Kind::String => write::<ByteArrayType>(writer, rows, cells, |json| Some((*columns::string(json)?).into())),
+        Kind::Timestamp => write::<Int64Type>(writer, rows, cells, columns::timestamp),
+        Kind::Json => write::<ByteArrayType>(writer, rows, cells, |json| Some(json.into())),
+    }
+}
+
+fn write<T: DataType>(
+    writer: &mut SerializedColumnWriter<'_>,
+    rows: usize,
+    cells: &Cells<'_>,
+    convert: fn(&str) -> Option<T::T>,
+) -> Result<()> {
+    let (mut cells, mut values, mut levels) = (cells.iter().peekable(), Vec::new(), Vec::new());
+    for start in (0..rows).step_by(STEP) {
+        for row in start..rows.min(start + STEP) {
+            let cell = cells.next_if(|(other, _)| *other == row);
+            levels.push(i16::from(cell.is_some()));
+            if let Some((_, json)) = cell {
+                values.push(convert(json).ok_or_else(|| ParquetError::General("a value does not fit".into()))?);
+            }
+        }
+        writer.typed::<T>().write_batch(&values, Some(&levels), None)?;
+        values.clear();
+        levels.clear();
+    }
+    Ok(())
+}

@@ -1,0 +1,75 @@
+//! A row of Parquet as a JSON object.
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use chrono::{DateTime, NaiveDate, NaiveTime, SecondsFormat, TimeDelta, Utc};
+use parquet::basic::ConvertedType;
+use parquet::record::{Field, Row};
+use parquet::schema::types::Type;
+use serde::{Serialize, Serializer};
+use serde_json::value::RawValue;
+
+/// Appends a row. The text in a column of the type JSON becomes the value that it stands for.
+pub fn write_row(out: &mut Vec<u8>, row: &Row, schema: &Type) -> serde_json::Result<()> {
+    let fields = row.get_column_iter().zip(schema.get_fields()).map(|((name, field), column)| {
+        let embedded = match (field, column.get_basic_info().converted_type()) {
+            (Field::Str(text), ConvertedType::JSON) => serde_json::from_str(text).ok(),
+            _ => None,
+        };
+        (name, embedded.map_or(Json::Field(field), Json::Embedded))
+    });
+    serde_json::Serializer::new(out).collect_map(fields)
+}
+
+enum Json<'a> {
+    Field(&'a Field),
+    Embedded(&'a RawValue),
+}
+
+impl Serialize for Json<'_> {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        let field = match self {
+            Self::Field(field) => field,
+            Self::Embedded(json) => return json.serialize(out),
+        };
+        match field {
+            Field::Null => out.serialize_none(),
+            Field::Bool(value) => value.serialize(out),
+            Field::Byte(number) => number.serialize(out),
+            Field::Short(number) => number.serialize(out),
+            Field::Int(number) => number.serialize(out),
+            Field::Long(number) => number.serialize(out),
+            Field::UByte(number) => number.serialize(out),
+            Field::UShort(number) => number.serialize(out),
+            Field::UInt(number) => number.serialize(out),
+            Field::ULong(number) => number.serialize(out),
+            Field::Float16(number) => number.to_f32().serialize(out),
+            Field::Float(number) => number.serialize(out),
+            Field::Double(number) => number.serialize(out),
+            Field::Str(text) => text.serialize(out),
+            Field::Group(row) => out.collect_map(row.get_column_iter().map(|(name, field)| (name, Json::Field(field)))),
+            Field::ListInternal(list) => out.collect_seq(list.elements().iter().map(Json::Field)),
+            Field::MapInternal(map) => {
+                out.collect_map(map.entries().iter().map(|(key, value)| (text(key), Json::Field(value))))
+            }
+            other => text(other).serialize(out),
+        }
+    }
+}
+
+/// Returns a value as a string. A date or time that the calendar does not have remains a number in a string.
+fn text(field: &Field) -> String {
+    let instant = |time: Option<DateTime<Utc>>, number: i64| {
+        time.map_or_else(|| number.to_string(), |time| time.to_rfc3339_opts(SecondsFormat::AutoSi, true))
+    };
+    match *field {
+        Field::Str(ref text) => text.clone(),
+        Field::Bytes(ref bytes) => BASE64_STANDARD.encode(bytes.data()),
+        Field::Decimal(_) => field.to_string().trim_end_matches('.').to_owned(),
+        Field::Date(days) => NaiveDate::from_epoch_days(days).map_or_else(|| days.to_string(), |date| date.to_string()),
+        Field::TimeMillis(time) => (NaiveTime::MIN + TimeDelta::milliseconds(time.into())).to_string(),
+        Field::TimeMicros(time) => (NaiveTime::MIN + TimeDelta::microseconds(time)).to_string(),
+        Field::TimestampMillis(time) => instant(DateTime::from_timestamp_millis(time), time),
+        Field::TimestampMicros(time) => instant(DateTime::from_timestamp_micros(time), time),
+        _ => field.to_string(),
+    }
+}
