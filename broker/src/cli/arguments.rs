@@ -114,7 +114,7 @@ Examples:
     /// Print the records of a topic, and with --follow also new ones.
     #[command(after_help = "\
 A line contains PARTITION:OFFSET, key, value and headers, separated by tabs. With --json it is an object, with --values
-only the value. Records of aborted transactions are included.
+only the value. Records of open and aborted transactions are left out, unless --uncommitted is given.
 
 Examples:
   millrace consume orders --from -10              the last ten records of each partition
@@ -702,6 +702,9 @@ pub struct ConsumeOptions {
     /// Print values only
     #[arg(long, conflicts_with = "json")]
     pub values: bool,
+    /// Also print the records of open and aborted transactions
+    #[arg(long)]
+    pub uncommitted: bool,
     /// How to reach the broker.
     #[command(flatten)]
     pub connection: KafkaConnection,

@@ -19,7 +19,10 @@ const REFUSED: u32 = 60;
 
 /// `millrace consume TOPIC`
 pub fn run(options: &ConsumeOptions, output: &mut Output) -> Result<(), CliError> {
-    options.connection.run(async |kafka| {
+    options.connection.run(async |mut kafka| {
+        if !options.uncommitted {
+            kafka.read_committed();
+        }
         let mut consumer = Consumer::new(kafka, options, output).await?;
         loop {
             match consumer.run(output).await {
