@@ -350,7 +350,7 @@ fn a_sink_delivers_all_of_a_topic_that_was_created_anew_or_says_why_not() {
     assert!(
         task_in_state(broker.http(), "keeping", "FAILED")["trace"]
             .to_string()
-            .contains("the target has the position 3 for in-0")
+            .contains("for in-0, but this connector has none")
     );
 }
 

@@ -27,6 +27,12 @@ pub(super) struct Destination {
 fn values(headers: &HeaderMap, body: Bytes) -> Result<(Vec<usize>, Vec<Bytes>), ErrorAnswer> {
     let kind = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
     let invalid = |reason: String| ErrorAnswer::new(ErrorKind::InvalidRequest, reason);
+    if headers.get(header::CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
+        return Err(ErrorAnswer::new(
+            ErrorKind::NotJson,
+            "a compressed body is not supported; send it without Content-Encoding",
+        ));
+    }
     let records: Vec<_> = match kind.unwrap_or_default().trim().to_ascii_lowercase().as_str() {
         "application/octet-stream" => return Ok((vec![1], vec![body])),
         "application/json" => vec![(1, body)],

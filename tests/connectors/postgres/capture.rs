@@ -186,14 +186,14 @@ fn an_idle_table_holds_no_wal_back_and_a_slot_with_a_gap_is_fatal() {
     server.sql("a", "SELECT pg_reload_conf()");
     let fill = "DO $$ BEGIN INSERT INTO busy VALUES (1); PERFORM pg_switch_wal(); END $$; CHECKPOINT";
     server.wait_for("a", &format!("{fill}; SELECT wal_status FROM pg_replication_slots"), "lost");
-    assert_fails(http, "has invalidated the replication slot millrace");
+    assert_fails(http, "has invalidated the replication slot millrace_a");
     stop(http, &server);
     server.sql("a", "ALTER SYSTEM RESET max_slot_wal_keep_size");
-    server.sql("a", "SELECT pg_reload_conf(), pg_drop_replication_slot('millrace')");
-    assert_fails(http, "the replication slot millrace does not exist");
+    server.sql("a", "SELECT pg_reload_conf(), pg_drop_replication_slot('millrace_a')");
+    assert_fails(http, "the replication slot millrace_a does not exist");
     stop(http, &server);
-    server.sql("a", "SELECT pg_create_logical_replication_slot('millrace', 'pgoutput')");
-    assert_fails(http, "the replication slot millrace was recreated");
+    server.sql("a", "SELECT pg_create_logical_replication_slot('millrace_a', 'pgoutput')");
+    assert_fails(http, "the replication slot millrace_a was recreated");
 
     stop(http, &server);
     assert_eq!(rest(http, "DELETE", "/connectors/source/offsets", None).0, 200);

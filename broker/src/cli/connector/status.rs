@@ -6,7 +6,8 @@ use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, Paint, printable};
 use crate::cli::remote::{DIFFERS, or_dash};
-use crate::config::connector::{CLASS, ConnectorSettings};
+use crate::config::connector::{CLASS, ConnectorSettings, Topics};
+use crate::config::suggest::nearest;
 use crate::http::{StatusAnswer, TopicInfo};
 use millrace_metadata::{ConnectorKind, RunState, Settings};
 use serde::{Deserialize, Serialize};
@@ -83,7 +84,10 @@ impl Status {
     /// Returns a text such as `2 running, 1 failed`.
     fn task_counts(&self) -> String {
         let mut counts = BTreeMap::<_, usize>::new();
-        self.tasks.iter().for_each(|task| *counts.entry(word(task.state)).or_default() += 1);
+        for task in &self.tasks {
+            let is_held_up = task.state == RunState::Running && task.trace.is_some();
+            *counts.entry(if is_held_up { "held up".to_owned() } else { word(task.state) }).or_default() += 1;
+        }
         counts.iter().map(|(state, count)| format!("{count} {state}")).collect::<Vec<_>>().join(", ")
     }
 }
@@ -150,7 +154,7 @@ pub(super) fn show(name: &str, connection: &KafkaConnection, output: &mut Output
     let mut description = Description::new(connector.get("/status")?, &info, &connector.client.get("/v1/status")?);
     if description.status.kind == ConnectorKind::Sink {
         // The states are of use without the lag, especially while brokers are down.
-        let positions = positions(&connector, &info, connection);
+        let positions = positions(&connector, &info, connection, output);
         description.positions =
             positions.map_err(|error| output.note(format!("note: the lag is unknown: {}", error.error))).ok();
     }
@@ -197,19 +201,27 @@ fn print(Description { status, plugin, positions }: &Description, output: &mut O
     }
 }
 
-/// Returns a position for each partition that a sink reads.
+/// Returns a position for each partition that a sink reads, and notes the topics that it waits for.
 fn positions(
     connector: &RemoteConnector<'_>,
     info: &Info,
     connection: &KafkaConnection,
+    output: &mut Output,
 ) -> Result<Vec<Position>, CliError> {
     let (settings, _) = ConnectorSettings::read(ConnectorKind::Sink, &info.config);
     let topics: Vec<TopicInfo> = connector.client.get("/v1/topics")?;
+    let names = || topics.iter().map(|topic| topic.name.as_str());
+    if let Topics::Named(wanted) = &settings.topics {
+        for missing in wanted.iter().filter(|wanted| !names().any(|name| name == *wanted)) {
+            let hint = nearest(missing, names()).map(|near| format!("; did you mean {near}?")).unwrap_or_default();
+            output.note(format!("note: the topic {} does not exist yet{hint}", printable(missing)));
+        }
+    }
     let saved = super::offsets::saved(connector)?;
     let saved: BTreeMap<_, _> = saved.iter().filter_map(super::offsets::sink_position).collect();
     let mut positions = Vec::new();
     connection.run(async |mut kafka| {
-        for topic in topics.iter().map(|topic| topic.name.as_str()).filter(|topic| settings.topics.contains(topic)) {
+        for topic in names().filter(|topic| settings.topics.contains(topic)) {
             for (partition, stored) in kafka.ranges(topic, None).await? {
                 let (start, end_offset) = (stored.start.get(), stored.end.get());
                 let committed_offset = saved.get(&(topic, partition.into())).copied();

@@ -200,9 +200,10 @@ impl ConnectorPolicy {
             text.split_once("${").and_then(|(a, b)| Some((a, b.split_once('}')?)))
         {
             let secret = match reference.split_once(':') {
-                Some(("env", name)) => {
-                    Some(self.variable(name)?.ok_or_else(|| format!("the variable {name} is not set"))?)
-                }
+                Some(("env", name)) => Some(
+                    self.variable(name)?
+                        .ok_or_else(|| format!("the variable {name} is not set in the environment of the broker"))?,
+                ),
                 Some(("file", place)) => Some(self.property(place)?),
                 _ => None,
             };

@@ -338,12 +338,33 @@ pub fn find_plugin(image: &Image, class: &str) -> Result<PluginReference, String
     let (name, version) = match simple {
         "FileStreamSource" => ("file-source", None),
         "FileStreamSink" => ("file-sink", None),
+        _ if is_java_class(class) => return Err(instead_of(class.trim())),
         _ => class.trim().split_once('@').map_or((class.trim(), None), |(name, version)| (name, Some(version))),
     };
     match version.and_then(|version| image.plugin(name, version)) {
         Some(exact) => Ok(plan::reference(exact)),
         None => plan::newest(image, name, version).map(plan::reference),
     }
+}
+
+/// The names of plugins have no capital letters.
+fn is_java_class(class: &str) -> bool {
+    class.split('@').next().is_some_and(|name| name.contains(|it: char| it.is_ascii_uppercase()))
+}
+
+/// Returns what to use instead of a Java class.
+fn instead_of(class: &str) -> String {
+    let similar = [
+        ("PostgresConnector", "postgres-cdc"),
+        ("JdbcSinkConnector", "postgres-sink"),
+        ("ExtractNewRecordState", "unwrap-debezium"),
+        ("MaskField", "mask-fields"),
+    ];
+    let advice = match similar.iter().find(|(java, _)| class.contains(java)) {
+        Some((_, plugin)) => format!("the plugin {plugin} is similar"),
+        None => "`millrace connector plugins` and `millrace plugins` show what there is".to_owned(),
+    };
+    format!("{class} is not the name of a plugin, and Java classes cannot run here; {advice}")
 }
 
 /// Checks the name of a connector.

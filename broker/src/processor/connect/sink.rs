@@ -234,8 +234,10 @@ impl SinkTask<'_> {
     /// Lets the sink make its records durable, saves the positions up to which they are, and reports what keeps partitions from advancing.
     async fn flush(&mut self, force: bool) -> Result<(), Failure> {
         let buffered = if self.buffers { self.instance.flush(force).await? } else { Vec::new() };
-        let waiting =
-            self.waiting.values().find_map(|it| Some(format!("records are tried again: {}", it.waited.as_ref()?.1)));
+        let waiting = self
+            .waiting
+            .values()
+            .find_map(|it| Some(format!("records are not delivered yet: {}", it.waited.as_ref()?.1)));
         match waiting.or_else(|| self.feed.lasting_error()) {
             Some(trace) => self.worker.report(RunState::Running, Some(trace)).await,
             None if self.buffers || self.feed.is_at_end() => self.worker.advanced().await,

@@ -1,12 +1,13 @@
 //! The topics to which connectors write: their creation, and the records of dead-letter topics.
 
-use super::worker::Worker;
+use super::worker::{Patience, Worker};
 use crate::cluster::ProposeError;
 use crate::config::connector::{ConnectorSettings, TopicCreation};
 use crate::config::kafka_keys::BrokerSettings;
 use crate::config::plan::topic_id;
 use crate::processor::Parts;
 use crate::processor::error::FollowError;
+use crate::processor::leaders::{self, Boundary};
 use crate::processor::output::{Batches, NewRecord, Output, OutputBatch};
 use millrace_metadata::{ApplyError, Command, NewTopic, Placement, Response};
 use millrace_model::batch::HEADER_LEN;
@@ -50,10 +51,23 @@ pub(super) async fn output(parts: &Parts, name: &str, creation: &TopicCreation) 
     };
     match created {
         Ok(()) | Err(ProposeError::Refused(ApplyError::TopicExists { .. })) => {
+            // Records for a partition that is not open yet would abort their transaction.
+            let mut patience = Patience::new();
+            while let Err(error) = check_open(parts, name).await {
+                patience.after(error).await?;
+            }
             Ok(Output::find(name, &parts.cluster.image(), &keys)?)
         }
         Err(error) => Err(Failure::retriable(format!("the topic {name} cannot be created: {error}"))),
     }
+}
+
+/// Fails unless the leaders of all partitions of a topic answer.
+async fn check_open(parts: &Parts, name: &str) -> Result<(), FollowError> {
+    let image = parts.cluster.image();
+    let topic = image.topic(name).ok_or_else(|| FollowError::new(format!("the topic {name} is not known")))?;
+    let partitions: Vec<_> = topic.numbered().map(|(partition, _)| partition).collect();
+    leaders::offsets(parts, topic, &partitions, Boundary::HighWatermark).await.map(drop)
 }
 
 /// A record that was refused.

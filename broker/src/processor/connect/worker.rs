@@ -199,6 +199,9 @@ impl Worker {
     /// Makes a state visible to operators.
     pub async fn report(&mut self, state: RunState, trace: Option<String>) {
         if self.is_news(state, trace.as_ref()) && !self.must_stop() {
+            if let Some(reason) = trace.as_ref().filter(|_| state == RunState::Running) {
+                tracing::warn!(connector = self.connector.name, task = self.id.task, reason, "a connector is held up");
+            }
             // A run that was replaced learns that from the metadata.
             drop(self.propose(ConnectorChange::Report(self.id, state, trace.clone())).await);
             self.reported = Some((state, trace, Instant::now()));

@@ -19,7 +19,10 @@ pub const FIELDS: &[Field] = &[
     Field::text("topic.prefix", "The beginning of the topics, which are PREFIX.SCHEMA.TABLE.").required(),
     Field::texts("table.include.list", "Regular expressions for schema.table. The default is all tables.").default(""),
     Field::texts("table.exclude.list", "Regular expressions for the tables to leave out.").default(""),
-    Field::text("slot.name", "The replication slot. Each connector needs its own.").default("millrace"),
+    Field::text(
+        "slot.name",
+        "The replication slot. Each connector needs its own. The default is millrace_ and the topic prefix.",
+    ),
     Field::text("publication.name", "The publication. The default is the name of the slot."),
     Field::text("publication.autocreate.mode", "filtered, all_tables or disabled.").default("filtered"),
     Field::boolean("publish.via.partition.root", "Whether a partitioned table is one table.").default("true"),
@@ -77,7 +80,7 @@ pub struct Config {
     pub topic_prefix: String,
     table_include_list: Patterns,
     table_exclude_list: Patterns,
-    pub slot_name: String,
+    slot_name: Option<String>,
     publication_name: Option<String>,
     pub publication_autocreate_mode: PublicationMode,
     pub publish_via_partition_root: bool,
@@ -95,7 +98,7 @@ pub fn is_topic_character(character: char) -> bool {
 
 impl Config {
     pub fn problems(&self) -> Vec<Problem> {
-        let (prefix, slot) = (&self.topic_prefix, &self.slot_name);
+        let (prefix, slot) = (&self.topic_prefix, &self.slot());
         let is_prefix =
             (1..=120).contains(&prefix.len()) && prefix.chars().all(|it| it == '.' || is_topic_character(it));
         let is_slot = sql::is_valid_name(slot) && slot.chars().all(|it| matches!(it, 'a'..='z' | '0'..='9' | '_'));
@@ -106,7 +109,7 @@ impl Config {
         let checks = [
             ("topic.prefix", is_prefix, "write 1 to 120 letters, digits, dots, hyphens or underscores"),
             ("slot.name", is_slot, "write 1 to 63 lower-case letters, digits or underscores"),
-            ("publication.name", sql::is_valid_name(self.publication()), "write a name of 1 to 63 bytes"),
+            ("publication.name", sql::is_valid_name(&self.publication()), "write a name of 1 to 63 bytes"),
             (
                 "database.sslmode",
                 is_plain,
@@ -120,8 +123,14 @@ impl Config {
         checks.into_iter().filter(|check| !check.1).map(|(field, _, reason)| Problem::new(field, reason)).collect()
     }
 
-    pub fn publication(&self) -> &str {
-        self.publication_name.as_ref().unwrap_or(&self.slot_name)
+    /// A default that all connectors share would let a second one take the slot and the publication of the first.
+    pub fn slot(&self) -> String {
+        let default = || format!("millrace_{}", self.topic_prefix.to_lowercase().replace(['.', '-'], "_"));
+        self.slot_name.clone().unwrap_or_else(default)
+    }
+
+    pub fn publication(&self) -> String {
+        self.publication_name.clone().unwrap_or_else(|| self.slot())
     }
 
     pub fn connection(&self) -> Options {
@@ -131,7 +140,7 @@ impl Config {
             user: self.database_user.clone(),
             password: self.database_password.clone(),
             database: self.database_dbname.clone(),
-            application: format!("millrace postgres-cdc {}", self.slot_name),
+            application: format!("millrace postgres-cdc {}", self.slot()),
             timeout: Duration::from_millis(self.database_query_timeout_ms),
         }
     }

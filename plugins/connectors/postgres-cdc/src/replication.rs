@@ -40,15 +40,15 @@ impl Replication {
     pub fn start(config: &Config, from: Lsn, confirmed: Lsn) -> Result<Self, Error> {
         let mut connection = Connection::open(&config.connection(), Protocol::Replication)?;
         // The grammar of replication commands has no escapes with backslashes.
-        let publication = sql::identifier(config.publication()).replace('\'', "''");
-        let slot = sql::identifier(&config.slot_name);
+        let publication = sql::identifier(&config.publication()).replace('\'', "''");
+        let slot = sql::identifier(&config.slot());
         let command = format!(
             "START_REPLICATION SLOT {slot} LOGICAL {from} (proto_version '1', publication_names '{publication}')"
         );
         let began = Instant::now();
         while let Err(error) = connection.copy_both(&command) {
             if !error.has_code(&["55006"]) || began.elapsed() > SLOT_PATIENCE {
-                return Err(Error::from(error).about(format!("the replication slot {}", config.slot_name)));
+                return Err(Error::from(error).about(format!("the replication slot {}", config.slot())));
             }
             std::thread::sleep(Duration::from_millis(100));
         }

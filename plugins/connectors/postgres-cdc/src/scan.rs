@@ -46,7 +46,7 @@ impl Scan {
         let session = readers.first_mut().ok_or_else(|| Error::fatal("`snapshot.max.threads` must be at least 1"))?;
         // The query takes a lock that keeps the table and its partitions from being rewritten.
         session.execute(&format!("SELECT FROM {} LIMIT 0", name.quoted()))?;
-        let table = catalog::describe(session, capture.config.publication(), name, oid)?;
+        let table = catalog::describe(session, &capture.config.publication(), name, oid)?;
         let table =
             table.ok_or_else(|| Error::retriable("the table was altered meanwhile, so it needs a newer snapshot"))?;
         let format = TableFormat::new(&capture.config, name, &table.columns);

@@ -26,7 +26,7 @@ pub fn prepare(config: &Config, session: &mut Connection, saved: Option<StreamOf
     }
     let mut replication = Connection::open(&config.connection(), Protocol::Replication)?;
     let identity = replication.execute("IDENTIFY_SYSTEM")?.first();
-    let (system, slot) = (identity.get::<String>(0)?, config.slot_name.clone());
+    let (system, slot) = (identity.get::<String>(0)?, config.slot());
     if let Some(saved) = &saved {
         check_server(saved, &system, &slot, identity.get(2)?)?;
         check_slot(session, &slot, saved.position.lsn)?;
@@ -110,8 +110,8 @@ fn slot_position(session: &mut Connection, slot: &str) -> Result<Option<Lsn>, Er
 
 fn publish(config: &Config, session: &mut Connection, has_offset: bool) -> Result<(), Error> {
     let query = "SELECT puballtables, pubviaroot FROM pg_publication WHERE pubname = $1";
-    let existing = session.query(query, &[config.publication()])?.rows.pop();
-    let (name, via_root) = (sql::identifier(config.publication()), config.publish_via_partition_root);
+    let existing = session.query(query, &[&config.publication()])?.rows.pop();
+    let (name, via_root) = (sql::identifier(&config.publication()), config.publish_via_partition_root);
     let create =
         |tables| format!("CREATE PUBLICATION {name} FOR {tables} WITH (publish_via_partition_root = {via_root})");
     let statement = match (existing, config.publication_autocreate_mode) {
@@ -125,7 +125,7 @@ fn publish(config: &Config, session: &mut Connection, has_offset: bool) -> Resul
         }
         (Some(row), PublicationMode::Filtered) if !row.is_true(0) => {
             let wanted = included(config, session, row.is_true(1))?;
-            let published = catalog::published(session, config.publication())?;
+            let published = catalog::published(session, &config.publication())?;
             if wanted.is_empty() || wanted.iter().eq(published.keys()) {
                 return Ok(());
             }

@@ -47,7 +47,7 @@ pub struct Stream {
 
 impl Stream {
     pub fn start(capture: &mut Capture, end: Option<Lsn>) -> Result<Self, Error> {
-        let (slot, from) = (capture.config.slot_name.clone(), capture.progress.stream.position.lsn);
+        let (slot, from) = (capture.config.slot(), capture.progress.stream.position.lsn);
         let replication = Replication::start(&capture.config, from, capture.stored);
         // The server would skip to the position of a slot that is ahead. Nobody else can move the slot from now on.
         setup::check_slot(capture.session()?, &slot, from)?;
