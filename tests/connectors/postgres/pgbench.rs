@@ -161,7 +161,7 @@ fn check_topics(bootstrap: &str) -> usize {
 }
 
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "a benchmark: .ci/campaign connector-cost"]
 fn rows_and_events_per_second() {
     const ROWS: u32 = 300_000;
     let Some(server) = Postgres::start() else { return };
