@@ -167,6 +167,32 @@ fn assert_fails(http: u16, words: &str) {
 }
 
 #[test]
+fn a_promoted_server_is_followed_and_a_row_that_cannot_be_completed_is_not_lost() {
+    let Some(mut server) = Postgres::start() else { return };
+    let broker = Broker::start();
+    let (http, toasted) = (broker.http(), || operations(&events(&broker.bootstrap(), "a.public.toasted")));
+    server.sql("a", &format!("{SCHEMA}; {ROWS}"));
+    deploy(http, "source", source_config(&server, &json!({"table.include.list": "public.toasted"})));
+    wait_until_read(http, "toasted");
+    stop(http, &server);
+    server.promote();
+    server.sql("a", "UPDATE toasted SET n = 1");
+    rest(http, "PUT", "/connectors/source/resume", None);
+    until(|| (toasted(), troubles(http)), |(operations, _)| operations == "ru");
+    assert_eq!(source_offset(http, None)["timeline"], 2);
+
+    server.sql("a", "UPDATE toasted SET id = 2; ALTER TABLE toasted RENAME large TO huge");
+    let trace = task_in_state(http, "source", "FAILED")["trace"].to_string();
+    assert!(trace.contains("set the `oid`"), "{trace}");
+    stop(http, &server);
+    let partition = json!({"server": "a", "schema": "public", "table": "toasted"});
+    let offsets = json!({"offsets": [{"partition": partition, "offset": {"oid": 0}}]});
+    assert_eq!(rest(http, "PATCH", "/connectors/source/offsets", Some(offsets)).0, 200);
+    rest(http, "PUT", "/connectors/source/resume", None);
+    until(|| (toasted(), troubles(http)), |(operations, _)| operations == "rutr");
+}
+
+#[test]
 fn an_idle_table_holds_no_wal_back_and_a_slot_with_a_gap_is_fatal() {
     let Some(server) = Postgres::start() else { return };
     let broker = Broker::start();

@@ -144,6 +144,14 @@ impl Postgres {
         assert!(self.process.take().unwrap().end(Signal::INT, "postgres").success());
     }
 
+    /// Restarts the server as a standby and promotes it, which begins a new timeline.
+    pub fn promote(&mut self) {
+        self.shut_down();
+        fs::write(self.dir.path().join("data/standby.signal"), "").unwrap();
+        self.restart();
+        assert_eq!(self.sql("a", "SELECT pg_promote()"), "t");
+    }
+
     /// Starts the server and waits until it accepts connections. It refuses to start while processes of its predecessor exist.
     pub fn restart(&mut self) {
         let log = self.dir.path().join("log");

@@ -18,6 +18,20 @@ fn row(value: &serde_json::Value) -> Record {
 }
 
 #[test]
+fn a_table_that_is_altered_while_the_sink_runs_gets_exact_values() {
+    let Some(server) = Postgres::start() else { return };
+    let broker = Broker::start();
+    server.sql("b", "CREATE TABLE t (id int PRIMARY KEY, moment date)");
+    produce(&broker.bootstrap(), "t", &[row(&json!({"id": 1, "moment": "2026-01-02"}))]);
+    deploy(broker.http(), "sink", sink_config(&server, &json!({"topics": "t"})));
+    server.wait_for("b", "SELECT count(*) FROM t", "1");
+    server.sql("b", "ALTER TABLE t ALTER moment TYPE timestamp, ADD n int DEFAULT 5");
+    produce(&broker.bootstrap(), "t", &[row(&json!({"id": 2, "moment": "2026-01-02 03:04:05", "n": null}))]);
+    server.wait_for("b", "SELECT count(*) FROM t", "2");
+    assert_eq!(server.sql("b", "SELECT * FROM t WHERE id = 2"), "2|02.01.2026 03:04:05|");
+}
+
+#[test]
 fn tables_and_columns_are_created_whatever_their_names() {
     let Some(server) = Postgres::start() else { return };
     let broker = Broker::start();

@@ -139,9 +139,15 @@ impl Files {
     }
 
     /// A listing can miss a file that is being renamed. So a file counts as deleted only after `rotate.wait.ms`.
+    ///
+    /// A directory that is missing or empty may be a volume that is not mounted yet. Without their offsets, its files would be read again.
     fn forget_deleted(&mut self) {
+        if !self.tails.iter().any(|tail| tail.is_missing) {
+            return;
+        }
+        let Ok(names) = self.directory.names() else { return };
         let is_deleted = |tail: &mut Tail| {
-            let is_read = tail.file.is_none() || tail.position >= tail.stat.size;
+            let is_read = if tail.file.is_none() { !names.is_empty() } else { tail.position >= tail.stat.size };
             tail.is_missing && is_read && tail.changed.elapsed() >= self.rotate_wait
         };
         for tail in self.tails.extract_if(.., is_deleted) {

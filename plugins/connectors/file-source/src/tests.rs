@@ -96,6 +96,21 @@ fn a_line_is_read_when_it_is_complete() {
 }
 
 #[test]
+fn files_of_a_volume_that_is_mounted_late_are_not_read_again() {
+    both(&[("rotate.wait.ms", "0")], |files| {
+        files.append("a.log", "one\n");
+        files.expect(&["one"]);
+        let elsewhere = tempfile::tempdir().unwrap();
+        files.source = None;
+        fs::rename(files.path("a.log"), elsewhere.path().join("a.log")).unwrap();
+        files.expect(&[]);
+        fs::rename(elsewhere.path().join("a.log"), files.path("a.log")).unwrap();
+        files.append("a.log", "two\n");
+        files.expect(&["two"]);
+    });
+}
+
+#[test]
 fn a_last_line_is_read_after_its_wait() {
     both(&[("last.line.wait.ms", "0")], |files| {
         files.append("a.log", "one\ntwo");
@@ -187,6 +202,7 @@ fn a_deleted_file_is_read_to_its_end_and_forgotten() {
         files.append("a.log", "1\n");
         files.expect(&["1"]);
         files.append("a.log", "2\n");
+        files.append("unrelated", "");
         fs::remove_file(files.path("a.log")).unwrap();
         files.expect(if files.restarts { &[] } else { &["2"] });
         assert_eq!(files.saved, Offsets::default());

@@ -1,5 +1,6 @@
 //! Turns the changes of one table into events.
 
+use crate::config::SnapshotMode;
 use crate::event::{Cell, Event, NoRow, Operation, TableFormat};
 use crate::table::{Column, Oid, TableName};
 use crate::{Capture, catalog};
@@ -134,9 +135,16 @@ impl StreamedTable {
         }
         let query =
             format!("SELECT {} FROM {} WHERE {}", sql::list(selected), self.name.quoted(), conditions.join(" AND "));
+        let is_complete = capture.config.snapshot_mode == SnapshotMode::Initial;
         let session = capture.session()?;
         wait_until_visible(session, xid)?;
+        // A row that a policy hides must not count as gone.
+        session.execute("SET row_security = off")?;
         match session.execute(&query) {
+            Err(error) if is_complete && error.has_code(&["42703"]) => Err(Error::fatal(
+                "a row has changed its key, and its large values cannot be read, because a column was dropped or renamed since; \
+                 to read the table again, stop the connector, set the `oid` in the table's offset to 0, and resume it",
+            )),
             Err(error) if error.has_code(&["42P01", "42703"]) => Ok(Row::default()),
             response => Ok(response?.first()),
         }

@@ -52,6 +52,9 @@ pub struct LogPosition {
 pub struct StreamOffset {
     /// The system identifier of the server.
     pub system: String,
+    /// The timeline of the server, which changes when a standby is promoted. 0 if it is not known.
+    #[serde(default)]
+    pub timeline: u32,
     pub slot: String,
     #[serde(flatten)]
     pub position: LogPosition,
@@ -179,7 +182,10 @@ mod tests {
     fn saved() -> Offsets {
         let table = |name| json!({"server": "p", "schema": "s", "table": name});
         Offsets(vec![
-            (json!({"server": "p"}), json!({"system": "7", "slot": "a", "lsn": 4_294_967_306_u64, "changes": 3})),
+            (
+                json!({"server": "p"}),
+                json!({"system": "7", "timeline": 1, "slot": "a", "lsn": 4_294_967_306_u64, "changes": 3}),
+            ),
             (table("read"), json!({"oid": 1})),
             (table("keyed"), json!({"oid": 2, "key": [["id", 23]], "ranges": [{"after": ["5"], "last": null}]})),
             (table("no key"), json!({"oid": 3, "key": [], "ranges": [{"after": null, "last": null}]})),

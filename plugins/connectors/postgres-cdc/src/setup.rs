@@ -27,8 +27,13 @@ pub fn prepare(config: &Config, session: &mut Connection, saved: Option<StreamOf
     let mut replication = Connection::open(&config.connection(), Protocol::Replication)?;
     let identity = replication.execute("IDENTIFY_SYSTEM")?.first();
     let (system, slot) = (identity.get::<String>(0)?, config.slot());
+    let timeline = identity.get(1)?;
     if let Some(saved) = &saved {
         check_server(saved, &system, &slot, identity.get(2)?)?;
+        if ![0, timeline].contains(&saved.timeline) {
+            let history = replication.execute(&format!("TIMELINE_HISTORY {timeline}"))?.first();
+            check_history(saved, history.text(1).unwrap_or_default())?;
+        }
         check_slot(session, &slot, saved.position.lsn)?;
     }
     let in_use = "SELECT FROM pg_replication_slots WHERE slot_name = $1 AND active AND confirmed_flush_lsn IS NOT NULL";
@@ -41,13 +46,13 @@ pub fn prepare(config: &Config, session: &mut Connection, saved: Option<StreamOf
     let subject = format!("the publication {}", config.publication());
     publish(config, session, saved.is_some()).map_err(|error| error.about(subject))?;
     if let Some(saved) = saved {
-        return Ok(saved);
+        return Ok(StreamOffset { timeline, ..saved });
     }
     let lsn = match slot_position(session, &slot)? {
         Some(lsn) => lsn,
         None => create_slot(&mut replication, &slot)?,
     };
-    Ok(StreamOffset { system, slot, position: LogPosition { lsn, changes: 0 } })
+    Ok(StreamOffset { system, timeline, slot, position: LogPosition { lsn, changes: 0 } })
 }
 
 fn create_slot(replication: &mut Connection, slot: &str) -> Result<Lsn, Error> {
@@ -57,7 +62,7 @@ fn create_slot(replication: &mut Connection, slot: &str) -> Result<Lsn, Error> {
 }
 
 fn check_server(saved: &StreamOffset, system: &str, slot: &str, end: Lsn) -> Result<(), Error> {
-    let StreamOffset { system: saved_system, slot: saved_slot, position: LogPosition { lsn, .. } } = saved;
+    let StreamOffset { system: saved_system, slot: saved_slot, position: LogPosition { lsn, .. }, .. } = saved;
     if saved_system != system {
         let reason =
             format!("the server has the system identifier {system}, and the slot {slot} was on {saved_system}");
@@ -70,6 +75,19 @@ fn check_server(saved: &StreamOffset, system: &str, slot: &str, end: Lsn) -> Res
         return Err(gap(format!("the log of the server ends at {end}, before the offset {lsn} of the slot {slot}")));
     }
     Ok(())
+}
+
+/// Fails if the server was promoted before it had all changes up to the offset. A line of the history has a timeline and its end.
+fn check_history(saved: &StreamOffset, history: &str) -> Result<(), Error> {
+    let (timeline, lsn) = (saved.timeline.to_string(), saved.position.lsn);
+    let end = history
+        .lines()
+        .map(str::split_whitespace)
+        .find_map(|mut words| words.next().filter(|first| *first == timeline).and(words.next())?.parse().ok());
+    if end.is_some_and(|lsn| saved.position <= LogPosition { lsn, changes: 0 }) {
+        return Ok(());
+    }
+    Err(gap(format!("the server was promoted or restored before it reached the offset {lsn} of timeline {timeline}")))
 }
 
 /// Fails unless the slot can send all changes from `lsn` on.
@@ -168,9 +186,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_server_another_slot_and_an_older_log_are_fatal() {
+    fn another_server_another_slot_an_older_log_and_an_early_promotion_are_fatal() {
         let position = LogPosition { lsn: Lsn::new(100), changes: 0 };
-        let saved = StreamOffset { system: "1".into(), slot: "a".into(), position };
+        let saved = StreamOffset { system: "1".into(), timeline: 1, slot: "a".into(), position };
+        assert_eq!(check_history(&saved, "1\t0/64\tno recovery target specified\n\n2\t0/70\tthe same\n"), Ok(()));
+        assert!(["1\t0/63\tpromoted\n", "2\t0/70\tpromoted\n"].iter().all(|it| check_history(&saved, it).is_err()));
         assert_eq!(check_server(&saved, "1", "a", Lsn::new(100)), Ok(()));
         for (system, slot, end, words) in
             [("2", "a", 100, "identifier 2"), ("1", "b", 100, "not to b"), ("1", "a", 99, "0/63")]

@@ -76,10 +76,8 @@ impl PostgresSink {
         let Self { config, transaction, tables, data } = self;
         transaction.begin()?;
         let table = tables.entry(name.to_owned()).or_insert_with(|| Table::new(name.to_owned()));
-        table.is_fresh = false;
-        if !table.exists {
-            table.load(config, transaction)?;
-        }
+        // After `ALTER TABLE`, a cast to the former type could round a value, and a new column would get its default instead of a null.
+        table.load(config, transaction)?;
         let (parsed, changes) = (Parsed::default(), Changes::default());
         let mut decoder = Decoder { config, transaction, table, topic: records.topic, parsed, changes };
         let mut rejected = Vec::new();

@@ -28,8 +28,6 @@ pub struct Table {
     /// The indexes of the columns of the key.
     pub key: Vec<usize>,
     pub exists: bool,
-    /// True if the catalog was read during the current call.
-    pub is_fresh: bool,
 }
 
 const COLUMNS: &str = "
@@ -44,7 +42,7 @@ const COLUMNS: &str = "
 
 impl Table {
     pub const fn new(name: String) -> Self {
-        Self { name, columns: Vec::new(), key: Vec::new(), exists: false, is_fresh: false }
+        Self { name, columns: Vec::new(), key: Vec::new(), exists: false }
     }
 
     /// Returns the index of a column. The search begins at `hint`, because fields usually have the order of the columns.
@@ -53,16 +51,18 @@ impl Table {
         if is_hinted { Some(hint) } else { self.columns.iter().position(|column| column.name == name) }
     }
 
-    /// Reads the catalog, and appends the columns that are new.
+    /// Reads the catalog. New columns are appended.
     pub fn load(&mut self, config: &Config, transaction: &mut Transaction) -> Result<(), Error> {
         let rows = transaction.connection.query(COLUMNS, &[&self.name])?.rows;
-        (self.exists, self.is_fresh) = (!rows.is_empty(), true);
+        self.exists = !rows.is_empty();
         for row in &rows {
             let name: String = row.get(0)?;
-            if self.find(&name, 0).is_none() {
-                let (is_array, is_generated, is_always_identity) = (row.is_true(3), row.is_true(4), row.is_true(5));
-                let (base_type, full_type) = (row.get(1)?, row.get(2)?);
-                self.columns.push(Column { name, base_type, full_type, is_array, is_generated, is_always_identity });
+            let (is_array, is_generated, is_always_identity) = (row.is_true(3), row.is_true(4), row.is_true(5));
+            let (base_type, full_type) = (row.get(1)?, row.get(2)?);
+            let column = Column { name, base_type, full_type, is_array, is_generated, is_always_identity };
+            match self.columns.iter_mut().find(|known| known.name == column.name) {
+                Some(known) => *known = column,
+                None => self.columns.push(column),
             }
         }
         let primary = rows.iter().filter(|row| row.is_true(6)).filter_map(|row: &Row| row.text(0));
@@ -98,9 +98,6 @@ impl Table {
         }
         if config.auto_create || config.auto_evolve {
             transaction.lock_name(&self.name)?;
-            self.is_fresh = false;
-        }
-        if !self.is_fresh {
             self.load(config, transaction)?;
         }
         if fits(self) {
