@@ -57,7 +57,7 @@ fn read(bootstrap: &str, topic: &str, isolation: &str) -> Vec<(String, String)> 
     let (mut found, deadline) = (Vec::new(), Instant::now() + PATIENCE);
     loop {
         assert!(Instant::now() < deadline, "{topic} has no end");
-        match consumer.poll(Duration::from_millis(200)) {
+        match millrace_tests::librdkafka::next_message(&consumer) {
             Some(Ok(message)) => found.push((text(message.key()), text(message.payload()))),
             Some(Err(KafkaError::PartitionEOF(_))) => return found,
             Some(Err(error)) => panic!("{topic}: {error}"),

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::client::{ClientContext, DefaultClientContext};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
-use rdkafka::error::{KafkaError, KafkaResult};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, Header, Headers as _, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, DeliveryResult, Producer as _, ProducerContext, ThreadedProducer};
 use rdkafka::{ClientConfig, Message as _, Offset, Timestamp, TopicPartitionList};
@@ -19,6 +19,14 @@ use crate::patience::{self, Closing};
 use crate::record::{Record, Seen};
 
 const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Polls for a moment. It ignores reports of lost connections: librdkafka tries the bootstrap addresses in a random order, also those of stopped
+/// nodes, and connects again by itself.
+pub fn next_message(consumer: &BaseConsumer) -> Option<KafkaResult<BorrowedMessage<'_>>> {
+    use RDKafkaErrorCode::{AllBrokersDown, BrokerTransportFailure};
+    let polled = consumer.poll(Duration::from_millis(200));
+    polled.filter(|it| !matches!(it, Err(KafkaError::MessageConsumption(BrokerTransportFailure | AllBrokersDown))))
+}
 
 /// The client with its group members.
 #[derive(Default)]
@@ -187,7 +195,7 @@ impl Librdkafka {
         let deadline = Instant::now() + Duration::from_millis(command["timeout_ms"].as_u64().unwrap_or(20_000));
         let mut records = Vec::new();
         while (records.len() as u64) < count && Instant::now() < deadline {
-            if let Some(message) = consumer.poll(Duration::from_millis(200)) {
+            if let Some(message) = next_message(&consumer) {
                 records.push(seen(&message?).to_json());
             }
         }

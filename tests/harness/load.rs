@@ -216,7 +216,7 @@ pub fn scan(bootstrap: &str, topic: &str, partition: i32, mut each: impl FnMut(i
     let mut deadline = Instant::now() + Duration::from_secs(30);
     while next < high {
         assert!(Instant::now() < deadline, "{topic}-{partition} stops at offset {next} of {high}");
-        let Some(message) = consumer.poll(Duration::from_millis(200)) else { continue };
+        let Some(message) = crate::librdkafka::next_message(&consumer) else { continue };
         let message = message.expect("a message");
         assert!(message.offset() >= next, "{topic}-{partition}: offset {} follows {next}", message.offset());
         each(message.offset(), message.payload().unwrap_or_default());
