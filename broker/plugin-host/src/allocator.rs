@@ -1,17 +1,44 @@
 //! Keeps the allocator of glibc from holding on to free memory. With other C libraries this does nothing.
 
+use std::cell::Cell;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The most free bytes at the end of a thread's heap.
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+const LIMIT: std::ffi::c_int = 4 << 20;
+
+/// The number of calls of [`give_back_memory`].
+static ROUND: AtomicU64 = AtomicU64::new(0);
+
 /// Limits the free memory at the end of each thread's heap. By default the limit grows with the largest block that was ever freed, up to 64 MiB.
 pub fn limit_free_memory() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     for parameter in [libc::M_MMAP_THRESHOLD, libc::M_TRIM_THRESHOLD] {
-        glibc::mallopt(parameter, 4 << 20);
+        glibc::mallopt(parameter, LIMIT);
     }
 }
 
 /// Returns free pages to the system. Compiling a large component leaves tens of megabytes of them.
+/// The end of another thread's heap remains until that thread calls [`trim_heap_if_due`].
 pub fn give_back_memory() {
+    ROUND.fetch_add(1, Ordering::Relaxed);
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     glibc::malloc_trim(0);
+}
+
+/// Returns the free memory at the end of this thread's heap to the system, once after each [`give_back_memory`]. Otherwise this is cheap.
+pub fn trim_heap_if_due() {
+    thread_local!(static TRIMMED: Cell<u64> = const { Cell::new(0) });
+    let round = ROUND.load(Ordering::Relaxed);
+    if TRIMMED.replace(round) != round {
+        // glibc shrinks the heap of a thread only when a large block in it is freed.
+        #[cfg(all(target_os = "linux", target_env = "gnu"))]
+        {
+            glibc::mallopt(libc::M_TRIM_THRESHOLD, 0);
+            drop(std::hint::black_box(Vec::<u8>::with_capacity(64 << 10)));
+            glibc::mallopt(libc::M_TRIM_THRESHOLD, LIMIT);
+        }
+    }
 }
 
 #[cfg(all(target_os = "linux", target_env = "gnu"))]

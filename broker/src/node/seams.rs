@@ -3,6 +3,7 @@
 use crate::cluster::StartProgress;
 use crate::peer::{Dial, TcpDial};
 use millrace_model::{Clock, Offload, Random, SystemClock, SystemRandom};
+use millrace_plugin_host::allocator::trim_heap_if_due;
 use millrace_plugin_host::{Compiler, GuestThreads, Interruption, OsThreads};
 use millrace_storage::io::{Disk, OsDisk};
 use std::io;
@@ -73,6 +74,7 @@ pub fn new_runtime() -> io::Result<Runtime> {
         .thread_name("millrace-io")
         .thread_keep_alive(Duration::MAX)
         .max_blocking_threads(BLOCKING_THREADS)
+        .on_thread_park(trim_heap_if_due)
         .build()?;
     runtime.block_on(runtime.spawn_blocking(|| {})).map_err(io::Error::other)?;
     Ok(runtime)
@@ -84,7 +86,10 @@ struct BlockingThreads(Handle);
 
 impl Offload for BlockingThreads {
     fn run(&self, job: Box<dyn FnOnce() + Send>) {
-        drop(self.0.spawn_blocking(job));
+        drop(self.0.spawn_blocking(|| {
+            job();
+            trim_heap_if_due();
+        }));
     }
 }
 
