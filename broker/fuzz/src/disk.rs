@@ -252,7 +252,7 @@ pub(crate) fn partition_seeds() -> Vec<Vec<u8>> {
 }
 
 /// The shared files of a data directory. Inputs refer to them by index.
-const SHARED: [&str; 9] = [
+const SHARED: [&str; 10] = [
     "meta.properties",
     "boot-id",
     "recovery-point-offset-checkpoint",
@@ -262,6 +262,7 @@ const SHARED: [&str; 9] = [
     "t-0/partition.metadata",
     "t-1/partition.metadata",
     ".kafka_cleanshutdown",
+    "replica-directories",
 ];
 
 /// A data directory. The input has files, each with its index and content.

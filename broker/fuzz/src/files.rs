@@ -87,7 +87,8 @@ pub(crate) fn applies(data: &[u8]) {
     let Ok(request) = serde_json::from_slice::<ApplyRequest>(data) else { return };
     let text = serde_json::to_vec(&request).expect("a request is written");
     assert_eq!(serde_json::from_slice::<ApplyRequest>(&text).expect("it was just written"), request);
-    let defaults = Defaults { partitions: 1, replication_factor: 1 };
+    let defaults =
+        Defaults { partitions: 1, replication_factor: 1, state_limits: millrace::config::follow::StateLimits::DEFAULT };
     let image = image();
     let plan = |image: &Image| {
         let files = parse_all(&request.files)?;

@@ -58,6 +58,13 @@ impl Image {
             Command::RegisterBroker(registration) => self.register_broker(registration, false),
             Command::StartBroker(registration) => self.register_broker(registration, true),
             Command::UnregisterBroker { id } => self.unregister_broker(*id),
+            Command::RetireNode { .. } if self.version < MetadataVersion::V6 => {
+                Err(ApplyError::Request { reason: "the command needs metadata version 6".to_owned() })
+            }
+            Command::RetireNode { id, directory } => {
+                Arc::make_mut(&mut self.retired).insert(*id, *directory);
+                Ok(Response::Done)
+            }
             Command::FenceBrokers { brokers } => Ok(self.fence_brokers(brokers)),
             Command::UnfenceBroker(broker) => self.unfence_broker(*broker),
             Command::AlterPartitions { broker, partitions } => self.alter_partitions(*broker, partitions),

@@ -126,6 +126,13 @@ pub enum Command {
         /// Its node id.
         id: NodeId,
     },
+    /// Reserves the id of a node for its data directory, so that the node can be removed from the Raft group. Needs metadata version 6.
+    RetireNode {
+        /// Its node id.
+        id: NodeId,
+        /// The id of its data directory.
+        directory: Uuid,
+    },
     /// Fences brokers that shut down or that the controller no longer hears from. Other replicas take over their partitions.
     ///
     /// Brokers that have registered again since are skipped. Brokers that fail together should be fenced by one command: then the in-sync

@@ -99,6 +99,8 @@ pub struct Delta {
     pub directories: Option<Arc<BTreeSet<Uuid>>>,
     /// The names of deleted topics that had plugins, if they changed.
     pub guarded: Option<Arc<BTreeSet<String>>>,
+    /// The nodes that have left the Raft group, if any was added.
+    pub retired: Option<Arc<BTreeMap<NodeId, Uuid>>>,
     /// The index since which the replicas have to be spread, if it changed.
     pub spreading_since: Option<Change<u64>>,
 }
@@ -132,6 +134,7 @@ impl Delta {
             deleted: (old.deleted != new.deleted).then(|| Arc::clone(&new.deleted)),
             directories: (old.directories != new.directories).then(|| Arc::clone(&new.directories)),
             guarded: (old.guarded != new.guarded).then(|| Arc::clone(&new.guarded)),
+            retired: (old.retired != new.retired).then(|| Arc::clone(&new.retired)),
             spreading_since: Change::of(old.spreading_since.as_ref(), new.spreading_since.as_ref()),
         }
     }
@@ -185,6 +188,9 @@ impl Delta {
         }
         if let Some(since) = &self.spreading_since {
             image.spreading_since = since.after().copied();
+        }
+        if let Some(retired) = &self.retired {
+            image.retired = Arc::clone(retired);
         }
         if let Some(guarded) = &self.guarded {
             image.guarded = Arc::clone(guarded);

@@ -5,7 +5,7 @@
 
 use crate::spread::{Layout, Placed};
 use crate::{ApplyError, Command, ElectionKind, Image, MetadataVersion, Move, Reassignment};
-use millrace_model::{NodeId, PartitionId};
+use millrace_model::{NodeId, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 
 /// The most leaders that are elected at a time, so that clients do not have to find all leaders anew at once. Kafka has the same limit.
@@ -91,7 +91,11 @@ impl Image {
         } else if plan.moving == 0 && !waits {
             let end =
                 image.spreading_since.filter(|_| *goal == Goal::Spread).map(|since| Command::EndSpreading { since });
-            plan.commands.extend(image.preferred_elections().or(end));
+            let topic = match goal {
+                Goal::Factor(topic, _) | Goal::Replicas(topic, ..) => image.topic(topic).map(|topic| topic.id),
+                _ => None,
+            };
+            plan.commands.extend(image.preferred_elections(topic).or(end));
             if plan.commands.is_empty() {
                 image.check_reached(goal)?;
             }
@@ -99,9 +103,10 @@ impl Image {
         Ok(plan)
     }
 
-    /// Returns the command that elects the next preferred leaders, if any of them could lead and does not.
-    pub fn preferred_elections(&self) -> Option<Command> {
-        let partitions: Vec<_> = self.without_preferred_leader().take(MAX_ELECTIONS).collect();
+    /// Returns the command that elects the next preferred leaders, if any of them could lead and does not. `topic` limits it to one topic.
+    pub fn preferred_elections(&self, topic: Option<TopicId>) -> Option<Command> {
+        let displaced = self.without_preferred_leader().filter(|at| topic.is_none_or(|topic| at.topic == topic));
+        let partitions: Vec<_> = displaced.take(MAX_ELECTIONS).collect();
         (!partitions.is_empty())
             .then_some(Command::ElectLeaders { partitions: Some(partitions), kind: ElectionKind::Preferred })
     }

@@ -64,6 +64,7 @@ pub struct Image {
     pub(crate) deleted: Arc<VecDeque<TopicId>>,
     pub(crate) directories: Arc<BTreeSet<Uuid>>,
     pub(crate) guarded: Arc<BTreeSet<String>>,
+    pub(crate) retired: Arc<BTreeMap<NodeId, Uuid>>,
     /// The index at which a broker last joined or left, until the controller has spread the replicas.
     pub(crate) spreading_since: Option<u64>,
 }
@@ -83,6 +84,11 @@ impl Image {
     /// Returns the cluster id, or `None` before [`Command::FormCluster`](crate::Command::FormCluster).
     pub fn cluster_id(&self) -> Option<&str> {
         self.cluster_id.as_deref()
+    }
+
+    /// Returns the nodes that have left the Raft group, each with the id of its data directory. No other directory may use their ids.
+    pub fn retired(&self) -> &BTreeMap<NodeId, Uuid> {
+        &self.retired
     }
 
     /// Returns the topic with this name.

@@ -6,7 +6,7 @@
 //! (data directories whose topics were adopted) and `guarded` (the names of deleted topics that had plugins).
 //! `broker-configs`, `group-configs`, `deleted`, `directories` and `guarded` are omitted if they are empty.
 //! Version 2 adds `spreading-since`, which is present while the controller has to spread the replicas.
-//! Version 6 adds `connectors`, which is omitted if there are none.
+//! Version 6 adds `connectors` and `retired`, which are omitted if they are empty.
 //!
 //! Fields that are added later have defaults, so that older snapshots stay readable. A snapshot with an unknown metadata version is
 //! rejected, because it may contain metadata that would be lost.
@@ -43,6 +43,8 @@ struct Written<'a> {
     spreading_since: Option<u64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     connectors: Vec<&'a Connector>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    retired: &'a BTreeMap<NodeId, Uuid>,
 }
 
 #[derive(Deserialize)]
@@ -74,6 +76,8 @@ struct Read {
     spreading_since: Option<u64>,
     #[serde(default)]
     connectors: Vec<Connector>,
+    #[serde(default)]
+    retired: BTreeMap<NodeId, Uuid>,
 }
 
 impl Serialize for Image {
@@ -92,6 +96,7 @@ impl Serialize for Image {
             deleted: &self.deleted,
             directories: &self.directories,
             guarded: &self.guarded,
+            retired: &self.retired,
             spreading_since: self.spreading_since,
             connectors: self.connectors().map(AsRef::as_ref).collect(),
         }
@@ -114,6 +119,7 @@ impl<'de> Deserialize<'de> for Image {
             deleted: Arc::new(read.deleted),
             directories: Arc::new(read.directories),
             guarded: Arc::new(read.guarded),
+            retired: Arc::new(read.retired),
             spreading_since: read.spreading_since,
             ..Self::default()
         };

@@ -27,7 +27,7 @@ pub enum MetadataVersion {
     /// A cancelled move restores the replicas from before it. If the last complete replica of a partition was unregistered and returns, the most
     /// complete log is elected.
     V5 = 5,
-    /// The cluster has connectors, and plugins at the stage follow can have grants.
+    /// The cluster has connectors, and plugins at the stage follow can have grants. Removed nodes leave the Raft group.
     V6 = 6,
 }
 

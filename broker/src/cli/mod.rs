@@ -49,7 +49,7 @@ fn run(command: Command, output: &mut Output) -> ExitCode {
 fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> {
     match command {
         Command::Quickstart(options) => run::quickstart(&options, output),
-        Command::Serve(options) => run::serve(&options),
+        Command::Serve(options) => return run::serve(&options),
         Command::Plan(options) => return remote::plan(&options, output),
         Command::Apply(options) => remote::apply(&options, output),
         Command::Push(options) => remote::push(&options, output),

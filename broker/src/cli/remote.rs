@@ -27,6 +27,13 @@ pub fn plan(options: &PlanOptions, output: &mut Output) -> Result<ExitCode, CliE
         output.json(&answer)?;
     } else if differs {
         output.differences(&answer.differences);
+        for start in &answer.starts {
+            let offsets = start.offsets.iter().map(i64::to_string).collect::<Vec<_>>().join(", ");
+            output.line(format!(
+                "{}: {} would begin at these offsets of the partitions: {offsets}",
+                start.topic, start.name
+            ));
+        }
         let differences = count(&answer, "difference");
         output.line(format!("\n{differences}; apply them with: millrace apply {}", shown(&options.paths)));
     } else {

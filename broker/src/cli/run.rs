@@ -16,6 +16,7 @@ use std::future::Future;
 use std::io::IsTerminal;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::process::ExitCode;
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::EnvFilter;
@@ -28,8 +29,11 @@ const CLUSTER_DIR: &str = "millrace-cluster";
 /// The time that the first start of a cluster waits for all brokers before it applies the topic files.
 const ALL_BROKERS: Duration = Duration::from_secs(30);
 
+/// The exit code of a broker that was unregistered. A service manager must not start it again, because it would join as a new broker.
+const UNREGISTERED: u8 = 4;
+
 /// Runs a broker until SIGTERM or SIGINT.
-pub(super) fn serve(arguments: &NodeArguments) -> Result<(), CliError> {
+pub(super) fn serve(arguments: &NodeArguments) -> Result<ExitCode, CliError> {
     let options = NodeOptions::load(arguments.config.as_deref(), &arguments.overrides())?;
     start_log(LOG);
     for key in options.keys.without_effect() {
@@ -46,7 +50,7 @@ pub(super) fn serve(arguments: &NodeArguments) -> Result<(), CliError> {
     in_runtime(async {
         let mut stop = Stop::new()?;
         // The node of a cluster waits here until a majority of the voters runs.
-        let Some(running) = stop.or(Running::start(&options)).await else { return Ok(()) };
+        let Some(running) = stop.or(Running::start(&options)).await else { return Ok(ExitCode::SUCCESS) };
         let running = running?;
         if let Some((dir, files)) = &topics {
             let at_start = async {
@@ -64,7 +68,7 @@ pub(super) fn serve(arguments: &NodeArguments) -> Result<(), CliError> {
                     running.shutdown().await?;
                     return Err(problems.into());
                 }
-                None => return Ok(running.shutdown().await?),
+                None => return Ok(running.shutdown().await.map(|()| ExitCode::SUCCESS)?),
             }
         }
         running.open();
@@ -74,8 +78,12 @@ pub(super) fn serve(arguments: &NodeArguments) -> Result<(), CliError> {
         tracing::info!("stopping");
         let stopped = running.shutdown().await;
         match failure {
+            Some(error @ ClusterError::Unregistered { .. }) => {
+                tracing::error!("{error}");
+                Ok(ExitCode::from(UNREGISTERED))
+            }
             Some(error) => Err(CliError::new(error.to_string())),
-            None => Ok(stopped?),
+            None => Ok(stopped.map(|()| ExitCode::SUCCESS)?),
         }
     })
 }
@@ -198,7 +206,7 @@ pub(super) fn start_log(default: &str) {
 }
 
 /// Runs a future in a new runtime.
-pub(super) fn in_runtime(work: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
+pub(super) fn in_runtime<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
     let runtime = new_runtime().map_err(|error| CliError::new(format!("no threads can be started: {error}")))?;
     // Without the box, rustc compiles the whole future once for each way in which tokio can poll it.
     runtime.block_on(work.boxed_local())

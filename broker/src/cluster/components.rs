@@ -10,7 +10,7 @@ use super::requests::encode;
 use crate::config::bundle::MAX_COMPONENT;
 use bytes::{Bytes, BytesMut};
 use futures::future::{BoxFuture, join_all, try_join_all};
-use millrace_metadata::{Broker, ContentHash};
+use millrace_metadata::{Attachment, Broker, ContentHash, MetadataVersion};
 use millrace_model::{NodeId, TopicId};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
@@ -45,6 +45,9 @@ pub trait NodePlugins: Send + Sync + fmt::Debug {
     /// Fetches a component from another node, stores and compiles it, unless that was done before.
     fn keep(&self, hash: ContentHash) -> BoxFuture<'_, Result<(), PluginError>>;
 
+    /// Starts and configures a plugin once, for this topic.
+    fn start_once(&self, topic: &str, attachment: &Attachment) -> BoxFuture<'_, Result<(), PluginError>>;
+
     /// Waits until this node has applied the metadata up to `index`, has opened its partitions of the topics, and runs their plugins. Returns the
     /// topics whose plugins do not start.
     fn in_force(&self, topics: Vec<TopicId>, index: u64) -> BoxFuture<'_, Vec<(TopicId, PluginError)>>;
@@ -57,6 +60,9 @@ pub trait NodePlugins: Send + Sync + fmt::Debug {
 pub(super) async fn answer(plugins: &dyn NodePlugins, request: PluginRequest) -> Vec<u8> {
     match request {
         PluginRequest::Keep { hash } => encode(plugins.keep(hash).await.map_err(Into::into)),
+        PluginRequest::Check { topic, attachment } => {
+            encode(plugins.start_once(&topic, &attachment).await.map_err(Into::into))
+        }
         PluginRequest::InForce { topics, index } => encode(Ok(plugins.in_force(topics, index).await)),
         PluginRequest::Refusals { topic } => encode(Ok(plugins.refusals(&topic))),
         PluginRequest::Part { hash, offset } => match plugins.part(hash, offset, PART).await {
@@ -125,8 +131,22 @@ impl ClusterHandle {
     /// # Errors
     /// Fails if one of them cannot.
     pub async fn share_component(&self, hash: ContentHash) -> Result<(), PluginError> {
-        let request = PluginRequest::Keep { hash };
-        try_join_all(self.other_brokers().into_iter().map(|node| self.ask_broker(node, &request)))
+        self.ask_all(&PluginRequest::Keep { hash }).await
+    }
+
+    /// Returns when every other running broker has started a plugin once. Before metadata version 6, they may not know the request.
+    ///
+    /// # Errors
+    /// Fails if one of them cannot, for example because it does not allow the grants.
+    pub async fn check_attachment(&self, topic: String, attachment: Attachment) -> Result<(), PluginError> {
+        if self.image().version() < MetadataVersion::V6 {
+            return Ok(());
+        }
+        self.ask_all(&PluginRequest::Check { topic, attachment: Box::new(attachment) }).await
+    }
+
+    async fn ask_all(&self, request: &PluginRequest) -> Result<(), PluginError> {
+        try_join_all(self.other_brokers().into_iter().map(|node| self.ask_broker(node, request)))
             .await
             .map(|_: Vec<()>| ())
     }

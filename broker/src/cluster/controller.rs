@@ -35,7 +35,7 @@ pub(super) async fn run(quorum: Arc<Quorum>) {
 }
 
 impl Quorum {
-    async fn lead(&self) {
+    async fn lead(self: &Arc<Self>) {
         self.sessions.begin(self.session_timeout);
         let mut probed = BTreeSet::from([self.me]);
         let mut last_heartbeat = Instant::now();
@@ -53,6 +53,7 @@ impl Quorum {
                 new.for_each(|broker| self.sessions.suspect(broker.id()));
                 self.work().await;
                 self.end_change_of_voters().await;
+                self.retire_removed_nodes();
                 if self.balance_interval.is_some_and(|interval| balanced.elapsed() >= interval) {
                     balanced = Instant::now();
                     self.balance_leaders().await;
@@ -70,7 +71,10 @@ impl Quorum {
     async fn work(&self) {
         let dead = self.probe(self.sessions.take_suspects()).await;
         let Some(command) = self.next_command(&dead) else { return };
-        if let Err(error) = self.propose(command).await {
+        let unfenced = if let Command::UnfenceBroker(broker) = &command { Some(broker.id) } else { None };
+        let outcome = self.propose(command).await;
+        unfenced.into_iter().for_each(|node| self.sessions.forget_return(node));
+        if let Err(error) = outcome {
             tracing::warn!(%error, "a command of the controller failed; trying again");
             dead.iter().for_each(|broker| self.sessions.suspect(broker.id));
         }
@@ -78,7 +82,7 @@ impl Quorum {
 
     /// Elects the preferred leaders of partitions that another replica leads since a broker was down.
     async fn balance_leaders(&self) {
-        let Some(command) = self.image().preferred_elections() else { return };
+        let Some(command) = self.image().preferred_elections(None) else { return };
         tracing::info!("electing the preferred leaders");
         if let Err(error) = self.propose(command).await {
             tracing::warn!(%error, "the preferred leaders were not elected");
@@ -142,7 +146,7 @@ impl Quorum {
     }
 
     /// Proposes a command of the controller. It is not forwarded: another controller has to decide for itself.
-    async fn propose(&self, command: Command) -> Result<Response, ProposeError> {
+    pub(super) async fn propose(&self, command: Command) -> Result<Response, ProposeError> {
         let stopped = || ProposeError::Stopped { reason: "the node shuts down".to_owned() };
         let (proposal, answered) = PendingProposal::new(command, true)?;
         let applied = async {

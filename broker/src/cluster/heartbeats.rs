@@ -146,14 +146,13 @@ impl Quorum {
 
     /// Answers a heartbeat.
     pub(super) fn take_heartbeat(self: &Arc<Self>, from: NodeId, heartbeat: Heartbeat) -> HeartbeatResponse {
-        let known = u64::try_from(from.get()).ok().and_then(|id| self.members().remove(&id));
-        if known
-            .as_ref()
-            .is_some_and(|known| known.directory.is_some() && known.directory != heartbeat.member.directory)
-        {
+        let membership = Arc::clone(&self.metrics.borrow().membership_config);
+        let known = u64::try_from(from.get()).ok().and_then(|id| membership.membership().get_node(&id));
+        let image = self.image();
+        let directory = known.map_or_else(|| image.retired().get(&from).copied(), |known| known.directory);
+        if directory.is_some() && directory != heartbeat.member.directory {
             return HeartbeatResponse::OtherDirectory;
         }
-        let image = self.image();
         if max_level(heartbeat.member.max_version) < image.version().level() {
             return HeartbeatResponse::MetadataVersion(image.version().level());
         }
@@ -177,10 +176,11 @@ impl Quorum {
         if !is_caught_up {
             self.behind.store(true, Ordering::Relaxed);
         }
-        if known.is_none() {
-            self.add_learner(from, heartbeat.member);
-        } else {
+        if known.is_some() {
             self.update_address(from, &heartbeat.member.addr);
+        } else if membership.log_id().is_none_or(|id| id.index <= image.index()) {
+            // An older image may not know yet that the node id is reserved.
+            self.add_learner(from, heartbeat.member);
         }
         if self.has_authority() { HeartbeatResponse::Controller } else { HeartbeatResponse::NotController(None) }
     }

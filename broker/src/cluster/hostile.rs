@@ -207,6 +207,22 @@ mod tests {
         }
     }
 
+    /// Nodes of other releases read these bytes. A new field or request gets a fixture of its own.
+    #[test]
+    fn files_and_requests_have_their_frozen_bytes() {
+        let files = seeds();
+        let requests = request_seeds().join(&b'\n');
+        for (name, bytes) in
+            [("journal-1.bin", &files[1][1..]), ("snapshot-1.bin", &files[3][1..]), ("requests-1.txt", &requests)]
+        {
+            let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/cluster/fixtures").join(name);
+            if !path.exists() && std::env::var_os("MILLRACE_BLESS").is_some() {
+                std::fs::write(&path, bytes).unwrap();
+            }
+            assert!(std::fs::read(path).unwrap() == bytes, "{name}");
+        }
+    }
+
     #[test]
     fn truncated_and_changed_files_open_or_give_an_error() {
         run(files, seeds());

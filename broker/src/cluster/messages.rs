@@ -5,7 +5,7 @@
 
 use super::types::{LogId, Member, SnapshotMeta, Types, Vote};
 use super::voters::VoterChange;
-use millrace_metadata::{ApplyError, BrokerEpoch, Command, ContentHash, Response};
+use millrace_metadata::{ApplyError, Attachment, BrokerEpoch, Command, ContentHash, Response};
 use millrace_model::{NodeId, TopicId};
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use serde::{Deserialize, Serialize};
@@ -46,6 +46,8 @@ pub(super) enum PluginRequest {
     Part { hash: ContentHash, offset: u64 },
     /// Asks the node to fetch, store and compile a component. `()`
     Keep { hash: ContentHash },
+    /// Asks the node to start and configure a plugin once. `()`. Needs metadata version 6
+    Check { topic: String, attachment: Box<Attachment> },
     /// Waits until the node has applied the metadata up to this index, has opened its partitions of the topics, and runs their plugins. A list of
     /// the topics whose plugins do not start, each with its [`PluginError`]
     InForce { topics: Vec<TopicId>, index: u64 },

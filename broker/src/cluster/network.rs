@@ -30,7 +30,7 @@ const LARGEST_APPEND: usize = 4 << 20;
 const SNAPSHOT_PART: usize = 1 << 20;
 /// The time after which Raft tries an unreachable node again.
 const BACKOFF: Duration = Duration::from_millis(100);
-/// The same for a node that is not registered and has not answered for this long. Removed brokers remain members, so that their ids are not used again.
+/// The same for a node that is not registered and has not answered for this long. Before metadata version 6, removed nodes remain members.
 const REMOVED_BACKOFF: Duration = Duration::from_secs(10);
 /// The time for which the address in a heartbeat takes precedence.
 const MOVED: Duration = Duration::from_secs(5);

@@ -206,6 +206,15 @@ impl Quorum {
         metrics.membership_config.nodes().map(|(id, member)| (*id, member.clone())).collect()
     }
 
+    /// Returns all nodes whose ids are in use: the members, and those that have left the Raft group.
+    pub(super) fn all_nodes(&self) -> BTreeMap<u64, Member> {
+        let retired = |(node, directory): (&NodeId, &uuid::Uuid)| {
+            Some((u64::try_from(node.get()).ok()?, Member { directory: Some(*directory), ..Member::default() }))
+        };
+        let members = self.members();
+        self.image().retired().iter().filter_map(retired).chain(members).collect()
+    }
+
     /// Returns true if the cluster was recovered without this node.
     pub(super) fn is_lost(&self, node: NodeId) -> bool {
         let metrics = self.metrics.borrow();

@@ -429,6 +429,14 @@ async fn large_commands_get_entries_of_their_own_and_too_large_ones_are_refused(
 struct OneComponent(Bytes);
 
 impl NodePlugins for OneComponent {
+    fn start_once(
+        &self,
+        _: &str,
+        attachment: &millrace_metadata::Attachment,
+    ) -> BoxFuture<'_, Result<(), PluginError>> {
+        self.keep(attachment.plugin.hash)
+    }
+
     fn part(&self, hash: ContentHash, offset: u64, most: usize) -> BoxFuture<'_, io::Result<Option<(u64, Bytes)>>> {
         let from = usize::try_from(offset).unwrap();
         let part = self.0.slice(from..self.0.len().min(from + most));
@@ -483,6 +491,14 @@ async fn a_component_is_fetched_in_parts_and_shared_with_all_running_nodes() {
 struct Hanging;
 
 impl NodePlugins for Hanging {
+    fn start_once(
+        &self,
+        _: &str,
+        attachment: &millrace_metadata::Attachment,
+    ) -> BoxFuture<'_, Result<(), PluginError>> {
+        self.keep(attachment.plugin.hash)
+    }
+
     fn part(&self, _: ContentHash, _: u64, _: usize) -> BoxFuture<'_, io::Result<Option<(u64, Bytes)>>> {
         Box::pin(pending())
     }

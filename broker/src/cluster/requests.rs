@@ -247,7 +247,7 @@ impl Quorum {
             former_cluster: None,
             only_controller: self.member.only_controller,
             max_version: self.member.max_version,
-            members: self.members(),
+            members: self.all_nodes(),
         }
     }
 

@@ -117,6 +117,11 @@ impl Sessions {
         state.heard.get(&node).filter(|session| session.at.elapsed() < SILENCE)?.returned
     }
 
+    /// Forgets that the broker of the node has returned. If it is fenced again, for example at its shutdown, only a later heartbeat ends that.
+    pub(super) fn forget_return(&self, node: NodeId) {
+        self.state().heard.entry(node).and_modify(|session| session.returned = None);
+    }
+
     /// Returns true if the node has said in its last heartbeat that its broker must be fenced.
     pub(super) fn cannot_lead(&self, node: NodeId) -> bool {
         self.state().heard.get(&node).is_some_and(|session| session.cannot_lead)

@@ -11,8 +11,10 @@ use super::contact::SILENCE;
 use super::handle::ClusterHandle;
 use super::heartbeats::INTERVAL;
 use super::messages::NodeRequest;
+use super::network::node_id;
 use super::quorum::Quorum;
 use super::types::Member;
+use millrace_metadata::{Command, MetadataVersion};
 use millrace_model::NodeId;
 use openraft::ChangeMembers;
 use serde::{Deserialize, Serialize};
@@ -200,6 +202,39 @@ impl Quorum {
                 tracing::warn!(%node, %error, "the new address was not stored; trying again");
             }
         });
+    }
+
+    /// Removes a silent node from the Raft group if it has no vote and is no registered broker. Otherwise every node that was ever removed would
+    /// cost a replication stream. Its id stays reserved for its data directory; if it returns with that, its heartbeat adds it again.
+    pub(super) fn retire_removed_nodes(self: &Arc<Self>) {
+        if self.removed_node().is_none() {
+            return;
+        }
+        let quorum = Arc::clone(self);
+        tokio::spawn(async move {
+            let Ok(_turn) = quorum.membership.try_lock() else { return };
+            // It may have got a vote meanwhile.
+            let Some((member, id, directory)) = quorum.removed_node() else { return };
+            let retired = async {
+                quorum.propose(Command::RetireNode { id, directory }).await.map_err(VoterError::failed)?;
+                quorum.change_members(ChangeMembers::RemoveNodes([member].into())).await
+            };
+            match retired.await {
+                Ok(()) => tracing::info!(node = %id, "a removed node no longer gets the metadata"),
+                Err(error) => tracing::warn!(node = %id, %error, "a removed node is still a member; trying again"),
+            }
+        });
+    }
+
+    /// Returns the Raft id, the node id and the directory of the next node to be retired. Nodes that a recovery has given up remain.
+    fn removed_node(&self) -> Option<(u64, NodeId, Uuid)> {
+        let (image, stored) = (self.image(), Arc::clone(&self.metrics.borrow().membership_config));
+        let mut learners = stored.membership().learner_ids().filter(|_| image.version() >= MetadataVersion::V6);
+        learners.find_map(|id| {
+            let node = node_id(id).filter(|node| image.broker(*node).is_none())?;
+            let directory = stored.membership().get_node(&id)?.directory.filter(|it| !it.is_nil())?;
+            (self.sessions.silence_of(node) >= self.session_timeout).then_some((id, node, directory))
+        })
     }
 
     /// Ends a change of the voters that a former controller began.

@@ -22,7 +22,7 @@ use super::problem::{Place, Problem};
 use super::topic::{PluginUse, check_plugin_name, check_topic_name};
 use super::units;
 use millrace_metadata::{FaultPolicy, Follow, Image, LookupTable, MAX_TOPIC_NAME, StartAt, Topic};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The keys that only plugins at the stage follow have.
 const KEYS: [&str; 10] =
@@ -149,6 +149,50 @@ fn read_table(table: Section<'_, '_>) -> Option<Located<LookupTable>> {
     topic.map(|topic| Located { value: LookupTable { topic: topic.value, memory_bytes }, place: topic.place })
 }
 
+/// The memory of a node for the states and tables of plugins, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StateLimits {
+    /// `state-memory`: the part of one partition's state that is in memory.
+    pub of_partition: u64,
+    /// `state-budget`: all states and tables together.
+    pub budget: u64,
+}
+
+impl StateLimits {
+    /// The limits if the node's file has none.
+    pub const DEFAULT: Self = Self { of_partition: 16 << 20, budget: 2 << 30 };
+
+    /// Refuses a change after which a broker could need more than the budget, unless that is no more than before.
+    pub(super) fn check(self, desired: &[Desired], before: &Image, after: &Image) -> Result<(), Problem> {
+        let options = desired.iter().flat_map(|topic| &topic.file.plugins).filter_map(|plugin| plugin.follow.as_ref());
+        let mut places =
+            options.filter_map(|it| it.table.as_ref().map(|it| &it.place).or(it.state.as_ref().map(|it| &it.place)));
+        let Some(place) = places.next_back() else { return Ok(()) };
+        let needed = self.needed(after);
+        if needed <= self.budget.max(self.needed(before)) {
+            return Ok(());
+        }
+        let [needed, budget] = [needed, self.budget].map(units::show_bytes);
+        Err(place.problem(format!(
+            "the states and tables of all plugins could take {needed} on one node, which has {budget} for them; \
+             lower their limits, or raise state-budget in the [plugins] table of the nodes"
+        )))
+    }
+
+    /// Returns the most that one broker needs if it leads all its partitions.
+    fn needed(self, image: &Image) -> u64 {
+        let mut brokers = BTreeMap::<_, u64>::new();
+        for (topic, follow) in image.topics().flat_map(|topic| topic.followers().map(move |(_, it)| (topic, it))) {
+            let mut with_table = BTreeSet::new();
+            for broker in topic.partitions.iter().flat_map(|partition| partition.replicas.iter()) {
+                let table = follow.table.as_ref().filter(|_| with_table.insert(broker)).map_or(0, |it| it.memory_bytes);
+                *brokers.entry(broker).or_default() += table + follow.state_bytes.unwrap_or(0).min(self.of_partition);
+            }
+        }
+        brokers.into_values().max().unwrap_or(0)
+    }
+}
+
 /// Checks the outputs of the desired topics in the image that will have them.
 pub(super) fn check(desired: &[Desired], image: &Image) -> Vec<Problem> {
     desired.iter().flat_map(|topic| check_topic(topic, image)).collect()
@@ -272,7 +316,7 @@ mod tests {
         let file = |(file, text): &(&str, &str)| SourceFile { file: (*file).into(), text: (*text).into() };
         let files = parse_all(&files.iter().map(file).collect::<Vec<_>>()).unwrap();
         let desired = resolve(files, &image, &[]).unwrap();
-        let defaults = Defaults { partitions: 1, replication_factor: 1 };
+        let defaults = Defaults { partitions: 1, replication_factor: 1, state_limits: StateLimits::DEFAULT };
         let plan = Plan::new(&desired, &image, defaults, &SystemRandom);
         plan.map_or_else(|problems| problems.to_string(), |_| String::new())
     }

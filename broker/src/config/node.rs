@@ -13,6 +13,7 @@
 //! [plugins]
 //! memory = "256MiB"                    # for all instances together
 //! state-memory = "16MiB"               # for the state of one partition; a larger one is in a file
+//! state-budget = "2GiB"                # for all states and tables
 //! threads = 2                          # that run guest code; the default is the number of cores
 //! [config]                             # Kafka's broker keys, by their names
 //! "log.retention.hours" = 24
@@ -23,6 +24,7 @@
 use super::cluster::{ClusterTable, Roles};
 use super::connector::ConnectorPolicy;
 use super::document::{Document, Located, Section};
+use super::follow::StateLimits;
 use super::kafka_keys::{self, BrokerKeys, BrokerSettings, KeyError};
 use super::paths::Paths;
 use super::problem::{Place, Problem, Problems};
@@ -352,14 +354,14 @@ fn place(given: &Option<Located<String>>, whole: &Place, key: &str) -> Place {
 pub struct PluginsTable {
     /// The memory limit of all plugin instances together, in bytes.
     pub memory: u64,
-    /// The most bytes of one partition's state that are in memory.
-    pub state_memory: u64,
+    /// The memory for states and tables.
+    pub state: StateLimits,
     /// The number of threads that run guest code. `None` is the number of cores.
     pub threads: Option<usize>,
 }
 
 impl PluginsTable {
-    const DEFAULT: Self = Self { memory: DEFAULT_PLUGIN_MEMORY, state_memory: 16 << 20, threads: None };
+    const DEFAULT: Self = Self { memory: DEFAULT_PLUGIN_MEMORY, state: StateLimits::DEFAULT, threads: None };
 }
 
 fn plugins_section(section: Section<'_, '_>) -> PluginsTable {
@@ -375,11 +377,13 @@ fn plugins_section(section: Section<'_, '_>) -> PluginsTable {
         }
     });
     let threads = section.integer("threads", 1, 1024).and_then(|threads| usize::try_from(threads.value).ok());
-    let size =
-        |text: Located<String>| units::bytes(&text.value).map_err(|it| section.complain("state-memory", it)).ok();
-    let state_memory = section.text("state-memory").and_then(size).unwrap_or(PluginsTable::DEFAULT.state_memory);
+    let size = |key| units::bytes(&section.text(key)?.value).map_err(|it| section.complain(key, it)).ok();
+    let state = StateLimits {
+        of_partition: size("state-memory").unwrap_or(StateLimits::DEFAULT.of_partition),
+        budget: size("state-budget").unwrap_or(StateLimits::DEFAULT.budget),
+    };
     section.finish();
-    PluginsTable { memory: memory.unwrap_or(DEFAULT_PLUGIN_MEMORY), state_memory, threads }
+    PluginsTable { memory: memory.unwrap_or(DEFAULT_PLUGIN_MEMORY), state, threads }
 }
 
 /// Returns the valid keys, and the problems of the others. Keys that duplicate an option of the node are problems.

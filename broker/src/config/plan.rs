@@ -5,7 +5,7 @@
 //! contain are removed. Topics without a file do not change. No plan deletes a topic or removes partitions.
 
 use super::document::Located;
-use super::follow;
+use super::follow::{self, StateLimits};
 use super::problem::{Problem, Problems};
 use super::repartition::REPARTITION_PREFIX;
 use super::secrets;
@@ -20,6 +20,7 @@ use millrace_model::{NodeId, PartitionId, Random, TopicId};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// A component that a topic file names by path. The broker already has its bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +54,8 @@ pub struct Defaults {
     pub partitions: i32,
     /// `default.replication.factor`.
     pub replication_factor: i16,
+    /// The memory of a node for states and tables.
+    pub state_limits: StateLimits,
 }
 
 /// How a value changes.
@@ -114,6 +117,8 @@ pub struct Plan {
     pub commands: Vec<Command>,
     /// Topics that have plugins but no topic file. They keep their plugins.
     pub unnamed: Vec<String>,
+    /// The new plugins at the stage follow of topics that exist, each with its topic.
+    pub new_followers: Vec<(Arc<Topic>, Follow)>,
 }
 
 /// Resolves the components that topic files name.
@@ -284,11 +289,18 @@ impl Plan {
         }
         if problems.is_empty() {
             problems = follow::check(desired, &tried);
+            problems.extend(defaults.state_limits.check(desired, image, &tried).err());
         }
         Problems::check(problems)?;
         let is_named = |topic: &Topic| desired.iter().any(|it| it.file.name.value == topic.name);
         let unnamed = image.topics().filter(|topic| !topic.attachments.is_empty() && !is_named(topic));
         plan.unnamed = unnamed.map(|topic| topic.name.clone()).collect();
+        for wanted in desired {
+            let Some(topic) = image.topic(&wanted.file.name.value) else { continue };
+            let follows = wanted.attachments.iter().filter_map(|attachment| attachment.follow.clone());
+            let new = follows.filter(|follow| !topic.followed_since.contains_key(&follow.name));
+            plan.new_followers.extend(new.map(|follow| (Arc::clone(topic), follow)));
+        }
         Ok(plan)
     }
 
@@ -317,7 +329,7 @@ impl Plan {
         differences.attachments(&topic.attachments, &attachments);
         let command = Command::SetAttachments { topic: topic.id, attachments };
         image.apply(image.index() + 1, &command).1.map_err(|error| error.to_string())?;
-        Ok(Self { differences: differences.all, commands: vec![command], unnamed: Vec::new() })
+        Ok(Self { differences: differences.all, commands: vec![command], ..Self::default() })
     }
 
     /// Returns true if there are no differences.

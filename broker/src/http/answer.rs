@@ -19,12 +19,26 @@ pub struct PlanAnswer {
     /// Topics that have plugins but no topic file. They keep their plugins.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unnamed: Vec<String>,
+    /// Where new plugins at the stage follow would begin if the files were applied now. Only a plan has them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub starts: Vec<StartInfo>,
+}
+
+/// The first records of a plugin at the stage follow.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartInfo {
+    /// The topic.
+    pub topic: String,
+    /// The name of the attachment.
+    pub name: String,
+    /// The offset in each partition.
+    pub offsets: Vec<i64>,
 }
 
 impl PlanAnswer {
     /// Creates the response for a plan.
     pub fn new(plan: Plan, applied: bool) -> Self {
-        Self { differences: plan.differences, applied, unnamed: plan.unnamed }
+        Self { differences: plan.differences, applied, unnamed: plan.unnamed, starts: Vec::new() }
     }
 }
 

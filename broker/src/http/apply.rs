@@ -62,6 +62,9 @@ pub trait PluginStore: Send + Sync + fmt::Debug {
     /// Compiles, starts and configures a plugin once, for this topic.
     fn check(&self, topic: &str, attachment: &Attachment) -> BoxFuture<'_, Result<(), AttachmentError>>;
 
+    /// Does the same on all other running brokers.
+    fn check_elsewhere(&self, topic: &str, attachment: &Attachment) -> BoxFuture<'_, Result<(), PluginError>>;
+
     /// Waits until the configs and plugins of these topics are in force on every running broker with replicas of them.
     /// Returns the topics for which they are not, with the reasons.
     fn in_force(&self, topics: Vec<TopicId>) -> BoxFuture<'_, Vec<(TopicId, PluginError)>>;
@@ -215,10 +218,17 @@ impl Applier {
         Ok(plan)
     }
 
-    /// Compiles the plugins of the files on every running broker.
+    /// Compiles the plugins of the files on every running broker, and starts the new ones there once.
     async fn compile(&self, request: &ApplyRequest) -> Result<(), ControlError> {
         let (desired, plan) = self.resolve(request).await?;
-        if plan.commands.is_empty() { Ok(()) } else { self.share(components(&desired, &plan)).await }
+        if plan.commands.is_empty() {
+            return Ok(());
+        }
+        self.share(components(&desired, &plan)).await?;
+        for (topic, _, attachment) in new_attachments(&desired, &self.metadata.image()) {
+            self.store.check_elsewhere(topic, attachment).await.map_err(ControlError::NotShared)?;
+        }
+        Ok(())
     }
 
     async fn commit(&self, request: &ApplyRequest) -> Result<(Vec<Desired>, Plan), ControlError> {
@@ -431,20 +441,23 @@ impl Applier {
     /// Starts each new attachment once. Existing attachments were checked when they were attached.
     async fn check_attachments(&self, desired: &[Desired], image: &Image) -> Result<(), Problems> {
         let mut problems = Vec::new();
-        for topic in desired {
-            let name = &topic.file.name.value;
-            let existing = image.topic(name);
-            for (plugin, attachment) in topic.file.plugins.iter().zip(&topic.attachments) {
-                if existing.is_some_and(|topic| topic.attachments.contains(attachment)) {
-                    continue;
-                }
-                if let Err(error) = self.store.check(name, attachment).await {
-                    problems.push(refused(plugin, &error));
-                }
+        for (topic, plugin, attachment) in new_attachments(desired, image) {
+            if let Err(error) = self.store.check(topic, attachment).await {
+                problems.push(refused(plugin, &error));
             }
         }
         Problems::check(problems)
     }
+}
+
+/// Returns the attachments that their topics do not have yet, each with the name of the topic and its table in the file.
+fn new_attachments<'a>(desired: &'a [Desired], image: &Image) -> Vec<(&'a str, &'a PluginUse, &'a Attachment)> {
+    let all = desired.iter().flat_map(|topic| {
+        let attached = topic.file.plugins.iter().zip(&topic.attachments);
+        attached.map(|(plugin, attachment)| (topic.file.name.value.as_str(), plugin, attachment))
+    });
+    all.filter(|(name, _, attachment)| image.topic(name).is_none_or(|it| !it.attachments.contains(attachment)))
+        .collect()
 }
 
 fn components(desired: &[Desired], plan: &Plan) -> BTreeSet<ContentHash> {

@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 
 /// Probes, which orchestrators send without a token. Without the token, their responses reveal nothing but the state of
 /// the node.
-const OPEN: [&str; 4] = ["/health", "/healthz", "/ready", "/readyz"];
+const OPEN: [&str; 5] = ["/health", "/healthz", "/ready", "/readyz", "/in-sync"];
 
 /// Returns true if clients without the token get an answer under this path.
 pub(super) fn is_probe(path: &str) -> bool {

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! GET  /health, /healthz             200; while the node starts, with the reason why it waits
-//! GET  /ready, /readyz               200 if Kafka requests are served, else 503
+//! GET  /ready, /readyz               200 if Kafka requests are served and the broker is not drained, else 503
+//! GET  /in-sync                      200 if they are served and all replicas of this node are in sync, else 503
 //! GET  /metrics                      Prometheus' text form
 //! GET  /v1/status                    node, cluster, brokers
 //! GET  /v1/versions                  the versions of all nodes

@@ -1,6 +1,8 @@
 //! The paths of the HTTP port and their handlers.
 
-use super::answer::{BrokerInfo, PlanAnswer, PluginInfo, RefusalsAnswer, StatusAnswer, TopicInfo, VersionsAnswer};
+use super::answer::{
+    BrokerInfo, PlanAnswer, PluginInfo, RefusalsAnswer, StartInfo, StatusAnswer, TopicInfo, VersionsAnswer,
+};
 use super::error::{ErrorAnswer, ErrorKind};
 use super::{HttpContext, MAX_REQUEST, MovesAnswer, MovesRequest, connect, connections, guard, ingest, state, uploads};
 use crate::cluster::StartProgress;
@@ -28,6 +30,9 @@ type Component = Result<Bytes, BytesRejection>;
 /// for 600 s, so their users get the cause and not a timeout of the connection.
 const PLUGIN_LIMIT: Duration = Duration::from_secs(580);
 
+/// The time after which a plan does without the offsets at which a plugin would begin.
+const START_LIMIT: Duration = Duration::from_secs(3);
+
 pub(super) fn router(context: HttpContext) -> Router {
     let components = Router::new()
         .route("/v1/plugins/{name}/{version}", put(push).delete(delete_plugin))
@@ -38,6 +43,7 @@ pub(super) fn router(context: HttpContext) -> Router {
         .route("/healthz", get(health))
         .route("/ready", get(ready))
         .route("/readyz", get(ready))
+        .route("/in-sync", get(in_sync))
         .route("/metrics", get(metrics))
         .route("/v1/status", get(status))
         .route("/v1/versions", get(versions))
@@ -81,7 +87,9 @@ async fn not_started(State(state): State<Starting>, request: Request) -> Respons
     let text = if reason.is_empty() { "starting".to_owned() } else { format!("starting: {reason}") };
     match (request.uri().path(), refusal) {
         ("/health" | "/healthz", _) => format!("{text}\n").into_response(),
-        ("/ready" | "/readyz", _) => (StatusCode::SERVICE_UNAVAILABLE, format!("{text}\n")).into_response(),
+        ("/ready" | "/readyz" | "/in-sync", _) => {
+            (StatusCode::SERVICE_UNAVAILABLE, format!("{text}\n")).into_response()
+        }
         (_, Some(refusal)) => refusal.into_response(),
         (_, None) => ErrorAnswer::new(ErrorKind::Unavailable, format!("the node is {text}")).into_response(),
     }
@@ -99,11 +107,25 @@ async fn health() -> &'static str {
 }
 
 async fn ready(State(context): State<HttpContext>) -> Response {
-    if (context.ready)() {
-        "ready\n".into_response()
-    } else {
-        (StatusCode::SERVICE_UNAVAILABLE, "not ready\n").into_response()
+    let is_drained = context.applier.image().broker(context.node_id).is_some_and(|broker| broker.drained);
+    match ((context.ready)(), is_drained) {
+        (true, false) => (StatusCode::OK, "ready\n"),
+        (true, true) => (StatusCode::SERVICE_UNAVAILABLE, "drained\n"),
+        (false, _) => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
     }
+    .into_response()
+}
+
+/// Tells an orchestrator whether this node's replicas count, so that it may stop another node.
+async fn in_sync(State(context): State<HttpContext>) -> Response {
+    let (image, node) = (context.applier.image(), &context.node_id);
+    let own = image.topics().flat_map(|topic| &topic.partitions).filter(|it| it.replicas.contains(node));
+    match ((context.ready)(), own.filter(|it| !it.isr.contains(node) && !it.adding.contains(node)).count()) {
+        (true, 0) => (StatusCode::OK, "in sync\n".to_owned()),
+        (true, behind) => (StatusCode::SERVICE_UNAVAILABLE, format!("{behind} replicas are not in sync\n")),
+        (false, _) => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n".to_owned()),
+    }
+    .into_response()
 }
 
 async fn metrics(State(context): State<HttpContext>) -> Response {
@@ -185,7 +207,16 @@ async fn within_limit<T, E: Into<ErrorAnswer>>(request: impl Future<Output = Res
 
 async fn plan(State(context): State<HttpContext>, request: JsonBody<ApplyRequest>) -> Answer<PlanAnswer> {
     let plan = within_limit(context.applier.plan(&request?.0)).await?;
-    Ok(Json(PlanAnswer::new(plan, false)))
+    let mut starts = Vec::new();
+    for (topic, follow) in &plan.new_followers {
+        let Some(processor) = &context.processor else { break };
+        if let Ok(Some(offsets)) = tokio::time::timeout(START_LIMIT, processor.start_offsets(topic, follow.from)).await
+        {
+            let offsets = offsets.iter().map(|offset| offset.get()).collect();
+            starts.push(StartInfo { topic: topic.name.clone(), name: follow.name.clone(), offsets });
+        }
+    }
+    Ok(Json(PlanAnswer { starts, ..PlanAnswer::new(plan, false) }))
 }
 
 async fn apply(State(context): State<HttpContext>, request: JsonBody<ApplyRequest>) -> Answer<PlanAnswer> {

@@ -114,6 +114,10 @@ impl PluginStore for Store {
         })
     }
 
+    fn check_elsewhere(&self, _: &str, attachment: &Attachment) -> BoxFuture<'_, Result<(), PluginError>> {
+        self.share(attachment.plugin.hash)
+    }
+
     fn in_force(&self, topics: Vec<TopicId>) -> BoxFuture<'_, Vec<(TopicId, PluginError)>> {
         let broken = self.broken.lock().unwrap().clone();
         let failed = |reason| topics.iter().map(|topic| (*topic, PluginError::failed(&reason))).collect();
@@ -161,7 +165,11 @@ impl Port {
         let (components, awaited, broken) = (Mutex::default(), Mutex::default(), Mutex::default());
         let (compiled, elsewhere) = (Semaphore::new(0), Mutex::new(Ok(())));
         let store = Arc::new(Store { compiled, components, awaited, broken, elsewhere });
-        let defaults = Defaults { partitions: 3, replication_factor: 1 };
+        let defaults = Defaults {
+            partitions: 3,
+            replication_factor: 1,
+            state_limits: crate::config::follow::StateLimits::DEFAULT,
+        };
         let shared: Arc<dyn ClusterMetadata> = Arc::clone(&metadata) as _;
         let applier = Applier::new(shared, Arc::clone(&store) as _, Arc::new(SystemRandom), defaults);
         let applier = Arc::new(applier);

@@ -9,7 +9,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -32,6 +32,12 @@ pub struct PluginMetrics {
     pub refused: Counter,
     /// Records on which the plugin failed, under any fault policy.
     pub failed: Counter,
+    /// Bytes of the records that were passed to the plugin, without compression.
+    pub received_bytes: Counter,
+    /// Bytes of those that it returned.
+    pub returned_bytes: Counter,
+    /// The memory of its idle instances after the last batch, in bytes.
+    pub memory: Gauge,
     /// The time that each batch spent in the plugin, over all calls.
     pub seconds: Durations,
     /// One counter for each kind of fault, so that each series exists before the first fault.
@@ -57,6 +63,9 @@ impl PluginMetrics {
             dropped: families.dropped.get_or_create_owned(&label),
             refused: families.refused.get_or_create_owned(&label),
             failed: families.failed.get_or_create_owned(&label),
+            received_bytes: families.received_bytes.get_or_create_owned(&label),
+            returned_bytes: families.returned_bytes.get_or_create_owned(&label),
+            memory: families.memory.get_or_create_owned(&label),
             seconds: families.seconds.get_or_create_owned(&label),
             faults: Fault::KINDS
                 .iter()
@@ -76,9 +85,9 @@ impl Drop for PluginMetrics {
             return;
         }
         live.attachments.remove(&self.label);
-        let PluginFamilies { calls, records, kept, changed, dropped, refused, failed, seconds, .. } = &*self.families;
-        seconds.remove(&self.label);
-        for family in [calls, records, kept, changed, dropped, refused, failed] {
+        self.families.seconds.remove(&self.label);
+        self.families.memory.remove(&self.label);
+        for (.., family) in self.families.counters() {
             family.remove(&self.label);
         }
         for kind in self.faults.keys() {
@@ -171,6 +180,9 @@ pub(super) struct PluginFamilies {
     dropped: Family<PluginLabel, Counter>,
     refused: Family<PluginLabel, Counter>,
     failed: Family<PluginLabel, Counter>,
+    received_bytes: Family<PluginLabel, Counter>,
+    returned_bytes: Family<PluginLabel, Counter>,
+    memory: Family<PluginLabel, Gauge>,
     seconds: Family<PluginLabel, Durations>,
     faults: Family<FaultLabel, Counter>,
     batches: Family<TopicLabel, Counter>,
@@ -213,8 +225,9 @@ impl PluginFamilies {
         metrics
     }
 
-    pub(super) fn register(&self, registry: &mut Registry) {
-        for (name, help, family) in [
+    /// Returns the counters of attachments with their names and descriptions.
+    const fn counters(&self) -> [(&'static str, &'static str, &Family<PluginLabel, Counter>); 9] {
+        [
             ("calls", "Calls of a plugin", &self.calls),
             ("records", "Records passed to a plugin", &self.records),
             ("kept", "Records that a plugin returned", &self.kept),
@@ -222,9 +235,20 @@ impl PluginFamilies {
             ("dropped", "Records that a plugin dropped", &self.dropped),
             ("refused", "Records that a plugin refused", &self.refused),
             ("failed", "Records on which a plugin failed", &self.failed),
-        ] {
+            ("received_bytes", "Bytes of the records passed to a plugin", &self.received_bytes),
+            ("returned_bytes", "Bytes of the records that a plugin returned", &self.returned_bytes),
+        ]
+    }
+
+    pub(super) fn register(&self, registry: &mut Registry) {
+        for (name, help, family) in self.counters() {
             registry.register(format!("millrace_plugin_{name}"), help, family.clone());
         }
+        registry.register(
+            "millrace_plugin_memory_bytes",
+            "Memory of a plugin after its last batch",
+            self.memory.clone(),
+        );
         registry.register("millrace_plugin_seconds", "Time that batches spent in a plugin", self.seconds.clone());
         registry.register("millrace_plugin_faults", "Calls of a plugin that failed", self.faults.clone());
         for (name, help, family) in [

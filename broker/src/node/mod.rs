@@ -197,7 +197,7 @@ impl Node {
                 Arc::clone(&seams.disk),
                 Arc::clone(&seams.offload),
                 options.data_dir.join(PLUGINS_DIR).join("state"),
-                options.plugins.state_memory,
+                options.plugins.state.of_partition,
             ),
             brokers: processor::Brokers::new(cluster.clone(), Arc::<KafkaApi>::clone(&service)),
             metrics: Metrics::clone(&metrics),
@@ -239,6 +239,7 @@ impl Node {
                 Defaults {
                     partitions: i32::try_from(options.settings.default_partitions).unwrap_or(i32::MAX),
                     replication_factor: i16::try_from(options.settings.default_replication_factor).unwrap_or(i16::MAX),
+                    state_limits: options.plugins.state,
                 },
             )
             .with_connectors(connectors.clone()),

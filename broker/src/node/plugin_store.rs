@@ -62,6 +62,10 @@ impl PluginStore for SharedPlugins {
         self.plugins.check(topic, attachment)
     }
 
+    fn check_elsewhere(&self, topic: &str, attachment: &Attachment) -> BoxFuture<'_, Result<(), PluginError>> {
+        self.cluster.check_attachment(topic.to_owned(), attachment.clone()).boxed()
+    }
+
     fn in_force(&self, topics: Vec<TopicId>) -> BoxFuture<'_, Vec<(TopicId, PluginError)>> {
         async move {
             let (here, elsewhere) = join(self.start_plugins(&topics), self.cluster.in_force(&topics)).await;
@@ -95,6 +99,10 @@ impl NodePlugins for SharedPlugins {
 
     fn keep(&self, hash: ContentHash) -> BoxFuture<'_, Result<(), PluginError>> {
         self.plugins.compiled(hash).map(|kept| kept.map(drop).map_err(Into::into)).boxed()
+    }
+
+    fn start_once(&self, topic: &str, attachment: &Attachment) -> BoxFuture<'_, Result<(), PluginError>> {
+        self.plugins.check(topic, attachment).map(|checked| checked.map_err(Into::into)).boxed()
     }
 
     fn in_force(&self, topics: Vec<TopicId>, index: u64) -> BoxFuture<'_, Vec<(TopicId, PluginError)>> {

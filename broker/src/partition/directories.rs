@@ -65,16 +65,25 @@ impl Partitions {
         dir: DirIndex,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        let (offload, hung) = (Arc::clone(&self.options().offload), self.registry().hung.clone());
-        let mut job = Box::pin(async move { offload.call(job).await });
+        let offload = Arc::clone(&self.options().offload);
+        self.await_unless_hung(dir, async move { offload.call(job).await }).await?
+    }
+
+    /// Like [`Self::unless_hung`], for a future that waits for such jobs.
+    pub(super) async fn await_unless_hung<T: 'static>(
+        &self,
+        dir: DirIndex,
+        job: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
         if dir == DirIndex::FIRST {
-            return job.await;
+            return Some(job.await);
         }
+        let (mut job, hung) = (Box::pin(job), self.registry().hung.clone());
         if hung.borrow().contains(&dir) {
             return None;
         }
         if let Ok(result) = tokio::time::timeout(HUNG_AFTER, &mut job).await {
-            return result;
+            return Some(result);
         }
         tracing::error!(directory = %self.options().dirs.get(dir).path().display(), "a disk does not respond");
         hung.send_if_modified(|hung| hung.insert(dir));

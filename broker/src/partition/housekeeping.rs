@@ -40,11 +40,16 @@ impl Partitions {
             since_closing += TICK;
             since_watermarks += TICK;
             let retention_due = since_retention >= intervals.retention_check;
-            for partition in self.all() {
-                if retention_due {
-                    partition.apply_retention().await;
-                }
-                partition.flush_if_due().await;
+            for partition in self.all().into_iter().filter(|it| retention_due || it.settings().flush_interval.is_some())
+            {
+                let dir = partition.location().dir;
+                let work = async move {
+                    if retention_due {
+                        partition.apply_retention().await;
+                    }
+                    partition.flush_if_due().await;
+                };
+                self.await_unless_hung(dir, work).await;
             }
             if retention_due {
                 since_retention = Duration::ZERO;

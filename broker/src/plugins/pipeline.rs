@@ -5,7 +5,8 @@
 //! then stored in clear text). The plugins of a view have the same policies for what its consumers get, but `halt` instead of `reject`.
 //!
 //! A fault does not show which record caused it. The batch is bisected until the record is found, and only this record counts as faulty.
-//! The search ends after [`SEARCH`] times the attachment's time limit; the records that remain then count as faulty together. If the host
+//! The time of the search is limited. If records remain then, a plugin at the stage follow gets them in its next call, a producer's batch is
+//! refused under every policy, and in a view they count as faulty together. If the host
 //! fails, the batch is refused with a retriable error under every policy.
 //!
 //! With `limits.failures`, so is a batch on all of whose records the plugin fails, if it has failed that often since its last success (a circuit
@@ -33,6 +34,8 @@ use std::time::Duration;
 const SEARCH: u32 = 4;
 /// The search may always take this long, because calls are interrupted only at the ticks of the host.
 const LEAST_SEARCH: Duration = Duration::from_millis(250);
+/// The same if the end of the search would cost records that are not at fault, although the policy is to continue without the faulty ones.
+const PATIENT_SEARCH: Duration = Duration::from_secs(5);
 /// The time limit for a part of a batch is proportional to its size, but at least this fraction of the attachment's limit.
 const LEAST_SHARE: u32 = 16;
 /// The number of index buffers that are kept for the next batches.
@@ -52,6 +55,8 @@ pub(super) struct AttachmentState {
     plugin: Arc<str>,
     policy: FaultPolicy,
     has_state: bool,
+    /// Whether the caller can continue in the middle of a batch.
+    can_defer: bool,
     /// `limits.failures`, and the records on which the plugin has failed since the last batch with a success.
     breaker: Option<(u32, AtomicU64)>,
     metrics: Arc<PluginMetrics>,
@@ -75,6 +80,7 @@ impl AttachmentState {
                 policy: attachment.on_fault,
                 breaker: attachment.limits.failures.map(|most| (most, AtomicU64::new(0))),
                 has_state: attachment.follow.as_ref().is_some_and(|follow| follow.state_bytes.is_some()),
+                can_defer: attachment.follow.is_some(),
                 metrics: metrics.plugin(&plugin, topic, attachment.stage.name(), before + 1),
                 plugin: plugin.into(),
                 refused: LogLimiter::default(),
@@ -94,22 +100,24 @@ impl AttachmentState {
         }
     }
 
-    /// Applies the policy to records that an output of the attachment refuses. Returns those for the dead-letter topic.
+    /// Applies the policy to records that an output of the attachment refuses, or that the plugin did not get because they are unreadable.
+    /// Returns those for the dead-letter topic.
     ///
     /// # Errors
     /// Fails if the attachment must not advance.
-    pub(super) fn refused_by_output(
+    pub(super) fn refuse(
         &self,
         plugins: &PluginsInner,
         context: &StageContext,
         refused: Vec<RecordRejection>,
+        were_processed: bool,
     ) -> Result<Vec<RecordRejection>, Halt> {
         let Some(first) = refused.iter().min_by_key(|record| record.index) else { return Ok(refused) };
         let effect = match self.effect() {
             // The output does not accept them, changed or not.
             Effect::StoredUnchanged => Effect::Dropped,
             // The state already includes the record that was read, so it must not be sent again.
-            Effect::DeadLettered if self.has_state => Effect::Halted,
+            Effect::DeadLettered if self.has_state && were_processed => Effect::Halted,
             effect => effect,
         };
         self.metrics.refused.inc_by(refused.len() as u64);
@@ -167,6 +175,8 @@ pub struct Processed {
     pub dead_letters: Vec<RecordRejection>,
     /// The outputs of each record, if the plugin is a router.
     pub routes: Vec<Route>,
+    /// The position of the first record that a plugin at the stage follow has not handled, because the search for faults took too long.
+    pub deferred: Option<usize>,
 }
 
 /// Returns the outcome of a malformed batch.
@@ -233,10 +243,12 @@ impl Pipeline {
         }
         // The changed records with space for the header in front, their number and their largest timestamp.
         let mut changed: Option<(Bytes, i32, i64)> = None;
-        let (mut dead_letters, mut routes) = (Vec::new(), Vec::new());
+        let (mut dead_letters, mut routes, mut deferred) = (Vec::new(), Vec::new(), None);
         for (attached, state) in &self.attachments {
-            let (mut applied, refusals) =
-                AttachmentRun::new(self, attached, state, context, stores, cancel, records).run()?;
+            let mut run = AttachmentRun::new(self, attached, state, context, stores, cancel, records);
+            run.call_all();
+            deferred = run.deferred;
+            let (mut applied, refusals) = run.end()?;
             if state.effect() == Effect::DeadLettered {
                 dead_letters.extend(refusals);
             }
@@ -253,7 +265,9 @@ impl Pipeline {
                 break;
             }
         }
-        let Some((bytes, count, latest)) = changed else { return Ok(Processed { batch: None, dead_letters, routes }) };
+        let Some((bytes, count, latest)) = changed else {
+            return Ok(Processed { batch: None, dead_letters, routes, deferred });
+        };
         let added = if is_produced { records.added() } else { 0 };
         let bytes = if added > 0 { records.renumbered().into() } else { bytes };
         // Now `bytes` has a single owner, so that the section can take it without a copy.
@@ -262,7 +276,7 @@ impl Pipeline {
         let codec = Compression::of(header.attributes).map_err(malformed)?;
         let batch =
             rewrite::replace_records(&rewrite::widened(header, added), section, codec, None).map_err(unencodable)?;
-        Ok(Processed { batch: Some(batch), dead_letters, routes })
+        Ok(Processed { batch: Some(batch), dead_letters, routes, deferred })
     }
 
     fn buffers(&self) -> std::sync::MutexGuard<'_, Vec<Records>> {
@@ -292,6 +306,10 @@ struct AttachmentRun<'a> {
     unavailable: Option<Fault>,
     /// The time that the search for faulty records has taken.
     searched: Duration,
+    /// The first record that is left for the next call, because the search has ended.
+    deferred: Option<usize>,
+    /// Whether the search has ended in a producer's batch. The producer must not lose records that are not at fault.
+    is_abandoned: bool,
     calls: u64,
     guest_ns: u64,
 }
@@ -324,24 +342,39 @@ impl<'a> AttachmentRun<'a> {
             dropped: 0,
             unavailable: None,
             searched: Duration::ZERO,
+            deferred: None,
+            is_abandoned: false,
             calls: 0,
             guest_ns: 0,
         }
     }
 
-    /// Returns the records that remain, and the refusals. Of dropped and unchanged records only the first refusals are kept.
-    fn run(mut self) -> Result<(Applied, Vec<RecordRejection>), StageOutcome> {
+    fn call_all(&mut self) {
         let time = self.attached.options().limits.time;
         for range in self.records.chunks(self.attached.call_bytes()) {
             if let Err(fault) = self.call(range.clone(), time) {
                 self.find(range.clone(), range.len(), fault);
             }
-            if self.unavailable.is_some() {
+            if self.has_stopped() {
                 break;
             }
         }
         self.count();
-        self.end()
+    }
+
+    const fn has_stopped(&self) -> bool {
+        self.unavailable.is_some() || self.deferred.is_some() || self.is_abandoned
+    }
+
+    /// Returns the number of records that are not deferred.
+    fn handled(&self) -> u64 {
+        self.deferred.unwrap_or(self.records.len()) as u64
+    }
+
+    fn has_searched_enough(&self) -> bool {
+        let is_patient = !self.state.can_defer && !self.state.effect().ends_batch();
+        let least = if is_patient { PATIENT_SEARCH } else { LEAST_SEARCH };
+        self.searched >= least.max(self.attached.options().limits.time * SEARCH)
     }
 
     /// Searches a range on which a call failed for the faulty records. `of` is the length of the range with which the search began.
@@ -357,13 +390,21 @@ impl<'a> AttachmentRun<'a> {
             return;
         }
         let limit = self.attached.options().limits.time;
-        if range.len() == 1 || !fault.is_of_records() || self.searched >= LEAST_SEARCH.max(limit * SEARCH) {
-            self.give_up(range, &fault);
+        if range.len() == 1 || !fault.is_of_records() {
+            return self.give_up(range, &fault);
+        }
+        if self.has_searched_enough() && !self.state.can_defer {
+            self.is_abandoned = self.attached.options().stage == Stage::Produce.name();
+            return self.give_up(range, &fault);
+        }
+        // Each call handles at least one record.
+        if self.has_searched_enough() && range.start > 0 {
+            (self.deferred, self.out.changed) = (Some(range.start), true);
             return;
         }
         let middle = range.start + range.len() / 2;
         for half in [range.start..middle, middle..range.end] {
-            if self.unavailable.is_some() {
+            if self.has_stopped() {
                 return;
             }
             // A single record gets the time limit of a whole call.
@@ -441,7 +482,7 @@ impl<'a> AttachmentRun<'a> {
     /// Counts this batch for the circuit breaker. Returns the reason if the plugin is broken.
     fn breakdown(&self) -> Option<RecordRejection> {
         let (most, failures) = self.state.breaker.as_ref()?;
-        if self.failed < self.records.len() as u64 {
+        if self.failed < self.handled() {
             failures.store(0, Ordering::Relaxed);
             return None;
         }
@@ -453,24 +494,32 @@ impl<'a> AttachmentRun<'a> {
     }
 
     fn is_rejected(&self) -> bool {
-        matches!(self.state.effect(), Effect::BatchRefused | Effect::Halted) && !self.refusals.is_empty()
+        self.effect().ends_batch() && !self.refusals.is_empty()
+    }
+
+    const fn effect(&self) -> Effect {
+        if self.is_abandoned { Effect::BatchRefused } else { self.state.effect() }
     }
 
     fn count(&self) {
         let metrics = &self.state.metrics;
         metrics.calls.inc_by(self.calls);
         metrics.seconds.observe(Duration::from_nanos(self.guest_ns));
-        metrics.records.inc_by(self.records.len() as u64);
+        metrics.records.inc_by(self.handled());
+        metrics.received_bytes.inc_by(self.records.data().len() as u64);
+        metrics.memory.set(self.attached.idle_memory().cast_signed());
         metrics.refused.inc_by(self.refused);
         metrics.failed.inc_by(self.failed);
         // A refused batch has no records that are kept.
         if self.unavailable.is_none() && !self.is_rejected() {
             metrics.kept.inc_by(u64::try_from(self.out.count).unwrap_or(0));
             metrics.changed.inc_by(u64::try_from(self.out.replaced).unwrap_or(0));
+            metrics.returned_bytes.inc_by(self.out.section().len() as u64);
             metrics.dropped.inc_by(self.dropped);
         }
     }
 
+    /// Returns the records that remain, and the refusals. Of dropped and unchanged records only the first refusals are kept.
     fn end(self) -> Result<(Applied, Vec<RecordRejection>), StageOutcome> {
         let name = &self.attached.options().name;
         if let Some(fault) = self.unavailable {
@@ -483,7 +532,7 @@ impl<'a> AttachmentRun<'a> {
         }
         let Some(first) = self.refusals.first() else { return Ok((self.out, Vec::new())) };
         let refused = self.refused + self.failed;
-        self.state.report(&self.pipeline.plugins, self.context, &self.refusals, refused, self.state.effect());
+        self.state.report(&self.pipeline.plugins, self.context, &self.refusals, refused, self.effect());
         if !self.is_rejected() {
             return Ok((self.out, self.refusals));
         }

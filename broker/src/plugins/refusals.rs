@@ -45,6 +45,11 @@ pub enum Effect {
 }
 
 impl Effect {
+    /// Returns true if the other records of the batch do not pass either.
+    pub(super) const fn ends_batch(self) -> bool {
+        matches!(self, Self::BatchRefused | Self::Halted)
+    }
+
     /// Returns the name that the log shows, which is also that in JSON.
     pub const fn name(self) -> &'static str {
         match self {

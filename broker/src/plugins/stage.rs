@@ -144,9 +144,19 @@ impl TopicStage {
         context: &StageContext,
     ) -> Result<Vec<RecordRejection>, Halt> {
         match self.states.first() {
-            Some(state) => state.refused_by_output(&self.plugins, context, refused),
+            Some(state) => state.refuse(&self.plugins, context, refused, true),
             None => Ok(refused),
         }
+    }
+
+    /// Applies the fault policy to a committed batch whose records cannot be read. Returns true if the dead-letter topic must name it.
+    ///
+    /// # Errors
+    /// Fails if the plugin must not advance.
+    pub fn unreadable(&self, reason: &str, context: &StageContext) -> Result<bool, Halt> {
+        let refused = vec![RecordRejection { index: 0, reason: reason.to_owned() }];
+        let letters = self.states.first().map(|state| state.refuse(&self.plugins, context, refused, false));
+        Ok(letters.transpose()?.is_some_and(|letters| !letters.is_empty()))
     }
 
     /// Runs a batch on a guest thread.

@@ -437,6 +437,13 @@ fn the_search_for_records_that_run_out_of_time_is_bounded() {
     assert!(calls() <= 1 + 5 * 16, "{} calls", calls());
 }
 
+#[test]
+fn a_producer_is_told_if_the_search_ends_before_all_records_are_judged() {
+    let values: Vec<_> = (0..200).map(|at| Some(if at % 2 == 0 { "loop" } else { "keep" })).collect();
+    let outcome = run(vec![dynamic(FaultPolicy::Drop)], &batch(Compression::None, &values));
+    assert!(matches!(outcome, StageOutcome::Rejected { .. }), "{outcome:?}");
+}
+
 /// Returns the value of a topic's counter, of the first attachment if there are several.
 fn counter(name: &str, topic: &str) -> u64 {
     let text = room().metrics.encode();

@@ -6,7 +6,7 @@ use millrace_metadata::PluginReference;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::Records;
 use millrace_model::record::encode::HeaderSource;
-use millrace_model::{Batch, Offset, PartitionId};
+use millrace_model::{Batch, Offset, PartitionId, Timestamp};
 use std::sync::Arc;
 
 /// The headers that are appended to a dead letter, in this order.
@@ -19,6 +19,9 @@ pub const DEAD_LETTER_HEADERS: [&str; 6] = [
     "millrace.reason",
 ];
 
+/// The last header of a dead letter without the key, value and headers of its record, which is only in its own topic.
+pub const OMITTED_HEADER: &str = "millrace.omitted";
+
 /// Where the records come from.
 #[derive(Clone, Debug)]
 pub(super) struct Origin {
@@ -29,10 +32,31 @@ pub(super) struct Origin {
     pub plugin: PluginReference,
 }
 
+impl Origin {
+    /// Returns the values of [`DEAD_LETTER_HEADERS`].
+    fn values(&self, offset: Offset, reason: &str) -> [String; 6] {
+        let Self { topic, partition, plugin, .. } = self;
+        [topic as &dyn ToString, partition, &offset, plugin, &plugin.hash, &reason].map(ToString::to_string)
+    }
+}
+
+fn headers(values: &[String]) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+    DEAD_LETTER_HEADERS.iter().zip(values).map(|(name, value)| (name.as_bytes(), Some(value.as_bytes())))
+}
+
+/// Returns a batch with letters that only name their records, because these cannot be read or the dead-letter topic refuses them.
+pub(super) fn reference(now: Timestamp, reason: &str, from: &Origin) -> Result<Batch, FollowError> {
+    let mut letters = BatchBuilder::new();
+    for offset in &*from.offsets {
+        let values = from.values(*offset, reason);
+        let headers: Vec<_> = headers(&values).chain([(OMITTED_HEADER.as_bytes(), Some(&b"true"[..]))]).collect();
+        letters.append(now, None, None, HeaderSource::Pairs(&headers)).map_err(FollowError::new)?;
+    }
+    letters.build().map_err(FollowError::new)
+}
+
 /// Returns the refused records in a batch. `refused` has their positions in `records`, in ascending order.
 pub(super) fn collect(records: &Batch, refused: &[RecordRejection], from: &Origin) -> Result<Batch, FollowError> {
-    let (plugin, component) = (from.plugin.to_string(), from.plugin.hash.to_string());
-    let partition = from.partition.to_string();
     let header = records.header();
     let mut refused = refused.iter().peekable();
     let mut letters = BatchBuilder::new();
@@ -40,13 +64,8 @@ pub(super) fn collect(records: &Batch, refused: &[RecordRejection], from: &Origi
     for (at, (record, offset)) in (0..).zip(Records::new(&section, header.records_count).zip(&*from.offsets)) {
         let Some(refusal) = refused.next_if(|refusal| refusal.index == at) else { continue };
         let record = record.map_err(FollowError::new)?;
-        let offset = offset.to_string();
-        let origin =
-            DEAD_LETTER_HEADERS.iter().zip([&*from.topic, &partition, &offset, &plugin, &component, &refusal.reason]);
-        let headers = record.headers();
-        let headers = headers.iter().map(|header| (header.key, header.value));
-        let headers = headers.chain(origin.map(|(name, value)| (name.as_bytes(), Some(value.as_bytes()))));
-        let headers: Vec<_> = headers.collect();
+        let (own, values) = (record.headers(), from.values(*offset, &refusal.reason));
+        let headers: Vec<_> = own.iter().map(|header| (header.key, header.value)).chain(headers(&values)).collect();
         let timestamp = header.base_timestamp.plus_ms(record.timestamp_delta());
         let appended = letters.append(timestamp, record.key(), record.value(), HeaderSource::Pairs(&headers));
         appended.map_err(FollowError::new)?;

@@ -4,7 +4,7 @@ use super::Parts;
 use super::error::FollowError;
 use super::producer::{check, text};
 use super::source::{self, AbortedProducers, Chunk};
-use millrace_metadata::Topic;
+use millrace_metadata::{StartAt, Topic};
 use millrace_model::{Batch, NodeId, Offset, PartitionId, TopicPartition};
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use millrace_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -75,6 +75,28 @@ pub(super) async fn offset(
     found.ok_or_else(|| FollowError::new("the response to ListOffsets has no partition"))
 }
 
+/// Returns the offsets at which a plugin would begin now. A start beyond the end of a partition is its end.
+pub(super) async fn starts(
+    parts: &Parts,
+    topic: &Topic,
+    partitions: &[PartitionId],
+    from: StartAt,
+) -> Result<Vec<Offset>, FollowError> {
+    let find = async |boundary| offsets(parts, topic, partitions, boundary).await.map(BTreeMap::into_values);
+    let (first, ends) = (find(Boundary::LogStart).await?, find(Boundary::LastStable).await?);
+    Ok(match from {
+        StartAt::Beginning => first.collect(),
+        StartAt::Now => ends.collect(),
+        StartAt::Offset(offset) => {
+            first.zip(ends).map(|(first, end)| Offset::new(offset).min(end).max(first)).collect()
+        }
+        StartAt::Time(time) => {
+            let found = find(Boundary::Time(time)).await?;
+            found.zip(ends).map(|(found, end)| if found < Offset::ZERO { end } else { found }).collect()
+        }
+    })
+}
+
 /// Reads the first committed records in a range that is not empty. Fails if the range begins with an open transaction.
 pub(super) async fn read(
     parts: &Parts,
@@ -101,6 +123,12 @@ pub(super) async fn read(
         parts.compute(move || source::merge(batches, aborted, range, RECORDS)).await??
     };
     if chunk.next <= from {
+        if let Some((error, _)) = chunk.unreadable {
+            return Err(FollowError::new(format!(
+                "offset {from} of {}-{partition} cannot be read: {error}",
+                topic.name
+            )));
+        }
         return Err(FollowError::new(format!("offset {from} of {}-{partition} is not committed yet", topic.name)));
     }
     Ok(chunk)

@@ -39,7 +39,7 @@ mod task;
 pub use brokers::{Brokers, LocalBroker};
 pub use changelog::{ENTRY_PREFIX, EXPIRES_HEADER};
 pub use connect::{Checked, ConnectError, ConnectorOffset, Connectors, Described, connector_subject};
-pub use dead_letters::DEAD_LETTER_HEADERS;
+pub use dead_letters::{DEAD_LETTER_HEADERS, OMITTED_HEADER};
 pub use ingest::IngestError;
 pub use logs::PluginLog;
 pub use positions::Positions;
@@ -56,8 +56,8 @@ use crate::plugins::{Plugins, StoredValue};
 use changelog::StateCopy;
 use error::FollowError;
 use leaders::Boundary;
-use millrace_metadata::{Change, Delta, FollowControl, Image, Partition, Topic};
-use millrace_model::{Clock, LeaderEpoch, PartitionId, Random, TopicId, TopicPartition};
+use millrace_metadata::{Change, Delta, FollowControl, Image, Partition, StartAt, Topic};
+use millrace_model::{Clock, LeaderEpoch, Offset, PartitionId, Random, TopicId, TopicPartition};
 use producer::PositionKey;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -128,6 +128,12 @@ impl Processor {
     /// Returns the connectors, without tasks. They use the same parts of the node.
     pub fn connectors(&self) -> Connectors {
         Connectors::new(Arc::clone(&self.parts))
+    }
+
+    /// Returns the offset in each partition at which a plugin would begin now, or `None` if a leader does not answer.
+    pub async fn start_offsets(&self, topic: &Topic, from: StartAt) -> Option<Vec<Offset>> {
+        let partitions: Vec<_> = topic.numbered().map(|(partition, _)| partition).collect();
+        leaders::starts(&self.parts, topic, &partitions, from).await.ok()
     }
 
     /// Stores what the plugins of all stages log, until it is dropped.

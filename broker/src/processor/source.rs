@@ -30,12 +30,14 @@ pub(super) struct Chunk {
     pub codec: Compression,
     /// The offset at which the next records begin.
     pub next: Offset,
+    /// Why the records at `next` cannot be read, and the offset after their batch. The broker stores compressed batches without reading their records.
+    pub unreadable: Option<(FollowError, Offset)>,
 }
 
 impl Chunk {
     /// Returns no records, after which the next ones begin at an offset.
     pub const fn empty(next: Offset) -> Self {
-        Self { records: None, offsets: Vec::new(), codec: Compression::None, next }
+        Self { records: None, offsets: Vec::new(), codec: Compression::None, next, unreadable: None }
     }
 
     /// Calls `visit` with each record.
@@ -68,23 +70,25 @@ pub(super) fn merge(
     most: usize,
 ) -> Result<Chunk, FollowError> {
     let (mut records, mut offsets) = (BatchBuilder::new(), Vec::new());
-    let (mut codec, mut next) = (Compression::None, range.start);
+    let (mut codec, mut next, mut unreadable) = (Compression::None, range.start, None);
     for batch in batches {
         let header = batch.header();
         if records.len() >= ENOUGH || next >= range.end {
             break;
         }
         if aborted.admits(&batch) && !header.attributes.is_control() && header.records_count > 0 {
-            codec = Compression::of(header.attributes).map_err(FollowError::new)?;
-            if let Some(rest) = append(&mut records, &mut offsets, &batch, &range, most)? {
-                next = rest;
+            codec = Compression::of(header.attributes).unwrap_or(codec);
+            let appended = append(&mut records, &mut offsets, &batch, &range, most);
+            if let Some(rest) = appended.transpose() {
+                next = rest.clone().unwrap_or_else(|_| offsets.last().map_or(next, |last| next.max(last.next())));
+                unreadable = rest.err().map(|error| (error, header.next_offset()));
                 break;
             }
         }
         next = header.next_offset().min(range.end);
     }
     let records = if records.is_empty() { None } else { Some(records.build().map_err(FollowError::new)?) };
-    Ok(Chunk { records, offsets, codec, next })
+    Ok(Chunk { records, offsets, codec, next, unreadable })
 }
 
 /// Appends the records of a batch with offsets in `range` until there are `most`. Returns the offset of the first one that is left.
@@ -97,9 +101,14 @@ fn append(
 ) -> Result<Option<Offset>, FollowError> {
     let header = batch.header();
     let plain = rewrite::plain_records(batch, DECOMPRESSED_LIMIT).map_err(FollowError::new)?;
+    let mut possible = header.base_offset..header.next_offset();
     for record in Records::new(&plain, header.records_count) {
         let record = record.map_err(FollowError::new)?;
         let offset = header.base_offset.plus(record.offset_delta().into());
+        if !possible.contains(&offset) {
+            return Err(FollowError::new("the offsets of its records do not ascend within the batch"));
+        }
+        possible.start = offset.next();
         if !range.contains(&offset) {
             continue;
         }

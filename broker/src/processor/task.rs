@@ -9,7 +9,7 @@ use super::output::{self, Output, Outputs};
 use super::producer::{PositionKey, Producer};
 use super::source::{self, Chunk};
 use super::table::Table;
-use crate::partition::{PartitionHandle, StageContext, Waiter};
+use crate::partition::{PartitionHandle, RecordRejection, StageContext, Waiter};
 use crate::plugins::{Processed, Stores, TopicStage};
 use millrace_metadata::{Attachment, Follow, FollowControl, StartAt};
 use millrace_model::{Batch, Compression, LogLimiter, Offset, TopicPartition};
@@ -149,7 +149,7 @@ impl Task {
         let changelog = if self.control.paused && committed.is_some() { None } else { self.restore(committed).await? };
         let mut position = match committed {
             Some(position) => position,
-            None => self.begin(&partition, &mut producer, changelog.as_ref()).await?,
+            None => self.begin(&mut producer, changelog.as_ref()).await?,
         };
         started();
         self.committed.store(position.get(), Ordering::Relaxed);
@@ -197,12 +197,7 @@ impl Task {
     }
 
     /// Commits and returns the first position.
-    async fn begin(
-        &self,
-        partition: &PartitionHandle,
-        producer: &mut Producer,
-        changelog: Option<&Changelog>,
-    ) -> Result<Offset, FollowError> {
+    async fn begin(&self, producer: &mut Producer, changelog: Option<&Changelog>) -> Result<Offset, FollowError> {
         let from = match self.control.reset {
             None => self.follower.follow.from,
             Some((from, partitions)) if usize::try_from(self.position.partition).is_ok_and(|at| at < partitions) => {
@@ -210,19 +205,10 @@ impl Task {
             }
             Some(_) => StartAt::Beginning,
         };
-        let end = partition.last_stable_offset();
-        let start = match from {
-            StartAt::Beginning => partition.log_start(),
-            StartAt::Now => end,
-            StartAt::Offset(offset) => Offset::new(offset).min(end).max(partition.log_start()),
-            StartAt::Time(time) => {
-                let image = self.parts.cluster.image();
-                let topic =
-                    image.topic_by_id(self.at.topic).ok_or_else(|| FollowError::new("the topic was deleted"))?;
-                let found = leaders::offset(&self.parts, topic, self.at.partition, Boundary::Time(time)).await?;
-                if found < Offset::ZERO { end } else { found }
-            }
-        };
+        let image = self.parts.cluster.image();
+        let topic = image.topic_by_id(self.at.topic).ok_or_else(|| FollowError::new("the topic was deleted"))?;
+        let start = leaders::starts(&self.parts, topic, &[self.at.partition], from).await?.pop();
+        let start = start.ok_or_else(|| FollowError::new("the response to ListOffsets has no partition"))?;
         if let Some(changelog) = changelog {
             // Deleting a large state takes too long for one transaction. As long as there is no position, the next task would continue it.
             while !changelog.write_part(&self.parts, producer, start).await? {
@@ -248,13 +234,21 @@ impl Task {
         let began = Instant::now();
         let (mut position, mut halted) = (range.start, None);
         while position < range.end && began.elapsed() < LONGEST_TRANSACTION {
-            let Chunk { records, offsets, codec, next } = self.read(partition, position..range.end).await?;
+            let Chunk { records, offsets, codec, mut next, unreadable } =
+                self.read(partition, position..range.end).await?;
             if next == position {
-                break;
+                let Some((error, after)) = unreadable else { break };
+                (halted, next) = (self.skip(producer, position, &error).await?, after);
+                if halted.is_some() {
+                    break;
+                }
             }
             if let Some(records) = records {
                 match self.call_plugin(&records, &offsets, &stores).await {
-                    Ok(processed) => self.produce(producer, (records, offsets.into()), processed, codec).await?,
+                    Ok(processed) => {
+                        next = processed.deferred.and_then(|at| offsets.get(at).copied()).unwrap_or(next);
+                        self.produce(producer, (records, offsets.into()), processed, codec).await?;
+                    }
                     Err(error) => {
                         // The records before these do not wait until the plugin accepts these.
                         halted = Some(error);
@@ -311,7 +305,7 @@ impl Task {
     ) -> Result<(), FollowError> {
         let partition = self.at.partition;
         let outputs = self.follower.outputs(&self.parts)?;
-        let Processed { batch: kept, mut dead_letters, routes } = processed;
+        let Processed { batch: kept, mut dead_letters, routes, .. } = processed;
         let (kept, to) = (kept.unwrap_or_else(|| records.clone()), Arc::clone(&outputs));
         let distribute = move || output::distribute(&kept, &routes, partition, codec, &to.plugin);
         let batches = self.parts.compute(distribute).await??;
@@ -324,18 +318,66 @@ impl Task {
         // Several outputs may refuse the same record.
         dead_letters.sort_by_key(|refusal| refusal.index);
         dead_letters.dedup_by_key(|refusal| refusal.index);
-        let positions: Vec<_> = dead_letters.iter().map(|refusal| refusal.index).collect();
+        let (from, letters) = (self.origin(Arc::clone(&offsets)), dead_letters.clone());
+        let refused =
+            self.send_letters(producer, codec, move || dead_letters::collect(&records, &letters, &from)).await?;
+        for RecordRejection { index, reason } in refused {
+            let Some(letter) = usize::try_from(index).ok().and_then(|index| dead_letters.get(index)) else { continue };
+            let error =
+                FollowError::new(format!("a dead letter is refused: {reason}")).at(Some(letter.index), &offsets);
+            self.send_reference(producer, &letter.reason, error).await?;
+        }
+        Ok(())
+    }
+
+    /// Applies the fault policy to the batch at an offset, whose records cannot be read. Returns the error if the plugin must stop before it.
+    async fn skip(
+        &self,
+        producer: &mut Producer,
+        at: Offset,
+        error: &FollowError,
+    ) -> Result<Option<FollowError>, FollowError> {
+        let reason = format!("the batch at offset {at} cannot be read: {error}");
+        match self.follower.stage.unreadable(&reason, &self.context()) {
+            Ok(true) => self.send_reference(producer, &reason, FollowError::new(&reason).at(Some(0), &[at])).await?,
+            Ok(false) => {}
+            Err(halt) => return Ok(Some(FollowError::new(halt.reason))),
+        }
+        Ok(None)
+    }
+
+    /// Writes a dead letter that only names the record of an error. Fails with that error if this is impossible, too, or if the record would be deleted.
+    async fn send_reference(
+        &self,
+        producer: &mut Producer,
+        reason: &str,
+        error: FollowError,
+    ) -> Result<(), FollowError> {
+        let image = self.parts.cluster.image();
+        let is_kept =
+            image.topic_by_id(self.at.topic).is_some_and(|it| it.followers().all(|(_, it)| !it.deletes_processed));
+        let Some(offset) = error.record.filter(|_| is_kept) else { return Err(error) };
+        let letter = dead_letters::reference(self.parts.clock.now(), reason, &self.origin([offset].into()));
+        let refused = self.send_letters(producer, Compression::None, move || letter).await?;
+        if refused.is_empty() { Ok(()) } else { Err(error) }
+    }
+
+    /// Produces a batch to the dead-letter topic. Returns the records that it refuses.
+    async fn send_letters(
+        &self,
+        producer: &mut Producer,
+        codec: Compression,
+        letters: impl FnOnce() -> Result<Batch, FollowError> + Send + 'static,
+    ) -> Result<Vec<RecordRejection>, FollowError> {
+        let (partition, output) = (self.at.partition, self.follower.outputs(&self.parts)?.dead_letters.clone());
+        let output = output.ok_or_else(|| FollowError::new("there is no dead-letter topic"))?;
+        let distribute = move || output::distribute(&letters()?, &[], partition, codec, &[output]);
+        producer.produce(self.parts.compute(distribute).await??).await
+    }
+
+    fn origin(&self, offsets: Arc<[Offset]>) -> Origin {
         let (topic, plugin) = (Arc::clone(&self.position.topic), self.follower.attachment.plugin.clone());
-        let from = Origin { topic, partition, offsets: Arc::clone(&offsets), plugin };
-        let output = outputs.dead_letters.clone().ok_or_else(|| FollowError::new("there is no dead-letter topic"))?;
-        let collect = move || {
-            let letters = dead_letters::collect(&records, &dead_letters, &from)?;
-            output::distribute(&letters, &[], partition, codec, &[output])
-        };
-        let refused = producer.produce(self.parts.compute(collect).await??).await?;
-        let Some(first) = refused.first() else { return Ok(()) };
-        let position = usize::try_from(first.index).ok().and_then(|index| positions.get(index)).copied();
-        Err(FollowError::new(format!("a dead letter is refused: {}", first.reason)).at(position, &offsets))
+        Origin { topic, partition: self.at.partition, offsets, plugin }
     }
 }
 

@@ -7,7 +7,7 @@ use crate::cli::consume::{on_one_line, record_as_json};
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};
 use crate::cli::output::Output;
-use crate::processor::DEAD_LETTER_HEADERS;
+use crate::processor::{DEAD_LETTER_HEADERS, OMITTED_HEADER};
 use clap::{Args, Subcommand};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
@@ -166,19 +166,28 @@ impl DeadLetterTopic {
     }
 }
 
-/// Produces a record as it was before it became a dead letter.
-async fn send_back(kafka: &mut Kafka, record: &Record) -> Result<(), CliError> {
-    let [topic, partition, ..] = DEAD_LETTER_HEADERS.map(|name| record.header(name));
-    let (Some(topic), Some(Ok(partition @ 0..))) = (topic, partition.map(str::parse)) else {
-        return Err(CliError::new("it is not a dead letter: no headers name its topic and partition"));
+/// Returns the topic from which a dead letter came, and the record as it was there.
+pub async fn original(kafka: &mut Kafka, letter: &Record) -> Result<(String, Record), CliError> {
+    let [topic, partition, offset, ..] = DEAD_LETTER_HEADERS.map(|name| letter.header(name).unwrap_or_default());
+    let (Ok(at), false) = (position(&format!("{partition}:{offset}")), topic.is_empty()) else {
+        return Err(CliError::new("it is not a dead letter: no headers name its topic, partition and offset"));
     };
-    let original = record.headers.iter().rposition(|(name, _)| name == DEAD_LETTER_HEADERS[0]).unwrap_or(0);
-    let headers: Vec<_> =
-        record.headers.iter().take(original).map(|(name, value)| (name.as_bytes(), value.as_deref())).collect();
+    if letter.headers.last().is_some_and(|(name, _)| name == OMITTED_HEADER) {
+        return Ok((topic.to_owned(), record_at(kafka, topic, at).await?));
+    }
+    let mut record = Record { partition: at.0, offset: at.1, ..letter.clone() };
+    record.headers.truncate(letter.headers.iter().rposition(|(name, _)| name == DEAD_LETTER_HEADERS[0]).unwrap_or(0));
+    Ok((topic.to_owned(), record))
+}
+
+/// Produces a record as it was before it became a dead letter.
+async fn send_back(kafka: &mut Kafka, letter: &Record) -> Result<(), CliError> {
+    let (topic, record) = original(kafka, letter).await?;
+    let headers: Vec<_> = record.headers.iter().map(|(name, value)| (name.as_bytes(), value.as_deref())).collect();
     let mut batch = BatchBuilder::new().compression(Compression::Lz4, None);
     let appended =
         batch.append(record.timestamp, record.key.as_deref(), record.value.as_deref(), HeaderSource::Pairs(&headers));
     let batch = appended.and_then(|()| batch.build()).map_err(|error| CliError::new(error.to_string()))?;
-    kafka.produce(topic, partition, &batch).await?;
+    kafka.produce(&topic, record.partition, &batch).await?;
     Ok(())
 }

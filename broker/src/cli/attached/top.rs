@@ -4,6 +4,7 @@ use crate::cli::arguments::Connection;
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
+use crate::config::units::show_bytes;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -18,6 +19,8 @@ struct Usage<'a> {
     kept: u64,
     refused: u64,
     failed: u64,
+    bytes: u64,
+    memory_bytes: u64,
 }
 
 /// `millrace plugin top`
@@ -37,10 +40,17 @@ pub fn run(connection: &Connection, output: &mut Output) -> Result<(), CliError>
         let times =
             [format!("{:.3} s", one.seconds), format!("{:.1} µs", one.seconds * 1e6 / one.records.max(1) as f64)];
         let counts = [one.records, one.kept, one.refused, one.failed].map(|count| count.to_string());
-        [one.topic, one.plugin, one.stage].map(str::to_owned).into_iter().chain(times).chain(counts).collect()
+        let sizes = [one.bytes, one.memory_bytes].map(show_bytes);
+        [one.topic, one.plugin, one.stage]
+            .map(str::to_owned)
+            .into_iter()
+            .chain(times)
+            .chain(counts)
+            .chain(sizes)
+            .collect()
     };
     output.table(
-        &["topic", "plugin", "stage", "time", "per record", "in", "out", "refused", "failed"],
+        &["topic", "plugin", "stage", "time", "per record", "in", "out", "refused", "failed", "bytes in", "memory"],
         all.iter().map(row),
     );
     Ok(())
@@ -60,6 +70,8 @@ fn add<'a>(line: &'a str, all: &mut BTreeMap<[Option<&'a str>; 4], Usage<'a>>) -
         "kept_total" => usage.kept = value.parse().ok()?,
         "refused_total" => usage.refused = value.parse().ok()?,
         "failed_total" => usage.failed = value.parse().ok()?,
+        "received_bytes_total" => usage.bytes = value.parse().ok()?,
+        "memory_bytes" => usage.memory_bytes = value.parse().ok()?,
         _ => {}
     }
     Some(())

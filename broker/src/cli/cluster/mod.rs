@@ -140,7 +140,8 @@ fn status(options: &StatusOptions, output: &mut Output) -> Result<ExitCode, CliE
         details::add(&mut kafka, &mut status).await;
         let lacks_voter =
             status.nodes.iter().any(|it| it.metadata == "voter" && matches!(it.state, "fenced" | "silent"));
-        is_degraded = lacks_voter || !status.degraded.is_empty();
+        let lacks_directory = status.nodes.iter().flat_map(|it| &it.directories).any(|it| !it.online);
+        is_degraded = lacks_voter || lacks_directory || !status.degraded.is_empty();
         if options.connection.http.json { output.json(&status) } else { show(&status, output) }
     })?;
     Ok(if is_degraded && options.exit_code { ExitCode::from(DIFFERS) } else { ExitCode::SUCCESS })

@@ -97,12 +97,14 @@ fn pursue(goal: Goal, options: &MoveOptions, output: &mut Output) -> Result<(), 
             plan.pinned
         ));
     }
-    if !options.connection.json && !plan.moves.is_empty() {
-        let row = |it: &MoveInfo| vec![format!("{}/{}", it.topic, it.partition), joined(&it.before), joined(&it.after)];
+    let row = |it: &MoveInfo| vec![format!("{}/{}", it.topic, it.partition), joined(&it.before), joined(&it.after)];
+    if options.connection.json && !options.dry_run {
+        plan.moves.iter().for_each(|it| output.note(format!("will move: {}", row(it).join(" "))));
+    } else if !options.connection.json && !plan.moves.is_empty() {
         output.table(&["partition", "replicas", "new replicas"], plan.moves.iter().map(row));
         output.line("");
     }
-    let moves = if options.dry_run { plan.moves } else { carry_out(&client, goal, plan.moves.len())? };
+    let moves = if options.dry_run { plan.moves } else { carry_out(&client, goal, plan.moves.len(), output)? };
     if options.connection.json {
         return output.json(&serde_json::json!({"dry_run": options.dry_run, "moves": moves}));
     }
@@ -117,7 +119,7 @@ fn pursue(goal: Goal, options: &MoveOptions, output: &mut Output) -> Result<(), 
 }
 
 /// Takes steps until the goal is reached. Returns the moves that they began.
-fn carry_out(client: &Client, goal: Goal, planned: usize) -> Result<Vec<MoveInfo>, CliError> {
+fn carry_out(client: &Client, goal: Goal, planned: usize, output: &mut Output) -> Result<Vec<MoveInfo>, CliError> {
     let (request, working, mut begun) = (MovesRequest { goal, dry_run: false }, progress(String::new()), Vec::new());
     let mut advanced = Instant::now();
     loop {
@@ -136,7 +138,11 @@ fn carry_out(client: &Client, goal: Goal, planned: usize) -> Result<Vec<MoveInfo
         }
         let moved = begun.len().saturating_sub(moving).min(planned);
         let stalled = if stalled > 0 { format!("; {stalled} wait for a broker that is down") } else { String::new() };
-        working.set_message(format!("moved {moved} of {planned} partitions{stalled}"));
+        let message = format!("moved {moved} of {planned} partitions{stalled}");
+        if working.is_hidden() && working.message() != message {
+            output.note(&message);
+        }
+        working.set_message(message);
         begun.extend(moves);
         std::thread::sleep(PAUSE);
     }

@@ -3,7 +3,7 @@
 use super::records::JsonRecord;
 use super::{load, test};
 use crate::cli::arguments::KafkaConnection;
-use crate::cli::attached::dead_letters::{position, record_at};
+use crate::cli::attached::dead_letters::{original, position, record_at};
 use crate::cli::attached::find_topic;
 use crate::cli::client::Client;
 use crate::cli::consume::last;
@@ -18,9 +18,10 @@ use crate::config::plan::{self, Desired};
 use crate::config::topic::parse_all;
 use crate::config::units::{duration, show_bytes};
 use crate::config::{Bundle, secrets};
-use crate::http::{AttachmentInfo, PluginInfo};
+use crate::http::{AttachmentInfo, PluginInfo, TopicInfo};
+use crate::processor::DEAD_LETTER_HEADERS;
 use clap::Args;
-use millrace_metadata::{Command, Image, Plugin};
+use millrace_metadata::{Command, Image, Plugin, Stage};
 use millrace_model::Offset;
 use millrace_plugin_host::{Attachment, AttachmentOptions, CancelToken, KeyedStore, Limits, StoredValue, Stores};
 use serde::Serialize;
@@ -35,7 +36,7 @@ const SHOWN: usize = 10;
 /// `millrace plugin replay`
 #[derive(Clone, Debug, Args)]
 pub struct ReplayOptions {
-    /// The record of a topic or view
+    /// The record of a topic or view, or a dead letter
     #[arg(value_name = "TOPIC/PARTITION@OFFSET", value_parser = record)]
     record: (String, (i32, Offset)),
     /// How to reach the broker.
@@ -116,20 +117,31 @@ struct Example {
 pub fn replay(options: &ReplayOptions, output: &mut Output) -> Result<(), CliError> {
     start_log("info");
     let http = &options.connection.http;
-    let topic = find_topic(&options.record.0, http)?;
-    if topic.plugins.is_empty() {
-        return Err(CliError::new(format!("{} has no plugins", topic.name)));
-    }
+    let mut topic = find_topic(&options.record.0, http)?;
     options.connection.run(async |mut kafka| {
         kafka.read_committed();
-        let record = record_at(&mut kafka, topic.view_of.as_ref().unwrap_or(&topic.name), options.record.1).await?;
+        let mut record = record_at(&mut kafka, topic.view_of.as_ref().unwrap_or(&topic.name), options.record.1).await?;
+        if topic.plugins.is_empty() {
+            let [.., Some(plugin), Some(hash), _] = DEAD_LETTER_HEADERS.map(|name| record.header(name)) else {
+                return Err(CliError::new(format!("{} has no plugins", topic.name)));
+            };
+            let (source, original) = original(&mut kafka, &record).await?;
+            topic = with_component(find_topic(&source, http)?, &topic.name, plugin, hash)?;
+            record = original;
+        }
         let (input, mut results) = ([JsonRecord::from(record)], Vec::new());
+        let mut shown = input.to_vec();
         let mut trial = Trial { kafka, client: Client::new(http)?, topic: &topic.name, files: &[] };
         for plugin in &topic.plugins {
             let result = match trial.start(plugin, None).await {
-                Ok(mut started) => started.run(0, &input)?.pop().unwrap_or_default(),
+                Ok(mut started) => {
+                    started.run(0, &shown)?.pop().unwrap_or_else(|| json!({"not run": "no record is left"}))
+                }
                 Err(error) => json!({"not run": error.error}),
             };
+            if plugin.stage == Stage::Fetch {
+                shown = serde_json::from_value(result.clone()).into_iter().collect();
+            }
             results.push((plugin, result));
         }
         if http.json {
@@ -142,6 +154,19 @@ pub fn replay(options: &ReplayOptions, output: &mut Output) -> Result<(), CliErr
         output.table(&["plugin", "stage", "result"], rows);
         Ok(())
     })
+}
+
+/// Leaves a topic the attachment that writes to a dead-letter topic, with the component that a letter names.
+fn with_component(mut topic: TopicInfo, letters: &str, plugin: &str, hash: &str) -> Result<TopicInfo, CliError> {
+    topic.plugins.retain(|it| it.follow.as_ref().is_some_and(|it| it.dead_letter_topic.as_deref() == Some(letters)));
+    // The attachment may have another version by now, or another file.
+    topic.plugins.sort_by_key(|it| it.plugin.split('@').next() != plugin.split('@').next());
+    topic.plugins.truncate(1);
+    let Some(attached) = topic.plugins.first_mut() else {
+        return Err(CliError::new(format!("no plugin of {} writes to {letters} any more", topic.name)));
+    };
+    (attached.plugin, attached.hash) = (plugin.to_owned(), hash.to_owned());
+    Ok(topic)
 }
 
 /// `millrace plugin shadow`

@@ -131,3 +131,63 @@ async fn a_voter_that_has_just_stopped_does_not_count_and_a_successor_takes_the_
     remove(1).await.unwrap();
     assert_eq!((controller(&nodes), nodes[1].cluster.voters()), (Some(1), vec![NodeId::new(2)]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_node_leaves_the_raft_group_and_its_id_stays_reserved() {
+    let network = MemoryNetwork::default();
+    let (_machines, nodes) = form(&network, 3, seed()).await;
+    let mut added = [4, 5, 6].map(|node| Machine::new(&network, node, &[1, 2, 3], seed()));
+    let mut running = Vec::new();
+    for machine in &added {
+        running.push(machine.start().await.unwrap());
+    }
+    for votes in [true, false] {
+        nodes[0].cluster.change_voter(change(5, votes)).await.unwrap();
+    }
+    for (machine, running) in added.iter_mut().zip(running) {
+        machine.kill(running).await;
+    }
+    for node in [4, 5] {
+        nodes[0].cluster.propose(Command::UnregisterBroker { id: NodeId::new(node) }).await.unwrap();
+    }
+    tokio::time::sleep(2 * SESSION).await;
+    let members = || Vec::from_iter(nodes[0].cluster.quorum().unwrap().members().into_keys());
+    assert_eq!(members(), [1, 2, 3, 6], "6 is only down");
+    for node in [4, 5] {
+        let with_new_disk = Machine { directory: 99, ..Machine::new(&network, node, &[1, 2, 3], 1) };
+        assert!(matches!(with_new_disk.start().await, Err(ClusterError::Join(JoinError::OtherDirectory { .. }))));
+    }
+    let returned = added[1].start().await.unwrap();
+    returned.cluster.propose(topic("after")).await.unwrap();
+    assert_eq!(members(), [1, 2, 3, 5, 6]);
+}
+
+/// The kind of openraft#898.
+#[tokio::test(start_paused = true)]
+async fn the_controller_continues_when_a_follower_is_restored_from_an_old_copy() {
+    let (mut machines, mut nodes) = form(&MemoryNetwork::default(), 3, seed()).await;
+    let follower = (wait_for_controller(&nodes).await + 1) % 3;
+    let (machine, journal) = (&mut machines[follower], Path::new("/data/cluster/journal"));
+    machine.kill(nodes.remove(follower)).await;
+    let copy = machine.disk.read(journal, 1 << 20).unwrap();
+    let running = machine.start().await.unwrap();
+    running.cluster.propose(topic("later")).await.unwrap();
+    machine.kill(running).await;
+    let file = machine.disk.open(journal, millrace_storage::io::Open::Truncate).unwrap();
+    file.write_all_at(0, &mut [std::io::IoSlice::new(&copy)]).unwrap();
+    let term = nodes[0].cluster.term();
+    let restored = machine.start().await.unwrap();
+    assert!(restored.cluster.image().topic("later").is_some());
+    assert_eq!(nodes[0].cluster.term(), term);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_heartbeat_ends_only_one_fencing() {
+    let network = MemoryNetwork::default();
+    let (_machines, nodes) = form(&network, 3, seed()).await;
+    let mut machine = Machine::new(&network, 4, &[1, 2, 3], seed());
+    let running = machine.start().await.unwrap();
+    machine.kill(running).await;
+    tokio::time::sleep(SESSION / 4).await;
+    assert!(nodes[0].cluster.image().broker(NodeId::new(4)).unwrap().fenced);
+}

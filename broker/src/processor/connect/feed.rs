@@ -290,16 +290,14 @@ async fn read(
     check("Fetch", data.error_code)?;
     // The last batch of a response may be incomplete.
     let batches: Vec<_> = Batch::all(data.records.clone().unwrap_or_default()).map_while(Result::ok).collect();
-    let Some(first) = batches.first().cloned() else { return Ok(None) };
-    let merge_all = move || {
-        let merge =
-            |batches| source::merge(batches, AbortedProducers::of_response(&data), from..Offset::new(i64::MAX), most);
-        let after = first.header().next_offset();
-        // The broker stores compressed batches without reading their records. Those before a malformed one are delivered one by one.
-        match merge(batches).or_else(|_| merge(vec![first])) {
-            Ok(chunk) => Fetched { at, chunk, unreadable: None },
-            Err(error) => Fetched { at, chunk: Chunk::empty(after), unreadable: Some(error) },
+    if batches.is_empty() {
+        return Ok(None);
+    }
+    let merge = move || source::merge(batches, AbortedProducers::of_response(&data), from..Offset::new(i64::MAX), most);
+    Ok(Some(match parts.compute(merge).await?? {
+        Chunk { unreadable: Some((error, after)), next, .. } if next == from => {
+            Fetched { at, chunk: Chunk::empty(after), unreadable: Some(error) }
         }
-    };
-    parts.compute(merge_all).await.map(Some)
+        chunk => Fetched { at, chunk, unreadable: None },
+    }))
 }

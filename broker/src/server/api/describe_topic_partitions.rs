@@ -86,15 +86,20 @@ fn describe(image: &Image, topic: &Topic, page: &[(PartitionId, &Partition)]) ->
         let offline = |node: &NodeId| !image.is_online(partition, *node);
         let led = !offline(&partition.leader);
         let gone: Vec<NodeId> = partition.replicas.iter().copied().filter(offline).collect();
+        // The metadata keeps the last in-sync set of a partition without a leader. Kafka shows it as the eligible leader replicas.
+        let (isr, last) =
+            if partition.leader.get() < 0 { (&[][..], &*partition.isr) } else { (&*partition.isr, &[][..]) };
+        let last_known =
+            partition.last_known_elr.keys().chain(last.first().filter(|_| partition.last_known_elr.is_empty()));
         DescribeTopicPartitionsResponsePartition::default()
             .with_error_code(if led { ErrorCode::None } else { ErrorCode::LeaderNotAvailable }.code())
             .with_partition_index(index.get())
             .with_leader_id(BrokerId(if led { partition.leader.get() } else { -1 }))
             .with_leader_epoch(partition.leader_epoch.get())
             .with_replica_nodes(ids(&partition.replicas))
-            .with_isr_nodes(ids(&partition.isr))
-            .with_eligible_leader_replicas(Some(ids(&partition.elr)))
-            .with_last_known_elr(Some(ids(&Vec::from_iter(partition.last_known_elr.keys().copied()))))
+            .with_isr_nodes(ids(isr))
+            .with_eligible_leader_replicas(Some(ids(&[last, &partition.elr].concat())))
+            .with_last_known_elr(Some(ids(&Vec::from_iter(last_known.copied()))))
             .with_offline_replicas(ids(&gone))
     });
     DescribeTopicPartitionsResponseTopic::default()
