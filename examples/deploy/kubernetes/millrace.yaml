@@ -121,13 +121,8 @@ spec:
             - { name: kafka, containerPort: 9092 }
             - { name: http, containerPort: 8092 }
             - { name: nodes, containerPort: 9192 }
-          # A pod has started when every partition of the cluster is in sync. An update waits for that before it replaces the next pod.
-          startupProbe:
-            exec: { command: [/millrace, cluster, status, --exit-code] }
-            periodSeconds: 5
-            timeoutSeconds: 10
-            failureThreshold: 10000
-          readinessProbe: { httpGet: { path: /ready, port: http } }
+          # A pod is ready while all its replicas are in sync. Updates and evictions wait for that before they stop the next pod.
+          readinessProbe: { httpGet: { path: /in-sync, port: http }, periodSeconds: 5 }
           livenessProbe: { httpGet: { path: /health, port: http }, timeoutSeconds: 10, failureThreshold: 6 }
           resources:
             requests: { cpu: "1", memory: 2Gi }
