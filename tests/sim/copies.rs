@@ -1,5 +1,6 @@
 //! A plugin at the stage follow copies some of the records to another topic, whatever faults occur. Finally the other topic must have the
 //! committed ones of these records, each once and in order. A second plugin with state counts all of them, and must emit each number once.
+//! A router sends all of them on, and an enricher passes those. An operator pauses the plugins and deploys them again meanwhile.
 
 use crate::client::{Outcome, RECORD_TIME};
 use crate::node::{TOPIC, View};
@@ -12,6 +13,10 @@ use millrace_model::{Batch, PartitionId, ProducerId, rewrite};
 pub const COPIES: &str = "copies";
 /// The topic with the counts.
 pub const COUNTS: &str = "counts";
+/// The output of the router, and that of the enricher behind it.
+pub const ROUTED: [&str; 2] = ["routed", "enriched"];
+/// The table of the enricher.
+pub const TABLE: &str = "users";
 /// The condition of the filter, and the text that it is about.
 pub const CONDITION: &str = "$value contains '1'";
 const TEXT: &str = "1";
@@ -30,6 +35,7 @@ pub fn compare(views: &[View]) -> Outcome<()> {
         let (all, start) = (find(TOPIC)?, RECORD_TIME.get());
         numbers.extend((1..=all.len()).map(|it| format!(r#"{{"start":{start},"end":{},"count":{it}}}"#, start + 1000)));
         counts.extend(find(COUNTS)?);
+        ROUTED.iter().try_for_each(|topic| equal(&format!("{topic}-{index}"), &find(topic)?, &all))?;
         let expected: Vec<_> = all.into_iter().filter(|value| value.contains(TEXT)).collect();
         equal(&format!("{COPIES}-{index}"), &find(COPIES)?, &expected)?;
     }

@@ -1,7 +1,8 @@
 //! The faults of a run.
 //!
 //! A fault lasts until it has had an effect, such as a failed disk operation or a delayed segment. A run ends only
-//! after all of its faults. If a fault has no effect, the run exceeds its time limit and fails.
+//! after all of its faults. One without an effect does not count, and is replaced by a crash. `seeds.rs` checks that each kind
+//! has effects.
 
 use crate::machine::Time;
 use crate::network::{Link, Network, Stop};

@@ -1,10 +1,10 @@
 //! An operator who grows a cluster from three nodes to five and shrinks it again while faults occur. One node is drained; the other one loses
-//! its disk. Each step is repeated until the metadata shows its effect.
+//! its disk. Another one pauses and redeploys plugins. Each step is repeated until the metadata shows its effect.
 
 use crate::admin::set_vote;
 use crate::client::{Client, Outcome};
-use crate::node::{Console, View};
-use millrace_metadata::{Command, Goal, Image};
+use crate::node::{Console, TOPIC, View};
+use millrace_metadata::{Command, FollowAction, Goal, Image};
 use millrace_model::NodeId;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -42,6 +42,27 @@ impl Operator {
             self.until(|image| image.broker(node).map(|_| vec![Command::UnregisterBroker { id: node }])).await;
         }
         self.until(|image| (!is_settled(image)).then(Vec::new)).await;
+        Ok(())
+    }
+
+    /// Pauses each plugin at the stage follow, gives it another limit, and resumes it.
+    pub async fn redeploy(mut self) -> Outcome<()> {
+        self.until(|image| image.topic(TOPIC).is_none().then(Vec::new)).await;
+        for turn in 0..3 {
+            for action in [FollowAction::Pause, FollowAction::Resume] {
+                sleep(Duration::from_millis(self.client.random.below(1000))).await;
+                self.until(|image| {
+                    let Some(topic) = image.topic(TOPIC) else { return Some(Vec::new()) };
+                    let (mut attachments, time_ms) = (topic.attachments.clone(), 2000 + turn);
+                    attachments.iter_mut().filter(|it| it.follow.is_some()).for_each(|it| it.limits.time_ms = time_ms);
+                    let name = topic.followers().nth(turn as usize)?.1.name.clone();
+                    let is_done = topic.control(&name).paused == (action == FollowAction::Pause);
+                    let control = Command::ControlFollower { topic: topic.id, name, action };
+                    (!is_done).then(|| vec![Command::SetAttachments { topic: topic.id, attachments }, control])
+                })
+                .await;
+            }
+        }
         Ok(())
     }
 

@@ -136,6 +136,21 @@ fn a_cluster_loses_and_duplicates_nothing_whatever_happens_to_its_nodes_and_link
 }
 
 #[test]
+fn every_kind_of_fault_does_harm() {
+    let mut harmless = vec!["CutLink", "Reset", "Pause", "FullDisk", "FailedDisk", "SlowDisk", "WrongClock"];
+    // These seeds have two disks.
+    for seed in (3..300).step_by(3) {
+        let history = run(Path::new(SIMULATION), "", "cluster", seed).unwrap();
+        let harmed = |line: &str, kind| line.contains(&format!("{kind} ends after harm")) && !line.contains("harm 0;");
+        harmless.retain(|kind| !history.lines().any(|line| harmed(line, *kind)));
+        if harmless.is_empty() {
+            return;
+        }
+    }
+    panic!("these faults had no effect: {harmless:?}");
+}
+
+#[test]
 fn other_nodes_take_over_from_one_whose_disk_is_full() {
     every_seed_passes("cluster-full-disk", 10);
 }

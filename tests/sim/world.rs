@@ -245,7 +245,8 @@ impl World {
         let count = if is_cluster { 4 + self.random.below(4) } else { 1 + self.random.below(3) };
         let committed = Committed::default();
         let addresses = (0..u8::try_from(count).unwrap()).map(|n| Ipv4Addr::new(10, 0, 1, n).into());
-        for (n, address) in (0_u8..).zip(addresses.chain((self.scenario.work == Work::Operate).then_some(OPERATOR))) {
+        let operator = (self.scenario.work == Work::Operate || self.scenario.copies).then_some(OPERATOR);
+        for (n, address) in (0_u8..).zip(addresses.chain(operator)) {
             let client = Client {
                 name: format!("client{n}"),
                 random: self.random.branch(),
@@ -268,15 +269,17 @@ impl World {
                 }
                 work => work,
             };
+            let nodes = self.servers.iter().map(|it| it.console.clone()).collect();
             let machine = match work {
+                _ if address == OPERATOR && self.scenario.copies => {
+                    Machine::start(Operator { client, nodes }.redeploy())
+                }
                 Work::Transact => Machine::start(transact_and_check(client)),
                 Work::CommitOffsets => Machine::start(commit_and_check(client, committed.clone())),
                 Work::Administrate => {
                     Machine::start(administrate(client, self.setup.has_two_disks, self.setup.is_operated))
                 }
-                Work::Operate => Machine::start(
-                    Operator { client, nodes: self.servers.iter().map(|it| it.console.clone()).collect() }.run(),
-                ),
+                Work::Operate => Machine::start(Operator { client, nodes }.run()),
                 Work::Clean => Machine::start(clean_and_check(client)),
                 _ => Machine::start(produce_and_check(client)),
             };
