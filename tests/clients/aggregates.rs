@@ -1,17 +1,18 @@
-//! Aggregates and tables. `MILLRACE_FOLLOW_KILLS` sets the number of kills; each comes with 5,000 records.
+//! Aggregates and tables. `MILLRACE_FOLLOW_KILLS` sets the number of kills; each comes with 5,000 records, or with `MILLRACE_FOLLOW_RECORDS`.
 
 use std::collections::BTreeMap;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::commands::{done, run};
 use crate::guests::guest;
-use millrace_tests::broker::{Broker, Options, skipped_on_kafka};
+use millrace_tests::broker::{Broker, Options, millrace, skipped_on_kafka};
 use millrace_tests::cluster::Cluster;
 use millrace_tests::librdkafka::config;
 use millrace_tests::network::Network;
 use millrace_tests::patience::{Closing, until};
 use millrace_tests::seed::Seed;
-use millrace_tests::{flights, paths};
+use millrace_tests::{flights, paths, tools};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::KafkaError;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
@@ -54,8 +55,8 @@ pub fn files(topics: &[(&str, &str)]) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     for (name, text) in topics {
         std::fs::write(dir.path().join(format!("{name}.toml")), format!("[topic]\nname = {name:?}\n{text}")).unwrap();
-        if text.contains("tally.wasm") {
-            std::fs::write(dir.path().join("tally.wasm"), guest("tally")).unwrap();
+        for name in ["tally", "dynamic", "bench-filter"].into_iter().filter(|it| text.contains(&format!("{it}.wasm"))) {
+            std::fs::write(dir.path().join(format!("{name}.wasm")), guest(name)).unwrap();
         }
     }
     dir
@@ -74,6 +75,12 @@ outputs = ["counts"]
 state = "1MiB"
 standby = true
 config = { window = { tumbling = "3s", grace = "100ms" } }
+[[plugin]]
+use = "route-by-field"
+stage = "follow"
+outputs = ["newark", "others"]
+config = { field = "origin", routes = { EWR = "newark" }, otherwise = "others" }
+limits = { time = "10s" }
 "#;
 
 const COUNTS: &str = r#"[[plugin]]
@@ -88,7 +95,14 @@ limits = { time = "10s" }
 const COMPACTED: &str = "partitions = 3\nconfig = { \"cleanup.policy\" = \"compact\" }";
 
 fn counting() -> (TempDir, Options) {
-    let dir = files(&[("flights", FLIGHTS), ("counts", COUNTS), ("named", ""), ("airports", COMPACTED)]);
+    let dir = files(&[
+        ("flights", FLIGHTS),
+        ("counts", COUNTS),
+        ("named", ""),
+        ("airports", COMPACTED),
+        ("newark", ""),
+        ("others", ""),
+    ]);
     // The changelog is compacted while the test runs.
     let config = [("log.roll.ms", "500"), ("log.cleaner.backoff.ms", "100")];
     let config = config.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();
@@ -96,9 +110,37 @@ fn counting() -> (TempDir, Options) {
     (dir, options)
 }
 
-/// Counts flights by destination. Some arrive out of order, and some too late. `crash` kills a node and starts it again.
-fn count_through_crashes(bootstrap: &str, mut crash: impl FnMut()) {
-    let kills = std::env::var("MILLRACE_FOLLOW_KILLS").map_or(4, |text| text.parse().unwrap());
+/// Pauses and resumes each plugin, or deploys all with other limits.
+fn operate(http: u16, turn: i64) {
+    let dir = files(
+        &[("flights", FLIGHTS), ("counts", COUNTS)]
+            .map(|(topic, text)| {
+                (
+                    topic,
+                    text.replace("10s", &format!("{}ms", 10_000 + turn))
+                        .replace("1MiB", &format!("{}KiB", 1024 + turn)),
+                )
+            })
+            .each_ref()
+            .map(|(topic, text)| (*topic, text.as_str())),
+    );
+    let millrace = |line: String| {
+        tools::stdout(Command::new(millrace()).args(line.split(' ')).arg(format!("--broker=127.0.0.1:{http}")));
+    };
+    if turn % 2 == 0 {
+        return millrace(format!("apply {}", dir.path().display()));
+    }
+    for action in ["pause", "resume"] {
+        let plugins = ["flights --name count-by-window", "flights --name route-by-field", "counts"];
+        plugins.iter().for_each(|plugin| millrace(format!("plugin {action} {plugin}")));
+    }
+}
+
+/// Routes flights by origin, and counts them by destination. Some arrive out of order, and some too late. `crash` kills a node and starts it again.
+fn count_through_crashes(bootstrap: &str, http: u16, mut crash: impl FnMut()) {
+    let variable = |name, default: i64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
+    let (kills, each) = (variable("MILLRACE_FOLLOW_KILLS", 4), variable("MILLRACE_FOLLOW_RECORDS", 5000));
+    let mut routed = BTreeMap::<_, Vec<_>>::new();
     let (mut seed, lines) = (Seed::from_environment("aggregates"), flights::lines());
     let producer: Closing<BaseProducer> =
         config(bootstrap).set("enable.idempotence", "true").create().map(Closing::new).unwrap();
@@ -117,25 +159,29 @@ fn count_through_crashes(bootstrap: &str, mut crash: impl FnMut()) {
     // Retention must not delete the records, so they are from yesterday.
     let first = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() as i64 / 3 * 3000 - 86_400_000;
     let (mut counts, mut stream_time, mut late) = (BTreeMap::<_, u64>::new(), [0; 3], 0);
-    for (number, line) in (1..=kills * 5000 + 1000).zip(lines.iter().cycle()) {
+    for (number, line) in (1..=kills * each + 1000).zip(lines.iter().cycle()) {
         let (airport, time) = (flights::field(line, "dest"), first + number - seed.between(0, 200) as i64);
         let (partition, start) = (partitions[airport], time / 3000 * 3000);
         send(partition, airport, line, time);
+        let output = if flights::field(line, "origin").contains("EWR") { "newark" } else { "others" };
+        routed.entry(output).or_default().push((airport, line.as_str()));
         stream_time[partition] = time.max(stream_time[partition]);
         match stream_time[partition] < start + 3100 {
             true => *counts.entry((airport, start)).or_default() += 1,
             false => late += 1,
         }
-        if number % 100 == 0 {
+        if number % (each / 50) == 0 {
             producer.poll(Duration::ZERO);
             std::thread::sleep(Duration::from_millis(seed.between(0, 60)));
         }
-        if number % 5000 == 4000 {
+        if number % each == each / 2 {
+            operate(http, number / each);
+        } else if number % each == each - 1000 {
             // The plugin has state to restore, and is at work, when the node is killed.
             producer.flush(PATIENCE).unwrap();
             let closed = counts.keys().filter(|(_, start)| start + 3500 < time).count();
             until(|| read(bootstrap, "counts").len(), |found| *found >= closed);
-        } else if number % 5000 == 0 {
+        } else if number % each == 0 {
             crash();
         }
     }
@@ -149,7 +195,19 @@ fn count_through_crashes(bootstrap: &str, mut crash: impl FnMut()) {
         assert_eq!(*found, ((*airport).to_owned(), value));
     }
     assert_eq!((found.len(), late > 0), (counts.len(), true));
-    eprintln!("aggregates: {kills} kills, {} windows, {late} late records", counts.len());
+    for (output, mut expected) in routed {
+        let flights = || Vec::from_iter(read(bootstrap, output).into_iter().filter(|(_, line)| !line.is_empty()));
+        until(|| flights().len(), |found| *found >= expected.len());
+        let mut found = flights();
+        found.sort_by(|one, other| one.0.cmp(&other.0));
+        expected.sort_by_key(|(airport, _)| *airport);
+        assert!(found.iter().map(|(airport, line)| (&**airport, &**line)).eq(expected), "{output}");
+    }
+    eprintln!(
+        "aggregates: {} records, {kills} kills, {} windows, {late} late records",
+        kills * each + 1000,
+        counts.len()
+    );
 }
 
 #[test]
@@ -159,7 +217,7 @@ fn enriched_counts_equal_the_batch_computation_though_the_broker_is_killed() {
     }
     let (_files, options) = counting();
     let mut broker = Broker::with(options);
-    count_through_crashes(&broker.bootstrap(), || {
+    count_through_crashes(&broker.bootstrap(), broker.http(), || {
         broker.kill();
         broker.restart();
     });
@@ -172,7 +230,7 @@ fn enriched_counts_equal_the_batch_computation_though_each_of_three_nodes_is_kil
     }
     let (_files, options) = counting();
     let mut cluster = Cluster::with(&options, Network::Loopback);
-    count_through_crashes(&cluster.bootstrap(), || {
+    count_through_crashes(&cluster.bootstrap(), cluster.http(1), || {
         cluster.kill_next();
         cluster.spawn_missing();
         cluster.wait_until_in_sync();

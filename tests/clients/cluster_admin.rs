@@ -10,6 +10,7 @@ use millrace_protocol::{ErrorCode, StrBytes};
 use millrace_tests::broker::{millrace, skipped_on_kafka};
 use millrace_tests::client::{Client, Commands as _, Library};
 use millrace_tests::cluster::Cluster;
+use millrace_tests::patience::until;
 use millrace_tests::record::Record;
 use millrace_tests::wire::ask;
 use millrace_tests::{rest, session, tools};
@@ -288,6 +289,9 @@ fn a_broker_is_drained_and_loses_its_vote_and_gets_both_back() {
 
     run(&cluster, controller, &["cluster", "drain", &id]);
     assert_eq!(nodes(&cluster, controller)[node - 1]["state"], "drained");
+    let probe = |path| rest::call(cluster.http(node), "GET", path, None).expect("the node runs");
+    until(|| probe("/ready"), |answer| *answer == (503, "drained\n".to_owned()));
+    assert_eq!(probe("/in-sync").0, 200, "it has no replica that could be behind");
     run(&cluster, node, &["cluster", "remove-voter", &id]);
     assert_eq!(state_of(&cluster, controller, node), ("observer".to_owned(), 0));
     if let Some(status) = tool(&cluster, "MetadataQuorumCommand", &["describe", "--replication"]) {

@@ -17,6 +17,7 @@ use millrace_tests::broker::Kind;
 use millrace_tests::cluster::{Cluster, Layout, Usage};
 use millrace_tests::librdkafka::{Context, Reports};
 use millrace_tests::patience::{Closing, until};
+use millrace_tests::rest;
 use millrace_tests::seed::Seed;
 use millrace_tests::wire::ask;
 use rdkafka::ClientConfig;
@@ -139,6 +140,9 @@ pub fn fail_directory(cluster: &mut Cluster, node: usize) {
     cluster.wait(1, "offline replicas", |response| {
         response.topics.iter().flat_map(|topic| &topic.partitions).any(|it| it.offline_replicas.contains(&id(node)))
     });
+    if Kind::from_environment() == Kind::Millrace {
+        until(|| rest::call(cluster.http(node), "GET", "/in-sync", None), |it| matches!(it, Some((503, _))));
+    }
     restart(cluster, node, |_| {
         // Kafka may have created the directory again.
         drop(fs::remove_dir_all(&dir));
@@ -244,7 +248,7 @@ fn memory_and_descriptors_stay_flat_through_hours_of_random_events() {
         // So that all nodes lead, and the controller moves replicas by itself when the next node joins.
         command(&cluster, "rebalance --unpin");
         let copied = work.copied();
-        sleep(Duration::from_secs(45));
+        sleep(Duration::from_secs(45.min(seconds / 160)));
         until(|| work.copied(), |now| *now > copied);
         samples.push(cluster.usage(1));
         eprintln!("soak: {} s: {name}; node 1: {:?}", began.elapsed().as_secs(), cluster.usage(1));

@@ -14,10 +14,12 @@ use millrace_model::record::encode::{HeaderSource, RecordParts};
 use millrace_model::{Batch, rewrite};
 use millrace_tests::broker::{Broker, Options, skipped_on_kafka, skipped_on_several_nodes};
 use millrace_tests::client::{Commands as _, Library};
+use millrace_tests::patience::until;
 use millrace_tests::session;
 use tempfile::TempDir;
 
-use super::commands::done;
+use super::aggregates::files;
+use super::commands::{done, run};
 use super::guests::{guest, plugin};
 use super::probe::batch::Raw;
 use super::probe::topics::name;
@@ -31,7 +33,7 @@ const MESSAGE_TOO_LARGE: i16 = 10;
 const VERSION: i16 = 9;
 
 /// Commands that the test plugin executes, with the description of the resulting fault.
-const FAULTS: [(&str, &str); 8] = [
+pub const FAULTS: [(&str, &str); 11] = [
     ("trap", "the plugin trapped"),
     ("panic out of cheese", "out of cheese"),
     ("overflow", "the plugin's stack overflowed"),
@@ -39,6 +41,9 @@ const FAULTS: [(&str, &str); 8] = [
     ("huge 40", "needs more memory than its limit of 4194304 bytes"),
     ("wrong-count", "verdicts for"),
     ("wild-span", "outside the"),
+    ("bad-text", "utf-8"),
+    ("connect", "the plugin trapped"),
+    ("log 1000000000", "ran longer than its limit of 20ms"),
     ("loop", "ran longer than its limit of 20ms"),
 ];
 
@@ -75,8 +80,8 @@ fn start() -> Option<(Broker, TempDir)> {
 
 /// The response for one batch.
 #[derive(Debug, PartialEq, Eq)]
-struct BatchResponse {
-    error: i16,
+pub struct BatchResponse {
+    pub error: i16,
     message: String,
     records: Vec<(i32, String)>,
 }
@@ -85,7 +90,8 @@ fn produce(port: u16, topic: &str, partition: i32, values: &[&'static str]) -> B
     produce_batch(port, topic, partition, Raw { values: values.to_vec(), ..Raw::default() }.bytes())
 }
 
-fn produce_batch(port: u16, topic: &str, partition: i32, records: Bytes) -> BatchResponse {
+/// Produces the bytes of a batch.
+pub fn produce_batch(port: u16, topic: &str, partition: i32, records: Bytes) -> BatchResponse {
     let data = PartitionProduceData::default().with_index(partition).with_records(Some(records));
     let topic = TopicProduceData::default().with_name(name(topic)).with_partition_data(vec![data]);
     let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(30_000).with_topic_data(vec![topic]);
@@ -162,12 +168,67 @@ fn every_fault_costs_only_its_record_at_the_stages_fetch_and_follow() {
     let view = format!("[topic]\nname = \"view\"\nkind = \"view\"\nof = \"source\"\n{}", at("fetch"));
     std::fs::write(topics.path().join("view.toml"), view).expect("a topic file");
     done(&broker, &["apply", topics.path().to_str().expect("UTF-8")], "");
-    let further = ["connect", "log 1000000000", "bad-headers", "wrong-verdict", "many-rejections"];
+    let further = ["bad-headers", "wrong-verdict", "many-rejections"];
     for word in FAULTS.map(|(word, _)| word).into_iter().chain(further) {
         assert_eq!(produce(broker.port(), "source", 0, &["a", word, "b"]).error, 0);
     }
     for topic in ["view", "plain"] {
         super::aggregates::expect_values(&broker, topic, "a b ".repeat(FAULTS.len() + further.len()).trim_end());
+    }
+}
+
+/// Returns the topic files of `source` and `result`, with a plugin at a stage between them.
+pub fn at_stage(stage: &str, plugin: &str) -> [(&'static str, String); 2] {
+    let plugin = format!("[[plugin]]\nstage = '{stage}'\non-fault = 'drop'\n{plugin}\n");
+    let view = "kind = 'view'\nof = 'source'\n";
+    match stage {
+        "produce" => [
+            ("source", plugin),
+            ("result", format!("{view}[[plugin]]\nuse = 'add-headers'\nstage = 'fetch'\nconfig.texts.x = 'y'")),
+        ],
+        "fetch" => [("source", String::new()), ("result", format!("{view}{plugin}"))],
+        _ => [("source", format!("{plugin}outputs = ['result']")), ("result", String::new())],
+    }
+}
+
+#[test]
+fn at_every_stage_bad_components_are_refused_a_huge_one_runs_and_a_looping_one_is_replaced_at_once() {
+    if skipped_on_kafka("it has no plugins") || skipped_on_several_nodes("the metrics are those of one node") {
+        return;
+    }
+    let good = guest("dynamic");
+    // A custom section of 50 MB.
+    let huge = [&good[..], &[0, 0x80, 0x80, 0x80, 0x18, 1, b'x'], &vec![0; (48 << 20) - 2]].concat();
+    for stage in ["produce", "fetch", "follow"] {
+        let broker = Broker::start();
+        let apply = |component: &[u8], plugin: &str| {
+            let dir = files(&at_stage(stage, plugin).each_ref().map(|(name, text)| (*name, text.as_str())));
+            std::fs::write(dir.path().join("own.wasm"), component).expect("the component");
+            run(&broker, &["apply", dir.path().to_str().expect("UTF-8")], "")
+        };
+        let patient = "path = 'own.wasm'\nname = 'own'\nlimits.time = '60s'";
+        let patient = if stage == "follow" { patient.to_owned() } else { patient.replace("name = 'own'\n", "") };
+        for (component, reason) in [(&good[..good.len() / 2], "out of bounds"), (&guest("scripted-sink"), "connector")]
+        {
+            let (code, _, error) = apply(component, &patient);
+            assert!(code == 1 && error.contains(reason), "{stage}: {error}");
+        }
+        assert_eq!(apply(if stage == "fetch" { &huge } else { &good }, &patient).0, 0, "{stage}");
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                done(&broker, &["produce", "source", "loop"], "");
+                super::aggregates::expect_values(&broker, "result", "loop");
+            });
+            let is_running = |line: &str| line.starts_with("millrace_pipeline_batches_total") && !line.ends_with(" 0");
+            until(|| metrics(broker.http()), |text| text.lines().any(is_running));
+            let began = Instant::now();
+            assert_eq!(
+                apply(&[], &patient.replace("path = 'own.wasm'", "use = 'add-headers'\nconfig.texts.x = 'y'")).0,
+                0
+            );
+            // This is far less than the limit of the call, and enough for a busy machine.
+            assert!(began.elapsed() < Duration::from_secs(20), "{stage}");
+        });
     }
 }
 

@@ -3,7 +3,6 @@
 use crate::aggregates::files;
 use crate::cluster::create_with;
 use crate::commands::done;
-use crate::guests::guest;
 use crate::stock::cpu_seconds;
 use millrace_protocol::StrBytes;
 use millrace_protocol::messages::OffsetFetchRequest;
@@ -34,7 +33,6 @@ fn attach(broker: &Broker, topic: &str, plugin: &str) {
          limits = {{ time = '1s' }}"
     );
     let dir = files(&[(topic, &text)]);
-    std::fs::write(dir.path().join("dynamic.wasm"), guest("dynamic")).unwrap();
     done(broker, &["apply", dir.path().to_str().unwrap()], "");
 }
 
@@ -52,7 +50,8 @@ fn fill(producer: &BaseProducer) {
     producer.flush(PATIENCE).unwrap();
 }
 
-fn committed(broker: &Broker, group: &'static str) -> i64 {
+/// Returns the sum of the committed offsets of a group.
+pub fn committed(broker: &Broker, group: &'static str) -> i64 {
     let group = OffsetFetchRequestGroup::default().with_group_id(StrBytes::from_static_str(group).into());
     let request = OffsetFetchRequest::default().with_groups(vec![group.with_topics(None)]);
     let topics = ask(&broker.bootstrap(), &request).unwrap().groups.remove(0).topics;

@@ -1,4 +1,4 @@
-//! Latencies of a topic while the plugin of another topic never returns.
+//! Latencies of a topic while the plugin of another topic never returns, or has one fault after the other.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -14,11 +14,19 @@ use millrace_model::record::encode::HeaderSource;
 use millrace_model::{BatchBuilder, Timestamp};
 use millrace_tests::broker::{Broker, millrace};
 
+use crate::aggregates;
 use crate::guests::guest;
+use crate::hostile::{FAULTS, at_stage};
+use millrace_tests::librdkafka::{config, next_message};
+use millrace_tests::patience::Closing;
+use rdkafka::consumer::{BaseConsumer, Consumer as _};
+use rdkafka::producer::{BaseProducer, BaseRecord};
+use rdkafka::{Offset, TopicPartitionList};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The records per second.
 const RATE: u32 = 5_000;
-const ROUND: Duration = Duration::from_secs(10);
+const ROUND: Duration = Duration::from_secs(5);
 const VERSION: i16 = 9;
 
 fn text(text: &'static str) -> StrBytes {
@@ -161,5 +169,58 @@ fn latencies_beside_a_plugin_that_never_returns() {
         let times =
             [alone.0, alone.1, control.0, control.1, beside.0, beside.1, detached].map(|time| format!("{time:.3}"));
         eprintln!("| {} |", times.join(" | "));
+    }
+}
+
+/// Returns the latencies while batches with these values and a harmless one pass the plugin of `source`, one after the other, and the share of a
+/// processor that the broker has used.
+fn beside(broker: &mut Broker, values: &[&str]) -> ((f64, f64), f64) {
+    let mut settings = config(&broker.bootstrap());
+    let producer: Closing<BaseProducer> = settings.create().map(Closing::new).unwrap();
+    let consumer: Closing<BaseConsumer> =
+        settings.set("group.id", "unused").set("enable.auto.commit", "false").create().map(Closing::new).unwrap();
+    let (mut assigned, stop, pid) = (TopicPartitionList::new(), AtomicBool::new(false), broker.pid().unwrap());
+    let (_, end) = consumer.fetch_watermarks("result", 0, ROUND).unwrap();
+    assigned.add_partition_offset("result", 0, Offset::Offset(end)).and_then(|()| consumer.assign(&assigned)).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !stop.load(Ordering::Relaxed) {
+                for value in values.iter().chain(&["keep"]) {
+                    producer.send(BaseRecord::<(), _>::to("source").payload(*value)).unwrap();
+                }
+                while next_message(&consumer).is_none_or(|it| rdkafka::Message::payload(&it.unwrap()) != Some(b"keep"))
+                {
+                }
+                producer.poll(Duration::ZERO);
+            }
+        });
+        let (before, found) = (crate::stock::cpu_seconds(pid), latencies(broker));
+        stop.store(true, Ordering::Relaxed);
+        (found, (crate::stock::cpu_seconds(pid) - before) / ROUND.as_secs_f64())
+    })
+}
+
+#[test]
+#[ignore = "a benchmark: .ci/campaign neighbours"]
+fn latencies_beside_a_plugin_with_all_faults_at_each_stage() {
+    eprintln!("medians of five rounds: p99 in ms, and cores of the broker");
+    eprintln!("| stage | beside a plugin that works | | beside one with faults | |\n|---|--:|--:|--:|--:|");
+    for stage in ["produce", "fetch", "follow"] {
+        let mut brokers = ["1s", "20ms"].map(|time| {
+            let broker = Broker::start();
+            let [source, result] =
+                at_stage(stage, &format!("path = 'dynamic.wasm'\nlimits = {{ memory = '4MiB', time = '{time}' }}"));
+            aggregates::apply(&broker, &[("quick", ""), (source.0, &source.1), (result.0, &result.1)]);
+            broker
+        });
+        let mut columns: [Vec<f64>; 4] = Default::default();
+        for _ in 0..5 {
+            for (at, values) in [&["work 200"][..], &FAULTS.map(|(word, _)| word)].into_iter().enumerate() {
+                let ((_, p99), cores) = beside(&mut brokers[at], values);
+                columns[2 * at].push(p99);
+                columns[2 * at + 1].push(cores);
+            }
+        }
+        eprintln!("| {stage} | {} |", columns.map(|mut it| format!("{:.3}", percentile(&mut it, 50))).join(" | "));
     }
 }

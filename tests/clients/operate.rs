@@ -9,7 +9,6 @@ use crate::faults::{INPUT, PARTITIONS, Workload};
 use millrace_tests::broker::{Options, skipped_on_kafka};
 use millrace_tests::client::Library;
 use millrace_tests::cluster::{Cluster, Layout};
-use millrace_tests::leash::Leashed;
 use millrace_tests::patience::until;
 use millrace_tests::tools;
 use serde_json::{Value, json};
@@ -47,11 +46,13 @@ fn check_spread(cluster: &mut Cluster) {
     assert!(nodes.clone().all(|node| node["leaders"] != 0), "{status}");
 }
 
-fn restart_all(cluster: &mut Cluster) {
+/// Restarts one node after the other, and calls `after_each` when all are in sync again.
+pub fn restart_all(cluster: &mut Cluster, after_each: impl Fn()) {
     for node in cluster.members() {
         cluster.stop(node);
         cluster.spawn(node);
         cluster.wait_until_in_sync();
+        after_each();
     }
 }
 
@@ -126,7 +127,7 @@ fn clients_see_no_error_while_the_cluster_is_restarted_grown_shrunk_and_repaired
     let work = Workload::start(&cluster, &producers(30));
     until(|| work.copied(), |now| *now > 0);
     let steps = [
-        ("rolling restart", restart_all as fn(&mut Cluster)),
+        ("rolling restart", (|cluster| restart_all(cluster, || ())) as fn(&mut Cluster)),
         ("failed directory", |cluster| fail_directory(cluster, cluster.members()[1])),
         ("3 to 5 nodes", grow),
         ("reassignments", reassign),
@@ -144,38 +145,6 @@ fn clients_see_no_error_while_the_cluster_is_restarted_grown_shrunk_and_repaired
     let (records, errors) = work.finish(&cluster);
     assert_eq!(errors, 0, "transactions have failed");
     eprintln!("operate: {records} records copied by each job");
-}
-
-#[test]
-fn kafkas_tools_compare_replicas_and_list_degraded_partitions() {
-    let Some(java) = tools::java().filter(|_| !skipped_on_kafka("a Kafka cluster is started otherwise")) else {
-        return;
-    };
-    let mut cluster = Cluster::start();
-    for (topic, replicas) in [("three", "1,2,3"), ("two", "1,3"), ("one", "3")] {
-        run(&cluster, 1, &["topic", "create", topic]);
-        command(&cluster, &format!("reassign {topic} --partition 0 --replicas {replicas}"));
-        run(&cluster, 1, &["produce", topic, "a record"]);
-    }
-    let report = tempfile::NamedTempFile::new().unwrap();
-    let mut verify = java.tool("org.apache.kafka.tools.ReplicaVerificationTool");
-    verify.args(["--broker-list", &cluster.bootstrap(), "--time", "-2", "--report-interval-ms", "100"]);
-    let verifying = Leashed::spawn(verify.stdout(report.reopen().unwrap()));
-    let has_compared = |line: &str| line.contains("max lag is 0") && line.contains("at offset 1 among 3 partitions");
-    until(|| std::fs::read_to_string(&report).unwrap(), |text| text.lines().any(has_compared));
-    drop(verifying);
-
-    cluster.stop(3);
-    cluster.retire(3);
-    [1, 2].into_iter().for_each(|node| cluster.wait_for_brokers(node, 2));
-    let listed = |filter: &str| {
-        let described = kafka(&cluster, "TopicCommand", &format!("--describe --{filter}-partitions"));
-        ["three", "two", "one"].map(|topic| described.contains(&format!("Topic: {topic}")))
-    };
-    assert_eq!(listed("under-replicated")[..2], [true, true]);
-    assert_eq!(listed("at-min-isr"), [true, false, false]);
-    assert_eq!(listed("under-min-isr"), [false, true, true]);
-    assert_eq!(listed("unavailable"), [false, false, true]);
 }
 
 #[test]

@@ -2,15 +2,18 @@
 
 use crate::aggregates::files;
 use crate::cluster_admin::run;
-use millrace_tests::broker::skipped_on_kafka;
+use millrace_tests::broker::{millrace, skipped_on_kafka};
 use millrace_tests::client::{Commands as _, Library};
 use millrace_tests::cluster::Cluster;
 use millrace_tests::patience::until;
 use millrace_tests::record::Record;
+use millrace_tests::seed::Seed;
 use millrace_tests::session;
 use std::collections::BTreeMap;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 /// The two versions add a header with this name.
 const HEADERS: [&str; 2] = ["first", "second"];
@@ -54,13 +57,21 @@ fn each_record_has_passed_the_recorded_plugin_through_swaps_rollbacks_and_failov
             until(|| rounds.load(Ordering::Relaxed), |now| *now > before + 1 || thread.is_finished());
         }
     };
+    let mut seed = Seed::from_environment("swap");
     for leader in [1, 2] {
         all_write();
         run(&cluster, 3, &["plugin", "shadow", &second, "--last", "100"]);
+        // The leader dies while the swap is under way. If that was the controller, the command may fail, and is repeated.
+        let mut swap = Command::new(millrace());
+        swap.args(["apply", &second, &format!("--broker=127.0.0.1:{}", cluster.http(3))]).stdout(Stdio::null());
+        let mut swapping = swap.spawn().unwrap();
+        std::thread::sleep(Duration::from_millis(seed.between(0, 60)));
         cluster.kill(leader);
+        swapping.wait().unwrap();
         run(&cluster, 3, &["apply", &second]);
         all_write();
         cluster.spawn(leader);
+        run(&cluster, 3, &["plugin", "shadow", &first, "--live", "300ms"]);
         run(&cluster, 3, &["plugin", "rollback", "t"]);
         cluster.wait_until_in_sync();
     }

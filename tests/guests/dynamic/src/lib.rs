@@ -5,9 +5,9 @@
 //! NAME=VALUE`, `retime MS`, `context NAME`, `count` (the number of batches that this instance has processed). Records
 //! with any other word are kept.
 //!
-//! Words for the whole call: `trap`, `panic WHY`, `loop`, `overflow`, `allocate MIB`, `hold MIB`, `log LINES`, `print
+//! Words for the whole call: `trap`, `panic WHY`, `loop`, `work MS`, `overflow`, `allocate MIB`, `hold MIB`, `log LINES`, `print
 //! TEXT`, `complain TEXT` (to stderr, and then it traps), `connect`, and the invalid results `wrong-count`,
-//! `wrong-verdict`, `wild-span`, `few-spans`, `many-spans`, `double`, `huge MIB`, `bad-headers`, `many-rejections` and
+//! `wrong-verdict`, `wild-span`, `few-spans`, `many-spans`, `double`, `huge MIB`, `bad-headers`, `bad-text`, `many-rejections` and
 //! `wild-rejection`.
 
 use millrace::bindings::transform_plugin::exports::millrace::plugin::{lifecycle, transform};
@@ -15,6 +15,7 @@ use millrace::bindings::types::{Batch, Rejection};
 use millrace::{Change, Changes, Level, NewRecord, Record};
 use std::cell::RefCell;
 use std::hint::black_box;
+use std::time::{Duration, Instant};
 
 #[derive(Default)]
 struct State {
@@ -99,6 +100,10 @@ fn end(word: &str, rest: &str) {
         "trap" => std::process::abort(),
         "panic" => panic!("{rest}"),
         "loop" => spin(),
+        "work" => {
+            let until = Instant::now() + Duration::from_millis(rest.parse().unwrap_or(0));
+            while Instant::now() < until {}
+        }
         "overflow" => {
             black_box(deep(black_box(1)));
         }
@@ -134,6 +139,10 @@ fn spoil(word: &str, rest: &str, records: usize) -> Option<transform::Changes> {
         "bad-headers" => return Some(span(4, b"\x40ab", &[0, u32::MAX - 1, 0, u32::MAX - 1, 0, 3, 0, 0x8000_0000])),
         "huge" => return Some(span(3, &mebibytes(rest), &[0, rest.parse::<u32>().unwrap_or(1) << 20])),
         "wild-rejection" => answer.rejected.push(Rejection { index: records as u32, reason: "outside".to_owned() }),
+        "bad-text" => {
+            // SAFETY: nothing in the guest reads the text.
+            answer.rejected.push(Rejection { index: 0, reason: unsafe { String::from_utf8_unchecked(vec![0xff]) } });
+        }
         "many-rejections" => {
             answer.rejected = (0..1 << 16).map(|_| Rejection { index: 0, reason: "again".repeat(10) }).collect();
         }

@@ -1,0 +1,118 @@
+//! Records that could stop a plugin at the stage follow for ever, or cost other records.
+
+use crate::aggregates::{apply, expect_values, files, read};
+use crate::cluster_admin;
+use crate::commands::{done, run};
+use crate::hostile::produce_batch;
+use crate::probe::batch::Raw;
+use bytes::Bytes;
+use millrace_model::builder::Section;
+use millrace_model::{Batch, Compression, rewrite};
+use millrace_tests::broker::{Broker, millrace, skipped_on_kafka, skipped_on_several_nodes};
+use millrace_tests::cluster::Cluster;
+use millrace_tests::patience::until;
+use millrace_tests::tools;
+use std::process::Command;
+
+const LETTERS: &str = "in-dead-letters";
+
+fn attached(policy: &str) -> String {
+    format!(
+        "[[plugin]]\npath = 'dynamic.wasm'\nstage = 'follow'\noutputs = ['out']\non-fault = '{policy}'\nlimits = {{ time = '100ms' }}\n"
+    )
+}
+
+fn start(policy: &str) -> Option<Broker> {
+    if skipped_on_kafka("it has no plugins") || skipped_on_several_nodes("one node must lead all partitions") {
+        return None;
+    }
+    let broker = Broker::start();
+    let kept = "config = { 'retention.ms' = -1 }\n";
+    let small = "config = { 'max.message.bytes' = 1000 }";
+    apply(&broker, &[("in", &format!("{kept}{}", attached(policy))), ("out", kept), (LETTERS, small)]);
+    Some(broker)
+}
+
+#[test]
+fn the_fault_policy_applies_to_a_batch_that_cannot_be_read() {
+    let Some(broker) = start("halt") else { return };
+    done(&broker, &["produce", "in", "a"], "");
+    let (one, nonsense) = (Batch::split_from(&mut Raw::default().bytes()).unwrap(), Bytes::from(vec![0xff; 100]));
+    let batch =
+        rewrite::replace_records(one.header(), Section::encoded(nonsense.into(), 3, Some(2)), Compression::Gzip, None);
+    assert_eq!(produce_batch(broker.port(), "in", 0, batch.unwrap().into_bytes()).error, 0);
+    done(&broker, &["produce", "in", "b"], "");
+    until(
+        || done(&broker, &["plugin", "refusals", "in"], ""),
+        |it| it.contains("the batch at offset 1 cannot be read"),
+    );
+    expect_values(&broker, "out", "a");
+
+    apply(&broker, &[("in", &format!("config = {{ 'retention.ms' = -1 }}\n{}", attached("dead-letter")))]);
+    expect_values(&broker, "out", "a b");
+    let listed = done(&broker, &["dead-letters", "list", LETTERS], "");
+    assert!(listed.lines().count() == 1 && listed.contains("in 0:1"), "{listed}");
+}
+
+#[test]
+fn a_dead_letter_that_is_too_large_names_its_record_and_can_be_replayed_and_sent_back() {
+    let Some(broker) = start("dead-letter") else { return };
+    let large = format!("trap {}", (0..2000).map(|it| (it * 7919 % 10007).to_string()).collect::<String>());
+    done(&broker, &["produce", "in"], &format!("a\n{large}\nb\n"));
+    expect_values(&broker, "out", "a b");
+    assert!(done(&broker, &["dead-letters", "show", LETTERS, "0:0"], "").contains("millrace.omitted"));
+
+    let mended = attached("dead-letter")
+        .replace("path = 'dynamic.wasm'", "use = 'add-headers'\nname = 'dynamic'\nconfig.texts.x = 'y'");
+    apply(&broker, &[("in", &mended)]);
+    let replayed = done(&broker, &["plugin", "replay", &format!("{LETTERS}/0@0")], "");
+    assert!(
+        replayed.contains(&large) && replayed.contains("the plugin trapped"),
+        "by the former component: {replayed}"
+    );
+    done(&broker, &["dead-letters", "redrive", LETTERS], "");
+    assert_eq!(until(|| read(&broker.bootstrap(), "out"), |found| found.len() == 3)[2].1, large);
+}
+
+#[test]
+fn a_long_search_for_faults_costs_no_other_record() {
+    let Some(broker) = start("drop") else { return };
+    let values = Vec::from_iter((0..200).map(|it| if it % 20 == 0 { "loop".to_owned() } else { it.to_string() }));
+    done(&broker, &["produce", "in"], &(values.join("\n") + "\n"));
+    expect_values(&broker, "out", &values.join(" ").replace("loop ", ""));
+}
+
+#[test]
+fn a_plan_shows_where_a_plugin_begins_and_refuses_more_state_than_the_node_has_memory_for() {
+    let Some(broker) = start("drop") else { return };
+    done(&broker, &["produce", "out"], "a\nb\nc\n");
+    let plan = |text: &str| run(&broker, &["plan", files(&[("out", text)]).path().to_str().unwrap()], "");
+    let plugin = "[[plugin]]\npath = 'tally.wasm'\nstage = 'follow'\noutputs = ['in-dead-letters']\nstate = '1GiB'\n";
+    for (from, offset) in [("now", 3), ("beginning", 0), ("2", 2), ("99", 3), ("2020-01-01T00:00", 0)] {
+        let (_, shown, _) = plan(&format!("{plugin}from = '{from}'"));
+        assert!(
+            shown.contains(&format!("tally would begin at these offsets of the partitions: {offset}\n")),
+            "{shown}"
+        );
+    }
+    let (code, _, error) = plan(&format!("partitions = 200\n{plugin}"));
+    assert!(code == 1 && error.contains("could take 3.1GiB on one node, which has 2GiB"), "{error}");
+}
+
+#[test]
+fn nothing_changes_if_another_node_cannot_start_the_plugin() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let mut cluster = Cluster::start();
+    cluster.stop(3);
+    cluster.edit(3, "[cluster]\n", "[plugins]\nmemory = '16MiB'\n[cluster]\n");
+    cluster.spawn(3);
+    cluster.wait_until_in_sync();
+    let dir = files(&[("in", "[[plugin]]\npath = 'dynamic.wasm'\nstage = 'produce'\nlimits = { memory = '32MiB' }")]);
+    let mut apply = Command::new(millrace());
+    apply.arg("apply").arg(dir.path()).arg(format!("--broker=127.0.0.1:{}", cluster.http(1)));
+    let error = tools::everything(&apply.output().unwrap());
+    assert!(error.contains("nothing has changed") && error.contains("node 3"), "{error}");
+    assert!(!cluster_admin::run(&cluster, 1, &["topics"]).contains("dynamic"));
+}
