@@ -50,8 +50,9 @@ impl Worker {
         self.client.await_topic(name, 3);
         self.client.must(json!({"op": "join", "member": "m", "group": name, "topic": name}));
         while !stop.load(Ordering::Relaxed) {
-            let value = |partition| format!("{}/{partition}", sent.len()).into_bytes();
-            let records = [0, 1, 2].map(|it| Record::new(None, Some(&value(it)), 1).on(it));
+            // One partition at a time: on a retry, kafkajs leaves out records whose new leader has answered for other partitions.
+            let partition = i32::try_from(sent.len() % 3).unwrap();
+            let records = [Record::new(None, Some(sent.len().to_string().as_bytes()), 1).on(partition)];
             let produce = json!({"op": "produce", "topic": name, "records": records.each_ref().map(Record::to_json)});
             for (ack, record) in self.call(&produce).as_ref().map(acks).into_iter().flatten().zip(records) {
                 match ack {

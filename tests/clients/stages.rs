@@ -44,7 +44,9 @@ fn by_kcat(bootstrap: &str, topic: &str) {
         "-X",
         "fetch.wait.max.ms=10",
         "-X",
-        "fetch.queue.backoff.ms=1",
+        "queued.max.messages.kbytes=1000000",
+        "-X",
+        "queued.min.messages=10000000",
     ]);
     assert!(kcat.stdout(Stdio::null()).status().unwrap().success());
 }
