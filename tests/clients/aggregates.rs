@@ -75,7 +75,9 @@ outputs = ["counts"]
 state = "1MiB"
 standby = true
 config = { window = { tumbling = "3s", grace = "100ms" } }
-[[plugin]]
+"#;
+
+const ROUTER: &str = r#"[[plugin]]
 use = "route-by-field"
 stage = "follow"
 outputs = ["newark", "others"]
@@ -96,7 +98,7 @@ const COMPACTED: &str = "partitions = 3\nconfig = { \"cleanup.policy\" = \"compa
 
 fn counting() -> (TempDir, Options) {
     let dir = files(&[
-        ("flights", FLIGHTS),
+        ("flights", &*format!("{FLIGHTS}{ROUTER}")),
         ("counts", COUNTS),
         ("named", ""),
         ("airports", COMPACTED),
@@ -113,7 +115,7 @@ fn counting() -> (TempDir, Options) {
 /// Pauses and resumes each plugin, or deploys all with other limits.
 fn operate(http: u16, turn: i64) {
     let dir = files(
-        &[("flights", FLIGHTS), ("counts", COUNTS)]
+        &[("flights", &*format!("{FLIGHTS}{ROUTER}")), ("counts", COUNTS)]
             .map(|(topic, text)| {
                 (
                     topic,
