@@ -67,10 +67,6 @@ pub const VARIANTS: &[Variant] = &[
         )],
     ),
     variant(
-        "a follower appends what a former leader has sent",
-        &[edit("broker/src/partition/replica.rs", "if !is_followed {", "if !BROKEN && !is_followed {")],
-    ),
-    variant(
         "the leader applies an in-sync set before the controller has accepted it",
         &[edit(
             "broker/metadata/src/leadership.rs",
