@@ -33,23 +33,28 @@ pub(super) struct Origin {
 }
 
 impl Origin {
-    /// Returns the values of [`DEAD_LETTER_HEADERS`].
-    fn values(&self, offset: Offset, reason: &str) -> [String; 6] {
-        let Self { topic, partition, plugin, .. } = self;
-        [topic as &dyn ToString, partition, &offset, plugin, &plugin.hash, &reason].map(ToString::to_string)
+    /// Returns the values of the headers that all letters have in common.
+    fn common(&self) -> [String; 4] {
+        [self.topic.to_string(), self.partition.to_string(), self.plugin.to_string(), self.plugin.hash.to_string()]
     }
 }
 
-fn headers(values: &[String]) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+/// Returns [`DEAD_LETTER_HEADERS`] with their values.
+fn headers<'a>(
+    [topic, partition, plugin, component]: &'a [String; 4],
+    offset: &'a str,
+    reason: &'a str,
+) -> impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> {
+    let values = [topic, partition, offset, plugin, component, reason];
     DEAD_LETTER_HEADERS.iter().zip(values).map(|(name, value)| (name.as_bytes(), Some(value.as_bytes())))
 }
 
 /// Returns a batch with letters that only name their records, because these cannot be read or the dead-letter topic refuses them.
 pub(super) fn reference(now: Timestamp, reason: &str, from: &Origin) -> Result<Batch, FollowError> {
-    let mut letters = BatchBuilder::new();
-    for offset in &*from.offsets {
-        let values = from.values(*offset, reason);
-        let headers: Vec<_> = headers(&values).chain([(OMITTED_HEADER.as_bytes(), Some(&b"true"[..]))]).collect();
+    let (mut letters, common) = (BatchBuilder::new(), from.common());
+    for offset in from.offsets.iter().map(Offset::to_string) {
+        let headers: Vec<_> =
+            headers(&common, &offset, reason).chain([(OMITTED_HEADER.as_bytes(), Some(&b"true"[..]))]).collect();
         letters.append(now, None, None, HeaderSource::Pairs(&headers)).map_err(FollowError::new)?;
     }
     letters.build().map_err(FollowError::new)
@@ -57,15 +62,19 @@ pub(super) fn reference(now: Timestamp, reason: &str, from: &Origin) -> Result<B
 
 /// Returns the refused records in a batch. `refused` has their positions in `records`, in ascending order.
 pub(super) fn collect(records: &Batch, refused: &[RecordRejection], from: &Origin) -> Result<Batch, FollowError> {
-    let header = records.header();
+    let (header, common) = (records.header(), from.common());
     let mut refused = refused.iter().peekable();
     let mut letters = BatchBuilder::new();
     let section = records.records_section();
     for (at, (record, offset)) in (0..).zip(Records::new(&section, header.records_count).zip(&*from.offsets)) {
         let Some(refusal) = refused.next_if(|refusal| refusal.index == at) else { continue };
         let record = record.map_err(FollowError::new)?;
-        let (own, values) = (record.headers(), from.values(*offset, &refusal.reason));
-        let headers: Vec<_> = own.iter().map(|header| (header.key, header.value)).chain(headers(&values)).collect();
+        let (own, offset) = (record.headers(), offset.to_string());
+        let headers: Vec<_> = own
+            .iter()
+            .map(|header| (header.key, header.value))
+            .chain(headers(&common, &offset, &refusal.reason))
+            .collect();
         let timestamp = header.base_timestamp.plus_ms(record.timestamp_delta());
         let appended = letters.append(timestamp, record.key(), record.value(), HeaderSource::Pairs(&headers));
         appended.map_err(FollowError::new)?;

@@ -322,10 +322,11 @@ impl Task {
         let refused =
             self.send_letters(producer, codec, move || dead_letters::collect(&records, &letters, &from)).await?;
         for RecordRejection { index, reason } in refused {
-            let Some(letter) = usize::try_from(index).ok().and_then(|index| dead_letters.get(index)) else { continue };
-            let error =
-                FollowError::new(format!("a dead letter is refused: {reason}")).at(Some(letter.index), &offsets);
-            self.send_reference(producer, &letter.reason, error).await?;
+            let error = FollowError::new(format!("a dead letter is refused: {reason}"));
+            let Some(letter) = usize::try_from(index).ok().and_then(|it| dead_letters.get(it)) else {
+                return Err(error);
+            };
+            self.send_reference(producer, &letter.reason, error.at(Some(letter.index), &offsets)).await?;
         }
         Ok(())
     }
