@@ -192,12 +192,12 @@ pub fn at_stage(stage: &str, plugin: &str) -> [(&'static str, String); 2] {
 }
 
 #[test]
-fn at_every_stage_bad_components_are_refused_a_huge_one_runs_and_a_looping_one_is_replaced_at_once() {
+fn at_every_stage_bad_components_are_refused_and_a_looping_one_is_replaced_at_once() {
     if skipped_on_kafka("it has no plugins") || skipped_on_several_nodes("the metrics are those of one node") {
         return;
     }
     let good = guest("dynamic");
-    // A custom section of 50 MB.
+    // The view gets a component with a custom section of 50 MB.
     let huge = [&good[..], &[0, 0x80, 0x80, 0x80, 0x18, 1, b'x'], &vec![0; (48 << 20) - 2]].concat();
     for stage in ["produce", "fetch", "follow"] {
         let broker = Broker::start();

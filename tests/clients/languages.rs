@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// How librdkafka reports that it connects again.
+/// How librdkafka reports in a poll that it connects again.
 const RECONNECTS: &str = "BrokerTransportFailure";
 
 /// A client with a topic and a group of the name of its library.
@@ -28,7 +28,7 @@ struct Worker {
 impl Worker {
     fn call(&mut self, command: &Value) -> Option<Value> {
         let answer = self.client.call(command);
-        let error = answer.as_ref().err().filter(|error| !error.contains(RECONNECTS));
+        let error = answer.as_ref().err().filter(|error| command["op"] != "poll" || !error.contains(RECONNECTS));
         self.errors.extend(error.map(|error| format!("{}: {}: {error}", self.name, command["op"])));
         answer.ok()
     }

@@ -75,11 +75,15 @@ fn seeds(count: u64) -> RangeInclusive<u64> {
     first..=first + count - 1
 }
 
-/// Runs `count` seeds. Each run checks its own records.
-fn every_seed_passes(scenario: &str, count: u64) {
-    // All runs share the compiled plugins. The run that compiles them has a different history from later ones.
+/// All runs share the compiled plugins. The run that compiles them has a different history from later ones.
+fn compile_plugins() {
     static COMPILED: Once = Once::new();
     COMPILED.call_once(|| drop(run(Path::new(SIMULATION), "", "copies-crash", 1)));
+}
+
+/// Runs `count` seeds. Each run checks its own records.
+fn every_seed_passes(scenario: &str, count: u64) {
+    compile_plugins();
     let (seeds, started, failed) = (seeds(count), Instant::now(), Mutex::new(0));
     on_all_processors(seeds.clone(), |seed| {
         let outcome = check(scenario, seed);
@@ -137,6 +141,7 @@ fn a_cluster_loses_and_duplicates_nothing_whatever_happens_to_its_nodes_and_link
 
 #[test]
 fn every_kind_of_fault_does_harm() {
+    compile_plugins();
     let mut harmless = vec!["CutLink", "Reset", "Pause", "FullDisk", "FailedDisk", "SlowDisk", "WrongClock"];
     // These seeds have two disks.
     for seed in (3..300).step_by(3) {
