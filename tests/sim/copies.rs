@@ -1,6 +1,6 @@
 //! A plugin at the stage follow copies some of the records to another topic, whatever faults occur. Finally the other topic must have the
 //! committed ones of these records, each once and in order. A second plugin with state counts all of them, and must emit each number once.
-//! A router sends all of them on, and an enricher passes those. An operator pauses the plugins and deploys them again meanwhile.
+//! A router sends all of them on, and an enricher passes those. An operator pauses the first three plugins and deploys them again meanwhile.
 
 use crate::client::{Outcome, RECORD_TIME};
 use crate::node::{TOPIC, View};
