@@ -1,6 +1,9 @@
 //! The state of the cluster.
 
 use crate::controller::{Alteration, Version};
+use crate::idempotence::Producer;
+use crate::leaders::{Shard, Wait};
+use crate::transactions::{Marker, Transactions, Txn};
 use millrace_metadata::{BrokerEpoch, FollowerFetch, Leadership, Role};
 use millrace_model::{LeaderEpoch, Offset};
 use millrace_storage::Epochs;
@@ -10,10 +13,26 @@ use millrace_storage::Epochs;
 pub struct Record {
     pub epoch: LeaderEpoch,
     pub process: u64,
+    pub content: Content,
+}
+
+/// What a record contains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Content {
+    Plain,
+    /// The batch of the idempotent producer with this sequence.
+    Sequenced(u8),
+    /// The batch of the transaction with this producer epoch.
+    Transactional(u8),
+    Marker(Marker),
+    /// A record of the transaction coordinator.
+    Txn(Txn),
+    /// A record of the group coordinator.
+    GroupOffset(u8),
 }
 
 /// The state of the cluster, with what clients have seen of it.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct State {
     /// The versions of the metadata, from the oldest that a running node has applied to that of the controller.
     pub versions: Vec<Version>,
@@ -25,6 +44,14 @@ pub struct State {
     /// The longest log below a leader's high watermark so far. Consumers have read these records, and producers were told that they are
     /// committed.
     pub committed: Vec<Record>,
+    /// Requests that wait for a commit.
+    pub waits: Vec<Wait>,
+    /// The coordinators that serve requests.
+    pub shards: Vec<Shard>,
+    pub producer: Producer,
+    pub transactions: Transactions,
+    /// The largest offset in a reply to the group.
+    pub group_offset: u8,
     pub used: Limits,
 }
 
@@ -48,6 +75,8 @@ pub struct Process {
     pub version: Version,
     /// What the node knows of its followers if it leads the partition.
     pub leadership: Option<Leadership>,
+    /// The lowest sequence that the idempotent producer has to send again.
+    pub postponed: Option<u8>,
 }
 
 /// A fetch request of a follower.
@@ -71,7 +100,7 @@ pub struct Proposal {
 /// How often the things happen that would make the number of states infinite.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Limits {
-    /// Records that are appended.
+    /// Records, batches of the idempotent producer, transactions or offset commits, depending on the workload.
     pub appends: u8,
     /// In-sync sets that leaders propose.
     pub proposals: u8,
@@ -85,6 +114,12 @@ pub struct Limits {
     pub lost_answers: u8,
     /// Elections of the preferred leader.
     pub elections: u8,
+    /// Connections of the idempotent producer.
+    pub connections: u8,
+    /// Requests that stop waiting for their commit.
+    pub timeouts: u8,
+    /// Transactions that exceed their timeout.
+    pub overdue: u8,
 }
 
 impl State {
@@ -92,9 +127,18 @@ impl State {
     pub fn current(&self) -> &Version {
         self.versions.last().unwrap()
     }
+
+    /// Returns true if records of two leaders are committed.
+    pub fn has_failed_over(&self) -> bool {
+        self.committed.windows(2).any(|pair| pair[0].epoch != pair[1].epoch)
+    }
 }
 
 impl Node {
+    pub fn is_leader(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| process.leadership.is_some())
+    }
+
     pub fn end(&self) -> Offset {
         Offset::new(i64::try_from(self.log.len()).unwrap())
     }
@@ -104,7 +148,7 @@ impl Node {
         &self.log[..length(self.high_watermark)]
     }
 
-    /// Returns the fetch request that the node sends now (`replica.rs: next_fetch`). `index` is the index of the node.
+    /// Returns the fetch request that the node sends now (`src/partition/replica.rs: next_fetch`). `index` is the index of the node.
     pub fn next_fetch(&self, index: usize) -> Option<Fetch> {
         let process = self.process.as_ref()?;
         let assignment = process.version.assignment(index);

@@ -1,157 +1,20 @@
-//! The transitions. The comment of each function names the function of the broker that it stands for.
+//! The effects of the transitions that replicate the partition and elect its leaders.
 
 use crate::controller::{Alteration, Change, Version};
-use crate::state::{Fetch, Limits, Node, Process, Proposal, Record, State, epochs, length};
-use crate::{Flaw, Protocol};
-use millrace_metadata::{Assignment, BrokerEpoch, Leadership};
+use crate::state::{Content, Fetch, Node, Process, Proposal, Record, State, epochs, length};
+use crate::{Flaw, Protocol, idempotence};
+use millrace_metadata::{Assignment, BrokerEpoch, Leadership, Role};
 use millrace_model::{LeaderEpoch, Offset};
 use std::time::Duration;
 
-/// The time does not pass in the model, except that [`Action::Propose`] can take place when the lag time is over.
+/// The time does not pass in the model, except that a leader can propose an in-sync set when the lag time is over.
 const NOW: Duration = Duration::ZERO;
 /// The high watermark does not wait for followers that are about to join. That would only delay commits.
 const NO_JOIN_WAIT: Duration = Duration::MAX;
 
-/// What can happen next. Nodes are numbered from 0, versions, requests and proposals by their places in the [`State`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Action {
-    /// A producer appends a record.
-    Append { leader: usize },
-    /// A follower fetches, and appends what the leader returns.
-    Fetch { follower: usize },
-    /// The leader reads a request whose sender has crashed or follows another leader by now.
-    LateFetch { request: usize },
-    /// A node applies a later version of the metadata. It may skip some.
-    Reconfigure { node: usize, version: usize },
-    /// A leader proposes an in-sync set. `lagging` is true if the lag time is over for all followers that are behind.
-    Propose { leader: usize, lagging: bool },
-    /// The controller decides about a proposal.
-    Alter { proposal: usize },
-    /// The leader gets no answer to its proposal. The controller may still decide about it.
-    LoseAnswer { proposal: usize },
-    /// The controller fences a broker.
-    Fence { node: usize },
-    /// The controller hears from a fenced broker again.
-    Unfence { node: usize },
-    /// Somebody asks for the preferred leader.
-    ElectPreferred,
-    /// A process ends.
-    Crash { node: usize },
-    /// A machine loses power, and all but the first `kept` records of its log.
-    LosePower { node: usize, kept: usize },
-    /// A process starts, and registers its broker.
-    Start { node: usize },
-}
-
 impl Protocol {
-    /// Lists what can happen within the limits.
-    pub(crate) fn list(&self, state: &State, actions: &mut Vec<Action>) {
-        let (used, limits) = (&state.used, &self.limits);
-        for (node, Node { process, log, .. }) in state.nodes.iter().enumerate() {
-            let broker = state.current().broker(node);
-            let Some(process) = process else {
-                actions.push(Action::Start { node });
-                if !broker.fenced {
-                    actions.push(Action::Fence { node });
-                }
-                continue;
-            };
-            if process.leadership.is_some() {
-                if used.appends < limits.appends {
-                    actions.push(Action::Append { leader: node });
-                }
-                if used.proposals < limits.proposals {
-                    actions.extend([false, true].map(|lagging| Action::Propose { leader: node, lagging }));
-                }
-            } else {
-                actions.push(Action::Fetch { follower: node });
-            }
-            let applied = state.versions.iter().rposition(|version| *version == process.version).unwrap();
-            let later = applied + 1..state.versions.len();
-            actions.extend(later.map(|version| Action::Reconfigure { node, version }));
-            if broker.fenced {
-                actions.push(Action::Unfence { node });
-            } else if used.fences < limits.fences {
-                actions.push(Action::Fence { node });
-            }
-            if used.crashes < limits.crashes {
-                actions.push(Action::Crash { node });
-            }
-            if used.power_losses < limits.power_losses {
-                actions.extend((0..=log.len()).map(|kept| Action::LosePower { node, kept }));
-            }
-        }
-        actions.extend((0..state.late_fetches.len()).map(|request| Action::LateFetch { request }));
-        for (proposal, Proposal { is_awaited, .. }) in state.proposals.iter().enumerate() {
-            actions.push(Action::Alter { proposal });
-            if *is_awaited && used.lost_answers < limits.lost_answers {
-                actions.push(Action::LoseAnswer { proposal });
-            }
-        }
-        if used.elections < limits.elections {
-            actions.push(Action::ElectPreferred);
-        }
-    }
-
-    /// Changes the state, without regard to the limits.
-    pub(crate) fn act(&self, state: &mut State, action: &Action) {
-        let Limits { appends, proposals: _, crashes, power_losses, fences, lost_answers, elections } = &mut state.used;
-        match *action {
-            Action::Append { leader } => {
-                *appends += 1;
-                self.append(state, leader);
-            }
-            Action::Fetch { follower } => self.fetch(state, follower),
-            Action::LateFetch { request } => {
-                let request = state.late_fetches[request];
-                drop(self.read_partition(state, request));
-            }
-            Action::Reconfigure { node, version } => {
-                let version = state.versions[version].clone();
-                self.reconfigure(state, node, version);
-            }
-            Action::Propose { leader, lagging } => self.in_sync_change(state, leader, lagging),
-            Action::Alter { proposal } => self.alter_partitions(state, proposal),
-            Action::LoseAnswer { proposal } => {
-                *lost_answers += 1;
-                self.in_sync_unanswered(state, proposal);
-            }
-            Action::Fence { node } => {
-                *fences += u8::from(state.nodes[node].process.is_some());
-                self.decide(state, Change::Fence(vec![node]));
-            }
-            Action::Unfence { node } => drop(self.decide(state, Change::Unfence(node))),
-            Action::ElectPreferred => {
-                *elections += 1;
-                self.decide(state, Change::ElectPreferred);
-            }
-            Action::Crash { node } => {
-                *crashes += 1;
-                stop(state, node);
-            }
-            Action::LosePower { node, kept } => {
-                *power_losses += 1;
-                stop(state, node);
-                let node = &mut state.nodes[node];
-                truncate(node, Offset::new(i64::try_from(kept).unwrap()));
-                node.lost_power = true;
-            }
-            Action::Start { node } => self.start(state, node),
-        }
-        self.normalize(state);
-    }
-
-    /// `writer.rs: try_write`
-    fn append(&self, state: &mut State, leader: usize) {
-        let node = &mut state.nodes[leader];
-        let process = node.process.as_ref().unwrap();
-        let record = Record { epoch: process.version.assignment(leader).leader_epoch, process: process.broker.epoch };
-        node.log.push(record);
-        self.advance(state, leader);
-    }
-
-    /// `state.rs: advance`
-    fn advance(&self, state: &mut State, leader: usize) {
+    /// `src/partition/state.rs: advance`
+    pub(crate) fn advance(&self, state: &mut State, leader: usize) {
         let node = &mut state.nodes[leader];
         let Some(leadership) = node.process.as_ref().and_then(|process| process.leadership.as_ref()) else { return };
         let min_insync = if self.has(Flaw::LowMinInsync) { 1 } else { self.min_insync };
@@ -159,19 +22,18 @@ impl Protocol {
             true => node.end(),
             false => leadership.high_watermark(node.high_watermark, node.end(), min_insync, NO_JOIN_WAIT),
         };
-        if node.visible().len() > state.committed.len() {
-            state.committed = node.visible().to_vec();
-        }
+        state.committed.extend(node.visible().iter().skip(state.committed.len()));
     }
 
-    /// `fetcher.rs: copy` and `apply`
-    fn fetch(&self, state: &mut State, follower: usize) {
+    /// `src/replication/fetcher.rs: copy` and `src/replication/fetcher.rs: apply`
+    pub(crate) fn copy(&self, state: &mut State, follower: usize) {
         let Some(request) = state.nodes[follower].next_fetch(follower) else { return };
         let Some(response) = self.read_partition(state, request) else { return };
         let node = &mut state.nodes[follower];
+        let first = node.log.first().map(|record| record.content);
         match response {
             Response::Records { records, high_watermark } => {
-                // `replica.rs: as_follower`
+                // `src/partition/replica.rs: as_follower`
                 node.log.extend(records);
                 node.high_watermark = node.high_watermark.max(high_watermark.min(node.end()));
             }
@@ -179,13 +41,19 @@ impl Protocol {
                 let shared = epochs(&node.log).truncation(epoch, end, node.end());
                 truncate(node, shared);
             }
-            // `replica.rs: restart_at`
+            // `src/partition/replica.rs: restart_at`
             Response::OutOfRange => truncate(node, Offset::ZERO),
+        }
+        if self.expects_truncated
+            && node.log.is_empty()
+            && let Some(Content::Sequenced(sequence)) = first
+        {
+            idempotence::expect_again(node, sequence);
         }
     }
 
-    /// `api/fetch.rs: read_partition`
-    fn read_partition(&self, state: &mut State, request: Fetch) -> Option<Response> {
+    /// `src/server/api/fetch.rs: read_partition`
+    pub(crate) fn read_partition(&self, state: &mut State, request: Fetch) -> Option<Response> {
         let Fetch { leader, fetch, last_epoch } = request;
         let node = &mut state.nodes[leader];
         let (end, high_watermark) = (node.end(), node.high_watermark);
@@ -213,8 +81,8 @@ impl Protocol {
         Some(Response::Records { records, high_watermark })
     }
 
-    /// `handle.rs: reconfigure` and `state.rs: assign`
-    fn reconfigure(&self, state: &mut State, node: usize, version: Version) {
+    /// `src/partition/handle.rs: reconfigure` and `src/partition/state.rs: assign`
+    pub(crate) fn reconfigure(&self, state: &mut State, node: usize, version: Version) {
         let assignment = self.assignment(&version, node);
         let replica = &mut state.nodes[node];
         let request = replica.next_fetch(node);
@@ -229,6 +97,10 @@ impl Protocol {
                 let committed = replica.high_watermark;
                 truncate(replica, committed);
             }
+            if assignment.is_leader() {
+                idempotence::begin(replica);
+            }
+            self.end_leadership(state, node);
         }
         self.advance(state, node);
     }
@@ -239,18 +111,21 @@ impl Protocol {
             let ignored: Vec<_> = assignment.others.iter().skip(1).copied().collect();
             assignment.isr.retain(|replica| !ignored.contains(replica));
         }
+        if self.has(Flaw::UnelectedLeader) && node == 0 {
+            assignment.role = Role::Leader;
+        }
         assignment
     }
 
-    /// `replica.rs: in_sync_change`
-    fn in_sync_change(&self, state: &mut State, leader: usize, lagging: bool) {
+    /// `src/partition/replica.rs: in_sync_change`
+    pub(crate) fn in_sync_change(&self, state: &mut State, leader: usize, lagging: bool) {
         let State { nodes, proposals, used, .. } = state;
         let node = &mut nodes[leader];
         let (end, high_watermark) = (node.end(), node.high_watermark);
         let committed = if self.has(Flaw::OldHighWatermark) { Offset::ZERO } else { high_watermark };
-        let Process { broker, version, leadership } = node.process.as_mut().unwrap();
+        let Process { broker, version, leadership, .. } = node.process.as_mut().unwrap();
         let Some(leadership) = leadership else { return };
-        // One proposal after the other (`in_sync.rs: keep`).
+        // One proposal after the other (`src/replication/in_sync.rs: keep`).
         if proposals.iter().any(|proposal| proposal.is_awaited && proposal.change.broker == *broker) {
             return;
         }
@@ -263,8 +138,8 @@ impl Protocol {
         used.proposals += 1;
     }
 
-    /// `metadata/replicas.rs: alter_partitions`
-    fn alter_partitions(&self, state: &mut State, proposal: usize) {
+    /// `metadata/src/replicas.rs: alter_partitions`
+    pub(crate) fn alter_partitions(&self, state: &mut State, proposal: usize) {
         let Proposal { mut change, is_awaited } = state.proposals.remove(proposal);
         let broker = change.broker;
         if self.has(Flaw::NoPartitionEpoch) {
@@ -279,8 +154,8 @@ impl Protocol {
         }
     }
 
-    /// `replica.rs: in_sync_unanswered`
-    fn in_sync_unanswered(&self, state: &mut State, proposal: usize) {
+    /// `src/partition/replica.rs: in_sync_unanswered`
+    pub(crate) fn in_sync_unanswered(&self, state: &mut State, proposal: usize) {
         let Proposal { change, is_awaited } = &mut state.proposals[proposal];
         let broker = change.broker;
         *is_awaited = false;
@@ -291,8 +166,8 @@ impl Protocol {
         }
     }
 
-    /// `cluster/start.rs: register`, then `registry.rs: open`
-    fn start(&self, state: &mut State, node: usize) {
+    /// `src/cluster/start.rs: register`, then `src/partition/opening.rs: open`
+    pub(crate) fn register_broker(&self, state: &mut State, node: usize) {
         let lost = std::mem::take(&mut state.nodes[node].lost_power) && !self.has(Flaw::UnreportedLoss);
         self.decide(state, Change::Register { node, lost });
         let version = state.current().clone();
@@ -300,12 +175,24 @@ impl Protocol {
         let replica = &mut state.nodes[node];
         let leadership = Leadership::assigned(None, &assignment, replica.end(), NOW);
         replica.high_watermark = replica.high_watermark.min(replica.end());
-        replica.process = Some(Process { broker: version.broker(node).broker_epoch(), version, leadership });
+        replica.process =
+            Some(Process { broker: version.broker(node).broker_epoch(), version, leadership, postponed: None });
         self.advance(state, node);
     }
 
-    /// `cluster/machine.rs: apply`. Returns false if the command failed.
-    fn decide(&self, state: &mut State, change: Change) -> bool {
+    /// Ends the process of a node. Its requests and proposals may still arrive.
+    pub(crate) fn stop(&self, state: &mut State, node: usize) {
+        state.late_fetches.extend(state.nodes[node].next_fetch(node));
+        let process = state.nodes[node].process.take().unwrap();
+        for proposal in &mut state.proposals {
+            proposal.is_awaited &= proposal.change.broker != process.broker;
+        }
+        state.producer.connections.retain(|connection| connection.node != node);
+        self.end_leadership(state, node);
+    }
+
+    /// `src/cluster/machine.rs: apply`. Returns false if the command failed.
+    pub(crate) fn decide(&self, state: &mut State, change: Change) -> bool {
         let (next, succeeded) = self.controller.apply(state.current(), change);
         if next != *state.current() {
             state.versions.push(next);
@@ -314,7 +201,7 @@ impl Protocol {
     }
 
     /// Removes what has no effect any more, so that fewer states differ.
-    fn normalize(&self, state: &mut State) {
+    pub(crate) fn normalize(&self, state: &mut State) {
         let applied = state.nodes.iter().filter_map(|node| node.process.as_ref()).map(|process| &process.version);
         let oldest = applied.filter_map(|version| state.versions.iter().rposition(|known| known == version)).min();
         state.versions.drain(..oldest.unwrap_or(state.versions.len() - 1));
@@ -334,28 +221,23 @@ impl Protocol {
         };
         proposals.retain(|it| it.is_awaited || self.has(Flaw::NoPartitionEpoch) || is_current(&it.change));
         proposals.sort();
+        state.waits.sort_unstable();
+        state.waits.dedup();
+        state.shards.sort_unstable();
+        state.normalize_transactions();
     }
 }
 
 /// What the leader returns to a follower.
-enum Response {
+pub enum Response {
     Records { records: Vec<Record>, high_watermark: Offset },
     Diverging { epoch: LeaderEpoch, end: Offset },
     OutOfRange,
 }
 
-fn truncate(node: &mut Node, offset: Offset) {
+pub fn truncate(node: &mut Node, offset: Offset) {
     node.log.truncate(length(offset));
     node.high_watermark = node.high_watermark.min(node.end());
-}
-
-/// Ends the process of a node. Its requests and proposals may still arrive.
-fn stop(state: &mut State, node: usize) {
-    state.late_fetches.extend(state.nodes[node].next_fetch(node));
-    let process = state.nodes[node].process.take().unwrap();
-    for proposal in &mut state.proposals {
-        proposal.is_awaited &= proposal.change.broker != process.broker;
-    }
 }
 
 fn leadership_of(state: &mut State, broker: BrokerEpoch) -> Option<&mut Leadership> {
