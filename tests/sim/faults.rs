@@ -35,6 +35,8 @@ pub enum Fault {
     FullDiskOfLeader,
     /// The second disk of a node fails. The node is restarted when it works again.
     FailedDisk,
+    /// A node crashes, and starts again with an empty second disk.
+    EmptiedDisk,
     /// Blocking work, such as disk operations, takes longer.
     SlowDisk,
     /// Segments are not delivered between two machines, or between a node and all others, in one or both directions.
@@ -48,7 +50,7 @@ pub enum Fault {
 impl Fault {
     /// Returns true if the fault has had its effect when its nodes are down.
     pub const fn stops(self) -> bool {
-        matches!(self, Self::Crash | Self::PowerLoss | Self::Shutdown)
+        matches!(self, Self::Crash | Self::PowerLoss | Self::Shutdown | Self::EmptiedDisk)
     }
 }
 

@@ -15,6 +15,7 @@ use millrace::node::{Listeners, Node, Seams};
 use millrace::partition::Partitions;
 use millrace_model::Clock;
 use millrace_plugin_host::{Compiler, InlineThreads, Interruption};
+use millrace_storage::io::Disk;
 use millrace_storage::io::sim::{Crash, SimDisk};
 use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -288,6 +289,15 @@ impl Server {
             self.machine = Some(machine);
         }
         Ok(())
+    }
+
+    /// Replaces the second disk with an empty one. The machine must be down.
+    pub fn empty_second_disk(&self) {
+        let dir = DATA_DIRS[1].as_ref();
+        let Ok(entries) = self.disk.list(dir) else { return };
+        self.note(&format!("the second disk is emptied of {entries:?}"));
+        self.disk.remove_dir_all(dir).unwrap();
+        self.disk.sync_dir("/".as_ref()).unwrap();
     }
 
     /// Advances the clock after a pause of the machine.

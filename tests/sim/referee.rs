@@ -12,7 +12,7 @@ use crate::cleaning::CLEANED;
 use crate::client::Outcome;
 use crate::node::View;
 use millrace::partition::PartitionHandle;
-use millrace_metadata::Image;
+use millrace_metadata::{Image, Partition};
 use millrace_model::{Batch, LeaderEpoch, NodeId, Offset, TopicPartition};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,8 +36,8 @@ pub struct Referee {
     /// The high watermark of each replica at the last check.
     watermarks: BTreeMap<(TopicPartition, NodeId), Offset>,
     committed: BTreeMap<TopicPartition, Committed>,
-    /// The node that lost power last, and its broker epoch at that time. No other node may lose power until this one is
-    /// in sync again.
+    /// The node that last lost its power or a disk, and its broker epoch at that time. No other node may lose records until this
+    /// one is in sync again.
     lossy: Option<(NodeId, u64)>,
 }
 
@@ -199,9 +199,16 @@ impl Referee {
         Ok(())
     }
 
-    /// Returns true if a node can lose power without the loss of an acknowledged record. The caller must then let it
-    /// lose power.
-    pub fn may_lose_power(&mut self, victim: usize, views: &[View]) -> bool {
+    /// Like [`Self::may_lose_records`]. A partition whose only complete replica is on a missing disk would wait for an operator.
+    pub fn may_lose_disk(&mut self, victim: usize, views: &[View]) -> bool {
+        let node = NodeId::new(i32::try_from(victim).unwrap() + 1);
+        let has_other = |it: &Partition| it.replicas.iter().any(|other| *other != node && it.can_elect(*other));
+        self.newest.topics().flat_map(|topic| &topic.partitions).all(has_other) && self.may_lose_records(victim, views)
+    }
+
+    /// Returns true if a node can lose its power or a disk without the loss of an acknowledged record. The caller must then
+    /// let that happen.
+    pub fn may_lose_records(&mut self, victim: usize, views: &[View]) -> bool {
         let Some(image) = views.iter().map(|view| view.cluster.image()).max_by_key(|image| image.index()) else {
             return false;
         };

@@ -99,7 +99,7 @@ pub fn run(partitions: usize) -> Outcome<()> {
         }
     }
     println!(
-        "| partitions | replicas open | µs of a node for a new config: lowest tenth, median | for a new leader | ms of an idle node per second |\n|--:|--:|--:|--:|--:|"
+        "| partitions | replicas open | µs of a node for a new config: lowest tenth, median | for a new leader | for producer ids | ms of an idle node per second |\n|--:|--:|--:|--:|--:|--:|"
     );
     let mut topics = Vec::new();
     for size in [partitions / 100, partitions / 10, partitions] {
@@ -110,7 +110,7 @@ pub fn run(partitions: usize) -> Outcome<()> {
         cluster.steps.clear();
         (0..2_000).try_for_each(|_| cluster.tick())?;
         let idle = cluster.steps.iter().map(|(.., time)| time).sum::<Duration>() / 2 / NODES.into();
-        let mut times = [Vec::new(), Vec::new()];
+        let mut times = [Vec::new(), Vec::new(), Vec::new()];
         for number in 0..CHANGES {
             let topic = random.one_of(&topics);
             let set = BTreeMap::from([("retention.ms".to_owned(), Some((1_000_000 + number).to_string()))]);
@@ -123,13 +123,15 @@ pub fn run(partitions: usize) -> Outcome<()> {
             cluster.measure(Command::ReassignPartitions { partitions }, &[])?;
             let election = Command::ElectLeaders { partitions: Some(vec![at]), kind: ElectionKind::Preferred };
             times[1].extend(cluster.measure(election, &replicas)?);
+            // This touches no topic. So it shows how much slower the same work gets when the nodes do not fit into the processor's caches.
+            times[2].extend(cluster.measure(Command::AllocateProducerIds { count: 1 }, &replicas)?);
         }
-        let [config, leader] = times.map(|mut times| {
+        let [config, leader, ids] = times.map(|mut times| {
             times.sort_unstable();
             [10, 2].map(|part| times[times.len() / part].as_micros().to_string()).join(", ")
         });
         let open: usize = cluster.servers.iter().map(|server| server.view().unwrap().partitions.all().len()).sum();
-        println!("| {size} | {open} | {config} | {leader} | {:.1} |", idle.as_secs_f64() * 1e3);
+        println!("| {size} | {open} | {config} | {leader} | {ids} | {:.1} |", idle.as_secs_f64() * 1e3);
     }
     Ok(())
 }

@@ -161,6 +161,13 @@ fn other_nodes_take_over_from_one_whose_disk_is_full() {
 }
 
 #[test]
+fn a_node_whose_second_disk_is_emptied_copies_its_replicas_again() {
+    every_seed_passes("cluster-emptied-disk", 20);
+    let history = run(Path::new(SIMULATION), "", "cluster-emptied-disk", 1).unwrap();
+    assert!(history.lines().any(|line| line.contains("the second disk is emptied") && line.contains("cards-")));
+}
+
+#[test]
 fn a_plugin_copies_committed_records_exactly_once_when_the_node_crashes() {
     every_seed_passes("copies-crash", 10);
 }

@@ -72,19 +72,17 @@ const EVERYTHING: [Work; 7] = [
 ];
 
 /// One lane for crashes, and one for faults that delay or separate nodes.
-const CLUSTER: &[&[Fault]] = &[
-    &[Fault::Crash, Fault::Crash, Fault::Shutdown],
-    &[
-        Fault::CutLink,
-        Fault::Crash,
-        Fault::Reset,
-        Fault::CutLink,
-        Fault::Pause,
-        Fault::FullDisk,
-        Fault::FailedDisk,
-        Fault::SlowDisk,
-        Fault::WrongClock,
-    ],
+const CLUSTER: &[&[Fault]] = &[&[Fault::Crash, Fault::Crash, Fault::Shutdown], DISTURBANCES];
+const DISTURBANCES: &[Fault] = &[
+    Fault::CutLink,
+    Fault::Crash,
+    Fault::Reset,
+    Fault::CutLink,
+    Fault::Pause,
+    Fault::FullDisk,
+    Fault::FailedDisk,
+    Fault::SlowDisk,
+    Fault::WrongClock,
 ];
 
 const fn alone(name: &'static str, work: Work, lanes: &'static [&'static [Fault]]) -> Scenario {
@@ -95,7 +93,7 @@ const fn together(name: &'static str, nodes: u8, work: Work, lanes: &'static [&'
     Scenario { name, nodes, work, lanes, copies: false }
 }
 
-const SCENARIOS: [Scenario; 14] = [
+const SCENARIOS: [Scenario; 15] = [
     alone("producers-crash", Work::Produce, &[&[Fault::Crash]]),
     alone("producers-full-disk", Work::Produce, &[&[Fault::FullDisk]]),
     alone("producers-cut-link", Work::Produce, &[&[Fault::CutLink]]),
@@ -105,6 +103,7 @@ const SCENARIOS: [Scenario; 14] = [
     together("calm-cluster", 3, Work::Everything, &[]),
     together("cluster", 3, Work::Everything, CLUSTER),
     together("cluster-full-disk", 3, Work::Everything, &[&[Fault::FullDiskOfLeader]]),
+    together("cluster-emptied-disk", 3, Work::Everything, &[&[Fault::EmptiedDisk], DISTURBANCES]),
     together("cluster-power-loss", 3, Work::Produce, &[&[Fault::PowerLoss]]),
     together("operated-cluster", 3, Work::Operate, CLUSTER),
     together("large-cluster", 5, Work::Everything, CLUSTER),
@@ -117,9 +116,8 @@ impl Scenario {
         SCENARIOS.into_iter().find(|scenario| scenario.name == name)
     }
 
-    /// Returns true if all machines lose power at the same time.
-    fn loses_power(&self) -> bool {
-        self.lanes.iter().any(|lane| lane.contains(&Fault::PowerLoss))
+    fn has(&self, fault: Fault) -> bool {
+        self.lanes.iter().any(|lane| lane.contains(&fault))
     }
 
     pub fn names() -> [&'static str; SCENARIOS.len()] {
@@ -145,9 +143,9 @@ impl World {
         let (random, time) = (Seeded::new(seed), Time::default());
         let setup = Setup {
             nodes: scenario.nodes,
-            flush: scenario.loses_power() || scenario.nodes == 1 && power_fails(seed),
+            flush: scenario.has(Fault::PowerLoss) || scenario.nodes == 1 && power_fails(seed),
             copies: scenario.copies,
-            has_two_disks: scenario.nodes > 1 && seed.is_multiple_of(3),
+            has_two_disks: scenario.has(Fault::EmptiedDisk) || scenario.nodes > 1 && seed.is_multiple_of(3),
             is_operated: scenario.work == Work::Operate,
             network: Network::new(random.branch()),
             history: History::new(time.clone()),
@@ -208,7 +206,7 @@ impl World {
         let finished: Vec<_> = self.clients.extract_if(.., |(_, client)| client.is_finished()).collect();
         finished.into_iter().try_for_each(|(_, client)| client.outcome())?;
         // With a single node or with power losses, records can be visible before they are synced, and then be lost.
-        if self.scenario.nodes > 1 && !self.scenario.loses_power() && now_ms.is_multiple_of(CHECK_INTERVAL_MS) {
+        if self.scenario.nodes > 1 && !self.scenario.has(Fault::PowerLoss) && now_ms.is_multiple_of(CHECK_INTERVAL_MS) {
             self.referee.watch(&self.views())?;
         }
         Ok(())
@@ -259,7 +257,7 @@ impl World {
                 partitions: self.setup.partitions(),
                 partition: i32::from(n) % self.setup.partitions(),
                 is_disturbed: Arc::clone(&self.is_disturbed),
-                sees_unsynced: !is_cluster || self.scenario.loses_power(),
+                sees_unsynced: !is_cluster || self.scenario.has(Fault::PowerLoss),
                 roles: Default::default(),
                 connections: Default::default(),
             };
@@ -338,9 +336,9 @@ impl World {
         let server = &self.servers[victim];
         let address = server.address();
         match fault {
-            Fault::Crash => {
+            Fault::Crash | Fault::EmptiedDisk => {
                 victims = self.running_from(victim);
-                if self.random.below(5) != 0 {
+                if self.random.below(5) != 0 || fault == Fault::EmptiedDisk {
                     victims.truncate(1);
                 }
                 let stop = if victims.len() == 1 { self.stop(victims[0]) } else { Stop::Process };
@@ -400,10 +398,13 @@ impl World {
     fn end_fault(&mut self, active_fault: ActiveFault) {
         let ActiveFault { fault, victims, links, harm_before, since_ms } = active_fault;
         for victim in victims {
+            if fault == Fault::EmptiedDisk && self.referee.may_lose_disk(victim, &self.views()) {
+                self.servers[victim].empty_second_disk();
+            }
             let harm = self.harm(fault, victim) - harm_before;
             let server = &mut self.servers[victim];
             match fault {
-                Fault::Crash | Fault::PowerLoss | Fault::Shutdown => server.start(),
+                Fault::Crash | Fault::PowerLoss | Fault::Shutdown | Fault::EmptiedDisk => server.start(),
                 Fault::Reset => {}
                 Fault::FailedDisk => {
                     server.must_restart = server.hardware.has_failed_disk.swap(false, Ordering::Relaxed)
@@ -430,7 +431,7 @@ impl World {
             1 => power_fails(self.seed),
             // The other replica of a record may be on the disk that gets lost.
             _ if self.scenario.work == Work::Operate => false,
-            _ => self.random.below(2) == 0 && self.referee.may_lose_power(victim, &self.views()),
+            _ => self.random.below(2) == 0 && self.referee.may_lose_records(victim, &self.views()),
         };
         if power_fails { Stop::Power } else { Stop::Process }
     }
@@ -455,7 +456,7 @@ impl World {
     fn harm(&self, fault: Fault, victim: usize) -> u64 {
         let server = &self.servers[victim];
         match fault {
-            Fault::Crash | Fault::PowerLoss | Fault::Shutdown => 0,
+            Fault::Crash | Fault::PowerLoss | Fault::Shutdown | Fault::EmptiedDisk => 0,
             Fault::FullDisk => server.disk.damage().failed_operations,
             Fault::FullDiskOfLeader if self.is_leading(victim) => 0,
             Fault::FullDiskOfLeader => server.disk.damage().failed_operations,
