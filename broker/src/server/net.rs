@@ -8,6 +8,7 @@ use rustix::net::SendFlags;
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsFd;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker, ready};
 use thiserror::Error;
@@ -83,7 +84,11 @@ pub struct Tcp {
 
 impl Tcp {
     /// Wraps a bound listener. The system chooses the sizes of buffers that are `None`.
-    pub const fn new(listener: TcpListener, send_buffer: Option<u32>, receive_buffer: Option<u32>) -> Self {
+    pub fn new(listener: TcpListener, send_buffer: Option<u32>, receive_buffer: Option<u32>) -> Self {
+        // A connection that has begun with BBR is paced even after a change, so it is better that it inherits this.
+        if listener.local_addr().is_ok_and(|address| address.ip().is_loopback()) {
+            avoid_pacing(&listener);
+        }
         Self { listener, send_buffer, receive_buffer }
     }
 }
@@ -95,11 +100,8 @@ impl Listener for Tcp {
         let (stream, peer) = self.listener.accept().await?;
         stream.set_nodelay(true)?;
         let socket = socket2::SockRef::from(&stream);
-        // Connections within the machine need no congestion control, and BBR would spend a timer on each segment.
-        if stream.local_addr()?.ip() == peer.ip()
-            && let Err(error) = rustix::net::sockopt::set_tcp_congestion(&stream, "reno")
-        {
-            tracing::debug!(%peer, %error, "the system keeps its congestion control");
+        if stream.local_addr()?.ip() == peer.ip() {
+            avoid_pacing(&stream);
         }
         if let Some(bytes) = self.send_buffer {
             socket.set_send_buffer_size(bytes as usize)?;
@@ -108,6 +110,13 @@ impl Listener for Tcp {
             socket.set_recv_buffer_size(bytes as usize)?;
         }
         Ok((stream, peer))
+    }
+}
+
+/// Connections within the machine need no congestion control, and BBR would spend a timer on each segment.
+fn avoid_pacing(socket: impl AsFd) {
+    if let Err(error) = rustix::net::sockopt::set_tcp_congestion(socket, "reno") {
+        tracing::debug!(%error, "the system keeps its congestion control");
     }
 }
 
