@@ -148,6 +148,7 @@ impl Records {
     }
 
     /// Appends the records of a range unchanged.
+    #[inline(always)]
     pub fn keep(&self, range: Range<usize>, out: &mut Applied) {
         out.bytes.extend_from_slice(self.data.get(self.span(&range)).unwrap_or_default());
         for words in self.words.get(range).unwrap_or_default() {

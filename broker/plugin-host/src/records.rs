@@ -151,11 +151,10 @@ impl Records {
         std::iter::from_fn(move || {
             let rest = self.places.get(from..).filter(|rest| !rest.is_empty())?;
             let start = rest.first()?.start as usize;
-            let fitting = rest
-                .iter()
-                .enumerate()
-                .take_while(|(i, place)| (place.end as usize - start) + (i + 1) * WORDS * 4 <= bytes)
-                .count();
+            let fits = |(i, place): &(usize, &Place)| (place.end as usize - start) + (i + 1) * WORDS * 4 <= bytes;
+            let places = rest.iter().enumerate();
+            let are_all_fitting = places.clone().next_back().as_ref().is_some_and(fits);
+            let fitting = if are_all_fitting { rest.len() } else { places.take_while(fits).count() };
             let range = from..from + fitting.max(1);
             from = range.end;
             Some(range)

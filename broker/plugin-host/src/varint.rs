@@ -1,6 +1,6 @@
 //! Reads and writes the zigzag varints of Kafka's records.
 
-/// A position in a buffer. A read beyond the end returns `None`.
+/// A position in a buffer. A read beyond the end returns `None`. The reads are always inlined, so that the position stays in a register.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cursor<'a> {
     bytes: &'a [u8],
@@ -24,7 +24,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads a varint of at most five bytes and 32 bits.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn int(&mut self) -> Option<i32> {
         // Fast path: most lengths are below 64 and take one byte.
         let first = self.byte()?;
@@ -47,7 +47,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads a varint of at most ten bytes and 64 bits.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn long(&mut self) -> Option<i64> {
         let mut raw = 0_u64;
         let mut shift = 0;
@@ -66,7 +66,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads a length and skips as many bytes. Returns their position and number, or `Some(None)` for null (any negative length).
-    #[inline]
+    #[inline(always)]
     #[expect(clippy::option_option, reason = "the outer None is an invalid encoding, the inner None is null")]
     pub(crate) fn span(&mut self) -> Option<Option<(u32, u32)>> {
         let Ok(len) = usize::try_from(self.int()?) else { return Some(None) };
