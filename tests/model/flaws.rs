@@ -36,6 +36,8 @@ pub enum Flaw {
     NoSequenceCheck,
     /// A node does not store the sequence of a batch that it refuses.
     ForgottenRefusal,
+    /// A node does not store the sequence of a batch that it truncates.
+    ForgottenTruncation,
     /// A leader acknowledges a retry before the original batch is committed.
     AckOfUncommittedRetry,
     /// An append still waits for the high watermark after its leadership has ended.

@@ -116,8 +116,6 @@ struct Protocol {
     flaw: Option<Flaw>,
     /// The only property to check, if the model must find a counterexample for it.
     only: Option<&'static str>,
-    /// A follower that truncates all batches of a producer expects the first one again. The broker lacks this rule, so it can accept a gap.
-    expects_truncated: bool,
     /// Whether to check [`LIVE`], which takes far longer than the other properties.
     is_live: bool,
     controller: Controller,

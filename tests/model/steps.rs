@@ -44,7 +44,8 @@ impl Protocol {
             // `src/partition/replica.rs: restart_at`
             Response::OutOfRange => truncate(node, Offset::ZERO),
         }
-        if self.expects_truncated
+        // `src/partition/replica.rs: shorten`
+        if !self.has(Flaw::ForgottenTruncation)
             && node.log.is_empty()
             && let Some(Content::Sequenced(sequence)) = first
         {

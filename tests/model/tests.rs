@@ -85,17 +85,7 @@ fn records_can_be_committed_again_after_all_failures() {
 fn an_idempotent_producer_has_no_gap_and_no_duplicate() {
     assert_holds(Protocol::new(2, 1, Limits { connections: 2, ..CRASH }).with(Idempotent));
     assert_holds(Protocol::new(2, 2, Limits { connections: 2, proposals: 1, ..FENCE }).with(Idempotent));
-}
-
-/// The broker has this fault. A leader appends the first batch of a producer, loses its leadership, truncates the batch and leads again. Then it
-/// reads the second batch from the same connection, and appends it, because an unknown producer can begin with any sequence.
-#[test]
-fn a_leader_that_has_truncated_all_batches_of_a_producer_accepts_a_gap() {
-    let protocol = |connections| Protocol::new(2, 1, Limits { connections, ..RETURN }).with(Idempotent);
-    let (property, steps) = check(protocol(1)).unwrap();
-    println!("{steps:?}");
-    assert_eq!(property, IN_SEQUENCE);
-    assert_holds(Protocol { expects_truncated: true, ..protocol(2) });
+    assert_holds(Protocol::new(2, 1, Limits { connections: 2, ..RETURN }).with(Idempotent));
 }
 
 #[test]
@@ -121,6 +111,7 @@ fn larger_limits() {
         (2, 2, Limits { power_losses: 1, fences: 1, ..CALM }),
         (2, 2, Limits { appends: 1, crashes: 1, power_losses: 1, fences: 1, ..CALM }),
         (3, 2, Limits { crashes: 1, ..CALM }),
+        (3, 2, Limits { appends: 1, fences: 1, ..CRASH }),
         (3, 2, Limits { appends: 1, power_losses: 1, ..CRASH }),
     ] {
         assert_holds(Protocol::new(replicas, min_insync, limits));
@@ -179,6 +170,7 @@ fn every_error_of_producers_and_coordinators_is_found() {
     for (flaw, property, workload, replicas, limits) in [
         (Flaw::NoSequenceCheck, IN_SEQUENCE, Idempotent, 2, retry),
         (Flaw::ForgottenRefusal, IN_SEQUENCE, Idempotent, 2, retry),
+        (Flaw::ForgottenTruncation, IN_SEQUENCE, Idempotent, 2, Limits { connections: 1, ..RETURN }),
         (Flaw::AckOfUncommittedRetry, ACKNOWLEDGED, Idempotent, 2, retry),
         (Flaw::WaitOutlivesLeadership, ACKNOWLEDGED, Idempotent, 2, retry),
         (Flaw::OutputBeforeCommit, GROUP_OFFSET, Group, 2, FENCE),
@@ -269,8 +261,6 @@ fn random_histories_of_producers_and_coordinators() {
         let mut steps = 0;
         for (replicas, min_insync, power_losses) in CLUSTERS {
             let protocol = Protocol::new(replicas, min_insync, Limits { power_losses, ..MANY }).with(workload);
-            // Without this rule the known gap could end the test.
-            let protocol = Protocol { expects_truncated: true, ..protocol };
             steps += (0..4_000).map(|seed| walk(&protocol, seed)).sum::<usize>();
         }
         println!("{workload:?}: {steps} steps");

@@ -8,8 +8,8 @@
 //! The producer retries a batch that was refused with a retriable error. Later batches of the producer must not be
 //! appended before it, and the sequence does not show the gap if the partition has no state of the producer yet. So the
 //! lowest refused sequence is stored, also for producers without transactions (KAFKA-15591), and also while another
-//! node leads the partition: a producer may know of a new leader before that node does. The sequence of an inactive
-//! producer is removed after `producer.id.expiration.ms`, as in Kafka.
+//! node leads the partition: a producer may know of a new leader before that node does. A truncated batch counts as
+//! refused. The sequence of an inactive producer is removed after `producer.id.expiration.ms`, as in Kafka.
 
 use millrace_model::{ProducerEpoch, ProducerId, Timestamp};
 use millrace_storage::ProducerFacts;
@@ -30,6 +30,9 @@ pub enum Admission {
     Verify(Guard),
 }
 
+/// The time after the last refusal for which a batch is awaited. It is the default of the producer's `request.timeout.ms`. If the batch does not come
+/// by then, another leader has probably acknowledged it, and this log may never learn that.
+const AWAITED_MS: i64 = 30_000;
 /// The most producers whose refused sequences are stored.
 const MOST_POSTPONED: usize = 10_000;
 
@@ -117,21 +120,27 @@ impl Gate {
         let mut entries = self.entries();
         self.has_postponed.store(true, Ordering::Release);
         let (known, lowest, refused) = entries.postponed.entry(id).or_insert((epoch, sequence, now));
-        *refused = now;
-        if *known < epoch || *known == epoch && sequence < *lowest {
+        if *known < epoch || *known == epoch && sequence < *lowest || now.since(*refused) >= AWAITED_MS {
             (*known, *lowest) = (epoch, sequence);
         }
+        *refused = now;
         if entries.postponed.len() > MOST_POSTPONED {
             entries.postponed.pop_first();
         }
     }
 
     /// Returns the lowest sequence that the producer has to send again.
-    pub(super) fn postponed(&self, id: ProducerId, epoch: ProducerEpoch) -> Option<i32> {
+    pub(super) fn postponed(&self, id: ProducerId, epoch: ProducerEpoch, now: Timestamp) -> Option<i32> {
         if !self.has_postponed() {
             return None;
         }
-        self.entries().postponed.get(&id).filter(|(known, ..)| *known == epoch).map(|(_, lowest, _)| *lowest)
+        let (known, lowest, refused) = *self.entries().postponed.get(&id)?;
+        (known == epoch && now.since(refused) < AWAITED_MS).then_some(lowest)
+    }
+
+    /// Awaits no batch any more, because the log has skipped records that may contain them.
+    pub(super) fn forget_postponed(&self) {
+        self.entries().postponed.clear();
     }
 
     /// Returns true if any producer may have to send a batch again.
@@ -224,10 +233,10 @@ mod tests {
     fn a_batch_that_is_to_come_again_is_waited_for() {
         let gate = Gate::default();
         [7, 5, 9].into_iter().for_each(|sequence| gate.expect_again(ID, EPOCH, sequence, NOW));
-        assert_eq!(gate.postponed(ID, EPOCH), Some(5));
-        assert_eq!(gate.postponed(ID, ProducerEpoch::new(2)), None);
+        assert_eq!(gate.postponed(ID, EPOCH, NOW), Some(5));
+        assert_eq!(gate.postponed(ID, ProducerEpoch::new(2), NOW), None);
         gate.opened(ID, EPOCH);
-        assert_eq!(gate.postponed(ID, EPOCH), None);
+        assert_eq!(gate.postponed(ID, EPOCH, NOW), None);
         for id in 0..20_000 {
             gate.expect_again(ProducerId::new(id), EPOCH, 0, NOW);
         }
@@ -247,7 +256,7 @@ mod tests {
         };
         (1..=3).for_each(|id| gate.expect_again(ProducerId::new(id), EPOCH, 7, NOW));
         gate.begin([facts(1, 6), facts(2, 7)].into_iter());
-        assert_eq!([1, 2, 3].map(|id| gate.postponed(ProducerId::new(id), EPOCH)), [Some(7), None, Some(7)]);
+        assert_eq!([1, 2, 3].map(|id| gate.postponed(ProducerId::new(id), EPOCH, NOW)), [Some(7), None, Some(7)]);
     }
 
     #[test]
@@ -259,10 +268,19 @@ mod tests {
         gate.expect_again(ID, EPOCH, 3, NOW);
         gate.expect_again(ID, EPOCH, 5, NOW.plus_ms(50));
         gate.expire(NOW.plus_ms(100), 100);
-        assert_eq!([early, ID].map(|id| gate.postponed(id, EPOCH)), [None, Some(3)]);
+        assert_eq!([early, ID].map(|id| gate.postponed(id, EPOCH, NOW)), [None, Some(3)]);
         assert!(gate.entries().asked.is_empty());
         gate.expire(NOW.plus_ms(150), 100);
         assert!(!gate.has_postponed());
+    }
+
+    #[test]
+    fn a_batch_that_does_not_come_again_blocks_its_producer_only_for_a_while() {
+        let (gate, later) = (Gate::default(), NOW.plus_ms(AWAITED_MS));
+        gate.expect_again(ID, EPOCH, 3, NOW);
+        assert_eq!([later.plus_ms(-1), later].map(|now| gate.postponed(ID, EPOCH, now)), [Some(3), None]);
+        gate.expect_again(ID, EPOCH, 8, later);
+        assert_eq!(gate.postponed(ID, EPOCH, later), Some(8));
     }
 
     #[test]

@@ -316,7 +316,9 @@ impl PartitionHandle {
         leader: LeaderEpoch,
         offset: Offset,
     ) -> Result<(), ReplicaError> {
-        self.shorten(partitions, leader, move |_| offset, Log::restart_at).await
+        self.shorten(partitions, leader, move |_| offset, Log::restart_at).await?;
+        self.inner().gate.forget_postponed();
+        Ok(())
     }
 
     /// Removes records from the end of the log, which `find_end` determines. No flush and no cleaning runs meanwhile.
@@ -344,7 +346,14 @@ impl PartitionHandle {
         let job = move || {
             let _files = files;
             let start = partition.log_start();
-            partition.as_follower(leader, |log| change(log, end).map(|()| Offset::ZERO))?;
+            partition.as_follower(leader, |log| {
+                // These batches were not acknowledged, so their producers send them again. Later ones may still wait in a connection.
+                let (gate, now) = (&partition.inner().gate, partition.inner().options.clock.now());
+                for (id, epoch, sequence) in log.producers_since(end.max(partition.high_watermark())) {
+                    gate.expect_again(id, epoch, sequence, now);
+                }
+                change(log, end).map(|()| Offset::ZERO)
+            })?;
             if end < start {
                 // After a restart, the old log start offset would hide the records that are copied next.
                 partitions.write_checkpoint(dir, Checkpoint::LogStart)?;

@@ -123,7 +123,7 @@ impl Candidate {
             AppendError::Producer(_) | AppendError::NotInTransaction { .. } => {
                 partition.report_refused(error, self.now)
             }
-            AppendError::Storage(_) | AppendError::StageUnavailable { .. }
+            AppendError::NotLeader | AppendError::Storage(_) | AppendError::StageUnavailable { .. }
                 if self.origin == Origin::Client && header.producer_id.is_some() =>
             {
                 partition.gate.expect_again(header.producer_id, header.producer_epoch, header.base_sequence, self.now);
@@ -427,7 +427,9 @@ impl Writer {
 fn check_postponed(partition: &PartitionState, log: &Log, candidate: &Candidate) -> Result<(), AppendError> {
     let header = candidate.header();
     let (id, epoch, got) = (header.producer_id, header.producer_epoch, header.base_sequence);
-    let Some(expected) = partition.gate.postponed(id, epoch).filter(|expected| got > *expected) else { return Ok(()) };
+    let Some(expected) = partition.gate.postponed(id, epoch, candidate.now).filter(|expected| got > *expected) else {
+        return Ok(());
+    };
     if log.producers().any(|it| it.id == id && it.epoch == epoch && it.last_sequence >= expected) {
         return Ok(());
     }
@@ -452,10 +454,7 @@ fn check_transaction(partition: &PartitionState, candidate: &Candidate) -> Resul
     match partition.gate.admits(id, epoch, candidate.condition.guard) {
         true => Ok(()),
         // The end of a move raises the leader epoch, also if the leader stays. A coordinator would take this error for the end of its own leadership.
-        false if candidate.origin == Origin::Client && is_former() => {
-            partition.gate.expect_again(id, epoch, header.base_sequence, candidate.now);
-            Err(AppendError::NotLeader)
-        }
+        false if candidate.origin == Origin::Client && is_former() => Err(AppendError::NotLeader),
         false => Err(AppendError::NotInTransaction { id, epoch }),
     }
 }

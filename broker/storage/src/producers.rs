@@ -321,6 +321,14 @@ impl Producers {
         })
     }
 
+    /// Returns the producers whose stored batches all end at or after an offset, each with the last sequence of the oldest one.
+    pub(crate) fn new_since(&self, offset: Offset) -> impl Iterator<Item = (ProducerId, ProducerEpoch, i32)> {
+        self.0.iter().filter_map(move |(&id, producer)| {
+            let oldest = producer.written().first().filter(|oldest| oldest.last_offset >= offset.get())?;
+            Some((id, producer.epoch, oldest.last_sequence))
+        })
+    }
+
     pub(crate) fn coordinator_epoch(&self, id: ProducerId) -> Option<i32> {
         self.0.get(&id).map(|producer| producer.coordinator_epoch)
     }

@@ -464,6 +464,45 @@ async fn a_batch_that_was_verified_before_a_new_epoch_of_the_same_leader_is_sent
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_leader_that_has_truncated_the_first_batch_of_a_producer_waits_for_it() {
+    let mut cluster = Cluster::new(2, &[]).await;
+    let first = cluster.replica(1).clone();
+    let send = |values, sequence| first.append(batch(values, Some(sequence)), Origin::Client);
+    append(&first, "committed").await;
+    cluster.fetch(2).await;
+    send(&["a", "b"], 0).await.unwrap();
+    cluster.elect(2, &[2]);
+    cluster.fetch(1).await;
+    cluster.elect(1, &[1, 2]);
+    let early = send(&["c"], 2).await;
+    assert!(matches!(early, Err(AppendError::Overtaking { .. })), "{early:?}");
+    assert_eq!(send(&["a", "b"], 0).await.unwrap().base_offset, Offset::new(1));
+    send(&["c"], 2).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_starts_anew_does_not_wait_for_a_batch_that_it_has_refused() {
+    let mut cluster = Cluster::new(2, &[]).await;
+    let follower = cluster.replica(2).clone();
+    follower.append(batch(&["a"], Some(0)), Origin::Client).await.unwrap_err();
+    follower.restart_at(&cluster.nodes[1].partitions, follower.leader_epoch(), Offset::new(1)).await.unwrap();
+    cluster.elect(2, &[2]);
+    follower.append(batch(&["b"], Some(1)), Origin::Client).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_first_batch_that_is_refused_for_its_leader_epoch_is_not_overtaken() {
+    let mut cluster = Cluster::new(2, &[]).await;
+    let leader = cluster.replica(1).clone();
+    let before = AppendCondition { epoch: Some(leader.leader_epoch()), ..AppendCondition::default() };
+    cluster.elect(1, &[1, 2]);
+    let refused = leader.append_with(batch(&["a"], Some(0)), Origin::Client, before).await;
+    assert!(matches!(refused, Err(AppendError::NotLeader)), "{refused:?}");
+    let early = leader.append(batch(&["b"], Some(1)), Origin::Client).await;
+    assert!(matches!(early, Err(AppendError::Overtaking { .. })), "{early:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_follower_refuses_batches_whose_offset_or_epoch_is_too_large() {
     let cluster = Cluster::new(2, &[]).await;
     append(cluster.replica(1), "a").await;

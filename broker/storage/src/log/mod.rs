@@ -36,7 +36,9 @@ use crate::walk::{HEADER_ONLY, Walk, WalkStep};
 use crate::{LogConfig, ProducerError, StorageError};
 use millrace_model::batch::ASSIGNED_LEN;
 use millrace_model::control::Marker;
-use millrace_model::{Batch, BatchError, BatchHeader, Clock, LeaderEpoch, Offset, ProducerId, Timestamp};
+use millrace_model::{
+    Batch, BatchError, BatchHeader, Clock, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp,
+};
 use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::path::PathBuf;
@@ -214,6 +216,11 @@ impl Log {
     /// Returns the producers whose state the log has.
     pub fn producers(&self) -> impl Iterator<Item = ProducerFacts> {
         self.producers.facts()
+    }
+
+    /// Returns the producers that a truncation to this offset may make unknown, each with the last sequence of its oldest known batch.
+    pub fn producers_since(&self, offset: Offset) -> impl Iterator<Item = (ProducerId, ProducerEpoch, i32)> {
+        self.producers.new_since(offset)
     }
 
     /// Returns the coordinator epoch of a producer's last marker, or −1 if there is none.
