@@ -24,12 +24,13 @@ pub async fn report_lost_records(
     let is_by_partition = image.version() >= MetadataVersion::V3;
     for topic in image.topics() {
         for (index, partition) in topic.numbered() {
-            // The leader may have proposed to add a new replica to the in-sync set.
-            let is_candidate = is_by_partition && partition.adding.contains(&broker.id)
-                || partition.can_elect(broker.id)
-                || partition.last_known_elr.contains_key(&broker.id);
-            if is_candidate && partition.replicas.len() > 1 && has_lost(&topic.name, topic.at(index)) {
-                tracing::warn!(topic = topic.name, partition = %index, "the log of a replica is missing or has lost records");
+            let is_candidate = partition.can_elect(broker.id) || partition.last_known_elr.contains_key(&broker.id);
+            // The leader may have proposed to add any other replica to the in-sync set. The report makes that proposal fail (KIP-903).
+            let counts = is_candidate || is_by_partition && partition.replicas.contains(&broker.id);
+            if counts && partition.replicas.len() > 1 && has_lost(&topic.name, topic.at(index)) {
+                if is_candidate {
+                    tracing::warn!(topic = topic.name, partition = %index, "the log of a replica is missing or has lost records");
+                }
                 lost.push(topic.at(index));
             }
         }
