@@ -8,13 +8,16 @@ use std::time::Duration;
 
 /// The most partitions in one command.
 const MOST: usize = 10_000;
+/// How often the followers are examined within `replica.lag.time.max.ms`.
+const CHECKS: u32 = 10;
 /// The delay before a partition is examined again whose high watermark waits for a replica that is not in sync.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// Runs until it is dropped. `lag` is `replica.lag.time.max.ms`.
 pub(super) async fn keep(cluster: ClusterHandle, partitions: Partitions, lag: Duration, metrics: InSyncMetrics) {
-    // Kafka looks for lagging replicas as often.
-    let mut tick = tokio::time::interval((lag / 2).max(Duration::from_millis(1)));
+    // A follower leaves at the last check before its time is over, so that it never delays commits for longer.
+    let (interval, lag) = (lag / CHECKS, lag - lag / CHECKS);
+    let mut tick = tokio::time::interval(interval.max(Duration::from_millis(1)));
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut waiting = Vec::<PartitionHandle>::new();
     loop {
