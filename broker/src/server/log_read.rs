@@ -5,8 +5,11 @@
 //! and otherwise the request waits as if there were no new batches.
 
 use millrace_model::batch::HEADER_LEN;
-use millrace_model::{BatchHeader, Offset};
+use millrace_model::{BatchHeader, Offload, Offset};
 use millrace_storage::{AbortedTransaction, FileSlice, LogReader, ReadError};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::Notify;
 
 /// The most bytes of batches without records that one read skips.
 const MOST_SKIPPED: u64 = 16 << 20;
@@ -69,6 +72,39 @@ impl LogRead {
         if let Ok(batches) = self.read(&self.reader) {
             let _ = batches.slice.warm();
         }
+    }
+}
+
+/// Brings the reads of one connection into the page cache, with at most one job at a time.
+#[derive(Debug, Default)]
+pub(super) struct Warming {
+    is_running: AtomicBool,
+    has_ended: AtomicBool,
+    end: Notify,
+}
+
+impl Warming {
+    /// Begins a job for these reads, unless one is running.
+    pub(super) fn begin(self: &Arc<Self>, reads: Vec<LogRead>, offload: &dyn Offload) {
+        if reads.is_empty() || self.is_running.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        let warming = Arc::clone(self);
+        offload.run(Box::new(move || {
+            reads.iter().for_each(LogRead::warm);
+            warming.has_ended.store(true, Ordering::Release);
+            warming.end.notify_one();
+        }));
+    }
+
+    /// Returns when a job has ended.
+    pub(super) async fn ended(&self) {
+        self.end.notified().await;
+    }
+
+    /// Returns true once after each job. The next job can begin then.
+    pub(super) fn take_ended(&self) -> bool {
+        self.has_ended.swap(false, Ordering::Acquire) && self.is_running.swap(false, Ordering::Relaxed)
     }
 }
 

@@ -2,6 +2,7 @@
 //! later.
 
 use super::fetch_session::Session;
+use super::log_read::Warming;
 use crate::cluster::NodeConnection;
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
@@ -28,6 +29,8 @@ pub struct ConnectionInfo {
     pub(super) session: Mutex<Option<Session>>,
     /// Notified while a request of another node waits behind an earlier one. This ends the wait of a follower's fetch.
     pub(super) next_request: Notify,
+    /// Reads from the disk for a follower's fetches, which do not wait for that.
+    pub(super) warming: Arc<Warming>,
     /// The offsets at which the client was last sent to a follower.
     pub(super) redirects: Mutex<BTreeMap<TopicPartition, Offset>>,
     /// The requests of the other node, on a connection to the node listener. Its drop tells the cluster that the connection is closed.
@@ -43,6 +46,7 @@ impl ConnectionInfo {
             node: OnceLock::new(),
             session: Mutex::default(),
             next_request: Notify::new(),
+            warming: Arc::default(),
             redirects: Mutex::default(),
             other_node: OnceLock::new(),
         }

@@ -7,7 +7,8 @@
 //! * A request that finds less than `min_bytes` registers one waiter with all of its partitions. It reads again whenever one
 //!   of them changes, until `max_wait_ms` has passed. For consumers, batches without records do not count (`log_read.rs`).
 //! * Followers copy the log with the same request, on the connections between nodes. They also get records that are not
-//!   committed, and the offset of their request shows what they have. Partitions without news cost them nothing (`fetch_session/idle.rs`).
+//!   committed, and the offset of their request shows what they have. Partitions without news cost them nothing (`fetch_session/idle.rs`),
+//!   and those that have to be read from the disk do not delay the others.
 //! * From version 11 on, a consumer can be sent to a follower in its rack (`replicas`).
 //! * `max_bytes` limits the whole response, but the first batch is always returned as a whole (KIP-74).
 //! * The records of a view are read from its source, and then pass the view's plugins (`view`). Everything else in the response is that of the
@@ -361,7 +362,7 @@ impl FetchOperation {
 
     /// Reads all partitions once. If that has to wait for the disk, another thread does.
     async fn read_without_blocking(&self) -> FetchResults {
-        let mut results = self.read(false);
+        let mut results = if self.follower.is_some() { self.read_resident() } else { self.read(false) };
         if !results.cold.is_empty() {
             let cold = results.cold;
             self.context.offload.call(move || cold.iter().for_each(LogRead::warm)).await;
@@ -393,6 +394,7 @@ impl FetchOperation {
                     biased;
                     () = waiter.woken() => {}
                     () = self.connection.next_request.notified(), if self.follower.is_some() => break results,
+                    () = self.connection.warming.ended(), if self.follower.is_some() => {}
                     Some(()) = OptionFuture::from(self.session.idle.as_ref().map(|idle| idle.changes.woken())) => {}
                     () = tokio::time::sleep_until(until) => break self.read_without_blocking().await,
                 }
@@ -585,6 +587,7 @@ fn read_partition(handle: &PartitionHandle, entry: &Entry, limits: ReadLimits) -
     let log_read = LogRead { reader: reader.clone(), from, upto, most, committed, skips_emptied };
     let read = if may_block { log_read.read(reader) } else { log_read.read(&reader.without_waiting()) };
     match read {
+        Ok(Batches { slice, .. }) if follower.is_some() && !may_block && !slice.is_hot() => Err(log_read),
         // Only the first batch of the response may exceed the limit.
         Ok(Batches { slice, .. }) if slice.len() > most && !is_first => Ok(PartitionResult::empty(head)),
         Ok(Batches { slice, aborted, emptied }) => {

@@ -2,14 +2,20 @@
 
 use super::node::{Machine, Node, Stages};
 use super::requests::{append, create, fetch, only, read};
-use crate::server::Options;
-use millrace_model::Offload;
-use millrace_protocol::messages::FetchResponse;
+use crate::peer::Peer;
+use crate::server::net::Tcp;
+use crate::server::service::{Answer, Call, Service};
+use crate::server::{KafkaApi, Options, serve};
+use millrace_model::{NodeId, Offload};
+use millrace_protocol::messages::fetch_request::ReplicaState;
+use millrace_protocol::messages::{BrokerId, FetchResponse};
 use millrace_storage::io::sim::SimDisk;
 use std::fmt;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
 
 /// Holds blocking jobs back until the test releases them.
 #[derive(Default)]
@@ -88,4 +94,52 @@ async fn cold_reads_do_not_stall_hot_ones() {
         let records = only(&answer).records.clone().unwrap();
         assert_eq!(records[..8], (1000_i64 / 63 * 63).to_be_bytes(), "isolation level {isolation}");
     }
+}
+
+/// Treats all clients as the node 2.
+struct AsFollower(KafkaApi);
+
+impl Service for AsFollower {
+    fn call(&self, call: Call) -> Answer {
+        call.connection.set_node(NodeId::new(2));
+        self.0.call(call)
+    }
+}
+
+#[tokio::test]
+async fn a_follower_gets_its_hot_partitions_while_a_cold_one_is_read_from_the_disk() {
+    let (disk, held) = (SimDisk::new(1), Arc::new(Held::default()));
+    let machine =
+        Machine { disk: Arc::new(disk.clone()), dir: "/".into(), offload: Arc::clone(&held) as Arc<dyn Offload> };
+    let node = Node::on(machine, &[], Options::default(), Stages::default()).await;
+    let mut producer = node.client().await;
+    let (id, long) = (create(&mut producer, "orders", 2).await, "x".repeat(40));
+    for _ in 0..500 {
+        append(&mut producer, "orders", id, 0, &[long.as_str(); 63]).await;
+    }
+    append(&mut producer, "orders", id, 1, &["hot"]).await;
+    disk.drop_cached(Path::new("/data/orders-0"));
+
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (address, (_stop, stopped)) = (listener.local_addr().unwrap(), watch::channel(false));
+    let api = Arc::new(AsFollower(KafkaApi(Arc::clone(&node.context))));
+    tokio::spawn(serve(Tcp::new(listener, None, None), api, Options::default(), stopped));
+    let mut follower = Peer::connect(address, "follower").await.unwrap();
+    let request = |hot| {
+        let replica = ReplicaState::default().with_replica_id(BrokerId(2));
+        fetch("orders", id, &[(0, 1000), (1, hot)]).with_replica_state(replica).with_max_wait_ms(600_000)
+    };
+    let have_records = |response: FetchResponse| {
+        let partitions = response.responses[0].partitions.iter();
+        Vec::from_iter(partitions.map(|it| it.records.as_ref().is_some_and(|records| !records.is_empty())))
+    };
+    let test = async {
+        assert_eq!(have_records(follower.ask(&request(0)).await.unwrap()), [false, true]);
+        assert_eq!(disk.waits(), 0);
+        let sent = follower.send(&request(1)).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        held.let_go();
+        assert_eq!(have_records(follower.receive(sent).await.unwrap()), [true, false]);
+    };
+    tokio::time::timeout(Duration::from_secs(60), test).await.unwrap();
 }

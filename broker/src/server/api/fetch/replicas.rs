@@ -45,6 +45,15 @@ impl ServedBy {
 }
 
 impl FetchOperation {
+    /// Reads for a follower, and leaves out the partitions that are not in the page cache. Another thread reads these meanwhile. After it, one
+    /// read may block, so that the follower also advances on a file system that never reports a page as cached.
+    pub(super) fn read_resident(&self) -> FetchResults {
+        let warming = &self.connection.warming;
+        let mut results = self.read(warming.take_ended());
+        warming.begin(std::mem::take(&mut results.cold), &*self.context.offload);
+        results
+    }
+
     /// Returns the replica on this node if it may serve the request.
     pub(super) fn replica<'a>(
         &self,
