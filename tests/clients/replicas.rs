@@ -13,16 +13,23 @@ use millrace_tests::patience::until;
 use millrace_tests::record::Record;
 use millrace_tests::wire::ask;
 use millrace_tests::{session, tools};
+use rustix::process::Signal;
+use serde_json::{Value, json};
 use std::fs;
 use std::process::Command;
 
 /// Starts three nodes with the topic `t`. Its only partition has replicas on these nodes.
 fn start(replicas: &[usize], configs: &str) -> Option<Cluster> {
+    start_with(replicas, configs, &[])
+}
+
+/// The same with more configs of the brokers.
+fn start_with(replicas: &[usize], configs: &str, more: &[(&str, &str)]) -> Option<Cluster> {
     if skipped_on_kafka("it has no topic files") {
         return None;
     }
     let config = [("log.cleaner.backoff.ms", "50"), ("replica.high.watermark.checkpoint.interval.ms", "1000")];
-    let config = config.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();
+    let config = config.iter().chain(more).map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
     let mut cluster = Cluster::with(&Options { config, ..Options::default() }, Network::Loopback);
     let file = cluster.file(1).with_file_name("t.toml");
     let text = format!(
@@ -88,6 +95,59 @@ fn the_last_leader_does_not_lead_again_if_its_log_is_missing_or_too_short() {
         restart(&mut cluster, [1, 3, 2]);
         assert_eq!(keys(&cluster, 1), "ab");
     }
+}
+
+/// Returns a topic as `millrace metadata dump` prints it on a node.
+fn dumped(cluster: &Cluster, node: usize, topic: &str) -> Value {
+    let dump: Value = serde_json::from_str(&run(cluster, node, &["metadata", "dump"])).unwrap();
+    dump["topics"].as_array().unwrap().iter().find(|it| it["name"] == topic).unwrap().clone()
+}
+
+#[test]
+fn a_replica_that_returns_without_its_log_cannot_join_the_in_sync_set_by_an_earlier_proposal() {
+    let Some(mut cluster) = start_with(&[2, 1, 3], "", &[("broker.session.timeout.ms", "600000")]) else { return };
+    write(&cluster, 2, "a");
+    cluster.stop(3);
+    cluster.wait(1, "two replicas in sync", |it| it.topics[0].partitions[0].isr_nodes.len() == 2);
+    fs::remove_dir_all(cluster.data_dir(3).join("t-0")).unwrap();
+    let partition = |cluster: &Cluster| dumped(cluster, 1, "t")["partitions"][0].clone();
+    let before = partition(&cluster);
+    // The leader changes nothing from here on. A proposal of it that is still under way has the partition epoch above.
+    cluster.signal(2, Signal::STOP);
+    cluster.spawn(3);
+    let after = until(|| partition(&cluster), |it| it["partition_epoch"] != before["partition_epoch"]);
+    assert_eq!(after["isr"], before["isr"]);
+}
+
+#[test]
+fn the_marker_of_a_transaction_goes_to_the_new_leader_as_soon_as_a_paused_one_is_fenced() {
+    let more = [("broker.session.timeout.ms", "4000"), ("transaction.state.log.num.partitions", "1")];
+    let Some(mut cluster) = start_with(&[1, 2, 3], "", &more) else { return };
+    let mut client = session::open(Library::Librdkafka, &cluster.bootstrap()).unwrap();
+    client.must(json!({"op": "init", "producer": "p", "transactional": "p"}));
+    let state = dumped(&cluster, 1, "__transaction_state");
+    assert_eq!(state["config"]["min.insync.replicas"], "2");
+    let coordinator = usize::try_from(state["partitions"][0]["leader"].as_u64().unwrap()).unwrap();
+    let (leader, successor) = (coordinator % 3 + 1, (coordinator + 1) % 3 + 1);
+    let replicas = format!("{leader},{successor},{coordinator}");
+    run(&cluster, 1, &["cluster", "reassign", "t", "--partition", "0", "--replicas", &replicas]);
+    cluster.wait(leader, "itself as the leader", |response| {
+        let topic = response.topics.iter().find(|topic| !topic.is_internal).unwrap();
+        usize::try_from(topic.partitions[0].leader_id.0) == Ok(leader)
+    });
+    // The first marker opens the connection.
+    for key in [b"a", b"b"] {
+        let record = Record::new(Some(key), None, 1).to_json();
+        client.must(json!({"op": "begin", "producer": "p"}));
+        client.must(json!({"op": "send", "producer": "p", "topic": "t", "records": [record]}));
+        if key == b"b" {
+            cluster.signal(leader, Signal::STOP);
+        }
+        client.must(json!({"op": "end", "producer": "p", "commit": true}));
+    }
+    let is_given_up = |line: &str| line.contains("markers could not be sent") && line.contains("it is fenced");
+    until(|| cluster.log(coordinator), |log| log.lines().any(is_given_up));
+    until(|| keys(&cluster, successor), |keys| keys == "ab");
 }
 
 #[test]

@@ -33,6 +33,7 @@ impl GroupCoordinator {
             name: CONSUMER_OFFSETS,
             partitions: options.offsets_topic_partitions,
             replication_factor: options.offsets_topic_replication_factor,
+            min_insync: None,
             compression: "producer",
             segment_bytes: options.offsets_topic_segment_bytes,
         };

@@ -67,6 +67,7 @@ impl TxnCoordinator {
             name: TRANSACTION_STATE,
             partitions: options.log_partitions,
             replication_factor: options.log_replication_factor,
+            min_insync: Some(options.log_min_insync),
             compression: "uncompressed",
             segment_bytes: options.log_segment_bytes,
         };

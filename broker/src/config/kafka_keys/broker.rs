@@ -368,7 +368,7 @@ pub(super) static BROKER: &[Key] = &[
     key("transaction.partition.verification.enable", Bool, Some("true"), Any, Low, Acts, true, "Whether the transaction coordinator must confirm a transaction before its first batch on a partition is appended."),
     key("transaction.remove.expired.transaction.cleanup.interval.ms", Int, Some("3600000"), AtLeast(1), Low, Acts, false, "The interval of the search for unused transactional ids."),
     key("transaction.state.log.load.buffer.size", Int, Some("5242880"), AtLeast(1), High, Ignored, false, ""),
-    key("transaction.state.log.min.isr", Int, Some("2"), AtLeast(1), High, Ignored, false, ""),
+    key("transaction.state.log.min.isr", Int, Some("2"), AtLeast(1), High, Acts, false, "min.insync.replicas of the transaction log; at most its replication factor."),
     key("transaction.state.log.num.partitions", Int, Some("50"), AtLeast(1), High, Acts, false, "The number of partitions of the transaction log."),
     key("transaction.state.log.replication.factor", Short, Some("3"), AtLeast(1), High, Acts, false, "The replication factor of the transaction log; smaller if there are fewer brokers."),
     key("transaction.state.log.segment.bytes", Int, Some("104857600"), AtLeast(1), High, Acts, false, "The segment size of the transaction log."),

@@ -479,6 +479,8 @@ pub struct BrokerSettings {
     pub transaction_log_partitions: u32,
     /// `transaction.state.log.replication.factor`.
     pub transaction_log_replication_factor: u32,
+    /// `transaction.state.log.min.isr`.
+    pub transaction_log_min_insync: u32,
     /// `transaction.state.log.segment.bytes`.
     pub transaction_log_segment_bytes: u32,
 }
@@ -558,6 +560,7 @@ impl BrokerSettings {
                 .unit("transaction.remove.expired.transaction.cleanup.interval.ms", 1)?,
             transaction_log_partitions: keys.u32("transaction.state.log.num.partitions")?,
             transaction_log_replication_factor: keys.u32("transaction.state.log.replication.factor")?,
+            transaction_log_min_insync: keys.u32("transaction.state.log.min.isr")?,
             transaction_log_segment_bytes: keys.u32("transaction.state.log.segment.bytes")?,
         })
     }

@@ -41,7 +41,17 @@ impl SendMarkers for ClusterHandle {
         request: VersionedTxnMarkers,
     ) -> BoxFuture<'static, Result<WriteTxnMarkersResponse, String>> {
         let cluster = self.clone();
-        async move { nodes::ask(&cluster, node, &request, REQUEST_TIMEOUT).await }.boxed()
+        async move {
+            // A node that is paused or cut off does not respond, and other nodes lead its partitions as soon as it is fenced.
+            let mut images = cluster.watch();
+            let fenced = images.wait_for(|image| image.broker(node).is_none_or(|broker| broker.fenced)).map(drop);
+            tokio::select! {
+                biased;
+                () = fenced => Err("it is fenced".to_owned()),
+                response = nodes::ask(&cluster, node, &request, REQUEST_TIMEOUT) => response,
+            }
+        }
+        .boxed()
     }
 }
 

@@ -67,6 +67,8 @@ pub struct StateTopic {
     pub partitions: i32,
     /// The replicas of each partition; fewer if there are fewer brokers.
     pub replication_factor: i16,
+    /// `min.insync.replicas`, unless it is that of the brokers.
+    pub min_insync: Option<i16>,
     /// `compression.type`.
     pub compression: &'static str,
     /// `segment.bytes`.
@@ -306,10 +308,14 @@ impl<M: Machine> Shards<M> {
     }
 
     async fn create(&self) -> Result<(), CoordinatorError> {
-        let (StateTopic { name, partitions, replication_factor, compression, segment_bytes }, node_context) =
+        let (StateTopic { name, partitions, replication_factor, min_insync, compression, segment_bytes }, node_context) =
             (&self.topic, &self.node_context);
         let brokers = i16::try_from(node_context.cluster.expected_brokers()).unwrap_or(i16::MAX);
+        // Kafka refuses to create the topic if there are fewer brokers than replicas. Here a single node must work with the default
+        // settings. In a larger cluster the topic must not get fewer replicas because a broker starts a moment later.
+        let factor = (*replication_factor).min(brokers).max(1);
         let set = |key: &str, value: String| (key.to_owned(), value);
+        let min_insync = min_insync.map(|least| set("min.insync.replicas", least.min(factor).to_string()));
         let config = [
             set("cleanup.policy", "compact".to_owned()),
             set("compression.type", (*compression).to_owned()),
@@ -318,14 +324,8 @@ impl<M: Machine> Shards<M> {
         let topic = NewTopic {
             id: TopicId::new(node_context.random.uuid()),
             name: (*name).to_owned(),
-            placement: Placement::Spread {
-                partitions: *partitions,
-                // Kafka refuses to create the topic if there are fewer brokers than replicas. Here a single node must work with the default
-                // settings. In a larger cluster the topic must not get fewer replicas because a broker starts a moment later.
-                factor: (*replication_factor).min(brokers).max(1),
-                seed: node_context.random.u64(),
-            },
-            config: config.into(),
+            placement: Placement::Spread { partitions: *partitions, factor, seed: node_context.random.u64() },
+            config: config.into_iter().chain(min_insync).collect(),
             attachments: Vec::new(),
         };
         match node_context.cluster.propose(Command::CreateTopics { topics: vec![topic] }).await {

@@ -260,6 +260,8 @@ pub struct TxnOptions {
     pub log_partitions: i32,
     /// `transaction.state.log.replication.factor`; fewer where there are fewer brokers.
     pub log_replication_factor: i16,
+    /// `transaction.state.log.min.isr`.
+    pub log_min_insync: i16,
     /// `transaction.state.log.segment.bytes`.
     pub log_segment_bytes: i32,
     /// How long an append may take.
@@ -275,6 +277,7 @@ impl Default for TxnOptions {
             expiration_check_interval_ms: 3_600_000,
             log_partitions: 50,
             log_replication_factor: 3,
+            log_min_insync: 2,
             log_segment_bytes: 104_857_600,
             append_timeout_ms: 30_000,
         }
@@ -291,6 +294,7 @@ impl From<&BrokerSettings> for TxnOptions {
             expiration_check_interval_ms: long(settings.transactional_id_expiration_check_interval),
             log_partitions: i32::try_from(settings.transaction_log_partitions).unwrap_or(i32::MAX),
             log_replication_factor: i16::try_from(settings.transaction_log_replication_factor).unwrap_or(i16::MAX),
+            log_min_insync: i16::try_from(settings.transaction_log_min_insync).unwrap_or(i16::MAX),
             log_segment_bytes: i32::try_from(settings.transaction_log_segment_bytes).unwrap_or(i32::MAX),
             ..Self::default()
         }

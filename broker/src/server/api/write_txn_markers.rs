@@ -29,23 +29,20 @@ use std::collections::BTreeMap;
 type Outcomes = BTreeMap<WireProducerId, BTreeMap<TopicName, BTreeMap<i32, ErrorCode>>>;
 
 pub(super) async fn handle(asked: Asked, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
-    // The response contains each producer once, and none whose marker names no partition.
-    let mut outcomes = Outcomes::new();
+    let (asked, mut writes) = (&asked, Vec::new());
     for marker in &request.markers {
         let topics = marker.topics.iter().map(|topic| (topic.name.clone(), topic.partition_indexes.clone()));
-        // Each of them waits for the replicas of its partition.
-        let each = each_topic_once(topics).into_iter().flat_map(|(topic, indexes)| {
-            indexes.into_iter().map(move |index| (topic.clone(), index)).collect::<Vec<_>>()
-        });
-        let asked = &asked;
-        let writes = each.map(|(topic, index)| async move {
-            let code = write(asked, marker, &topic, PartitionId::new(index)).await;
-            (topic, index, code)
-        });
-        for (topic, index, code) in join_all(writes).await {
-            let producer = outcomes.entry(marker.producer_id).or_default();
-            producer.entry(topic).or_default().insert(index, code);
+        for (topic, indexes) in each_topic_once(topics) {
+            writes.extend(indexes.into_iter().map(|index| (marker, topic.clone(), index)));
         }
+    }
+    // The markers are appended in this order, and then wait for the replicas of their partitions together.
+    let codes = writes.iter().map(|(marker, topic, index)| write(asked, marker, topic, PartitionId::new(*index)));
+    let codes = join_all(codes).await;
+    // The response contains each producer once, and none whose marker names no partition.
+    let mut outcomes = Outcomes::new();
+    for ((marker, topic, index), code) in writes.into_iter().zip(codes) {
+        outcomes.entry(marker.producer_id).or_default().entry(topic).or_default().insert(index, code);
     }
     let partition = |(index, code): (i32, ErrorCode)| {
         WritableTxnMarkerPartitionResult::default().with_partition_index(index).with_error_code(code.code())
