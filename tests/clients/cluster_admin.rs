@@ -313,6 +313,7 @@ fn a_broker_is_drained_and_loses_its_vote_and_gets_both_back() {
     run(&cluster, node, &["cluster", "rebalance"]);
     assert_eq!(state_of(&cluster, controller, node), ("voter".to_owned(), 4));
     run(&cluster, controller, &["cluster", "status", "--exit-code"]);
+    crate::update_voter::check(&mut cluster);
 }
 
 #[test]

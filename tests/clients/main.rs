@@ -68,6 +68,7 @@ mod streams;
 mod swap;
 mod times;
 mod transactions;
+mod update_voter;
 mod upgrade;
 mod verifiable;
 mod views;

@@ -98,6 +98,7 @@ served!(
     ListPartitionReassignmentsRequest,
     AddRaftVoterRequest,
     RemoveRaftVoterRequest,
+    UpdateRaftVoterRequest,
 );
 
 /// Decodes a frame without its size.

@@ -3,7 +3,8 @@
 //! The version ranges are those in the ApiVersions response of Kafka 4.3.1. The server's table of handlers determines which
 //! keys are served here; it always serves the whole range of a key.
 //!
-//! [`ApiKey::Node`] is not Kafka's: the nodes of a cluster use it among themselves, and no client gets it served or announced.
+//! [`ApiKey::Node`] is not Kafka's: the nodes of a cluster use it among themselves, and no client gets it served or announced. The same holds
+//! for [`ApiKey::UpdateRaftVoter`], which Kafka serves only on the listeners of its controllers.
 
 use std::fmt;
 
@@ -119,6 +120,7 @@ api_keys! {
     ShareAcknowledge = 79, 1..=2, flexible from 1;
     AddRaftVoter = 80, 0..=1, flexible from 0;
     RemoveRaftVoter = 81, 0..=0, flexible from 0;
+    UpdateRaftVoter = 82, 0..=0, flexible from 0;
     InitializeShareGroupState = 83, 0..=0, flexible from 0;
     ReadShareGroupState = 84, 0..=0, flexible from 0;
     WriteShareGroupState = 85, 0..=1, flexible from 0;

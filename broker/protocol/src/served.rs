@@ -117,6 +117,7 @@ served! {
     ConsumerGroupDescribeRequest = ConsumerGroupDescribe,
     DescribeTopicPartitionsRequest = DescribeTopicPartitions,
     RemoveRaftVoterRequest = RemoveRaftVoter,
+    UpdateRaftVoterRequest = UpdateRaftVoter,
 }
 
 /// Kafka closes the connection if the resource type, the pattern type, the operation or the permission of an ACL has the number

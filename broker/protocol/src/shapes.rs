@@ -70,6 +70,7 @@ pub const fn shape_of(key: ApiKey) -> Option<Shape> {
         ApiKey::DescribeTopicPartitions => DESCRIBE_TOPIC_PARTITIONS,
         ApiKey::AddRaftVoter => ADD_RAFT_VOTER,
         ApiKey::RemoveRaftVoter => REMOVE_RAFT_VOTER,
+        ApiKey::UpdateRaftVoter => UPDATE_RAFT_VOTER,
         _ => return None,
     };
     Some(Shape { flexible_from: key.flexible_from(), body })
@@ -143,6 +144,9 @@ const ADD_RAFT_VOTER: Fields =
     fields(&[TEXT, I32, I32, UUID, all(Structs(&fields(&[TEXT, TEXT, I16]))), from(1, Fixed(1))]);
 
 const REMOVE_RAFT_VOTER: Fields = fields(&[TEXT, I32, UUID]);
+
+const UPDATE_RAFT_VOTER: Fields =
+    fields(&[TEXT, I32, I32, UUID, all(Structs(&fields(&[TEXT, TEXT, I16]))), all(One(&fields(&[I16, I16])))]);
 
 const LIST_PARTITION_REASSIGNMENTS: Fields = fields(&[I32, NAMED_PARTITIONS]);
 

@@ -196,6 +196,11 @@ impl ClusterHandle {
         self.inner.quorum.as_ref()?.controller_address().map(|(_, address)| address)
     }
 
+    /// Returns the address of a member for other nodes.
+    pub fn address_of(&self, node: NodeId) -> Option<String> {
+        self.inner.quorum.as_ref()?.address(node)
+    }
+
     pub(super) fn quorum(&self) -> Option<&Arc<Quorum>> {
         self.inner.quorum.as_ref()
     }

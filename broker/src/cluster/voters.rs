@@ -110,6 +110,24 @@ impl ClusterHandle {
             sleep(INTERVAL).await;
         }
     }
+
+    /// Records the new address of a voter, as its heartbeat does. This node must be the controller.
+    ///
+    /// # Errors
+    /// Fails if the node with this data directory is no voter, if another change of the voters is under way, or if the change is not committed.
+    pub async fn update_voter(&self, node: NodeId, directory: Uuid, address: &str) -> Result<(), VoterError> {
+        let quorum = self.quorum().ok_or(VoterError::SingleNode)?;
+        let _turn = quorum.membership.try_lock().map_err(|_| VoterError::failed("another change is under way"))?;
+        if !quorum.has_authority() {
+            return Err(VoterError::failed(NO_CONTROLLER));
+        }
+        quorum.raft_id(node, directory)?;
+        if !quorum.voters().contains(&node) {
+            return Err(VoterError::NotAVoter(node));
+        }
+        let Some(change) = quorum.note_address(node, address) else { return Ok(()) };
+        tokio::time::timeout(LIMIT, quorum.store_address(node, change)).await.map_err(VoterError::failed)?
+    }
 }
 
 impl Quorum {
@@ -148,14 +166,17 @@ impl Quorum {
         self.group.raft.change_membership(change, true).await.map(drop).map_err(VoterError::failed)
     }
 
+    /// Returns the Raft id of a member that has this data directory.
+    fn raft_id(&self, node: NodeId, directory: Uuid) -> Result<u64, VoterError> {
+        let member = u64::try_from(node.get()).ok().and_then(|id| Some((id, self.members().remove(&id)?)));
+        let (id, member) = member.ok_or(VoterError::UnknownNode(node))?;
+        if member.directory == Some(directory) { Ok(id) } else { Err(VoterError::OtherDirectory(node)) }
+    }
+
     /// Returns the Raft id of the node if the change is possible and leaves the cluster with a majority of running voters.
     fn check(&self, VoterChange { node, directory, votes }: &VoterChange) -> Result<u64, VoterError> {
         let node = *node;
-        let member = u64::try_from(node.get()).ok().and_then(|id| Some((id, self.members().remove(&id)?)));
-        let (id, member) = member.ok_or(VoterError::UnknownNode(node))?;
-        if member.directory != Some(*directory) {
-            return Err(VoterError::OtherDirectory(node));
-        }
+        let id = self.raft_id(node, *directory)?;
         let mut voters = self.voters();
         match (votes, voters.contains(&node)) {
             (true, true) => return Err(VoterError::AlreadyVoter(node)),
@@ -184,24 +205,35 @@ impl Quorum {
         Ok(id)
     }
 
-    /// Records the new address of a member, for which Kafka's controllers send UpdateRaftVoter. A node that is only a controller has no registration
-    /// that would tell it. If this fails, the next heartbeat tries again.
+    /// Records the address in a heartbeat. If this fails, the next heartbeat tries again.
     pub(super) fn update_address(self: &Arc<Self>, node: NodeId, address: &str) {
+        let Some(change) = self.note_address(node, address) else { return };
+        let quorum = Arc::clone(self);
+        tokio::spawn(async move {
+            let Ok(_turn) = quorum.membership.try_lock() else { return };
+            if let Err(error) = quorum.store_address(node, change).await {
+                tracing::warn!(%node, %error, "the new address was not stored; trying again");
+            }
+        });
+    }
+
+    /// Notes the address of a member. Returns its Raft id and the changed member if the address has to be stored, because a node that is only a
+    /// controller has no registration that would tell it.
+    fn note_address(&self, node: NodeId, address: &str) -> Option<(u64, Member)> {
         // A broker has to find the controller before it can register its new address, and finds it by Raft's requests.
         if self.image().broker(node).is_some_and(|it| it.registration.node_address.as_deref() != Some(address)) {
             self.group.published.moved().insert(node, (address.to_owned(), Instant::now()));
         }
-        let Ok(id) = u64::try_from(node.get()) else { return };
+        let id = u64::try_from(node.get()).ok()?;
         let known = self.metrics.borrow().membership_config.membership().get_node(&id).cloned();
-        let Some(known) = known.filter(|known| known.only_controller && known.addr != address) else { return };
-        let (quorum, member) = (Arc::clone(self), Member { addr: address.to_owned(), ..known });
-        tokio::spawn(async move {
-            let Ok(_turn) = quorum.membership.try_lock() else { return };
-            tracing::info!(%node, address = member.addr, "a node has a new address");
-            if let Err(error) = quorum.change_members(ChangeMembers::SetNodes([(id, member)].into())).await {
-                tracing::warn!(%node, %error, "the new address was not stored; trying again");
-            }
-        });
+        let known = known.filter(|known| known.only_controller && known.addr != address)?;
+        Some((id, Member { addr: address.to_owned(), ..known }))
+    }
+
+    /// The caller must hold the lock `membership`.
+    async fn store_address(&self, node: NodeId, (id, member): (u64, Member)) -> Result<(), VoterError> {
+        tracing::info!(%node, address = member.addr, "a node has a new address");
+        self.change_members(ChangeMembers::SetNodes([(id, member)].into())).await
     }
 
     /// Removes a silent node from the Raft group if it has no vote and is no registered broker. Otherwise every node that was ever removed would

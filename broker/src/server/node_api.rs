@@ -98,7 +98,7 @@ impl Service for NodeApi {
                 refuse("the first request of a node must be an introduction; clients use another port".to_owned())
             }
             (Some(_), None) => refuse("this node is still starting".to_owned()),
-            (Some(_), Some(kafka)) => kafka.call(call),
+            (Some(_), Some(kafka)) => kafka.call_from_node(call),
         }
     }
 

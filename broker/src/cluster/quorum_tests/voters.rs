@@ -104,6 +104,10 @@ async fn a_voter_that_is_no_broker_returns_at_another_address() {
     machines[2].kill(nodes.pop().unwrap()).await;
     wait_for_controller(&nodes).await;
     nodes[0].cluster.propose(topic("meanwhile")).await.unwrap();
+    let (leader, VoterChange { node, directory, .. }) = (&nodes[controller(&nodes).unwrap()].cluster, change(3, true));
+    leader.update_voter(node, directory, &address(32)).await.unwrap();
+    let is_stored = |running: &Running| running.cluster.address_of(node) == Some(address(32));
+    eventually("all nodes have the address of UpdateRaftVoter", || nodes.iter().all(is_stored)).await;
     machines[2].address = address(33);
     let moved = tokio::time::timeout(SESSION, machines[2].start()).await.unwrap().unwrap();
     eventually("it gets the metadata", || moved.cluster.image().topic("meanwhile").is_some()).await;

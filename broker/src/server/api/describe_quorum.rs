@@ -17,7 +17,7 @@ use std::time::Duration;
 /// The name and the partition of Kafka's metadata log.
 const METADATA: (&str, i32) = ("__cluster_metadata", 0);
 /// The name of the listener for other nodes, as Kafka's documentation calls it.
-const LISTENER: &str = "CONTROLLER";
+pub(super) const LISTENER: &str = "CONTROLLER";
 /// The time for the response of the controller.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
 

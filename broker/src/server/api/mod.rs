@@ -8,7 +8,7 @@
 //! ```
 //!
 //! and stands in the table as `typed!(heartbeat)`. Only Produce, Fetch and DescribeLogDirs take the undecoded [`Call`] and
-//! encode their responses themselves.
+//! encode their responses themselves. UpdateRaftVoter is not in the table, because clients do not get it served.
 
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
@@ -67,6 +67,7 @@ mod txn_offset_commit;
 mod txn_wire;
 mod unregister_broker;
 mod update_features;
+mod update_raft_voter;
 mod write_txn_markers;
 
 pub use super::context::Context;
@@ -82,6 +83,18 @@ use std::time::Duration;
 /// The service behind the listener.
 #[derive(Clone, Debug)]
 pub struct KafkaApi(pub Arc<Context>);
+
+impl KafkaApi {
+    /// Answers a request on the listener for other nodes, which also serves what Kafka serves only on the listeners of its controllers.
+    pub(super) fn call_from_node(&self, call: Call) -> Answer {
+        match call.header.key {
+            key @ ApiKey::UpdateRaftVoter if key.understood().contains(call.header.version) => {
+                answer(&self.0, call, update_raft_voter::handle)
+            }
+            _ => self.call(call),
+        }
+    }
+}
 
 impl Service for KafkaApi {
     fn call(&self, call: Call) -> Answer {
