@@ -3,7 +3,7 @@
 //! A plan depends only on the image. The caller proposes its commands and plans again until nothing is left, so an administrator and the controller
 //! can work at the same time, and either can be interrupted.
 
-use crate::spread::{Layout, Placed};
+use crate::spread::{Layout, Placed, replaced};
 use crate::{ApplyError, Command, ElectionKind, Image, MetadataVersion, Move, Reassignment};
 use millrace_model::{NodeId, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
@@ -24,7 +24,7 @@ pub enum Goal {
     Spread,
     /// The broker has no replicas, and gets none.
     Drain(NodeId),
-    /// A drained broker has its share again.
+    /// A drained broker has its share again. The moves that take replicas from it are cancelled.
     Undrain(NodeId),
     /// All partitions of the topic with this name have this many replicas.
     Factor(String, usize),
@@ -48,7 +48,7 @@ impl Goal {
 pub struct MovePlan {
     /// The commands to propose, in this order.
     pub commands: Vec<Command>,
-    /// The moves that they begin.
+    /// The moves that they begin or cancel.
     pub moves: Vec<Move>,
     /// The number of moves under way that the goal waits for.
     pub moving: usize,
@@ -70,6 +70,12 @@ impl Image {
     pub fn plan_moves(&self, goal: &Goal, batch: Option<usize>) -> Result<MovePlan, ApplyError> {
         self.check_goal(goal)?;
         let mut plan = MovePlan { commands: self.preparation(goal).into_iter().collect(), ..MovePlan::default() };
+        let cancelled = self.cancelled_moves(goal);
+        if !cancelled.is_empty() {
+            // One command, because the next plan could not tell these moves from those that balance.
+            plan.commands.push(Command::MoveReplicas { moves: cancelled.clone() });
+            plan.commands = vec![Command::All(plan.commands)];
+        }
         let image = plan.commands.iter().fold(self.clone(), |image, command| image.apply(self.index, command).0);
         for one in image.placed().filter(|one| one.partition.is_reassigned() && goal.concerns(one)) {
             let awaited = if one.partition.adding.is_empty() { &one.partition.replicas } else { &one.partition.adding };
@@ -100,7 +106,25 @@ impl Image {
                 image.check_reached(goal)?;
             }
         }
+        plan.moves.splice(..0, cancelled);
         Ok(plan)
+    }
+
+    /// Returns the moves that give a drained broker the replicas back that are leaving it. Unlike a cancelled reassignment, they pin nothing. A broker
+    /// that is down gets none back.
+    fn cancelled_moves(&self, goal: &Goal) -> Vec<Move> {
+        let Goal::Undrain(id) = goal else { return Vec::new() };
+        if !self.broker(*id).is_some_and(|broker| broker.drained && !broker.fenced) {
+            return Vec::new();
+        }
+        let cancel = |Placed { at, partition, .. }| {
+            let (before, successor) = (partition.target(), partition.adding.last()?);
+            let mut after = replaced(&before, *successor, *id);
+            // The drain may have chosen another preferred leader.
+            after.sort_by_key(|broker| partition.former.iter().position(|it| it == broker).unwrap_or(usize::MAX));
+            Some(Move { at, before, after })
+        };
+        self.placed().filter(|one| one.partition.removing.contains(id)).filter_map(cancel).collect()
     }
 
     /// Returns the command that elects the next preferred leaders, if any of them could lead and does not. `topic` limits it to one topic.

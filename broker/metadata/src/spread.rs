@@ -205,6 +205,6 @@ impl<'a> Layout<'a> {
     }
 }
 
-fn replaced(replicas: &[NodeId], from: NodeId, to: NodeId) -> Vec<NodeId> {
+pub(crate) fn replaced(replicas: &[NodeId], from: NodeId, to: NodeId) -> Vec<NodeId> {
     replicas.iter().map(|broker| if *broker == from { to } else { *broker }).collect()
 }

@@ -81,6 +81,27 @@ fn a_drained_broker_stays_empty_until_the_drain_is_undone() {
 }
 
 #[test]
+fn undoing_a_drain_cancels_its_moves_and_no_others() {
+    let mut cluster = cluster(&[0; 4], 12, 2);
+    let replicas = |cluster: &Cluster| Vec::from_iter((0..12).map(|index| cluster.partition(index).replicas.clone()));
+    let step = |cluster: &mut Cluster, goal| {
+        let plan = cluster.image.plan_moves(&goal, Some(100)).unwrap();
+        plan.commands.into_iter().for_each(|command| drop(cluster.run(command)));
+        plan.moves.len()
+    };
+    let (drained, other) =
+        (NodeId::new(3), (0..12).find(|at| !cluster.partition(*at).replicas.contains(&NodeId::new(3))));
+    let other = other.unwrap();
+    step(&mut cluster, Goal::Replicas("t1".into(), PartitionId::new(other), nodes(&[1, 2, 4])));
+    let before = replicas(&cluster);
+    assert_eq!(step(&mut cluster, Goal::Drain(drained)), 6);
+    assert_eq!(step(&mut cluster, Goal::Undrain(drained)), 6);
+    assert_eq!(replicas(&cluster), before);
+    assert_eq!(Vec::from_iter((0..12).filter(|at| cluster.partition(*at).is_reassigned())), [other]);
+    assert_eq!(cluster.image.topic("t1").unwrap().pinned.len(), 1, "a cancelled move pins nothing");
+}
+
+#[test]
 fn replicas_that_a_person_chose_stay_even_against_an_earlier_plan() {
     let mut cluster = cluster(&[0; 2], 6, 1);
     cluster.join(3, 0);

@@ -31,7 +31,7 @@ pub struct MoveOptions {
 pub struct DrainOptions {
     /// The id of the broker
     node: i32,
-    /// Give a drained broker its share of the partitions again
+    /// Cancel the moves that empty a drained broker, and give it its share of the partitions again
     #[arg(long)]
     undo: bool,
     /// How partitions move.
