@@ -1,16 +1,19 @@
-//! Nodes with two data directories: moves between them, and a directory that fails, is missing or is replaced.
+//! Nodes with two data directories: moves between them, and a directory that fails, blocks, is missing or is replaced.
 
 use crate::aggregates::read;
 use crate::cluster_admin::{run, tool};
 use crate::operate::command;
 use millrace_protocol::messages::DescribeLogDirsRequest;
-use millrace_tests::broker::{Options, skipped_on_kafka};
+use millrace_tests::broker::{Options, millrace, skipped_on_kafka};
 use millrace_tests::cluster::{Cluster, Layout};
+use millrace_tests::leash::Leashed;
 use millrace_tests::patience::until;
 use millrace_tests::tools;
+use millrace_tests::volume::Volume;
 use millrace_tests::wire::ask;
 use serde_json::json;
 use std::fs;
+use std::process::Command;
 
 /// Starts three nodes. Node 1 leads all topics. It has `first` and `third` in its first directory, and `copied` and `only` in the second.
 fn start() -> Option<Cluster> {
@@ -182,4 +185,36 @@ fn a_replica_that_moves_away_while_its_node_is_down_is_removed_at_the_start() {
     cluster.wait_until_in_sync();
     let mut names = fs::read_dir(cluster.data_dir(3)).unwrap().map(|entry| entry.unwrap().file_name());
     assert_eq!(names.find(|name| name.to_string_lossy().starts_with("first-0")), None);
+}
+
+#[test]
+fn a_node_whose_disk_blocks_a_write_gives_up_its_leaderships_until_the_disk_responds() {
+    let Some(mut cluster) = start() else { return };
+    let (dir, away) = (cluster.second_dir(1), cluster.second_dir(9));
+    cluster.stop(1);
+    fs::rename(&dir, &away).unwrap();
+    let Some(volume) = Volume::mount_freezable(dir.clone()) else { return };
+    tools::stdout(Command::new("cp").arg("-a").arg(away.join(".")).arg(&dir));
+    // With enough threads the heartbeats continue. The end of the session must not be what fences the broker.
+    cluster.edit(1, "[config]\n", "[config]\n'log.dir.failure.timeout.ms' = 3000\n");
+    cluster.spawn_with_threads(1, 16);
+    cluster.wait_until_in_sync();
+    command(&cluster, "rebalance");
+    becomes(&mut cluster, "copied", 1, 0);
+
+    let frozen = volume.freeze();
+    let mut produce = Command::new(millrace());
+    produce.env("MILLRACE_BROKER", format!("127.0.0.1:{}", cluster.http(2)));
+    let blocked = Leashed::spawn(produce.args(["produce", "only", "value", "--key", "b"]));
+    cluster.wait(2, "other leaders", |response| {
+        response.brokers.len() == 2
+            && response.topics.iter().flat_map(|it| &it.partitions).all(|it| it.leader_id.0 != 1)
+    });
+    drop(blocked);
+    run(&cluster, 2, &["produce", "copied", "value", "--key", "b"]);
+    let names_it = |line: &str| line.contains("a disk has not responded") && line.contains(dir.to_str().unwrap());
+    until(|| cluster.log(1), |log| log.lines().any(names_it));
+    drop(frozen);
+    cluster.wait_until_in_sync();
+    assert_eq!(keys(&cluster, "copied"), "ab");
 }

@@ -290,6 +290,11 @@ impl Cluster {
         self.node(id).process = Some(Leashed::spawn(&mut self.command(id)));
     }
 
+    /// Does the same with as many threads for requests as a machine with this number of cores has.
+    pub fn spawn_with_threads(&mut self, id: usize, threads: usize) {
+        self.node(id).process = Some(Leashed::spawn(self.command(id).env("TOKIO_WORKER_THREADS", threads.to_string())));
+    }
+
     /// Gives the processes to a thread that kills and restarts one of them after each interval, as long as the tests run.
     pub fn keep_killing(&mut self, interval: Duration) {
         let mut nodes: Vec<_> = self.ids().map(|id| (self.command(id), self.node(id).process.take())).collect();

@@ -1,8 +1,9 @@
-//! A small file system in memory that a test can fill. Mounting it needs root.
+//! A small file system that a test can fill or freeze. Mounting it needs root.
 
 use std::fs::File;
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 
 use rustix::fs::{FallocateFlags, fallocate};
 
@@ -18,6 +19,30 @@ impl Volume {
         std::fs::create_dir_all(&dir).expect("a directory for the volume");
         tools::stdout(Command::new("mount").args(["-t", "tmpfs", "-o", "size=768m", "tmpfs"]).arg(&dir));
         Self(dir)
+    }
+
+    /// Mounts a file system that can be frozen on a new directory. Returns `None` without root, loop devices or the programs for it.
+    pub fn mount_freezable(dir: PathBuf) -> Option<Self> {
+        let can_mount = rustix::process::geteuid().is_root() && std::fs::exists("/dev/loop-control").unwrap_or(false);
+        let can_mount = if can_mount { Ok(()) } else { Err("they need root and loop devices".to_owned()) };
+        let found = can_mount.and(tools::found("mkfs.ext4")).and(tools::found("fsfreeze"));
+        found.map_err(|why| tools::missing("volumes that freeze", &why)).ok()?;
+        std::fs::create_dir_all(&dir).expect("a directory for the volume");
+        let image = dir.with_extension("image");
+        File::create(&image).and_then(|file| file.set_len(256 << 20)).expect("a sparse file");
+        tools::stdout(Command::new("mkfs.ext4").args(["-q", "-O", "^has_journal"]).arg(&image));
+        tools::stdout(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(&dir));
+        Some(Self(dir))
+    }
+
+    /// Blocks all writes to a volume of [`Self::mount_freezable`], until the result is dropped.
+    pub fn freeze(&self) -> Frozen {
+        // A process that waits for a frozen file system cannot be killed. So a shell thaws it when its input ends, even if the tests are killed.
+        let mut thaw = Command::new("sh");
+        thaw.args(["-c", "read -r _; fsfreeze --unfreeze \"$0\""]).arg(&self.0).stdin(Stdio::piped()).process_group(0);
+        let frozen = Frozen(thaw.spawn().expect("a shell starts"));
+        tools::stdout(Command::new("fsfreeze").arg("--freeze").arg(&self.0));
+        frozen
     }
 
     /// Takes all free space, until the file is dropped.
@@ -37,5 +62,16 @@ impl Volume {
 impl Drop for Volume {
     fn drop(&mut self) {
         drop(Command::new("umount").arg("--lazy").arg(&self.0).output());
+    }
+}
+
+/// Thaws a volume when it is dropped.
+#[derive(Debug)]
+pub struct Frozen(Child);
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        // This closes the input of the shell first.
+        drop(self.0.wait());
     }
 }

@@ -116,7 +116,7 @@ impl Quorum {
             return (applied >= self.group.log.last()).then(|| self.form_cluster());
         }
         // This node sends no heartbeats to itself.
-        let can_lead = self.can_lead.load(Ordering::Relaxed);
+        let can_lead = !self.must_be_fenced();
         let is_dead = |broker: &Broker| match broker.id() {
             id if id == self.me => !can_lead,
             id => {

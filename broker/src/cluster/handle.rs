@@ -241,6 +241,13 @@ impl ClusterHandle {
         }
     }
 
+    /// Tells the controller whether a disk blocks threads of this node. Its broker is fenced as long as it does, whatever [`Self::set_can_lead`] says.
+    pub fn set_blocked(&self, is_blocked: bool) {
+        if let Some(quorum) = &self.inner.quorum {
+            quorum.is_blocked.store(is_blocked, Ordering::Relaxed);
+        }
+    }
+
     /// Returns true if the metadata log of this node cannot be written. The node then does not learn which partitions it leads.
     pub fn is_stuck(&self) -> bool {
         self.inner.group.log.is_stuck()

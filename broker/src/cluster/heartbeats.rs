@@ -113,7 +113,7 @@ impl Quorum {
         connection: &SharedConnection,
     ) -> Result<HeartbeatResponse, CallError> {
         let broker = self.serving();
-        let (applied, cannot_lead) = (self.image().index(), !self.can_lead.load(Ordering::Relaxed));
+        let (applied, cannot_lead) = (self.image().index(), self.must_be_fenced());
         let time_ms = Some(self.clock.now().get());
         let heartbeat = Heartbeat { member: self.member.clone(), broker, applied, cannot_lead, time_ms };
         let text = serde_json::to_vec(&NodeRequest::Heartbeat(heartbeat)).unwrap_or_default();

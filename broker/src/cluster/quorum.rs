@@ -56,6 +56,8 @@ pub(super) struct Quorum {
     pub(super) leaving: AtomicBool,
     /// False while this node cannot write its disk. Its broker is then fenced.
     pub(super) can_lead: AtomicBool,
+    /// True while a disk blocks threads of this node. Its broker is then fenced, too.
+    pub(super) is_blocked: AtomicBool,
     /// Locked while the members of the Raft group change: openraft changes the membership one step at a time.
     pub(super) membership: tokio::sync::Mutex<()>,
     /// Set if a follower has not applied what is committed, so that it has to be told.
@@ -120,6 +122,7 @@ impl Quorum {
             balance_interval: others.balance_interval,
             leaving: AtomicBool::new(false),
             can_lead: AtomicBool::new(true),
+            is_blocked: AtomicBool::new(false),
             membership: tokio::sync::Mutex::default(),
             behind: AtomicBool::new(false),
             metrics: group.raft.server_metrics(),
@@ -174,9 +177,14 @@ impl Quorum {
             || self.voter_sets().last().is_none_or(|it| !it.contains(&self.me))
     }
 
+    /// Returns true if a disk keeps this node from leading partitions.
+    pub(super) fn must_be_fenced(&self) -> bool {
+        !self.can_lead.load(Ordering::Relaxed) || self.is_blocked.load(Ordering::Relaxed)
+    }
+
     /// Returns the registration of this broker if it can lead partitions.
     pub(super) fn serving(&self) -> Option<BrokerEpoch> {
-        let can_lead = self.can_lead.load(Ordering::Relaxed) && !self.leaving.load(Ordering::Relaxed);
+        let can_lead = !self.must_be_fenced() && !self.leaving.load(Ordering::Relaxed);
         let registered = self.known().broker.filter(|_| can_lead)?;
         Some(self.newest_registration(registered))
     }

@@ -15,6 +15,7 @@ mod shared_configs;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod watchdog;
 
 pub use error::StartError;
 pub use running::Running;

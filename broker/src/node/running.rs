@@ -1,6 +1,7 @@
 //! A node with real sockets, its HTTP port and its topic files, for the commands `serve` and `quickstart`.
 
 use super::tasks::{keep_running, once};
+use super::watchdog::Watchdog;
 use super::{CLUSTER_DIR, Listeners, Node, Seams, StartError, descriptors};
 use crate::cluster::ClusterHandle;
 use crate::config::paths::read_token;
@@ -28,6 +29,7 @@ pub struct Running {
     stop: watch::Sender<bool>,
     open: watch::Sender<bool>,
     tasks: Vec<JoinHandle<()>>,
+    watchdog: Option<Watchdog>,
 }
 
 impl Running {
@@ -97,7 +99,10 @@ impl Running {
             keep_running("free memory", move || give_back_memory(Arc::clone(&offload))),
         ];
         tasks.extend(serving);
-        Ok(Self { node, kafka, http, applier, stop, open, tasks })
+        let watchdog = Watchdog::start(node.cluster().clone(), node.partitions().clone())
+            .inspect_err(|error| tracing::warn!(%error, "no thread can be started to notice disks that block"))
+            .ok();
+        Ok(Self { node, kafka, http, applier, stop, open, tasks, watchdog })
     }
 
     /// Returns true if a node was started with this data directory before.
@@ -139,6 +144,7 @@ impl Running {
         for task in self.tasks {
             task.abort();
         }
+        drop(self.watchdog);
         self.node.shutdown().await
     }
 }

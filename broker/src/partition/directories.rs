@@ -20,8 +20,6 @@ use tokio::time::Instant;
 const STEP: u64 = 8 << 20;
 /// The bytes that a move leaves free for the other logs of its target.
 const RESERVE: u64 = 64 << 20;
-/// The time after which a disk that does not respond counts as failed. It is Kafka's default of `log.dir.failure.timeout.ms`.
-const HUNG_AFTER: Duration = Duration::from_secs(30);
 
 /// A data directory.
 #[derive(Clone, Debug)]
@@ -30,7 +28,7 @@ pub struct Directory {
     pub path: PathBuf,
     /// `None` if it could not be opened at the start.
     pub index: Option<DirIndex>,
-    /// False if it is not open, has failed or is full.
+    /// False if it is not open, has failed, is full or does not respond.
     pub is_writable: bool,
     /// The total and the free bytes of its volume, if the system reports them.
     pub space: Option<(u64, u64)>,
@@ -52,7 +50,9 @@ impl Partitions {
                 let dir = options.dirs.get(index);
                 (dir.is_writable(), options.disk.space(dir.path()).ok())
             };
-            found.push(directory(dir.path(), Some(index), self.unless_hung(index, examine).await.unwrap_or_default()));
+            let is_stalled = self.registry().stalled.load().contains(&index);
+            let examined = if is_stalled { None } else { self.unless_hung(index, examine).await };
+            found.push(directory(dir.path(), Some(index), examined.unwrap_or_default()));
         }
         found.extend(dirs.offline().iter().map(|path| directory(path, None, (false, None))));
         found
@@ -82,7 +82,7 @@ impl Partitions {
         if hung.borrow().contains(&dir) {
             return None;
         }
-        if let Ok(result) = tokio::time::timeout(HUNG_AFTER, &mut job).await {
+        if let Ok(result) = tokio::time::timeout(self.registry().directory_timeout, &mut job).await {
             return Some(result);
         }
         tracing::error!(directory = %self.options().dirs.get(dir).path().display(), "a disk does not respond");

@@ -23,6 +23,8 @@ pub(super) struct Flusher {
     files: Arc<Mutex<()>>,
     /// The time at which the last flush began, in milliseconds.
     began: AtomicI64,
+    /// The offset up to which the last flush was asked for.
+    wanted: AtomicI64,
 }
 
 impl Flusher {
@@ -38,6 +40,11 @@ impl Flusher {
         u64::try_from(now.since(began)).map_or(true, |age| Duration::from_millis(age) >= interval)
     }
 
+    /// Returns true if a flush beyond `flushed` is running, or waits for another job.
+    pub(super) fn is_waiting(&self, flushed: Offset) -> bool {
+        self.wanted.load(Ordering::Relaxed) > flushed.get() && self.files.try_lock().is_err()
+    }
+
     /// Returns when everything before `upto` is on the disk.
     pub(super) async fn flush_to(
         &self,
@@ -48,6 +55,7 @@ impl Flusher {
         if partition.flushed() >= upto {
             return Ok(());
         }
+        self.wanted.store(upto.get(), Ordering::Relaxed);
         let files = self.files().await;
         // The last flush may have included these records.
         if partition.flushed() >= upto {

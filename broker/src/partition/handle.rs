@@ -292,7 +292,6 @@ impl Partition {
     }
 
     /// Returns true if the log is locked.
-    #[cfg(test)]
     pub(super) fn is_locked(&self) -> bool {
         self.log.is_locked()
     }

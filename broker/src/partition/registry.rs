@@ -21,6 +21,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard, watch};
 
 /// The number of partitions that are opened, closed or deleted at the same time. Their files are small and usually in the page cache.
@@ -133,6 +134,10 @@ pub(super) struct Registry {
     pub(super) moves: Mutex<()>,
     /// The data directories with an operation that does not end.
     pub(super) hung: watch::Sender<BTreeSet<DirIndex>>,
+    /// The data directories in which the [`StallDetector`](super::StallDetector) has found a stalled log.
+    pub(super) stalled: ArcSwap<BTreeSet<DirIndex>>,
+    /// `log.dir.failure.timeout.ms`.
+    pub(super) directory_timeout: Duration,
     /// The topics of partitions that were removed since the checkpoints were written.
     removed: Mutex<BTreeSet<Arc<str>>>,
     applied: watch::Sender<u64>,
@@ -145,6 +150,7 @@ impl Partitions {
             node,
             keys: ArcSwap::from_pointee(options.keys.clone()),
             heavy: HeavyWork::new(Arc::clone(&options.offload)),
+            directory_timeout: options.keys.directory_timeout(),
             options: Arc::new(options),
             stages,
             table: ArcSwap::default(),
@@ -153,6 +159,7 @@ impl Partitions {
             deletions: Mutex::default(),
             moves: Mutex::default(),
             hung: watch::Sender::default(),
+            stalled: ArcSwap::default(),
             removed: Mutex::default(),
             applied: watch::Sender::new(0),
         }))

@@ -223,9 +223,8 @@ impl LogLock {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    #[cfg(test)]
     pub(super) fn is_locked(&self) -> bool {
-        self.0.try_lock().is_err()
+        matches!(self.0.try_lock(), Err(std::sync::TryLockError::WouldBlock))
     }
 }
 

@@ -162,7 +162,7 @@ pub(super) static BROKER: &[Key] = &[
     key("log.cleaner.threads", Int, Some("1"), AtLeast(0), Medium, Ignored, true, ""),
     key("log.cleanup.policy", List, Some("delete"), ListOf(&["compact", "delete"]), Medium, Acts, true, "How old segments are cleaned: delete, compact, or both."),
     key("log.dir", List, Some("/tmp/kafka-logs"), Any, High, Acts, false, "The data directory if log.dirs is not set."),
-    key("log.dir.failure.timeout.ms", Long, Some("30000"), AtLeast(1), Low, Ignored, false, ""),
+    key("log.dir.failure.timeout.ms", Long, Some("30000"), AtLeast(1), Low, Acts, false, "The time after which a data directory that does not respond counts as failed."),
     key("log.dirs", List, None, Any, High, Acts, false, "The data directories."),
     key("log.flush.interval.messages", Long, Some("9223372036854775807"), AtLeast(1), High, Acts, true, "An fsync is due after this many records."),
     key("log.flush.interval.ms", Long, None, Any, High, Acts, true, "An fsync is due once a record has waited this long."),

@@ -67,6 +67,12 @@ impl BrokerKeys {
         matches!(self.required("auto.replica.rebalance.enable"), Ok(Value::Bool(true)))
     }
 
+    /// Returns `log.dir.failure.timeout.ms`.
+    pub fn directory_timeout(&self) -> Duration {
+        // The value was checked when the keys were read.
+        self.unit("log.dir.failure.timeout.ms", 1).unwrap_or(Duration::MAX)
+    }
+
     /// Returns the layers in the order of precedence.
     pub(super) fn layers(&self) -> [(Source, &BTreeMap<String, String>); 3] {
         [

@@ -344,3 +344,34 @@ async fn no_append_waits_while_retention_syncs_renames_and_removes_files() {
         assert!(partition.log_start() > Offset::ZERO);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_directory_is_not_writable_while_a_sync_or_a_write_does_not_return() {
+    let mut bench = bench(&[], &[("flush.messages", "1")]).await;
+    let later = Arc::<Later>::default();
+    let options = Options { offload: Arc::clone(&later) as _, ..bench.partitions.options().clone() };
+    bench.partitions = Partitions::new(NODE, options, Arc::new(ByName(Vec::new())));
+    bench.follow().await;
+    let (partition, mut detector) = (bench.partition(), StallDetector::new(bench.partitions.clone()));
+    assert_eq!(detector.interval(), Duration::from_secs(1));
+    let mut sample = |count| Vec::from_iter((0..count).flat_map(|_| detector.sample()));
+    let is_writable = async || bench.partitions.directories().await[0].is_writable;
+
+    later.closed.store(true, Relaxed);
+    let append = partition.append(batch(&["a"], None), Origin::Client);
+    later.closed.store(false, Relaxed);
+    assert_eq!((sample(30), is_writable().await), (vec![], true));
+    assert_eq!((sample(1), is_writable().await), (vec![("/data".into(), StalledOperation::Sync)], false));
+    std::mem::take(&mut *later.jobs.lock().unwrap()).into_iter().for_each(|Job(job)| job());
+    append.await.unwrap();
+    assert_eq!((sample(1), is_writable().await), (vec![], true));
+
+    // A busy log can be locked in every sample, but it grows.
+    for _ in 0..40 {
+        bench.append("a").await;
+        let _writer = partition.inner().lock();
+        assert_eq!(sample(1), []);
+    }
+    let _writer = partition.inner().lock();
+    assert_eq!(sample(30), [("/data".into(), StalledOperation::Write)]);
+}

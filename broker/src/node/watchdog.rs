@@ -1,0 +1,55 @@
+//! Watches for disks that block, so that the node does not keep leaderships for which it takes no writes.
+//!
+//! The watchdog has a thread of its own, because one blocked write can stop the whole runtime: that happens if its thread was the one that polls the sockets
+//! and timers, and no other thread wakes up. The heartbeats then end, and the controller fences the broker. Otherwise they continue, and the node has to ask for it.
+
+use crate::cluster::ClusterHandle;
+use crate::partition::{Partitions, StallDetector, StalledOperation};
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::thread::{Builder, JoinHandle};
+
+/// The thread of the watchdog. It ends when this is dropped.
+#[derive(Debug)]
+pub(super) struct Watchdog {
+    stop: Sender<()>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Watchdog {
+    pub(super) fn start(cluster: ClusterHandle, partitions: Partitions) -> io::Result<Self> {
+        let (stop, stopped) = mpsc::channel();
+        let run = move || watch(&cluster, StallDetector::new(partitions), &stopped);
+        Ok(Self { stop, thread: Some(Builder::new().name("millrace-disks".to_owned()).spawn(run)?) })
+    }
+}
+
+impl Drop for Watchdog {
+    fn drop(&mut self) {
+        let _ = self.stop.send(());
+        // The data directories stay locked until the thread has dropped the partitions.
+        drop(self.thread.take().map(JoinHandle::join));
+    }
+}
+
+fn watch(cluster: &ClusterHandle, mut detector: StallDetector, stopped: &Receiver<()>) {
+    let mut known = BTreeSet::new();
+    while stopped.recv_timeout(detector.interval()) == Err(RecvTimeoutError::Timeout) {
+        let stalled = detector.sample();
+        // A stalled write keeps the node from applying metadata changes to any partition, so it is not enough to take one directory offline.
+        let has_stalled_write = stalled.iter().any(|(_, operation)| *operation == StalledOperation::Write);
+        // This comes before the log lines, which may go to the same disk.
+        cluster.set_blocked(has_stalled_write || cluster.is_stuck());
+        for (directory, operation) in stalled.difference(&known) {
+            tracing::error!(
+                directory = %directory.display(), ?operation,
+                "a disk has not responded within log.dir.failure.timeout.ms; other replicas have to take over",
+            );
+        }
+        for (directory, operation) in known.difference(&stalled) {
+            tracing::info!(directory = %directory.display(), ?operation, "a disk responds again");
+        }
+        known = stalled;
+    }
+}
