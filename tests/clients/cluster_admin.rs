@@ -291,6 +291,7 @@ fn a_broker_is_drained_and_loses_its_vote_and_gets_both_back() {
     assert_eq!(nodes(&cluster, controller)[node - 1]["state"], "drained");
     let probe = |path| rest::call(cluster.http(node), "GET", path, None).expect("the node runs");
     until(|| probe("/ready"), |answer| *answer == (503, "drained\n".to_owned()));
+    assert_eq!([probe("/readyz").0, probe("/healthz").0], [503, 200]);
     assert_eq!(probe("/in-sync").0, 200, "it has no replica that could be behind");
     run(&cluster, node, &["cluster", "remove-voter", &id]);
     assert_eq!(state_of(&cluster, controller, node), ("observer".to_owned(), 0));

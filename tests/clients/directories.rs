@@ -8,19 +8,24 @@ use millrace_tests::broker::{Options, millrace, skipped_on_kafka};
 use millrace_tests::cluster::{Cluster, Layout};
 use millrace_tests::leash::Leashed;
 use millrace_tests::patience::until;
-use millrace_tests::tools;
 use millrace_tests::volume::Volume;
 use millrace_tests::wire::ask;
+use millrace_tests::{rest, tools};
 use serde_json::json;
 use std::fs;
 use std::process::Command;
 
 /// Starts three nodes. Node 1 leads all topics. It has `first` and `third` in its first directory, and `copied` and `only` in the second.
 fn start() -> Option<Cluster> {
-    if skipped_on_kafka("it has no topic files") {
-        return None;
-    }
-    let cluster = Cluster::launch(&Options::default(), Layout { has_two_disks: true, ..Layout::default() });
+    start_without_topics().map(with_topics)
+}
+
+fn start_without_topics() -> Option<Cluster> {
+    let layout = Layout { has_two_disks: true, ..Layout::default() };
+    (!skipped_on_kafka("it has no topic files")).then(|| Cluster::launch(&Options::default(), layout))
+}
+
+fn with_topics(cluster: Cluster) -> Cluster {
     let file = cluster.file(1).with_file_name("t.toml");
     for (topic, replicas) in [("first", "1, 2, 3"), ("copied", "1, 2, 3"), ("third", "1"), ("only", "1")] {
         let config = "config = { 'min.insync.replicas' = 1 }";
@@ -29,7 +34,14 @@ fn start() -> Option<Cluster> {
         write(&cluster, topic, "a");
     }
     assert_eq!(directories(&cluster), ["first third", "copied only"]);
-    Some(cluster)
+    cluster
+}
+
+/// Returns a `millrace` command for a node.
+fn millrace_at(cluster: &Cluster, node: usize, arguments: &[&str]) -> Command {
+    let mut command = Command::new(millrace());
+    command.env("MILLRACE_BROKER", format!("127.0.0.1:{}", cluster.http(node))).args(arguments);
+    command
 }
 
 fn write(cluster: &Cluster, topic: &str, key: &str) {
@@ -61,12 +73,26 @@ fn becomes(cluster: &mut Cluster, topic: &str, leader: i32, offline: usize) {
 
 #[test]
 fn a_failed_directory_takes_only_its_own_replicas_offline_until_it_returns() {
-    let Some(mut cluster) = start() else { return };
+    let Some(cluster) = start_without_topics() else { return };
     let (dir, away) = (cluster.second_dir(1), cluster.second_dir(9));
+    // A directory counts even if it has no replicas.
+    let exit_code = || millrace_at(&cluster, 2, &["cluster", "status", "--exit-code"]).output().unwrap().status.code();
+    fs::rename(&dir, &away).unwrap();
+    until(exit_code, |code| *code == Some(3));
+    assert_eq!(command(&cluster, "status")["partitions"], 0);
+    fs::rename(&away, &dir).unwrap();
+    until(exit_code, |code| *code == Some(0));
+
+    let mut cluster = with_topics(cluster);
+    let http = cluster.http(1);
+    let probe = |path| rest::call(http, "GET", path, None).unwrap();
+    until(|| probe("/in-sync"), |answer| *answer == (200, "in sync\n".to_owned()));
     fs::rename(&dir, &away).unwrap();
     becomes(&mut cluster, "copied", 2, 1);
     becomes(&mut cluster, "first", 1, 0);
     assert_eq!(directories(&cluster), ["first third", "offline"]);
+    assert_eq!(probe("/in-sync"), (503, "1 replicas are not in sync\n".to_owned()));
+    assert_eq!([probe("/healthz").0, probe("/readyz").0], [200, 200], "it serves its other directory");
     write(&cluster, "copied", "b");
     let status = command(&cluster, "status");
     assert_eq!(status["nodes"][0]["directories"][1]["online"], false, "{status}");
@@ -203,9 +229,7 @@ fn a_node_whose_disk_blocks_a_write_gives_up_its_leaderships_until_the_disk_resp
     becomes(&mut cluster, "copied", 1, 0);
 
     let frozen = volume.freeze();
-    let mut produce = Command::new(millrace());
-    produce.env("MILLRACE_BROKER", format!("127.0.0.1:{}", cluster.http(2)));
-    let blocked = Leashed::spawn(produce.args(["produce", "only", "value", "--key", "b"]));
+    let blocked = Leashed::spawn(&mut millrace_at(&cluster, 2, &["produce", "only", "value", "--key", "b"]));
     cluster.wait(2, "other leaders", |response| {
         response.brokers.len() == 2
             && response.topics.iter().flat_map(|it| &it.partitions).all(|it| it.leader_id.0 != 1)
