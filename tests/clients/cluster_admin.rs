@@ -14,6 +14,7 @@ use millrace_tests::patience::until;
 use millrace_tests::record::Record;
 use millrace_tests::wire::ask;
 use millrace_tests::{rest, session, tools};
+use rustix::process::Signal;
 use serde_json::Value;
 use std::net::TcpStream;
 use std::path::Path;
@@ -300,9 +301,11 @@ fn a_broker_is_drained_and_loses_its_vote_and_gets_both_back() {
         assert!(line.trim_end().ends_with("Observer"), "{status}");
     }
 
-    cluster.kill(node);
+    // Only a fenced broker can be unregistered. This one still has its process.
+    cluster.signal(node, Signal::STOP);
     cluster.wait_for_brokers(controller, 2);
     run(&cluster, controller, &["cluster", "unregister", &id]);
+    assert_eq!(cluster.end(node, Signal::CONT).code(), Some(4), "systemd must not start it again");
     let deadline = Instant::now() + Duration::from_secs(30);
     while nodes(&cluster, controller).len() > 2 {
         assert!(Instant::now() < deadline, "a removed node is still listed");

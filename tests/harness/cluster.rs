@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use millrace_protocol::StrBytes;
@@ -390,6 +390,11 @@ impl Cluster {
         let status = process.end(Signal::TERM, &format!("node {id}"));
         // The JVM reports the signal in its exit code.
         assert!(status.success() || self.kind == Kind::Kafka, "node {id} ended with {status}");
+    }
+
+    /// Sends a signal after which a node has to end, and returns its exit status.
+    pub fn end(&mut self, id: usize, signal: Signal) -> ExitStatus {
+        self.node(id).process.take().expect("the node runs").end(signal, &format!("node {id}"))
     }
 
     /// Returns the node that became the controller last, according to the logs. Kafka is asked, so its first node must run.
