@@ -25,6 +25,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 use uuid::Uuid;
 
+mod clocks;
 mod voters;
 
 const SESSION: Duration = Duration::from_secs(9);
@@ -62,6 +63,7 @@ struct Machine {
     address: String,
     only_controller: bool,
     disk: SimDisk,
+    clock: Arc<dyn millrace_model::Clock>,
     seed: u64,
 }
 
@@ -85,6 +87,7 @@ impl Machine {
             seeds,
             directory: u128::from(node.unsigned_abs()),
             disk,
+            clock: Arc::new(millrace_model::SystemClock::default()),
             seed,
         }
     }
@@ -122,7 +125,7 @@ impl Machine {
             balance_interval: Some(BALANCE),
             only_controller: self.only_controller,
             max_version: millrace_metadata::MetadataVersion::NEWEST,
-            clock: Arc::new(millrace_model::SystemClock::default()),
+            clock: Arc::clone(&self.clock),
             progress: StartProgress::default(),
         };
         let options = ClusterOptions {
