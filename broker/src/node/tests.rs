@@ -1,6 +1,7 @@
 //! A change of topics waits for the partitions and plugins of a node, as the node connects them.
 
 mod following;
+mod warming;
 
 use super::*;
 use crate::config::Overrides;
