@@ -227,3 +227,33 @@ pub(super) enum HeartbeatResponse {
     /// The cluster has this metadata version, which the sender of the heartbeat does not accept.
     MetadataVersion(i16),
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::VoterError;
+    use crate::peer::{Introduction, Welcome};
+    use serde::de::DeserializeOwned;
+
+    fn written_again<T: Serialize + DeserializeOwned>(text: &str) -> String {
+        serde_json::to_string(&serde_json::from_str::<T>(text).unwrap()).unwrap()
+    }
+
+    /// Nodes of other releases read and write these texts, which `requests-1.txt` does not have. The file must never change.
+    #[test]
+    fn introductions_and_responses_have_their_frozen_texts() {
+        for line in include_str!("fixtures/requests-2.txt").lines() {
+            let (kind, text) = line.split_once(' ').unwrap();
+            let again = match kind {
+                "introduction" => written_again::<Introduction>(text),
+                "welcome" => written_again::<Welcome>(text),
+                "request" => written_again::<NodeRequest>(text),
+                "heartbeat" => written_again::<Result<HeartbeatResponse, RequestError>>(text),
+                "pre-vote" => written_again::<Result<Consent, RequestError>>(text),
+                "change-voter" => written_again::<Result<Result<(), VoterError>, RequestError>>(text),
+                other => panic!("{other}"),
+            };
+            assert_eq!(again, text);
+        }
+    }
+}

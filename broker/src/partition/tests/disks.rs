@@ -34,3 +34,16 @@ async fn a_hung_disk_does_not_stop_retention_on_another_one() {
     assert_eq!(starts(&hung), [2, 2]);
     assert!(bench.partitions.directories().await[1].is_writable);
 }
+
+/// Nodes have this format on their disks. The text must never change.
+#[test]
+fn the_frozen_list_of_the_directories_of_replicas_stays_readable() {
+    let disk = Arc::new(SimDisk::new(1));
+    disk.create_dir_all(Path::new("/first")).unwrap();
+    let text = b"0\n1\nAAAAAAAAAAAAAAAAAAAABw 3 MkU3OEVBNTcwNTJENDM2Qg\n";
+    disk.replace(Path::new("/first/replica-directories"), text).unwrap();
+    let dirs = DataDirs::open(disk, "/first".into(), &[]).unwrap();
+    let topic = TopicId::new(uuid::Uuid::from_u128(7));
+    let is_gone = |partition| dirs.is_gone(TopicPartition { topic, partition: PartitionId::new(partition) });
+    assert_eq!([is_gone(3), is_gone(2)], [true, false]);
+}
