@@ -8,11 +8,12 @@ use millrace_tests::broker::{Options, millrace, skipped_on_kafka};
 use millrace_tests::cluster::{Cluster, Layout};
 use millrace_tests::leash::Leashed;
 use millrace_tests::patience::until;
-use millrace_tests::volume::Volume;
+use millrace_tests::volume::{Frozen, Volume};
 use millrace_tests::wire::ask;
 use millrace_tests::{rest, tools};
 use serde_json::json;
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 /// Starts three nodes. Node 1 leads all topics. It has `first` and `third` in its first directory, and `copied` and `only` in the second.
@@ -213,32 +214,54 @@ fn a_replica_that_moves_away_while_its_node_is_down_is_removed_at_the_start() {
     assert_eq!(names.find(|name| name.to_string_lossy().starts_with("first-0")), None);
 }
 
-#[test]
-fn a_node_whose_disk_blocks_a_write_gives_up_its_leaderships_until_the_disk_responds() {
-    let Some(mut cluster) = start() else { return };
-    let (dir, away) = (cluster.second_dir(1), cluster.second_dir(9));
-    cluster.stop(1);
-    fs::rename(&dir, &away).unwrap();
-    let Some(volume) = Volume::mount_freezable(dir.clone()) else { return };
-    tools::stdout(Command::new("cp").arg("-a").arg(away.join(".")).arg(&dir));
-    // With enough threads the heartbeats continue. The end of the session must not be what fences the broker.
-    cluster.edit(1, "[config]\n", "[config]\n'log.dir.failure.timeout.ms' = 3000\n");
-    cluster.spawn_with_threads(1, 16);
+/// Moves a directory of a stopped node to a volume that can be frozen.
+fn move_to_volume(dir: &Path) -> Option<Volume> {
+    let away = dir.with_extension("before");
+    fs::rename(dir, &away).unwrap();
+    let volume = Volume::mount_freezable(dir.to_owned())?;
+    tools::stdout(Command::new("cp").arg("-a").arg(away.join(".")).arg(dir));
+    Some(volume)
+}
+
+/// Freezes the volume with a topic that only node 1 has, and writes to the topic. Returns when other nodes lead and node 1 has logged the directory.
+fn block_a_write(cluster: &mut Cluster, (dir, volume): (&Path, &Volume), topic: &str) -> Frozen {
+    // After a plugin, the write blocks a thread that does not poll the sockets, so the heartbeats continue.
+    let file = cluster.file(1).with_file_name("t.toml");
+    let plugin = "[[plugin]]\nuse = 'add-headers'\nstage = 'produce'\nconfig.texts.x = 'y'\nlimits.time = '5s'";
+    let config = "replica-assignment = [[1]]\nconfig = { 'min.insync.replicas' = 1 }";
+    fs::write(&file, format!("[topic]\nname = '{topic}'\n{config}\n{plugin}")).unwrap();
     cluster.wait_until_in_sync();
-    command(&cluster, "rebalance");
-    becomes(&mut cluster, "copied", 1, 0);
+    run(cluster, 1, &["apply", file.to_str().unwrap()]);
+    command(cluster, "rebalance");
+    becomes(cluster, "copied", 1, 0);
+    write(cluster, topic, "b");
 
     let frozen = volume.freeze();
-    let blocked = Leashed::spawn(&mut millrace_at(&cluster, 2, &["produce", "only", "value", "--key", "b"]));
+    let _blocked = Leashed::spawn(&mut millrace_at(cluster, 2, &["produce", topic, "value"]));
     cluster.wait(2, "other leaders", |response| {
         response.brokers.len() == 2
             && response.topics.iter().flat_map(|it| &it.partitions).all(|it| it.leader_id.0 != 1)
     });
-    drop(blocked);
-    run(&cluster, 2, &["produce", "copied", "value", "--key", "b"]);
     let names_it = |line: &str| line.contains("a disk has not responded") && line.contains(dir.to_str().unwrap());
     until(|| cluster.log(1), |log| log.lines().any(names_it));
+    frozen
+}
+
+#[test]
+fn a_node_whose_disk_blocks_a_write_gives_up_its_leaderships_until_the_disk_responds() {
+    let Some(mut cluster) = start() else { return };
+    cluster.stop(1);
+    let dirs = [cluster.data_dir(1), cluster.second_dir(1)];
+    let [Some(first), Some(second)] = dirs.each_ref().map(|dir| move_to_volume(dir)) else { return };
+    cluster.edit(1, "[config]\n", "[config]\n'log.dir.failure.timeout.ms' = 3000\n");
+    cluster.spawn_with_threads(1, 16);
+
+    let frozen = block_a_write(&mut cluster, (&dirs[0], &first), "third");
+    run(&cluster, 2, &["produce", "copied", "value", "--key", "b"]);
+    drop(frozen);
+    let frozen = block_a_write(&mut cluster, (&dirs[1], &second), "only");
+    run(&cluster, 2, &["produce", "copied", "value", "--key", "c"]);
     drop(frozen);
     cluster.wait_until_in_sync();
-    assert_eq!(keys(&cluster, "copied"), "ab");
+    assert_eq!(keys(&cluster, "copied"), "abc");
 }
