@@ -257,6 +257,8 @@ fn a_node_whose_disk_blocks_a_write_gives_up_its_leaderships_until_the_disk_resp
     cluster.spawn_with_threads(1, 16);
 
     let frozen = block_a_write(&mut cluster, (&dirs[0], &first), "third");
+    let ready = rest::call(cluster.http(1), "GET", "/readyz", None);
+    assert_eq!(ready, Some((503, "not ready\n".to_owned())), "although it cannot store that it is fenced");
     run(&cluster, 2, &["produce", "copied", "value", "--key", "b"]);
     drop(frozen);
     let frozen = block_a_write(&mut cluster, (&dirs[1], &second), "only");

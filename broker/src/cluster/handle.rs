@@ -248,6 +248,11 @@ impl ClusterHandle {
         }
     }
 
+    /// Returns true if this node asks the controller to fence its broker, because of a disk.
+    pub fn must_be_fenced(&self) -> bool {
+        self.inner.quorum.as_ref().is_some_and(|quorum| quorum.must_be_fenced())
+    }
+
     /// Returns true if the metadata log of this node cannot be written. The node then does not learn which partitions it leads.
     pub fn is_stuck(&self) -> bool {
         self.inner.group.log.is_stuck()

@@ -178,7 +178,8 @@ fn context(
     let (cluster, node_id) = (node.cluster().clone(), options.node_id);
     let takes_part = move || {
         let is_fenced = cluster.image().broker(node_id).is_some_and(|broker| broker.fenced);
-        cluster.live_controller().is_some() && !is_fenced
+        // A node that cannot write its metadata log does not learn that it is fenced.
+        cluster.live_controller().is_some() && !is_fenced && !cluster.must_be_fenced()
     };
     HttpContext {
         generations: Arc::new(move |topic| generations(&partitions, topic)),
