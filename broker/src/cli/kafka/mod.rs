@@ -124,7 +124,11 @@ impl KafkaError {
             Self::Refused(refused) => refused.code,
             _ => None,
         };
-        let moved = matches!(code, Some(ErrorCode::NotLeaderOrFollower | ErrorCode::LeaderNotAvailable));
+        // A new leader has no offsets until it knows the high watermark (KIP-207).
+        let moved = matches!(
+            code,
+            Some(ErrorCode::NotLeaderOrFollower | ErrorCode::LeaderNotAvailable | ErrorCode::OffsetNotAvailable)
+        );
         moved || self.is_of_restart()
     }
 }
