@@ -26,6 +26,7 @@ mod connect;
 mod console;
 mod consume;
 mod crash;
+mod dead_letters;
 mod directories;
 mod events;
 mod exactly_once;

@@ -52,6 +52,7 @@ fn commands() -> Vec<Command> {
         grants: Grants::default(),
         outputs: Vec::new(),
         follow: None,
+        dead_letter_topic: None,
     };
     let configs: BTreeMap<_, _> = [("retention.ms".to_owned(), "1000".to_owned())].into();
     let set: BTreeMap<_, _> = [("retention.ms".to_owned(), Some("7".to_owned())), ("x".to_owned(), None)].into();

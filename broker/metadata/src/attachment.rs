@@ -155,13 +155,18 @@ pub struct Attachment {
     /// The other options of the stage [`Stage::Follow`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub follow: Option<Follow>,
+    /// The topic for records on which it fails, if its stage is [`Stage::Produce`]. [`Self::dead_letters`] returns it for every stage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dead_letter_topic: Option<String>,
 }
 
 impl Attachment {
     /// Returns the first metadata version that has its options, and the names of those. Older nodes would ignore them.
     pub(crate) fn version(&self) -> (MetadataVersion, &'static str) {
         let has = |option: fn(&Follow) -> bool| self.follow.as_ref().is_some_and(option);
-        if self.follow.is_some() && self.grants != Grants::default() {
+        if self.dead_letter_topic.is_some() {
+            (MetadataVersion::V7, "dead letters at the stage produce")
+        } else if self.follow.is_some() && self.grants != Grants::default() {
             (MetadataVersion::V6, "network, dirs and env")
         } else if self.limits.failures.is_some() || has(|it| it.rate.is_some() || it.standby) {
             (MetadataVersion::V4, "rate, standby and limits.failures")
@@ -176,8 +181,12 @@ impl Attachment {
 
     /// Returns all topics to which it can write.
     pub fn targets(&self) -> impl Iterator<Item = &str> {
-        let dead_letters = self.follow.as_ref().and_then(|follow| follow.dead_letter_topic.as_ref());
-        self.outputs.iter().chain(dead_letters).map(String::as_str)
+        self.outputs.iter().map(String::as_str).chain(self.dead_letters())
+    }
+
+    /// Returns its dead-letter topic, if it has one.
+    pub fn dead_letters(&self) -> Option<&str> {
+        self.follow.as_ref().map_or(&self.dead_letter_topic, |follow| &follow.dead_letter_topic).as_deref()
     }
 }
 

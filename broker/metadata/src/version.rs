@@ -29,11 +29,13 @@ pub enum MetadataVersion {
     V5 = 5,
     /// The cluster has connectors, and plugins at the stage follow can have grants. Removed nodes leave the Raft group.
     V6 = 6,
+    /// Plugins at the stage produce can have a dead-letter topic.
+    V7 = 7,
 }
 
 impl MetadataVersion {
     /// The newest version that this release knows.
-    pub const NEWEST: Self = Self::V6;
+    pub const NEWEST: Self = Self::V7;
 
     /// Returns its number, which Kafka's tools call the level of a feature.
     pub const fn level(self) -> i16 {
@@ -58,6 +60,7 @@ impl TryFrom<i16> for MetadataVersion {
             4 => Ok(Self::V4),
             5 => Ok(Self::V5),
             6 => Ok(Self::V6),
+            7 => Ok(Self::V7),
             _ => Err(format!("metadata version {level} is not among the known versions 1 to {}", Self::NEWEST)),
         }
     }

@@ -18,15 +18,14 @@
 
 use super::document::{Located, Section};
 use super::plan::Desired;
-use super::problem::{Place, Problem};
+use super::problem::Problem;
 use super::topic::{PluginUse, check_plugin_name, check_topic_name};
 use super::units;
-use millrace_metadata::{FaultPolicy, Follow, Image, LookupTable, MAX_TOPIC_NAME, StartAt, Topic};
+use millrace_metadata::{Attachment, Follow, Image, LookupTable, MAX_TOPIC_NAME, Stage, StartAt, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The keys that only plugins at the stage follow have.
-const KEYS: [&str; 10] =
-    ["outputs", "repartition", "from", "name", "dead-letter-topic", "state", "table", "keep", "rate", "standby"];
+const KEYS: [&str; 9] = ["outputs", "repartition", "from", "name", "state", "table", "keep", "rate", "standby"];
 /// The memory of a table if the file does not set it.
 const TABLE_MEMORY: u64 = 64 << 20;
 
@@ -41,8 +40,6 @@ pub struct FollowOptions {
     pub from: StartAt,
     /// Its name, if it is not that of the plugin.
     pub name: Option<String>,
-    /// The topic for records on which it fails, if the file names one.
-    pub dead_letter_topic: Option<Located<String>>,
     /// The limit of its state, in bytes for each partition.
     pub state: Option<Located<u64>>,
     /// The topic in which it looks up keys.
@@ -63,7 +60,7 @@ pub(super) fn refuse(section: &Section<'_, '_>) {
 }
 
 /// Reads the options of a plugin at the stage follow.
-pub(super) fn read(section: &Section<'_, '_>, on_fault: Option<FaultPolicy>) -> Option<FollowOptions> {
+pub(super) fn read(section: &Section<'_, '_>) -> Option<FollowOptions> {
     let outputs = section.texts("outputs");
     let repartition = section.integer("repartition", 1, 10_000);
     match &outputs {
@@ -96,13 +93,6 @@ pub(super) fn read(section: &Section<'_, '_>, on_fault: Option<FaultPolicy>) -> 
     if let Some(Err(reason)) = name.as_deref().map(check_plugin_name) {
         section.complain("name", reason);
     }
-    let dead_letter_topic = section.text("dead-letter-topic");
-    if let Some(Err(reason)) = dead_letter_topic.as_ref().map(|topic| check_topic_name(&topic.value)) {
-        section.complain("dead-letter-topic", reason);
-    }
-    if dead_letter_topic.is_some() && on_fault.is_some_and(|policy| policy != FaultPolicy::DeadLetter) {
-        section.complain("dead-letter-topic", "this topic gets records only with on-fault = \"dead-letter\"");
-    }
     let (state, table) = (size(section, "state"), section.table("table").and_then(read_table));
     let (keep, rate, standby) =
         (section.flag("keep"), section.count("rate"), section.flag("standby").is_some_and(|it| it.value));
@@ -110,7 +100,7 @@ pub(super) fn read(section: &Section<'_, '_>, on_fault: Option<FaultPolicy>) -> 
         section.complain("standby", "a standby is a copy of the state, so it is for plugins with state");
     }
     let outputs = outputs.or(repartition.as_ref().map(|it| Located { value: Vec::new(), place: it.place.clone() }))?;
-    Some(FollowOptions { outputs, repartition, from, name, dead_letter_topic, state, table, keep, rate, standby })
+    Some(FollowOptions { outputs, repartition, from, name, state, table, keep, rate, standby })
 }
 
 /// Parses the record at which a plugin begins.
@@ -202,6 +192,12 @@ fn check_topic(topic: &Desired, image: &Image) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut names = BTreeSet::new();
     for (plugin, attachment) in topic.file.plugins.iter().zip(&topic.attachments) {
+        let name = &topic.file.name.value;
+        let checked = attachment.dead_letters().map(|letters| check_output(name, letters, image));
+        if let Err(reason) = checked.unwrap_or(Ok(())).and_then(|()| check_produce_stage(name, attachment, image)) {
+            let place = plugin.dead_letter_topic.as_ref().map_or(&plugin.component.place, |topic| &topic.place);
+            problems.push(place.problem(reason));
+        }
         let (PluginUse { follow: Some(options), component, .. }, Some(follow)) = (plugin, &attachment.follow) else {
             continue;
         };
@@ -215,16 +211,8 @@ fn check_topic(topic: &Desired, image: &Image) -> Vec<Problem> {
         {
             problems.push(place.problem("records can be deleted only if the topic's cleanup.policy contains delete"));
         }
-        for output in attachment.targets() {
-            let place: &Place =
-                match (&options.dead_letter_topic, attachment.outputs.iter().any(|other| other == output)) {
-                    (_, true) => &options.outputs.place,
-                    (Some(topic), false) => &topic.place,
-                    (None, false) => &component.place,
-                };
-            problems
-                .extend(check_output(&topic.file.name.value, output, image).err().map(|reason| place.problem(reason)));
-        }
+        let refused = attachment.outputs.iter().filter_map(|output| check_output(name, output, image).err());
+        problems.extend(refused.map(|reason| options.outputs.place.problem(reason)));
     }
     problems
 }
@@ -239,6 +227,24 @@ pub(super) fn check_output(topic: &str, output: &str, image: &Image) -> Result<(
         }
         Some(_) => Ok(()),
     }
+}
+
+/// Checks that the dead letters of the stage produce pass no plugins. These could drop them, or make the producer's batch wait for itself.
+pub(super) fn check_produce_stage(topic: &str, attachment: &Attachment, image: &Image) -> Result<(), String> {
+    if attachment.stage != Stage::Produce {
+        return Ok(());
+    }
+    let refused = |letters: &str, of: &str| {
+        Err(format!(
+            "{letters} gets dead letters of the stage produce from {of}, so it cannot have plugins at that stage"
+        ))
+    };
+    let letters = attachment.dead_letter_topic.as_ref().and_then(|letters| image.topic(letters));
+    if let Some(letters) = letters.filter(|it| it.attachments.iter().any(|it| it.stage == Stage::Produce)) {
+        return refused(&letters.name, topic);
+    }
+    let writes_here = |other: &Attachment| other.dead_letter_topic.as_deref() == Some(topic);
+    image.topics().find(|it| it.attachments.iter().any(writes_here)).map_or(Ok(()), |of| refused(topic, &of.name))
 }
 
 /// Checks the state and the table of a plugin.
@@ -270,8 +276,8 @@ fn leads_to(image: &Image, from: &str, to: &str) -> bool {
         if name == to {
             return true;
         }
-        let followers = image.topic(name).into_iter().flat_map(|topic| topic.followers());
-        next.extend(followers.flat_map(|(attachment, _)| attachment.targets()).filter(|output| reached.insert(output)));
+        let attachments = image.topic(name).into_iter().flat_map(|topic| &topic.attachments);
+        next.extend(attachments.flat_map(Attachment::targets).filter(|output| reached.insert(output)));
     }
     false
 }
@@ -370,6 +376,20 @@ mod tests {
         assert!(problems(&[("a", &a), ("b", &b), ("c", &topic("c", &[]))]).contains("a table is a compacted topic"));
         let long = format!("{}state = \"1MiB\"\n", topic(&"a".repeat(245), &["b"]));
         assert!(problems(&[("a", &long), ("b", &b)]).contains("would exceed 249 characters"));
+    }
+
+    #[test]
+    fn dead_letters_of_the_stage_produce_pass_no_plugins_and_do_not_return() {
+        let filter = "[[plugin]]\nuse = 'filter-fields'\nstage = 'produce'\n";
+        let source = format!("{}{filter}on-fault = 'dead-letter'\ndead-letter-topic = 'b'\n", topic("a", &[]));
+        let with = |letters: &str| problems(&[("a", &source), ("b", letters)]);
+        assert_eq!(with(&topic("b", &[])), "");
+        assert!(problems(&[("a", &source)]).contains("the topic b does not exist"));
+        assert!(with(&topic("b", &["a"])).contains("records would return from b"));
+        let both = with(&(topic("b", &[]) + filter));
+        assert_eq!(both.matches("b gets dead letters of the stage produce from a").count(), 2, "{both}");
+        let old = problems_at(MetadataVersion::V6, &[("a", &source), ("b", &topic("b", &[]))]);
+        assert!(old.contains("need metadata version 7"), "{old}");
     }
 
     #[test]

@@ -225,13 +225,14 @@ fn numbers(version: &str) -> Option<Vec<u64>> {
 }
 
 fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference) -> Attachment {
+    let mut dead_letter_topic = (plugin.on_fault == FaultPolicy::DeadLetter).then(|| match &plugin.dead_letter_topic {
+        Some(named) => named.value.clone(),
+        None => format!("{topic}-dead-letters"),
+    });
     let follow = plugin.follow.as_ref().map(|options| Follow {
         name: options.name.clone().unwrap_or_else(|| reference.name.clone()),
         from: options.from,
-        dead_letter_topic: (plugin.on_fault == FaultPolicy::DeadLetter).then(|| match &options.dead_letter_topic {
-            Some(named) => named.value.clone(),
-            None => format!("{topic}-dead-letters"),
-        }),
+        dead_letter_topic: dead_letter_topic.take(),
         state_bytes: options.state.as_ref().map(|state| state.value),
         table: options.table.as_ref().map(|table| table.value.clone()),
         deletes_processed: options.keep.as_ref().is_some_and(|keep| !keep.value),
@@ -251,6 +252,7 @@ fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference) -> At
         grants: plugin.grants.clone(),
         outputs: plugin.follow.as_ref().map(|options| options.outputs.value.clone()).unwrap_or_default(),
         follow,
+        dead_letter_topic,
     }
 }
 
@@ -324,6 +326,7 @@ impl Plan {
         }
         for attachment in &attachments {
             attachment.targets().try_for_each(|output| follow::check_output(&topic.name, output, image))?;
+            follow::check_produce_stage(&topic.name, attachment, image)?;
         }
         let mut differences = Differences::of(&topic.name);
         differences.attachments(&topic.attachments, &attachments);
@@ -573,7 +576,7 @@ const PARTS: [(&str, PartOf); 16] = [
     (".name", |one| one.follow.as_ref().map(|follow| follow.name.as_str().into())),
     (".outputs", |one| one.follow.as_ref().map(|_| one.outputs.clone().into())),
     (".from", |one| one.follow.as_ref().map(|follow| follow.from.to_string().into())),
-    (".dead-letter-topic", |one| one.follow.as_ref()?.dead_letter_topic.as_deref().map(Into::into)),
+    (".dead-letter-topic", |one| one.dead_letters().map(Into::into)),
     (".keep", |one| one.follow.as_ref()?.deletes_processed.then_some(false.into())),
     (".rate", |one| one.follow.as_ref()?.rate.map(Into::into)),
     (".standby", |one| one.follow.as_ref()?.standby.then_some(true.into())),

@@ -35,7 +35,7 @@ pub(super) fn expand(mut file: TopicFile) -> Result<Vec<TopicFile>, Problem> {
                 let place = &plugin.component.place;
                 follow.keep.get_or_insert_with(|| at(place, false));
                 if plugin.on_fault == FaultPolicy::DeadLetter {
-                    follow
+                    plugin
                         .dead_letter_topic
                         .get_or_insert_with(|| at(place, format!("{}-dead-letters", file.name.value)));
                 }

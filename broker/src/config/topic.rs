@@ -9,7 +9,7 @@
 //! [[plugin]]
 //! use = "mask-fields@1"                # or path = "mask_fields.wasm", relative to this file
 //! stage = "produce"                    # or "follow", which has more keys: see the module `follow`
-//! on-fault = "reject"                  # or "drop", "pass"
+//! on-fault = "reject"                  # or "dead-letter", "drop", "pass"
 //! config = { fields = ["email", "card"] }
 //! limits = { memory = "16MiB", time = "20ms" }
 //! ```
@@ -79,6 +79,8 @@ pub struct PluginUse {
     pub stage: Stage,
     /// What happens to records on which the plugin fails.
     pub on_fault: FaultPolicy,
+    /// The topic for these records, if the file names one.
+    pub dead_letter_topic: Option<Located<String>>,
     /// The plugin's config as JSON; the default is `{}`.
     pub config: Located<String>,
     /// The memory limit of each instance, in bytes.
@@ -346,12 +348,13 @@ fn plugin(section: &Section<'_, '_>, is_view: bool) -> Option<PluginUse> {
     let stage = stage(section, is_view);
     let on_fault = on_fault(section, stage.unwrap_or(if is_view { Stage::Fetch } else { Stage::Produce }));
     let follow = match stage {
-        Some(Stage::Follow) => follow::read(section, on_fault).map(Some),
+        Some(Stage::Follow) => follow::read(section).map(Some),
         _ => {
             follow::refuse(section);
             Some(None)
         }
     };
+    let dead_letter_topic = dead_letter_topic(section, on_fault);
     let config = match section.json("config") {
         Some(found) if found.value.is_object() => Located { value: found.value.to_string(), place: found.place },
         Some(_) => {
@@ -371,7 +374,19 @@ fn plugin(section: &Section<'_, '_>, is_view: bool) -> Option<PluginUse> {
     };
     let grants = grants(section, stage);
     let (component, stage, on_fault, follow) = (component?, stage?, on_fault?, follow?);
-    Some(PluginUse { component, stage, on_fault, config, memory, time, failures, limits, grants, follow })
+    Some(PluginUse {
+        component,
+        stage,
+        on_fault,
+        dead_letter_topic,
+        config,
+        memory,
+        time,
+        failures,
+        limits,
+        grants,
+        follow,
+    })
 }
 
 pub(super) fn component(section: &Section<'_, '_>) -> Option<Located<Component>> {
@@ -462,7 +477,7 @@ fn on_fault(section: &Section<'_, '_>, stage: Stage) -> Option<FaultPolicy> {
     // The first one is the default. A producer can be told about a record at fault; at the stage follow it has got its acknowledgement. A
     // consumer must not get in clear text what a view masks, and one record must not stop it.
     let policies: &[FaultPolicy] = match stage {
-        Stage::Produce => &[FaultPolicy::Reject, FaultPolicy::Drop, FaultPolicy::Pass],
+        Stage::Produce => &[FaultPolicy::Reject, FaultPolicy::DeadLetter, FaultPolicy::Drop, FaultPolicy::Pass],
         Stage::Fetch => &[FaultPolicy::Drop, FaultPolicy::Halt, FaultPolicy::Pass],
         Stage::Follow => &[FaultPolicy::Halt, FaultPolicy::DeadLetter, FaultPolicy::Drop, FaultPolicy::Pass],
     };
@@ -476,6 +491,17 @@ fn on_fault(section: &Section<'_, '_>, stage: Stage) -> Option<FaultPolicy> {
         section.complain("on-fault", format!("{:?} is not a fault policy at the stage {stage}: {names}", named.value));
     }
     policy.copied()
+}
+
+fn dead_letter_topic(section: &Section<'_, '_>, on_fault: Option<FaultPolicy>) -> Option<Located<String>> {
+    let topic = section.text("dead-letter-topic")?;
+    if let Err(reason) = check_topic_name(&topic.value) {
+        section.complain("dead-letter-topic", reason);
+    }
+    if on_fault.is_some_and(|policy| policy != FaultPolicy::DeadLetter) {
+        section.complain("dead-letter-topic", "this topic gets records only with on-fault = \"dead-letter\"");
+    }
+    Some(topic)
 }
 
 fn memory(limits: &Section<'_, '_>) -> u64 {

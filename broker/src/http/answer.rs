@@ -63,6 +63,9 @@ pub struct AttachmentInfo {
     /// The options of the stage follow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub follow: Option<Follow>,
+    /// The dead-letter topic of a plugin at the stage produce.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dead_letter_topic: Option<String>,
 }
 
 /// The limits of a plugin.
@@ -92,6 +95,7 @@ impl From<&Attachment> for AttachmentInfo {
             },
             outputs: attachment.outputs.clone(),
             follow: attachment.follow.clone(),
+            dead_letter_topic: attachment.dead_letter_topic.clone(),
         }
     }
 }

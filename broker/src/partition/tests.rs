@@ -241,6 +241,7 @@ fn attachment(name: &str) -> Attachment {
         grants: Grants::default(),
         outputs: Vec::new(),
         follow: None,
+        dead_letter_topic: None,
     }
 }
 

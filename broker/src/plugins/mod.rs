@@ -17,6 +17,7 @@
 //! This module does not know logs or requests.
 
 mod components;
+mod dead_letters;
 mod error;
 mod job;
 mod pipeline;
@@ -26,6 +27,7 @@ mod stage;
 mod tests;
 
 pub use components::ComponentError;
+pub use dead_letters::{DeadLetterError, DeadLetterWriter, DeadLetters};
 pub use error::{AttachmentError, AttachmentFault, AttachmentPart};
 pub use pipeline::Processed;
 pub use refusals::{Effect, Refusal};
@@ -55,7 +57,7 @@ use refusals::RecentRefusals;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -92,6 +94,7 @@ struct PluginsInner {
     /// The pipelines in use.
     stages: Mutex<BTreeMap<TopicId, Weak<TopicStage>>>,
     refusals: RecentRefusals,
+    dead_letters: OnceLock<Weak<dyn DeadLetterWriter>>,
 }
 
 impl fmt::Debug for PluginsInner {
@@ -133,7 +136,13 @@ impl Plugins {
             policy: options.policy,
             stages: Mutex::default(),
             refusals: RecentRefusals::default(),
+            dead_letters: OnceLock::new(),
         })))
+    }
+
+    /// Sets the writer for the dead letters of the stage produce, once. Without it, batches with dead letters get a retriable error.
+    pub fn set_dead_letter_writer(&self, writer: &Arc<dyn DeadLetterWriter>) {
+        self.0.dead_letters.get_or_init(|| Arc::downgrade(writer));
     }
 
     /// Returns the commands that put the first-party plugins of this binary into the cluster's registry.
@@ -325,6 +334,7 @@ fn check_support(attachment: &Attachment) -> Result<(), AttachmentError> {
         | (Stage::Produce, FaultPolicy::Reject)
         | (Stage::Fetch, FaultPolicy::Halt)
         | (Stage::Follow, FaultPolicy::Halt | FaultPolicy::DeadLetter) => Ok(()),
+        (Stage::Produce, FaultPolicy::DeadLetter) if attachment.dead_letter_topic.is_some() => Ok(()),
         (stage, policy) => unsupported(format!("the stage {stage} has no fault policy {policy}")),
     }
 }

@@ -1,7 +1,7 @@
 //! Runs a batch through the attachments of a topic, in their order. This happens on a guest thread.
 //!
 //! The fault policy of an attachment applies to records that the plugin *refuses* and to those on which it *fails*: `reject` refuses the
-//! batch and names the records, `drop` leaves them out, and `pass` stores them unchanged (a field that the plugin would have masked is
+//! batch and names the records, `drop` leaves them out, `dead-letter` also returns them to the caller, and `pass` stores them unchanged (a field that the plugin would have masked is
 //! then stored in clear text). The plugins of a view have the same policies for what its consumers get, but `halt` instead of `reject`.
 //!
 //! A fault does not show which record caused it. The batch is bisected until the record is found, and only this record counts as faulty.
@@ -173,6 +173,8 @@ pub struct Processed {
     pub batch: Option<Batch>,
     /// The records that plugins refused or failed on under the fault policy `dead-letter`, in order. The batch does not have them.
     pub dead_letters: Vec<RecordRejection>,
+    /// For each of them, the position of that plugin in the pipeline.
+    pub refused_by: Vec<usize>,
     /// The outputs of each record, if the plugin is a router.
     pub routes: Vec<Route>,
     /// The position of the first record that a plugin at the stage follow has not handled, because the search for faults took too long.
@@ -243,14 +245,15 @@ impl Pipeline {
         }
         // The changed records with space for the header in front, their number and their largest timestamp.
         let mut changed: Option<(Bytes, i32, i64)> = None;
-        let (mut dead_letters, mut routes, mut deferred) = (Vec::new(), Vec::new(), None);
-        for (attached, state) in &self.attachments {
+        let (mut dead_letters, mut refused_by, mut routes, mut deferred) = (Vec::new(), Vec::new(), Vec::new(), None);
+        for (position, (attached, state)) in self.attachments.iter().enumerate() {
             let mut run = AttachmentRun::new(self, attached, state, context, stores, cancel, records);
             run.call_all();
             deferred = run.deferred;
             let (mut applied, refusals) = run.end()?;
             if state.effect() == Effect::DeadLettered {
                 dead_letters.extend(refusals);
+                refused_by.resize(dead_letters.len(), position);
             }
             // A router is the only plugin of its pipeline.
             routes = std::mem::take(&mut applied.routes);
@@ -266,7 +269,7 @@ impl Pipeline {
             }
         }
         let Some((bytes, count, latest)) = changed else {
-            return Ok(Processed { batch: None, dead_letters, routes, deferred });
+            return Ok(Processed { batch: None, dead_letters, refused_by, routes, deferred });
         };
         let added = if is_produced { records.added() } else { 0 };
         let bytes = if added > 0 { records.renumbered().into() } else { bytes };
@@ -276,7 +279,7 @@ impl Pipeline {
         let codec = Compression::of(header.attributes).map_err(malformed)?;
         let batch =
             rewrite::replace_records(&rewrite::widened(header, added), section, codec, None).map_err(unencodable)?;
-        Ok(Processed { batch: Some(batch), dead_letters, routes, deferred })
+        Ok(Processed { batch: Some(batch), dead_letters, refused_by, routes, deferred })
     }
 
     fn buffers(&self) -> std::sync::MutexGuard<'_, Vec<Records>> {

@@ -1,6 +1,7 @@
 //! The produce stage of a topic, the fetch stage of a view, or one attachment at the stage follow, which run batches through a pipeline on a guest
 //! thread.
 
+use super::dead_letters::{DeadLetterError, DeadLetters};
 use super::error::AttachmentError;
 use super::pipeline::{AttachmentState, Pipeline, Processed};
 use super::refusals::{Effect, Refusal};
@@ -176,6 +177,62 @@ impl TopicStage {
         outcome
             .map(|outcome| outcome.unwrap_or_else(|| Err(unavailable("the broker panicked while it ran the plugins"))))
     }
+
+    /// Runs a batch on a guest thread when the pipeline has started.
+    async fn submit_when(
+        self: Arc<Self>,
+        started: Started,
+        batch: Batch,
+        context: StageContext,
+    ) -> Result<Processed, StageOutcome> {
+        let pipeline = started.await.map_err(unavailable)?;
+        self.submit(pipeline, batch, context, Stores::default()).await
+    }
+
+    /// Writes records of a producer's batch to the dead-letter topics of the plugins at the positions `refused_by`.
+    ///
+    /// # Errors
+    /// Returns the outcome of the batch if they are not all stored.
+    async fn store_letters(
+        &self,
+        batch: &Batch,
+        context: &StageContext,
+        records: Vec<RecordRejection>,
+        refused_by: &[usize],
+    ) -> Result<(), StageOutcome> {
+        let writer = self.plugins.dead_letters.get().and_then(Weak::upgrade);
+        let writer =
+            writer.ok_or_else(|| unavailable("the node cannot write dead letters while it starts or stops"))?;
+        let mut records = records.into_iter();
+        for (position, Attachment { plugin, dead_letter_topic, .. }) in self.attachments.iter().enumerate() {
+            let count = refused_by.iter().filter(|by| **by == position).count();
+            let refused: Vec<_> = records.by_ref().take(count).collect();
+            let Some(first) = refused.first().cloned() else { continue };
+            let topic = dead_letter_topic.clone().ok_or_else(|| unavailable("there is no dead-letter topic"))?;
+            let letters = DeadLetters {
+                batch: batch.clone(),
+                context: context.clone(),
+                plugin: plugin.clone(),
+                refused: refused.clone(),
+                topic,
+            };
+            let failed = |reason| {
+                let RecordRejection { index, reason: cause } = &first;
+                format!("{plugin} refuses record {index} ({cause}), and the dead letters are not stored: {reason}")
+            };
+            match writer.write(letters).await {
+                Ok(()) => {}
+                Err(DeadLetterError::Unavailable(reason)) => return Err(unavailable(failed(reason))),
+                // The producer still has the records, as under the policy `reject`.
+                Err(DeadLetterError::Refused(reason)) => {
+                    let message = failed(reason);
+                    self.keep_refusal(context.partition, context.now, message.clone());
+                    return Err(StageOutcome::Rejected { records: refused, message });
+                }
+            }
+        }
+        Ok(())
+    }
 }
 
 impl TopicStage {
@@ -249,14 +306,6 @@ impl TopicStage {
     }
 }
 
-fn stage_outcome(processed: Result<Processed, StageOutcome>) -> StageOutcome {
-    match processed {
-        Ok(Processed { batch: None, .. }) => StageOutcome::Unchanged,
-        Ok(Processed { batch: Some(batch), .. }) => StageOutcome::Replaced(batch),
-        Err(outcome) => outcome,
-    }
-}
-
 fn unavailable(reason: impl fmt::Display) -> StageOutcome {
     StageOutcome::Unavailable { message: reason.to_string() }
 }
@@ -284,32 +333,29 @@ impl BatchStage for TopicStage {
             return ready(StageOutcome::Unchanged).boxed();
         }
         self.metrics.batches.inc();
-        let (counter, partition, now, header) = (self.weak.upgrade(), context.partition, context.now, *batch.header());
-        let count = move |outcome: StageOutcome| match counter {
-            Some(stage) => {
-                stage.count(partition, now, header.total_len(), &outcome);
-                stage.apply_effect(&header, outcome)
-            }
-            None => outcome,
-        };
+        let Some(stage) = self.weak.upgrade() else { return ready(unavailable("the plugins were detached")).boxed() };
         let started = self.started();
-        if let Some(Ok(pipeline)) = started.peek() {
-            return self
-                .submit(Arc::clone(pipeline), batch, context, Stores::default())
-                .map(stage_outcome)
-                .map(count)
-                .boxed();
-        }
-        let stage = self.weak.upgrade();
-        let outcome = async move {
-            match (started.await, stage) {
-                (Ok(pipeline), Some(stage)) => {
-                    stage_outcome(stage.submit(pipeline, batch, context, Stores::default()).await)
-                }
-                (Err(error), _) => unavailable(error),
-                (Ok(_), None) => unavailable("the plugins were detached"),
+        // If the pipeline runs, the job is queued before the future is polled.
+        let processed = match started.peek() {
+            Some(Ok(pipeline)) => {
+                self.submit(Arc::clone(pipeline), batch.clone(), context.clone(), Stores::default()).left_future()
             }
+            _ => Arc::clone(&stage).submit_when(started, batch.clone(), context.clone()).boxed().right_future(),
         };
-        outcome.map(count).boxed()
+        async move {
+            let outcome = match processed.await {
+                Ok(Processed { batch: kept, dead_letters, refused_by, .. }) => {
+                    let stored = match dead_letters.is_empty() {
+                        true => Ok(()),
+                        false => stage.store_letters(&batch, &context, dead_letters, &refused_by).boxed().await,
+                    };
+                    stored.err().unwrap_or_else(|| kept.map_or(StageOutcome::Unchanged, StageOutcome::Replaced))
+                }
+                Err(outcome) => outcome,
+            };
+            stage.count(context.partition, context.now, batch.header().total_len(), &outcome);
+            stage.apply_effect(batch.header(), outcome)
+        }
+        .boxed()
     }
 }

@@ -95,6 +95,7 @@ fn attachment(name: &str, config: &str, on_fault: FaultPolicy) -> Attachment {
         grants: Grants::default(),
         outputs: Vec::new(),
         follow: None,
+        dead_letter_topic: None,
     }
 }
 

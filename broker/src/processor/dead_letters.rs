@@ -1,13 +1,29 @@
 //! Records for the dead-letter topic: the records as they were, with headers that say where they come from and why they are there.
+//!
+//! At the stage follow, the task writes them in its transaction. At the stage produce, [`ProduceStageWriter`] does so without one.
 
 use super::error::FollowError;
+use super::output::{DECOMPRESSED_LIMIT, NewRecord, Output};
+use super::producer::{addressed, refusal};
+use super::{Brokers, Parts};
 use crate::partition::RecordRejection;
-use millrace_metadata::PluginReference;
+use crate::plugins::{DeadLetterError, DeadLetterWriter, DeadLetters};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use millrace_metadata::{PluginReference, Stage};
 use millrace_model::builder::BatchBuilder;
-use millrace_model::record::Records;
 use millrace_model::record::encode::HeaderSource;
-use millrace_model::{Batch, Offset, PartitionId, Timestamp};
+use millrace_model::record::{RecordView, Records};
+use millrace_model::{Batch, Compression, Offset, PartitionId, Timestamp, TopicPartition, rewrite};
+use millrace_protocol::messages::ProduceRequest;
 use std::sync::Arc;
+
+/// The most bytes of the letters for one batch of a producer, before compression. A letter can be a hundred times as large as its record.
+const MOST_BYTES: usize = 64 << 20;
+/// How long a leader waits for the in-sync replicas of the dead-letter topic.
+const TIMEOUT_MS: i32 = 8_000;
+/// The offset in the letter of a record that was never stored.
+const NO_OFFSET: &str = "-1";
 
 /// The headers that are appended to a dead letter, in this order.
 pub const DEAD_LETTER_HEADERS: [&str; 6] = [
@@ -49,6 +65,16 @@ fn headers<'a>(
     DEAD_LETTER_HEADERS.iter().zip(values).map(|(name, value)| (name.as_bytes(), Some(value.as_bytes())))
 }
 
+/// Returns the headers of a record, followed by those of its letter.
+fn letter_headers<'a>(
+    record: &RecordView<'a>,
+    common: &'a [String; 4],
+    offset: &'a str,
+    reason: &'a str,
+) -> Vec<(&'a [u8], Option<&'a [u8]>)> {
+    record.headers().iter().map(|header| (header.key, header.value)).chain(headers(common, offset, reason)).collect()
+}
+
 /// Returns a batch with letters that only name their records, because these cannot be read or the dead-letter topic refuses them.
 pub(super) fn reference(now: Timestamp, reason: &str, from: &Origin) -> Result<Batch, FollowError> {
     let (mut letters, common) = (BatchBuilder::new(), from.common());
@@ -69,15 +95,94 @@ pub(super) fn collect(records: &Batch, refused: &[RecordRejection], from: &Origi
     for (at, (record, offset)) in (0..).zip(Records::new(&section, header.records_count).zip(&*from.offsets)) {
         let Some(refusal) = refused.next_if(|refusal| refusal.index == at) else { continue };
         let record = record.map_err(FollowError::new)?;
-        let (own, offset) = (record.headers(), offset.to_string());
-        let headers: Vec<_> = own
-            .iter()
-            .map(|header| (header.key, header.value))
-            .chain(headers(&common, &offset, &refusal.reason))
-            .collect();
+        let offset = offset.to_string();
+        let headers = letter_headers(&record, &common, &offset, &refusal.reason);
         let timestamp = header.base_timestamp.plus_ms(record.timestamp_delta());
         let appended = letters.append(timestamp, record.key(), record.value(), HeaderSource::Pairs(&headers));
         appended.map_err(FollowError::new)?;
     }
     letters.build().map_err(FollowError::new)
+}
+
+/// Writes the dead letters of the stage produce, to the partition with the number of their source, modulo the number of partitions.
+#[derive(Debug)]
+pub(super) struct ProduceStageWriter {
+    parts: Arc<Parts>,
+    /// On shared connections, a letter could wait behind a batch that waits for another letter.
+    brokers: Brokers,
+}
+
+impl ProduceStageWriter {
+    pub fn new(parts: Arc<Parts>) -> Self {
+        Self { brokers: parts.brokers.separate(), parts }
+    }
+
+    async fn send(&self, letters: DeadLetters) -> Result<(), DeadLetterError> {
+        let Self { parts, brokers } = self;
+        let (image, topic) = (parts.cluster.image(), letters.topic.clone());
+        // `apply` refuses this, but two changes through different nodes do not see each other.
+        if image.topic(&topic).is_some_and(|it| it.attachments.iter().any(|it| it.stage == Stage::Produce)) {
+            return Err(DeadLetterError::Unavailable(format!("{topic} has plugins at the stage produce")));
+        }
+        let keys = parts.keys.with_dynamic(image.cluster_config(), image.broker_config(parts.cluster.node_id()));
+        let output = Output::find(&topic, &image, &keys)?;
+        let partition = PartitionId::new(letters.context.partition.get() % output.partitions.max(1));
+        let at = TopicPartition { topic: output.topic, partition };
+        let batches = parts.compute(move || in_batches(&letters, output.batch_bytes())).await?;
+        for batch in batches.map_err(|error| DeadLetterError::Refused(error.to_string()))? {
+            let (leader, data) = addressed(&image, at, &batch)?;
+            let request =
+                ProduceRequest::default().with_acks(-1).with_timeout_ms(TIMEOUT_MS).with_topic_data(vec![data]);
+            let answer = brokers.ask(leader, &request).await?.responses.into_iter().next();
+            let answer = answer.and_then(|topic| topic.partition_responses.into_iter().next());
+            let answer = answer.ok_or_else(|| FollowError::new("the response to Produce has no partition"))?;
+            if let Some(refused) = refusal(&topic, answer)? {
+                return Err(DeadLetterError::Refused(refused.reason));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl DeadLetterWriter for ProduceStageWriter {
+    fn write(&self, letters: DeadLetters) -> BoxFuture<'_, Result<(), DeadLetterError>> {
+        self.send(letters).boxed()
+    }
+}
+
+impl From<FollowError> for DeadLetterError {
+    fn from(error: FollowError) -> Self {
+        Self::Unavailable(error.to_string())
+    }
+}
+
+/// Returns the letters in batches with the producer's codec. Each has at most `batch_bytes` before compression, or only one letter.
+fn in_batches(letters: &DeadLetters, batch_bytes: usize) -> Result<Vec<Batch>, FollowError> {
+    let DeadLetters { batch, context, plugin, refused, .. } = letters;
+    let (topic, header) = (Arc::clone(&context.topic), batch.header());
+    let common =
+        Origin { topic, partition: context.partition, offsets: Arc::default(), plugin: plugin.clone() }.common();
+    let codec = Compression::of(header.attributes).map_err(FollowError::new)?;
+    let plain = rewrite::plain_records(batch, DECOMPRESSED_LIMIT).map_err(FollowError::new)?;
+    let empty = || BatchBuilder::new().compression(codec, None);
+    let (mut refused, mut open, mut closed, mut bytes) = (refused.iter().peekable(), empty(), Vec::new(), 0);
+    for (at, record) in (0..).zip(Records::new(&plain, header.records_count)) {
+        let Some(refusal) = refused.next_if(|refusal| refusal.index == at) else { continue };
+        let record = record.map_err(FollowError::new)?;
+        let headers = letter_headers(&record, &common, NO_OFFSET, &refusal.reason);
+        let letter = NewRecord { headers: HeaderSource::Pairs(&headers), ..NewRecord::of(header, &record) };
+        bytes += letter.bytes();
+        if bytes > MOST_BYTES {
+            return Err(FollowError::new(format!("they have more than {MOST_BYTES} bytes; send smaller batches")));
+        }
+        if open.len() + letter.bytes() > batch_bytes && open.count() > 0 {
+            closed.push(std::mem::replace(&mut open, empty()).build().map_err(FollowError::new)?);
+        }
+        letter.append_to(&mut open)?;
+    }
+    if let Some(RecordRejection { index, .. }) = refused.next() {
+        return Err(FollowError::new(format!("the batch has no record {index}")));
+    }
+    closed.push(open.build().map_err(FollowError::new)?);
+    Ok(closed)
 }

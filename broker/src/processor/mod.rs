@@ -9,7 +9,7 @@
 //! The leader of a partition runs a task for each attachment. It is an ordinary transactional producer, and sends Kafka's requests to the leaders
 //! of the outputs and to the coordinators, which may be this node.
 //!
-//! Sources and sinks (`connect`) and the records of the HTTP port (`ingest`) use the same means.
+//! Sources and sinks (`connect`), the records of the HTTP port (`ingest`) and the dead letters of the stage produce use the same means.
 //!
 //! Invariants:
 //! - The outputs of records and the position after them are committed together, or neither is.
@@ -52,8 +52,9 @@ use crate::coordinator::groups::GroupCoordinator;
 use crate::coordinator::transactions::TxnCoordinator;
 use crate::metrics::Metrics;
 use crate::partition::Partitions;
-use crate::plugins::{Plugins, StoredValue};
+use crate::plugins::{DeadLetterWriter, Plugins, StoredValue};
 use changelog::StateCopy;
+use dead_letters::ProduceStageWriter;
 use error::FollowError;
 use leaders::Boundary;
 use millrace_metadata::{Change, Delta, FollowControl, Image, Partition, StartAt, Topic};
@@ -117,12 +118,17 @@ pub struct Processor {
     parts: Arc<Parts>,
     positions: Positions,
     reading: Arc<tokio::sync::Mutex<()>>,
+    /// The plugins have only a weak reference to it.
+    _dead_letters: Arc<dyn DeadLetterWriter>,
 }
 
 impl Processor {
-    /// Creates a processor without tasks.
+    /// Creates a processor without tasks. It writes the dead letters of the stage produce as long as it exists.
     pub fn new(parts: Parts, positions: Positions) -> Self {
-        Self { parts: Arc::new(parts), positions, reading: Arc::default() }
+        let parts = Arc::new(parts);
+        let dead_letters: Arc<dyn DeadLetterWriter> = Arc::new(ProduceStageWriter::new(Arc::clone(&parts)));
+        parts.plugins.set_dead_letter_writer(&dead_letters);
+        Self { parts, positions, reading: Arc::default(), _dead_letters: dead_letters }
     }
 
     /// Returns the connectors, without tasks. They use the same parts of the node.

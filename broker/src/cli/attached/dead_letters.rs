@@ -169,9 +169,11 @@ impl DeadLetterTopic {
 /// Returns the topic from which a dead letter came, and the record as it was there.
 pub async fn original(kafka: &mut Kafka, letter: &Record) -> Result<(String, Record), CliError> {
     let [topic, partition, offset, ..] = DEAD_LETTER_HEADERS.map(|name| letter.header(name).unwrap_or_default());
-    let (Ok(at), false) = (position(&format!("{partition}:{offset}")), topic.is_empty()) else {
+    // A record that was refused at the stage produce has the offset -1.
+    let (Ok(partition @ 0..), Ok(offset @ -1..), false) = (partition.parse(), offset.parse(), topic.is_empty()) else {
         return Err(CliError::new("it is not a dead letter: no headers name its topic, partition and offset"));
     };
+    let at = (partition, Offset::new(offset));
     if letter.headers.last().is_some_and(|(name, _)| name == OMITTED_HEADER) {
         return Ok((topic.to_owned(), record_at(kafka, topic, at).await?));
     }

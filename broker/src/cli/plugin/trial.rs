@@ -158,7 +158,9 @@ pub fn replay(options: &ReplayOptions, output: &mut Output) -> Result<(), CliErr
 
 /// Leaves a topic the attachment that writes to a dead-letter topic, with the component that a letter names.
 fn with_component(mut topic: TopicInfo, letters: &str, plugin: &str, hash: &str) -> Result<TopicInfo, CliError> {
-    topic.plugins.retain(|it| it.follow.as_ref().is_some_and(|it| it.dead_letter_topic.as_deref() == Some(letters)));
+    topic.plugins.retain(|it| {
+        it.follow.as_ref().map_or(&it.dead_letter_topic, |it| &it.dead_letter_topic).as_deref() == Some(letters)
+    });
     // The attachment may have another version by now, or another file.
     topic.plugins.sort_by_key(|it| it.plugin.split('@').next() != plugin.split('@').next());
     topic.plugins.truncate(1);

@@ -29,6 +29,7 @@ fn attachment(plugin: PluginReference) -> Attachment {
         grants: Grants::default(),
         outputs: Vec::new(),
         follow: None,
+        dead_letter_topic: None,
     }
 }
 

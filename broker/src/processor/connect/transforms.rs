@@ -81,6 +81,7 @@ pub(super) fn attachment(plugin: &PluginReference, step: &Step) -> Attachment {
         grants: Grants::default(),
         outputs: Vec::new(),
         follow: None,
+        dead_letter_topic: None,
     }
 }
 

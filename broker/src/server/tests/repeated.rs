@@ -82,6 +82,7 @@ fn masked(hash: ContentHash) -> Attachment {
         grants: Grants::default(),
         outputs: Vec::new(),
         follow: None,
+        dead_letter_topic: None,
     }
 }
 

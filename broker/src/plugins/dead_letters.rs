@@ -1,0 +1,40 @@
+//! Dead letters of the stage produce. It is a trait, because this module cannot write to topics.
+//!
+//! The outcome of a batch is returned only after its letters are stored. So every acknowledged record that a plugin has refused is in the
+//! dead-letter topic. The batch can still fail afterwards, and its retry then repeats the letters.
+
+use crate::partition::{RecordRejection, StageContext};
+use futures::future::BoxFuture;
+use millrace_metadata::PluginReference;
+use millrace_model::Batch;
+use std::fmt;
+
+/// The records of a producer's batch that one plugin has refused or failed on.
+#[derive(Clone, Debug)]
+pub struct DeadLetters {
+    /// The batch as it was produced.
+    pub batch: Batch,
+    /// The partition to which it was produced.
+    pub context: StageContext,
+    /// The plugin.
+    pub plugin: PluginReference,
+    /// The records, in ascending order.
+    pub refused: Vec<RecordRejection>,
+    /// The dead-letter topic.
+    pub topic: String,
+}
+
+/// The reason why dead letters are not stored. Some of them may be.
+#[derive(Clone, Debug)]
+pub enum DeadLetterError {
+    /// The same letters would be refused again, for example because one is too large.
+    Refused(String),
+    /// The dead-letter topic cannot be written now.
+    Unavailable(String),
+}
+
+/// Writes to dead-letter topics.
+pub trait DeadLetterWriter: Send + Sync + fmt::Debug {
+    /// Returns when all in-sync replicas have the letters. It must not wait for plugins, because the next batches of the partition wait for it.
+    fn write(&self, letters: DeadLetters) -> BoxFuture<'_, Result<(), DeadLetterError>>;
+}
