@@ -150,6 +150,8 @@ fn attach(runtime: &Runtime, name: &str, component: &[u8], config: &str) -> Atta
     let plugin = runtime.load(component).unwrap();
     let compiled = started.elapsed();
     let options = AttachmentOptions {
+        clock: false,
+        random: false,
         name: name.into(),
         topic: "bench".into(),
         stage: "produce",

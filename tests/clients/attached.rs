@@ -232,3 +232,30 @@ fn every_node_shows_the_logs_and_the_state_and_a_standby_takes_over() {
     assert!(!log.lines().find(|line| line.contains("is restored")).unwrap().contains("from=0 "), "{log}");
     until(|| on(&cluster, 3, "plugin|logs|in|--last|1"), |logs| logs.contains("node 2") && logs.lines().count() == 1);
 }
+
+#[test]
+fn random_numbers_need_a_grant_that_a_plan_shows_and_a_node_can_refuse() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let mut cluster = Cluster::start();
+    let sample = "[[plugin]]\nuse = 'sample'\nstage = 'produce'\nconfig.fraction = 0.5\n";
+    let answer = |cluster: &Cluster, verb: &str, text: &str| {
+        let (dir, mut command) =
+            (files(&[("in", text)]), std::process::Command::new(millrace_tests::broker::millrace()));
+        command.arg(verb).arg(dir.path()).arg(format!("--broker=127.0.0.1:{}", cluster.http(1)));
+        millrace_tests::tools::everything(&command.output().unwrap())
+    };
+    let refused = answer(&cluster, "apply", sample);
+    assert!(refused.contains("needs `random = true` in its topic file"), "{refused}");
+    let granted = format!("{sample}random = true");
+    let planned = answer(&cluster, "plan", &granted);
+    assert!(planned.contains("plugin[0].random") && !planned.contains("clock"), "{planned}");
+
+    cluster.stop(3);
+    cluster.edit(3, "[cluster]\n", "[plugins]\nrandom = false\n[cluster]\n");
+    cluster.spawn(3);
+    cluster.wait_until_in_sync();
+    let refused = answer(&cluster, "apply", &granted);
+    assert!(refused.contains("node 3") && refused.contains("(`random` in [plugins] of its config)"), "{refused}");
+}

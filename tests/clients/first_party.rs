@@ -11,7 +11,12 @@ use serde_json::{Value, json};
 /// Returns the results of a plugin with the default limit on memory.
 fn run(name: &str, config: &str, records: &[Value]) -> Vec<Value> {
     let stage = if name == "route-by-field" { "\"follow\"\noutputs = [\"o\"]" } else { "\"produce\"" };
-    results(&plugin(name), &format!("stage = {stage}\nconfig = {config}\nlimits.time = \"5s\""), records)
+    let random = ["encrypt-fields", "sample"].contains(&name);
+    results(
+        &plugin(name),
+        &format!("stage = {stage}\nrandom = {random}\nconfig = {config}\nlimits.time = \"5s\""),
+        records,
+    )
 }
 
 #[test]

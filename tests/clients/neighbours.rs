@@ -208,8 +208,10 @@ fn latencies_beside_a_plugin_with_all_faults_at_each_stage() {
     for stage in ["produce", "fetch", "follow"] {
         let mut brokers = ["1s", "20ms"].map(|time| {
             let broker = Broker::start();
-            let [source, result] =
-                at_stage(stage, &format!("path = 'dynamic.wasm'\nlimits = {{ memory = '4MiB', time = '{time}' }}"));
+            let [source, result] = at_stage(
+                stage,
+                &format!("path = 'dynamic.wasm'\nclock = true\nlimits = {{ memory = '4MiB', time = '{time}' }}"),
+            );
             aggregates::apply(&broker, &[("quick", ""), (source.0, &source.1), (result.0, &result.1)]);
             broker
         });

@@ -139,10 +139,15 @@ fn every_kind_of_new_plugin_with_state_can_scan_and_delete() {
         "stage = 'follow'\noutputs = ['out']\nstate = '8MiB'\nlimits = { memory = '128MiB', time = '20s' }";
     for language in ["c", "go", "js", "python"] {
         let Some(component) = build_guest("state", language, "aggregate") else { continue };
-        let found = results(&component, attachment, &[&entries[..], &others].concat());
+        let found = results(&component, &with_grants(attachment, language), &[&entries[..], &others].concat());
         let expected = [&entries[1..], &entries[..1]].map(|entries| json!({"emitted": entries}));
         assert!(found[251..] == expected, "{language}: {:.600}", found[251].to_string());
     }
+}
+
+/// Adds the grants that the runtime of a language needs.
+fn with_grants(attachment: &str, language: &str) -> String {
+    format!("{attachment}\nclock = {needs}\nrandom = {needs}", needs = language != "c")
 }
 
 /// Builds a plugin in `tests/guests/languages`. Returns `None` if the test is skipped.
@@ -185,7 +190,9 @@ fn check_sdk(language: &str) {
     let attachment = format!(
         "stage = 'produce'\nconfig = {{ nested.suffix = '}}', suffix = {suffix} }}\nlimits = {{ memory = '64MiB', time = '5s' }}"
     );
-    for (at, (result, expected)) in results(&component, &attachment, &records).iter().zip(&expected).enumerate() {
+    for (at, (result, expected)) in
+        results(&component, &with_grants(&attachment, language), &records).iter().zip(&expected).enumerate()
+    {
         assert!(result == expected, "{language}, record {at}: {:.600}", result.to_string());
     }
 }

@@ -9,6 +9,7 @@ name = "orders"
 partitions = 3
 [[plugin]]
 use = "validate-json"
+random = true
 stage = "produce"
 config = { schema = { required = ["id"] } }
 "#;

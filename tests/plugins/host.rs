@@ -45,6 +45,8 @@ fn setting(config: &str, limits: Limits) -> AttachmentOptions {
         outputs: Vec::new(),
         config: config.to_owned(),
         limits,
+        clock: false,
+        random: false,
     }
 }
 

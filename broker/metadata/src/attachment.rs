@@ -133,6 +133,20 @@ pub struct Grants {
     pub state: bool,
 }
 
+/// Whether a plugin may read the clocks and the random numbers of its host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostGrants {
+    /// The wall clock and the monotonic clock.
+    pub clock: bool,
+    /// Random numbers.
+    pub random: bool,
+}
+
+impl HostGrants {
+    /// Both grants.
+    pub const ALL: Self = Self { clock: true, random: true };
+}
+
 /// A plugin that is attached to a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
@@ -158,6 +172,10 @@ pub struct Attachment {
     /// The topic for records on which it fails, if its stage is [`Stage::Produce`]. [`Self::dead_letters`] returns it for every stage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letter_topic: Option<String>,
+    /// Whether it may read the clock and random numbers. `None` is an attachment from before metadata version 7, or a transform of a connector.
+    /// These have both, as far as their node allows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_grants: Option<HostGrants>,
 }
 
 impl Attachment {
@@ -166,6 +184,8 @@ impl Attachment {
         let has = |option: fn(&Follow) -> bool| self.follow.as_ref().is_some_and(option);
         if self.dead_letter_topic.is_some() {
             (MetadataVersion::V7, "dead letters at the stage produce")
+        } else if self.host_grants.is_some() {
+            (MetadataVersion::V7, "the grants clock and random")
         } else if self.follow.is_some() && self.grants != Grants::default() {
             (MetadataVersion::V6, "network, dirs and env")
         } else if self.limits.failures.is_some() || has(|it| it.rate.is_some() || it.standby) {

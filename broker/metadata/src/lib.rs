@@ -49,7 +49,7 @@ mod version;
 pub use assign::assign_replicas;
 pub use assignment::{Assignment, Role};
 pub use attachment::{
-    Attachment, FaultPolicy, Follow, Grants, Limits, LookupTable, Plugin, PluginReference, Stage, StartAt,
+    Attachment, FaultPolicy, Follow, Grants, HostGrants, Limits, LookupTable, Plugin, PluginReference, Stage, StartAt,
 };
 pub use broker::{Broker, BrokerEpoch, BrokerRegistration};
 pub use command::{

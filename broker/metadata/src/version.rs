@@ -29,7 +29,7 @@ pub enum MetadataVersion {
     V5 = 5,
     /// The cluster has connectors, and plugins at the stage follow can have grants. Removed nodes leave the Raft group.
     V6 = 6,
-    /// Plugins at the stage produce can have a dead-letter topic.
+    /// Plugins at the stage produce can have a dead-letter topic. Plugins need grants for the clock and for random numbers.
     V7 = 7,
 }
 

@@ -58,6 +58,7 @@ fn attachment(name: &str, version: &str, byte: u8) -> Attachment {
         outputs: Vec::new(),
         follow: None,
         dead_letter_topic: None,
+        host_grants: None,
     }
 }
 
@@ -351,6 +352,7 @@ fn the_formats_of_commands_and_images_match_the_fixtures() {
         (include_str!("../fixtures/commands-9.json"), include_str!("../fixtures/image-9.json")),
         (include_str!("../fixtures/commands-10.json"), include_str!("../fixtures/image-10.json")),
         (include_str!("../fixtures/commands-11.json"), include_str!("../fixtures/image-11.json")),
+        (include_str!("../fixtures/commands-12.json"), include_str!("../fixtures/image-12.json")),
     ];
     for (commands, expected) in fixtures {
         let frozen: serde_json::Value = serde_json::from_str(commands).unwrap();

@@ -203,6 +203,9 @@ pub enum Fault {
     /// No new instance could be started.
     #[error("no instance of the plugin could be started: {0}")]
     Instance(String),
+    /// The guest has read the clock or random numbers without this grant. The operator must decide, so no fault policy applies.
+    #[error("the plugin needs `{0} = true` in its topic file, and a node that allows it")]
+    NotGranted(&'static str),
     /// The caller cancelled the call.
     #[error("the call was cancelled")]
     Cancelled,
@@ -210,7 +213,7 @@ pub enum Fault {
 
 impl Fault {
     /// All values that [`Self::kind`] returns.
-    pub const KINDS: [&str; 11] = [
+    pub const KINDS: [&str; 12] = [
         "trap",
         "time",
         "memory",
@@ -221,6 +224,7 @@ impl Fault {
         "answer",
         "large",
         "instance",
+        "not-granted",
         "cancelled",
     ];
 
@@ -237,6 +241,7 @@ impl Fault {
             Self::Answer(_) => "answer",
             Self::Large { .. } => "large",
             Self::Instance(_) => "instance",
+            Self::NotGranted(_) => "not-granted",
             Self::Cancelled => "cancelled",
         }
     }
@@ -254,6 +259,7 @@ impl Fault {
                 | Self::StateStore(_)
                 | Self::HostMemory(_)
                 | Self::Instance(_)
+                | Self::NotGranted(_)
                 | Self::Cancelled
                 | Self::Wait(_)
         )

@@ -47,6 +47,11 @@ impl Attachment {
         if plugin.0.uses_http && granted.is_none() {
             return Err(AttachError::Http);
         }
+        // The WASI of the other engine always has both, for its timeouts and for TLS.
+        let needs = [("clock", plugin.0.uses_clock, options.clock), ("random", plugin.0.uses_random, options.random)];
+        if let Some((grant, ..)) = needs.into_iter().find(|(_, uses, has)| (*uses || granted.is_some()) && !has) {
+            return Err(Fault::NotGranted(grant).into());
+        }
         options.limits.check()?;
         let (given, host) = (options.limits.memory, runtime.budget.limit());
         if given > host {

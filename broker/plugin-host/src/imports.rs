@@ -52,8 +52,8 @@ pub(crate) fn define_ours<T: AsMut<State> + 'static>(name: &str, instance: &mut 
             host.log(level, line);
             Ok(())
         }),
-        "clock" => define_function(instance, "now", |host, ()| Ok((host.clock.now().get(),))),
-        "random" => define_function(instance, "next", |host, ()| Ok((host.random.u64(),))),
+        "clock" => define_function(instance, "now", |host, ()| Ok((host.clock()?.now().get(),))),
+        "random" => define_function(instance, "next", |host, ()| Ok((host.random()?.u64(),))),
         "reads" => define_function(instance, "declare", |host, parts: (bool, bool, bool)| {
             host.reads = parts.into();
             Ok(())
@@ -105,12 +105,4 @@ fn granted<'a>(store: Option<&'a KeyedStore>, name: &str) -> Result<MutexGuard<'
 /// Returns true if this host supports the version of `millrace:plugin`. Within 0.1 the interface is only extended.
 pub(crate) fn is_our_version(version: &str) -> bool {
     version.strip_prefix("0.1.").is_some_and(|patch| patch.parse::<u32>() == Ok(0))
-}
-
-pub(crate) fn now(store: &StoreContextMut<'_, State>) -> i64 {
-    store.data().clock.now().get()
-}
-
-pub(crate) fn random(store: &StoreContextMut<'_, State>) -> u64 {
-    store.data().random.u64()
 }

@@ -83,4 +83,8 @@ pub struct AttachmentOptions {
     pub config: String,
     /// The limits of each instance.
     pub limits: Limits,
+    /// Whether the guest may read the clocks.
+    pub clock: bool,
+    /// Whether the guest may read random numbers.
+    pub random: bool,
 }

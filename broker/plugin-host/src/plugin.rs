@@ -75,6 +75,10 @@ pub(crate) struct Compiled {
     pub direction: Option<Direction>,
     pub uses_table: bool,
     pub uses_http: bool,
+    /// Whether it imports `millrace:plugin/clock`. An import of WASI's clocks says little, because standard libraries have it in any case.
+    pub uses_clock: bool,
+    /// Whether it imports `millrace:plugin/random`.
+    pub uses_random: bool,
     pub linked: Linked,
 }
 
@@ -127,7 +131,16 @@ impl Plugin {
         if direction.is_some() {
             let pre = connector::link(engine)?.instantiate_pre(component);
             let linked = Linked::Connector(pre.map_err(|error| LoadError::Link(format!("{error:#}")))?);
-            return Ok(Self(Arc::new(Compiled { hash, direction, uses_table: false, uses_http: false, linked })));
+            let [uses_table, uses_http, uses_clock, uses_random] = [false; 4];
+            return Ok(Self(Arc::new(Compiled {
+                hash,
+                direction,
+                uses_table,
+                uses_http,
+                uses_clock,
+                uses_random,
+                linked,
+            })));
         }
         let linker = link(engine, component)?;
         let ty = component.component_type();
@@ -152,10 +165,11 @@ impl Plugin {
         })?;
         let lifecycle = lifecycle.ok_or(LoadError::NoLifecycle)?;
         let pre = linker.instantiate_pre(component).map_err(|error| LoadError::Link(format!("{error:#}")))?;
-        let uses_table = ty.imports(engine).any(|(name, _)| name.starts_with("millrace:plugin/table@"));
-        let uses_http = ty.imports(engine).any(|(name, _)| name.starts_with("wasi:http/"));
+        let [uses_table, uses_http, uses_clock, uses_random] =
+            ["millrace:plugin/table@", "wasi:http/", "millrace:plugin/clock@", "millrace:plugin/random@"]
+                .map(|prefix| ty.imports(engine).any(|(name, _)| name.starts_with(prefix)));
         let linked = Linked::OfRecords { kind, pre, lifecycle, interface };
-        Ok(Self(Arc::new(Compiled { hash, direction, uses_table, uses_http, linked })))
+        Ok(Self(Arc::new(Compiled { hash, direction, uses_table, uses_http, uses_clock, uses_random, linked })))
     }
 }
 

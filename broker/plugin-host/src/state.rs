@@ -31,8 +31,12 @@ const WALL: u32 = 50;
 pub(crate) struct State {
     pub(crate) plugin: Arc<str>,
     pub(crate) topic: Arc<str>,
-    pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) random: Arc<dyn Random>,
+    /// The clock for log lines. The guest gets only [`Self::clock`].
+    log_clock: Arc<dyn Clock>,
+    /// `None` without the grant.
+    clock: Option<Arc<dyn Clock>>,
+    /// `None` without the grant.
+    random: Option<Arc<dyn Random>>,
     /// The last errors that the guest logged in this call. They explain a trap.
     pub(crate) last_error: Option<String>,
     pub(crate) memory: Memory,
@@ -100,7 +104,12 @@ impl State {
     pub(crate) fn new(host: &Host, options: &AttachmentOptions) -> Self {
         let (plugin, topic) = (Arc::clone(&options.name), Arc::clone(&options.topic));
         let state = Self::named(host, plugin, topic, options.limits.memory, &host.budget);
-        Self { time: options.limits.time.max(host.start_time), ..state }
+        Self {
+            time: options.limits.time.max(host.start_time),
+            clock: options.clock.then(|| Arc::clone(&host.clock)),
+            random: options.random.then(|| Arc::clone(&host.random)),
+            ..state
+        }
     }
 
     /// Creates the data of an instance that takes at most `memory` bytes from a budget.
@@ -110,8 +119,9 @@ impl State {
             topic,
             waits: false,
             secrets: Vec::new(),
-            clock: Arc::clone(&host.clock),
-            random: Arc::clone(&host.random),
+            log_clock: Arc::clone(&host.clock),
+            clock: Some(Arc::clone(&host.clock)),
+            random: Some(Arc::clone(&host.random)),
             last_error: None,
             memory: Memory { used: 0, limit: memory, budget: Arc::clone(budget), refused: None },
             stores: Stores::default(),
@@ -124,6 +134,16 @@ impl State {
             cancel: CancelToken::default(),
             began: None,
         }
+    }
+
+    /// Returns the clock for the guest. There is no substitute without the grant, because the guest could not tell it from the real one.
+    pub(crate) fn clock(&self) -> Result<&dyn Clock, Fault> {
+        self.clock.as_deref().ok_or(Fault::NotGranted("clock"))
+    }
+
+    /// Returns the random numbers for the guest. There is no substitute without the grant, because the guest may make keys and nonces of them.
+    pub(crate) fn random(&self) -> Result<&dyn Random, Fault> {
+        self.random.as_deref().ok_or(Fault::NotGranted("random"))
     }
 
     pub(crate) fn without_secrets(&self, text: String) -> String {
@@ -151,7 +171,7 @@ impl State {
             let level = ["trace", "debug", "info", "warn", "error"].get(level as usize).copied().unwrap_or_default();
             self.logs.add(
                 &self.topic,
-                LogLine { time: self.clock.now(), plugin: Arc::clone(&self.plugin), level, line: line.clone() },
+                LogLine { time: self.log_clock.now(), plugin: Arc::clone(&self.plugin), level, line: line.clone() },
             );
         }
         if level == Level::Error {
@@ -210,7 +230,7 @@ impl State {
     }
 
     fn may_log(&mut self) -> bool {
-        let second = self.clock.now().get().div_euclid(1000);
+        let second = self.log_clock.now().get().div_euclid(1000);
         if second != self.log_second {
             (self.log_second, self.log_lines) = (second, 0);
         }

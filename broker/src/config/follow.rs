@@ -393,6 +393,17 @@ mod tests {
     }
 
     #[test]
+    fn the_grants_of_the_stage_follow_include_the_clock() {
+        let file = topic("a", &["b"]) + "env.A = 'a'\nclock = false";
+        assert!(
+            parse_all(&[SourceFile { file: "a".to_owned(), text: file }])
+                .unwrap_err()
+                .to_string()
+                .contains("include clock")
+        );
+    }
+
+    #[test]
     fn options_that_older_nodes_do_not_know_need_an_upgrade() {
         for option in ["", "state = \"1MiB\"", "keep = false", "from = \"7\"", "table.topic = \"b\""] {
             let found =

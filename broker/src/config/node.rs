@@ -15,6 +15,7 @@
 //! state-memory = "16MiB"               # for the state of one partition; a larger one is in a file
 //! state-budget = "2GiB"                # for all states and tables
 //! threads = 2                          # that run guest code; the default is the number of cores
+//! clock = false                        # or random: no plugin gets this grant on this node
 //! [config]                             # Kafka's broker keys, by their names
 //! "log.retention.hours" = 24
 //! ```
@@ -30,6 +31,7 @@ use super::paths::Paths;
 use super::problem::{Place, Problem, Problems};
 use super::suggest::did_you_mean;
 use super::units;
+use millrace_metadata::HostGrants;
 use millrace_model::NodeId;
 use millrace_plugin_host::RuntimeOptions;
 use std::collections::BTreeMap;
@@ -358,10 +360,17 @@ pub struct PluginsTable {
     pub state: StateLimits,
     /// The number of threads that run guest code. `None` is the number of cores.
     pub threads: Option<usize>,
+    /// Whether plugins may be granted the clock and random numbers.
+    pub host_grants: HostGrants,
 }
 
 impl PluginsTable {
-    const DEFAULT: Self = Self { memory: DEFAULT_PLUGIN_MEMORY, state: StateLimits::DEFAULT, threads: None };
+    const DEFAULT: Self = Self {
+        memory: DEFAULT_PLUGIN_MEMORY,
+        state: StateLimits::DEFAULT,
+        threads: None,
+        host_grants: HostGrants::ALL,
+    };
 }
 
 fn plugins_section(section: Section<'_, '_>) -> PluginsTable {
@@ -382,8 +391,14 @@ fn plugins_section(section: Section<'_, '_>) -> PluginsTable {
         of_partition: size("state-memory").unwrap_or(StateLimits::DEFAULT.of_partition),
         budget: size("state-budget").unwrap_or(StateLimits::DEFAULT.budget),
     };
+    let [clock, random] = ["clock", "random"].map(|key| section.flag(key).is_none_or(|flag| flag.value));
     section.finish();
-    PluginsTable { memory: memory.unwrap_or(DEFAULT_PLUGIN_MEMORY), state, threads }
+    PluginsTable {
+        memory: memory.unwrap_or(DEFAULT_PLUGIN_MEMORY),
+        state,
+        threads,
+        host_grants: HostGrants { clock, random },
+    }
 }
 
 /// Returns the valid keys, and the problems of the others. Keys that duplicate an option of the node are problems.

@@ -13,8 +13,8 @@ use super::suggest::nearest;
 use super::topic::{Component, PluginUse, TopicFile};
 use super::units::exact_bytes;
 use millrace_metadata::{
-    ApplyError, Attachment, Command, ContentHash, FaultPolicy, Follow, Image, Limits, NewPartitions, NewTopic,
-    Placement, Plugin, PluginReference, Topic,
+    ApplyError, Attachment, Command, ContentHash, FaultPolicy, Follow, HostGrants, Image, Limits, MetadataVersion,
+    NewPartitions, NewTopic, Placement, Plugin, PluginReference, Topic,
 };
 use millrace_model::{NodeId, PartitionId, Random, TopicId};
 use serde::{Deserialize, Serialize};
@@ -133,7 +133,7 @@ pub fn resolve(files: Vec<TopicFile>, image: &Image, uploads: &[Upload]) -> Resu
         for plugin in &desired.file.plugins {
             match component(&plugin.component, image, uploads) {
                 Ok((reference, register)) => {
-                    desired.attachments.push(attachment(&desired.file.name.value, plugin, reference));
+                    desired.attachments.push(attachment(&desired.file.name.value, plugin, reference, image.version()));
                     desired.register.extend(register);
                 }
                 Err(problem) => problems.push(problem),
@@ -224,7 +224,7 @@ fn numbers(version: &str) -> Option<Vec<u64>> {
     version.split('.').map(|part| part.parse().ok()).collect()
 }
 
-fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference) -> Attachment {
+fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference, version: MetadataVersion) -> Attachment {
     let mut dead_letter_topic = (plugin.on_fault == FaultPolicy::DeadLetter).then(|| match &plugin.dead_letter_topic {
         Some(named) => named.value.clone(),
         None => format!("{topic}-dead-letters"),
@@ -253,6 +253,7 @@ fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference) -> At
         outputs: plugin.follow.as_ref().map(|options| options.outputs.value.clone()).unwrap_or_default(),
         follow,
         dead_letter_topic,
+        host_grants: (version >= MetadataVersion::V7).then_some(plugin.host_grants),
     }
 }
 
@@ -534,6 +535,7 @@ impl<'a> Differences<'a> {
                     self.push(format!("plugin[{at}]{name}"), before, after);
                 }
             }
+            self.host_grants(at, [old, new]);
             self.with_secrets(format!("plugin[{at}].config"), [old, new].map(|one| Some(one?.config.clone())));
             self.with_secrets(
                 format!("plugin[{at}].env"),
@@ -545,6 +547,21 @@ impl<'a> Differences<'a> {
             {
                 let hash = |one: &Attachment| Some(one.plugin.hash.to_string().into());
                 self.push(format!("plugin[{at}].hash"), hash(old), hash(new));
+            }
+        }
+    }
+
+    /// Adds the grants for the clock and for random numbers, unless the cluster has no such grants yet.
+    fn host_grants(&mut self, at: usize, attachments: [Option<&Attachment>; 2]) {
+        if attachments.iter().flatten().all(|one| one.host_grants.is_none()) {
+            return;
+        }
+        let grants = attachments.map(|one| one.map(|one| one.host_grants.unwrap_or(HostGrants::ALL)));
+        for (name, has) in [("clock", grants.map(|it| Some(it?.clock))), ("random", grants.map(|it| Some(it?.random)))]
+        {
+            let [before, after] = has.map(|has| has.filter(|has| *has).map(Value::from));
+            if before != after {
+                self.push(format!("plugin[{at}].{name}"), before, after);
             }
         }
     }

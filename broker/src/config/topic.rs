@@ -12,6 +12,7 @@
 //! on-fault = "reject"                  # or "dead-letter", "drop", "pass"
 //! config = { fields = ["email", "card"] }
 //! limits = { memory = "16MiB", time = "20ms" }
+//! random = true                        # or clock; the default is false
 //! ```
 //!
 //! A view is a topic whose consumers get the records of another one after its plugins have processed them:
@@ -38,7 +39,7 @@ use super::problem::{Place, Problem, Problems};
 use super::repartition;
 use super::suggest::did_you_mean;
 use super::units;
-use millrace_metadata::{FaultPolicy, Grants, Stage};
+use millrace_metadata::{FaultPolicy, Grants, HostGrants, Stage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -93,6 +94,8 @@ pub struct PluginUse {
     pub limits: Place,
     /// What it may reach.
     pub grants: Grants,
+    /// Whether it may read the clock and random numbers.
+    pub host_grants: HostGrants,
     /// The options of a plugin at the stage follow.
     pub follow: Option<FollowOptions>,
 }
@@ -373,6 +376,7 @@ fn plugin(section: &Section<'_, '_>, is_view: bool) -> Option<PluginUse> {
         None => (MEMORY.2, default_time, None, section.place()),
     };
     let grants = grants(section, stage);
+    let host_grants = host_grants(section, &grants);
     let (component, stage, on_fault, follow) = (component?, stage?, on_fault?, follow?);
     Some(PluginUse {
         component,
@@ -385,6 +389,7 @@ fn plugin(section: &Section<'_, '_>, is_view: bool) -> Option<PluginUse> {
         failures,
         limits,
         grants,
+        host_grants,
         follow,
     })
 }
@@ -541,4 +546,17 @@ fn grants(section: &Section<'_, '_>, stage: Option<Stage>) -> Grants {
     let [network, dirs] = ["network", "dirs"].map(|key| section.texts(key).map(|it| it.value).unwrap_or_default());
     let env = section.table("env").map(|table| table.scalars()).unwrap_or_default();
     Grants { network, dirs, env: env.into_iter().map(|(name, text)| (name, text.value)).collect(), state: false }
+}
+
+/// Reads the grants for the clock and for random numbers. The other grants include them.
+fn host_grants(section: &Section<'_, '_>, others: &Grants) -> HostGrants {
+    let is_included = *others != Grants::default();
+    let [clock, random] = ["clock", "random"].map(|key| {
+        let is_granted = section.flag(key).map_or(is_included, |flag| flag.value);
+        if is_included && !is_granted {
+            section.complain(key, format!("network, dirs and env include {key}; remove this key"));
+        }
+        is_granted
+    });
+    HostGrants { clock, random }
 }

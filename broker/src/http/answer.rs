@@ -4,7 +4,7 @@ use crate::cluster::NodeVersion;
 use crate::config::plan::{Difference, Plan};
 use crate::config::secrets;
 use crate::plugins::{Effect, Refusal};
-use millrace_metadata::{Attachment, FaultPolicy, Follow, Image, Plugin, Stage, Topic};
+use millrace_metadata::{Attachment, FaultPolicy, Follow, HostGrants, Image, Plugin, Stage, Topic};
 use millrace_model::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -66,6 +66,9 @@ pub struct AttachmentInfo {
     /// The dead-letter topic of a plugin at the stage produce.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letter_topic: Option<String>,
+    /// Whether the plugin may read the clock and random numbers. Before metadata version 7, it may read both.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_grants: Option<HostGrants>,
 }
 
 /// The limits of a plugin.
@@ -96,6 +99,7 @@ impl From<&Attachment> for AttachmentInfo {
             outputs: attachment.outputs.clone(),
             follow: attachment.follow.clone(),
             dead_letter_topic: attachment.dead_letter_topic.clone(),
+            host_grants: attachment.host_grants,
         }
     }
 }

@@ -543,6 +543,7 @@ async fn open_plugins(
         decompressed_limit: DECOMPRESSED_LIMIT,
         cluster: options.cluster.is_some().then(|| cluster.clone()),
         policy: Arc::new(options.connectors.clone().without(private_paths(options))),
+        host_grants: options.plugins.host_grants,
     };
     let (disk, clock) = (Arc::clone(&seams.disk), Arc::clone(&seams.clock));
     let plugins = Plugins::open(plugin_options, disk, clock, runtime, Arc::clone(&seams.guests), metrics.clone())

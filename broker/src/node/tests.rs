@@ -45,6 +45,7 @@ fn topic(id: TopicId) -> NewTopic {
         outputs: Vec::new(),
         follow: None,
         dead_letter_topic: None,
+        host_grants: None,
     };
     let placement = Placement::Spread { partitions: 1, factor: 1, seed: 0 };
     NewTopic { id, name: "orders".into(), placement, config: BTreeMap::new(), attachments: vec![attachment] }

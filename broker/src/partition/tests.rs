@@ -242,6 +242,7 @@ fn attachment(name: &str) -> Attachment {
         outputs: Vec::new(),
         follow: None,
         dead_letter_topic: None,
+        host_grants: None,
     }
 }
 

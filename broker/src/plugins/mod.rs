@@ -44,7 +44,7 @@ use components::Components;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use millrace_metadata::{
-    Attachment, Command, ContentHash, FaultPolicy, Grants, Image, Plugin as Registration, Stage, Topic,
+    Attachment, Command, ContentHash, FaultPolicy, Grants, HostGrants, Image, Plugin as Registration, Stage, Topic,
 };
 use millrace_model::{Clock, TopicId};
 use millrace_plugin_host::connector::{ConnectorInstance, ConnectorOptions, Failure};
@@ -77,6 +77,8 @@ pub struct Options {
     pub cluster: Option<ClusterHandle>,
     /// What plugins may be granted on this node.
     pub policy: Arc<ConnectorPolicy>,
+    /// Whether plugins may be granted the clock and random numbers on this node.
+    pub host_grants: HostGrants,
 }
 
 /// The plugins of this node. Clones share them.
@@ -91,6 +93,7 @@ struct PluginsInner {
     metrics: Metrics,
     decompressed_limit: usize,
     policy: Arc<ConnectorPolicy>,
+    host_grants: HostGrants,
     /// The pipelines in use.
     stages: Mutex<BTreeMap<TopicId, Weak<TopicStage>>>,
     refusals: RecentRefusals,
@@ -134,6 +137,7 @@ impl Plugins {
             metrics,
             decompressed_limit: options.decompressed_limit,
             policy: options.policy,
+            host_grants: options.host_grants,
             stages: Mutex::default(),
             refusals: RecentRefusals::default(),
             dead_letters: OnceLock::new(),
@@ -367,12 +371,25 @@ fn check_kind(plugin: &Plugin, attachment: &Attachment) -> Result<(), &'static s
     }
 }
 
+/// Returns the grants that an attachment has on a node that allows these.
+fn narrowed(wanted: Option<HostGrants>, allowed: HostGrants) -> Result<HostGrants, AttachmentFault> {
+    let key = match wanted {
+        Some(wanted) if wanted.clock && !allowed.clock => "clock",
+        Some(wanted) if wanted.random && !allowed.random => "random",
+        _ => return Ok(wanted.unwrap_or(allowed)),
+    };
+    Err(AttachmentFault::Unsupported(format!(
+        "this node does not allow the grant (`{key}` in [plugins] of its config)"
+    )))
+}
+
 impl PluginsInner {
     /// Compiles a plugin, then starts and configures an instance of it.
     async fn attach(&self, topic: Arc<str>, attachment: &Attachment) -> Result<Attached, AttachmentError> {
         let failed = |cause| AttachmentError::new(&attachment.plugin, cause);
         let plugin = self.components.plugin(attachment.plugin.hash).await.map_err(|error| failed(error.into()))?;
         check_kind(&plugin, attachment).map_err(|reason| failed(AttachmentFault::Unsupported(reason.to_owned())))?;
+        let HostGrants { clock, random } = narrowed(attachment.host_grants, self.host_grants).map_err(failed)?;
         let options = AttachmentOptions {
             name: attachment.plugin.to_string().into(),
             topic,
@@ -383,6 +400,8 @@ impl PluginsInner {
                 memory: attachment.limits.memory_bytes,
                 time: Duration::from_millis(attachment.limits.time_ms.into()),
             },
+            clock,
+            random,
         };
         let (runtime, policy, grants) = (self.runtime.clone(), Arc::clone(&self.policy), attachment.grants.clone());
         let start = move |cancel: &_| match grants == Grants::default() {

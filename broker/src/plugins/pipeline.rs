@@ -383,7 +383,7 @@ impl<'a> AttachmentRun<'a> {
     /// Searches a range on which a call failed for the faulty records. `of` is the length of the range with which the search began.
     fn find(&mut self, range: Range<usize>, of: usize, fault: Fault) {
         self.state.metrics.fault(fault.kind());
-        if let Fault::StateFull(_) | Fault::StateStore(_) = fault {
+        if let Fault::StateFull(_) | Fault::StateStore(_) | Fault::NotGranted(_) = fault {
             let index = self.records.offset_delta(range.start).unwrap_or_default();
             let refused = [RecordRejection { index, reason: fault.to_string() }];
             self.state.report(&self.pipeline.plugins, self.context, &refused, 1, Effect::Halted);

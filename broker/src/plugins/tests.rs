@@ -4,6 +4,7 @@
 mod added_and_failed;
 #[path = "../../../tests/harness/guests.rs"]
 mod guests;
+mod host_grants;
 mod whole_batches;
 
 use super::*;
@@ -45,6 +46,7 @@ impl Room {
             decompressed_limit: DECOMPRESSED_LIMIT,
             cluster: None,
             policy: Arc::default(),
+            host_grants: HostGrants::ALL,
         };
         let metrics = Metrics::new();
         let plugins = Plugins::open(options, Arc::new(OsDisk), clock, runtime, threads, metrics.clone()).unwrap();
@@ -96,6 +98,7 @@ fn attachment(name: &str, config: &str, on_fault: FaultPolicy) -> Attachment {
         outputs: Vec::new(),
         follow: None,
         dead_letter_topic: None,
+        host_grants: None,
     }
 }
 

@@ -62,6 +62,7 @@ fn files(language: Language, kind: Kind, name: &str) -> BTreeMap<PathBuf, String
         // The defaults are too low for an interpreter or a garbage collector.
         let topic = files.entry("topic.toml".into()).or_default();
         topic.push_str("limits = { memory = \"64MiB\", time = \"1s\" }\n");
+        topic.push_str("# The runtime of the language needs these grants.\nclock = true\nrandom = true\n");
     }
     files
 }

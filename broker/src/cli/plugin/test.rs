@@ -97,6 +97,8 @@ pub(super) fn attach(project: &Project) -> Result<Attachment, CliError> {
         outputs: use_of.follow.as_ref().map(|follow| follow.outputs.value.clone()).unwrap_or_default(),
         config: use_of.config.value.clone(),
         limits: Limits { memory: use_of.memory, time: use_of.time },
+        clock: use_of.host_grants.clock,
+        random: use_of.host_grants.random,
     };
     let attached = match use_of.grants == millrace_metadata::Grants::default() {
         true => runtime.attach(&plugin, options, &CancelToken::default()),

@@ -21,7 +21,7 @@ use crate::config::{Bundle, secrets};
 use crate::http::{AttachmentInfo, PluginInfo, TopicInfo};
 use crate::processor::DEAD_LETTER_HEADERS;
 use clap::Args;
-use millrace_metadata::{Command, Image, Plugin, Stage};
+use millrace_metadata::{Command, HostGrants, Image, MetadataVersion, Plugin, Stage};
 use millrace_model::Offset;
 use millrace_plugin_host::{Attachment, AttachmentOptions, CancelToken, KeyedStore, Limits, StoredValue, Stores};
 use serde::Serialize;
@@ -216,7 +216,8 @@ fn resolve(bundle: &Bundle, client: &Client) -> Result<Desired, CliError> {
     let register = registry.filter_map(|PluginInfo { name, version, hash, size, .. }| {
         Some(Command::RegisterPlugin(Plugin { name, version, hash: hash.parse().ok()?, size }))
     });
-    let (image, _) = Image::default().apply(1, &Command::All(register.collect()));
+    let commands = register.chain([Command::Upgrade(MetadataVersion::NEWEST)]);
+    let (image, _) = Image::default().apply(1, &Command::All(commands.collect()));
     let mut topics = plan::resolve(parse_all(&bundle.request.files)?, &image, &bundle.request.components)?;
     topics.retain(|topic| !topic.file.name.value.starts_with(REPARTITION_PREFIX));
     topics.pop().filter(|_| topics.is_empty()).ok_or_else(|| CliError::new("name one topic file, not a directory"))
@@ -273,6 +274,7 @@ impl Trial<'_> {
             Some(file) => load(&file.bytes)?,
             None => load(&self.client.get_bytes(&format!("/v1/components/{}", plugin.hash))?)?,
         };
+        let HostGrants { clock, random } = plugin.host_grants.unwrap_or(HostGrants::ALL);
         let options = AttachmentOptions {
             name: plugin.plugin.as_str().into(),
             topic: self.topic.into(),
@@ -283,6 +285,8 @@ impl Trial<'_> {
                 memory: plugin.limits.memory_bytes,
                 time: Duration::from_millis(plugin.limits.time_ms.into()),
             },
+            clock,
+            random,
         };
         let attached = runtime.attach(&loaded.map_err(|error| failed(&error))?, options, &CancelToken::default());
         let follow = plugin.follow.as_ref();

@@ -30,6 +30,7 @@ fn attachment(plugin: PluginReference) -> Attachment {
         outputs: Vec::new(),
         follow: None,
         dead_letter_topic: None,
+        host_grants: None,
     }
 }
 

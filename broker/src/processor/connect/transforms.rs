@@ -82,6 +82,7 @@ pub(super) fn attachment(plugin: &PluginReference, step: &Step) -> Attachment {
         outputs: Vec::new(),
         follow: None,
         dead_letter_topic: None,
+        host_grants: None,
     }
 }
 
