@@ -3,6 +3,9 @@
 //! Every job belongs to a lane; each topic's pipeline has one. The pool has a fixed number of slots. A job holds a slot while it runs,
 //! and the lane that has used the least time gets the next free slot.
 //!
+//! Each attachment has a share of the time. Those of a pipeline run in one job, so that a batch changes threads only once, and their lane is charged
+//! for the slowest of them. So none gets more time than an attachment of another topic, and none gets less because it is part of a pipeline.
+//!
 //! A job keeps its slot for [`SLICE`] of CPU time. After that it continues without a slot: its thread gets a lower priority and ends
 //! with the job, and another thread takes the slot. After [`LONG`] it gets only CPU time that no other thread wants. So neither other
 //! topics nor the threads that serve sockets wait for guests that compute for long, even if `limits.time` is large.
@@ -53,6 +56,9 @@ pub trait GuestThreads: Send + Sync + fmt::Debug {
     /// Runs the job soon. Jobs of one lane begin in the order of the calls. A panic in a job affects no other job. A job must not
     /// submit other jobs.
     fn run(&self, lane: &Lane, job: Job);
+
+    /// Notes that the job of the calling thread continues with another attachment, which has its own share of the time.
+    fn next_share(&self) {}
 }
 
 /// Runs each job immediately on the caller's thread. For simulations, in which fuel limits the guests.
@@ -167,6 +173,10 @@ impl GuestThreads for OsThreads {
             }
         }
     }
+
+    fn next_share(&self) {
+        with_worker(Worker::end_share);
+    }
 }
 
 impl Pool {
@@ -198,6 +208,8 @@ impl Pool {
             pool: Arc::clone(&self),
             lane: Cell::new(0),
             began: Cell::new(None),
+            share_began: Cell::new(Instant::now()),
+            longest_share: Cell::default(),
             decided: Cell::default(),
             has_slot: Cell::new(true),
             priority: Cell::new(Priority::Normal),
@@ -210,12 +222,14 @@ impl Pool {
                 with_worker(|worker| {
                     worker.lane.set(id);
                     worker.began.set(None);
+                    worker.share_began.set(Instant::now());
+                    worker.longest_share.set(Duration::ZERO);
                 });
-                let started = Instant::now();
                 if catch_unwind(AssertUnwindSafe(job)).is_err() {
                     tracing::error!("a job of a plugin panicked");
                 }
-                let ns = u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX);
+                let ns =
+                    u64::try_from(with_worker(Worker::end_share).unwrap_or_default().as_nanos()).unwrap_or(u64::MAX);
                 let is_demoted = with_worker(|worker| !worker.has_slot.get()).unwrap_or(false);
                 queue = self.lock();
                 queue.done(id, ns, is_demoted);
@@ -245,6 +259,10 @@ struct Worker {
     lane: Cell<u64>,
     /// The time at the job's first tick.
     began: Cell<Option<ThreadTime>>,
+    /// When the job began with its current attachment.
+    share_began: Cell<Instant>,
+    /// The longest time that one of its earlier attachments has taken.
+    longest_share: Cell<Duration>,
     /// The time of the last decision about the lowest priority.
     decided: Cell<ThreadTime>,
     has_slot: Cell<bool>,
@@ -293,6 +311,13 @@ pub(crate) fn will_take_long() {
 }
 
 impl Worker {
+    /// Ends the time of the current attachment. Returns the longest time of an attachment in this job.
+    fn end_share(&self) -> Duration {
+        let now = Instant::now();
+        self.longest_share.set(self.longest_share.get().max(now - self.share_began.replace(now)));
+        self.longest_share.get()
+    }
+
     /// Continues without a slot and with a lower priority.
     fn step_back(&self) {
         if self.has_slot.get() && self.give_up_slot() {
@@ -510,6 +535,25 @@ mod tests {
         assert_eq!(queue.take(4).unwrap().0, 2);
         assert_eq!(queue.take(4).unwrap().0, 1);
         assert!(queue.take(4).is_none());
+    }
+
+    #[test]
+    fn a_lane_is_charged_for_the_slowest_attachment_of_a_job() {
+        const EACH: Duration = Duration::from_millis(20);
+        let (threads, lane, (send, receive)) = (Arc::new(OsThreads::new(2)), Lane::new(), mpsc::channel());
+        let (pool, began) = (Arc::clone(&threads), Instant::now());
+        let job = move || {
+            for _ in 0..4 {
+                pool.next_share();
+                std::thread::sleep(EACH);
+            }
+        };
+        threads.run(&lane, Box::new(job));
+        // The lane has one slot, so the first job is charged when this one begins.
+        let pool = Arc::clone(&threads.batches);
+        threads.run(&lane, Box::new(move || send.send(pool.lock().lanes[0].used).unwrap()));
+        let charged = Duration::from_nanos(receive.recv().unwrap());
+        assert!(charged >= EACH && charged + 3 * EACH <= began.elapsed(), "{charged:?}");
     }
 
     #[test]

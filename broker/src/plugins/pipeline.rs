@@ -247,6 +247,9 @@ impl Pipeline {
         let mut changed: Option<(Bytes, i32, i64)> = None;
         let (mut dead_letters, mut refused_by, mut routes, mut deferred) = (Vec::new(), Vec::new(), Vec::new(), None);
         for (position, (attached, state)) in self.attachments.iter().enumerate() {
+            if position > 0 {
+                self.plugins.threads.next_share();
+            }
             let mut run = AttachmentRun::new(self, attached, state, context, stores, cancel, records);
             run.call_all();
             deferred = run.deferred;

@@ -613,3 +613,22 @@ fn waiting_for_a_pipeline_to_start_occupies_no_guest_thread() {
     });
     assert!(outcomes.iter().all(|outcome| matches!(outcome, StageOutcome::Replaced(_))), "{outcomes:?}");
 }
+
+#[test]
+fn each_attachment_of_a_pipeline_has_its_own_share_of_the_time() {
+    #[derive(Debug)]
+    struct Counting(OsThreads, Mutex<usize>);
+    impl GuestThreads for Counting {
+        fn run(&self, lane: &Lane, job: millrace_plugin_host::Job) {
+            self.0.run(lane, job);
+        }
+        fn next_share(&self) {
+            *self.1.lock().unwrap() += 1;
+        }
+    }
+    let threads = Arc::new(Counting(OsThreads::new(2), Mutex::new(1)));
+    let room = Room::new(Arc::clone(&threads) as _);
+    let stage = room.stage(&topic(vec![attachment("flatten", "{}", FaultPolicy::Reject); 3]));
+    futures::executor::block_on(stage.run(batch(Compression::None, &[Some("{}")]), context()));
+    assert_eq!(*threads.1.lock().unwrap(), 3);
+}
