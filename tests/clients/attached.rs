@@ -229,7 +229,8 @@ fn every_node_shows_the_logs_and_the_state_and_a_standby_takes_over() {
     let counts = until(|| read(cluster.address(2), "out"), |found| found.len() >= 2);
     assert_eq!(counts.into_iter().map(|(_, count)| count).collect::<Vec<_>>(), ["1", "2"]);
     let log = cluster.log(2);
-    assert!(!log.lines().find(|line| line.contains("is restored")).unwrap().contains("from=0 "), "{log}");
+    let restored = log.lines().find(|line| line.contains("is restored")).unwrap();
+    assert!(!restored.contains("from=0 ") && restored.contains("bytes=") && restored.contains("took="), "{log}");
     until(|| on(&cluster, 3, "plugin|logs|in|--last|1"), |logs| logs.contains("node 2") && logs.lines().count() == 1);
 }
 

@@ -47,6 +47,9 @@ const SLACK: u64 = 64 << 20;
 /// A copy that was not complete within this time is read again, because compaction may have removed tombstones that it lacks.
 const STALE: Duration = Duration::from_secs(600);
 
+/// The time between two log lines about a changelog that is still being read.
+const PROGRESS: Duration = Duration::from_secs(5);
+
 /// The position to which the entries before it belong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Checkpoint {
@@ -126,7 +129,7 @@ impl StateCopy {
             let next = leaders::offset(parts, topic, partition, Boundary::LogStart).await?;
             *self = Self { topic: topic.id, next, ..Self::new(self.limit) };
         }
-        let from = self.next;
+        let (from, mut reported) = (self.next, Instant::now());
         while self.next < end {
             if self.state.bytes() > 2 * self.limit + SLACK {
                 return Err(FollowError::new(format!("the state in {} exceeds its limit; raise `state`", topic.name)));
@@ -149,6 +152,10 @@ impl StateCopy {
             };
             parts.compute(apply).await.flatten().inspect_err(|_| *self = Self::new(self.limit))?;
             self.next = chunk.next;
+            if reported.elapsed() >= PROGRESS {
+                reported = Instant::now();
+                tracing::info!(changelog = topic.name, %partition, %from, at = %self.next, upto = %end, "a changelog is being read");
+            }
         }
         self.complete_at = Instant::now();
         Ok(from..end)
@@ -174,10 +181,14 @@ impl Changelog {
         copy: &mut StateCopy,
         position: Option<Offset>,
     ) -> Result<Self, FollowError> {
+        let began = Instant::now();
         let read = copy.catch_up(parts, &topic, partition, Boundary::HighWatermark, &|_| true).await?;
         let (StateCopy { state, checkpoint, .. }, name) =
             (std::mem::replace(copy, StateCopy::new(copy.limit)), &topic.name);
-        tracing::info!(changelog = name, %partition, from = %read.start, upto = %read.end, "the state of a plugin is restored");
+        tracing::info!(
+            changelog = name, %partition, from = %read.start, upto = %read.end, bytes = state.bytes(), took = ?began.elapsed(),
+            "the state of a plugin is restored",
+        );
         match (position, checkpoint) {
             (None, _) => state.clear(),
             (Some(position), Some(found)) if found.position == position.get() => state.restore_time(found.time),
