@@ -16,7 +16,11 @@ pub(crate) struct Budget {
 
 /// The idle instances of an attachment. The last one that became idle is used first.
 #[derive(Debug, Default)]
-pub(crate) struct IdleInstances(Mutex<Vec<IdleInstance>>);
+pub(crate) struct IdleInstances {
+    instances: Mutex<Vec<IdleInstance>>,
+    /// The bytes of linear memory that they use. It changes only under the lock.
+    memory: AtomicU64,
+}
 
 /// An instance and the buffer for the index of its calls.
 #[derive(Debug)]
@@ -76,19 +80,38 @@ impl Budget {
 
 impl IdleInstances {
     pub(crate) fn pop(&self) -> Option<IdleInstance> {
-        self.lock().pop()
+        let mut instances = self.lock();
+        let idle = instances.pop()?;
+        self.memory.store(self.memory() - idle.instance.memory(), Ordering::Relaxed);
+        Some(idle)
     }
 
     pub(crate) fn push(&self, idle: IdleInstance) {
-        self.lock().push(idle);
+        let mut instances = self.lock();
+        self.memory.store(self.memory() + idle.instance.memory(), Ordering::Relaxed);
+        instances.push(idle);
     }
 
     /// Returns the bytes of linear memory that they use.
     pub(crate) fn memory(&self) -> u64 {
-        self.lock().iter().map(|idle| idle.instance.memory()).sum()
+        self.memory.load(Ordering::Relaxed)
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<IdleInstance>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.instances.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[test]
+    fn the_memory_of_idle_instances_is_read_without_their_lock() {
+        let (idle, (send, receive)) = (Arc::new(IdleInstances::default()), std::sync::mpsc::channel());
+        let (_locked, reader) = (idle.lock(), Arc::clone(&idle));
+        std::thread::spawn(move || send.send(reader.memory()));
+        assert_eq!(receive.recv_timeout(Duration::from_secs(60)), Ok(0));
     }
 }
