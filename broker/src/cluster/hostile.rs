@@ -21,7 +21,7 @@ use super::requests::check_append;
 use super::snapshot::{SnapshotFile, SnapshotRecord};
 use super::types::{Entry, LogId, Member, Proposal, SnapshotMeta, Vote};
 use bytes::Bytes;
-use millrace_metadata::{Command, ContentHash, Image};
+use millrace_metadata::{Attachment, Command, ContentHash, FaultPolicy, Grants, Image, Limits, PluginReference, Stage};
 use millrace_model::{NodeId, TopicId};
 use millrace_storage::io::sim::SimDisk;
 use millrace_storage::io::{Disk, Open};
@@ -107,6 +107,28 @@ pub fn requests(data: &[u8]) {
 
 /// Returns requests of all kinds, and some responses.
 pub fn request_seeds() -> Vec<Vec<u8>> {
+    [first_request_seeds(), vec![check_seed()]].concat()
+}
+
+/// Returns the request that came with metadata version 6.
+fn check_seed() -> Vec<u8> {
+    let attachment = Box::new(Attachment {
+        plugin: PluginReference { name: "p".into(), version: "1.0.0".into(), hash: ContentHash::of(b"") },
+        stage: Stage::Produce,
+        config: "{}".into(),
+        limits: Limits { memory_bytes: 1 << 20, time_ms: 20, failures: None },
+        on_fault: FaultPolicy::Reject,
+        grants: Grants::default(),
+        outputs: Vec::new(),
+        follow: None,
+        dead_letter_topic: None,
+        host_grants: None,
+    });
+    serde_json::to_vec(&NodeRequest::Plugins(PluginRequest::Check { topic: "a".into(), attachment })).unwrap()
+}
+
+/// Returns the requests and responses of the first release.
+fn first_request_seeds() -> Vec<Vec<u8>> {
     let (vote, id) = (Vote::new_committed(3, 1), |index| LogId::new(CommittedLeaderId::new(3, 1), index));
     let entry = |index| Entry { log_id: id(index), payload: EntryPayload::Blank };
     let member = Member {
@@ -211,10 +233,13 @@ mod tests {
     #[test]
     fn files_and_requests_have_their_frozen_bytes() {
         let files = seeds();
-        let requests = request_seeds().join(&b'\n');
-        for (name, bytes) in
-            [("journal-1.bin", &files[1][1..]), ("snapshot-1.bin", &files[3][1..]), ("requests-1.txt", &requests)]
-        {
+        let (requests, check) = (first_request_seeds().join(&b'\n'), check_seed());
+        for (name, bytes) in [
+            ("journal-1.bin", &files[1][1..]),
+            ("snapshot-1.bin", &files[3][1..]),
+            ("requests-1.txt", &requests),
+            ("requests-3.txt", &check),
+        ] {
             let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/cluster/fixtures").join(name);
             if !path.exists() && std::env::var_os("MILLRACE_BLESS").is_some() {
                 std::fs::write(&path, bytes).unwrap();
