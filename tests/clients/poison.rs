@@ -113,6 +113,9 @@ fn nothing_changes_if_another_node_cannot_start_the_plugin() {
     let mut apply = Command::new(millrace());
     apply.arg("apply").arg(dir.path()).arg(format!("--broker=127.0.0.1:{}", cluster.http(1)));
     let error = tools::everything(&apply.output().unwrap());
-    assert!(error.contains("nothing has changed") && error.contains("node 3"), "{error}");
+    assert!(
+        error.contains("nothing has changed, because a plugin of in does not start") && error.contains("node 3"),
+        "{error}"
+    );
     assert!(!cluster_admin::run(&cluster, 1, &["topics"]).contains("dynamic"));
 }

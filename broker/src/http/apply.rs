@@ -226,7 +226,8 @@ impl Applier {
         }
         self.share(components(&desired, &plan)).await?;
         for (topic, _, attachment) in new_attachments(&desired, &self.metadata.image()) {
-            self.store.check_elsewhere(topic, attachment).await.map_err(ControlError::NotShared)?;
+            let checked = self.store.check_elsewhere(topic, attachment).await;
+            checked.map_err(|error| ControlError::DoesNotStart { topic: topic.to_owned(), error })?;
         }
         Ok(())
     }

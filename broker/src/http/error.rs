@@ -80,9 +80,17 @@ pub enum ControlError {
     /// The component is not a plugin, or cannot be stored.
     #[error(transparent)]
     Component(#[from] ComponentError),
-    /// Another node cannot run a plugin that the change needs.
+    /// Another node cannot fetch, store or compile a component that the change needs.
     #[error("nothing has changed, because not every node of the cluster can run the plugin: {0}")]
     NotShared(PluginError),
+    /// Another node has the component, but the plugin does not start there with its limits, grants and config.
+    #[error("nothing has changed, because a plugin of {topic} does not start on every node: {error}")]
+    DoesNotStart {
+        /// The topic.
+        topic: String,
+        /// The node and the reason.
+        error: PluginError,
+    },
     /// The cluster did not accept the change.
     #[error(transparent)]
     Cluster(#[from] ProposeError),
@@ -183,7 +191,7 @@ impl From<ControlError> for ErrorAnswer {
             ControlError::ComponentHash { .. } => ErrorKind::InvalidComponent,
             ControlError::Component(error) if error.is_of_component() => ErrorKind::InvalidComponent,
             ControlError::Component(_) => ErrorKind::Internal,
-            ControlError::NotShared(error) => match error.kind {
+            ControlError::NotShared(error) | ControlError::DoesNotStart { error, .. } => match error.kind {
                 PluginErrorKind::NotAPlugin => ErrorKind::InvalidComponent,
                 PluginErrorKind::Failed => ErrorKind::Unavailable,
             },
