@@ -1,6 +1,7 @@
 //! The files of operators, and the bodies of plan and apply requests.
 
 use millrace::config::connector::{ConnectorSettings, parse_connectors};
+use millrace::config::follow::StateLimits;
 use millrace::config::plan::{Defaults, Plan, Upload, resolve};
 use millrace::config::topic::{SourceFile, parse_all};
 use millrace::config::{ApplyRequest, NodeOptions, Overrides, Problems, TopicFile};
@@ -87,13 +88,12 @@ pub(crate) fn applies(data: &[u8]) {
     let Ok(request) = serde_json::from_slice::<ApplyRequest>(data) else { return };
     let text = serde_json::to_vec(&request).expect("a request is written");
     assert_eq!(serde_json::from_slice::<ApplyRequest>(&text).expect("it was just written"), request);
-    let defaults =
-        Defaults { partitions: 1, replication_factor: 1, state_limits: millrace::config::follow::StateLimits::DEFAULT };
+    let defaults = Defaults { partitions: 1, replication_factor: 1 };
     let image = image();
     let plan = |image: &Image| {
         let files = parse_all(&request.files)?;
         let desired = resolve(files, image, &request.components)?;
-        Plan::new(&desired, image, defaults, &Counter::default())
+        Plan::new(&desired, image, defaults, StateLimits::DEFAULT, &Counter::default())
     };
     let Ok(first) = plan(&image) else { return };
     let (applied, answer) = image.apply(image.index() + 1, &Command::All(first.commands));

@@ -322,8 +322,8 @@ mod tests {
         let file = |(file, text): &(&str, &str)| SourceFile { file: (*file).into(), text: (*text).into() };
         let files = parse_all(&files.iter().map(file).collect::<Vec<_>>()).unwrap();
         let desired = resolve(files, &image, &[]).unwrap();
-        let defaults = Defaults { partitions: 1, replication_factor: 1, state_limits: StateLimits::DEFAULT };
-        let plan = Plan::new(&desired, &image, defaults, &SystemRandom);
+        let defaults = Defaults { partitions: 1, replication_factor: 1 };
+        let plan = Plan::new(&desired, &image, defaults, StateLimits::DEFAULT, &SystemRandom);
         plan.map_or_else(|problems| problems.to_string(), |_| String::new())
     }
 

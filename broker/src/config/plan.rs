@@ -54,8 +54,6 @@ pub struct Defaults {
     pub partitions: i32,
     /// `default.replication.factor`.
     pub replication_factor: i16,
-    /// The memory of a node for states and tables.
-    pub state_limits: StateLimits,
 }
 
 /// How a value changes.
@@ -263,7 +261,13 @@ impl Plan {
     ///
     /// # Errors
     /// Fails with a problem for each change that is impossible, with its place in the file.
-    pub fn new(desired: &[Desired], image: &Image, defaults: Defaults, random: &dyn Random) -> Result<Self, Problems> {
+    pub fn new(
+        desired: &[Desired],
+        image: &Image,
+        defaults: Defaults,
+        state_limits: StateLimits,
+        random: &dyn Random,
+    ) -> Result<Self, Problems> {
         let mut plan = Self::default();
         let mut problems = Vec::new();
         let mut tried = image.clone();
@@ -292,7 +296,7 @@ impl Plan {
         }
         if problems.is_empty() {
             problems = follow::check(desired, &tried);
-            problems.extend(defaults.state_limits.check(desired, image, &tried).err());
+            problems.extend(state_limits.check(desired, image, &tried).err());
         }
         Problems::check(problems)?;
         let is_named = |topic: &Topic| desired.iter().any(|it| it.file.name.value == topic.name);

@@ -11,6 +11,7 @@ use super::answer::RefusalsAnswer;
 use super::error::ControlError;
 use crate::cluster::{NodeVersion, PluginError, ProposeError};
 use crate::config::bundle::{ApplyRequest, Bundle};
+use crate::config::follow::StateLimits;
 use crate::config::plan::{self, Defaults, Desired, Plan};
 use crate::config::topic::{PluginUse, SourceFile, check_plugin_name, check_plugin_version, named_topic, parse_all};
 use crate::config::{Place, Problem, Problems, serde_text};
@@ -131,6 +132,7 @@ pub struct Applier {
     store: Arc<dyn PluginStore>,
     random: Arc<dyn Random>,
     defaults: Defaults,
+    state_limits: StateLimits,
     connectors: Option<Connectors>,
     one_at_a_time: Mutex<()>,
     /// Topics that do not exist, each with the topic file that describes it and was not applied.
@@ -144,12 +146,14 @@ impl Applier {
         store: Arc<dyn PluginStore>,
         random: Arc<dyn Random>,
         defaults: Defaults,
+        state_limits: StateLimits,
     ) -> Self {
         Self {
             metadata,
             store,
             random,
             defaults,
+            state_limits,
             connectors: None,
             one_at_a_time: Mutex::new(()),
             expected: std::sync::Mutex::default(),
@@ -279,7 +283,7 @@ impl Applier {
         let image = self.metadata.image();
         let desired = plan::resolve(parse_all(&request.files)?, &image, &request.components)?;
         self.check_attachments(&desired, &image).await?;
-        let mut plan = Plan::new(&desired, &image, self.defaults, &*self.random)?;
+        let mut plan = Plan::new(&desired, &image, self.defaults, self.state_limits, &*self.random)?;
         self.plan_connectors(request, &image, &mut plan).await?;
         Ok((desired, plan))
     }

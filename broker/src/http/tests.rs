@@ -4,6 +4,7 @@
 use super::*;
 use crate::cluster::{PluginError, PluginErrorKind, ProposeError, StartProgress};
 use crate::config::bundle::ApplyRequest;
+use crate::config::follow::StateLimits;
 use crate::config::plan::{Defaults, Upload};
 use crate::config::topic::SourceFile;
 use crate::plugins::{AttachmentError, AttachmentFault, ComponentError, Effect, Refusal};
@@ -165,13 +166,10 @@ impl Port {
         let (components, awaited, broken) = (Mutex::default(), Mutex::default(), Mutex::default());
         let (compiled, elsewhere) = (Semaphore::new(0), Mutex::new(Ok(())));
         let store = Arc::new(Store { compiled, components, awaited, broken, elsewhere });
-        let defaults = Defaults {
-            partitions: 3,
-            replication_factor: 1,
-            state_limits: crate::config::follow::StateLimits::DEFAULT,
-        };
+        let defaults = Defaults { partitions: 3, replication_factor: 1 };
         let shared: Arc<dyn ClusterMetadata> = Arc::clone(&metadata) as _;
-        let applier = Applier::new(shared, Arc::clone(&store) as _, Arc::new(SystemRandom), defaults);
+        let applier =
+            Applier::new(shared, Arc::clone(&store) as _, Arc::new(SystemRandom), defaults, StateLimits::DEFAULT);
         let applier = Arc::new(applier);
         let context = HttpContext {
             applier: Arc::clone(&applier),

@@ -240,8 +240,8 @@ impl Node {
                 Defaults {
                     partitions: i32::try_from(options.settings.default_partitions).unwrap_or(i32::MAX),
                     replication_factor: i16::try_from(options.settings.default_replication_factor).unwrap_or(i16::MAX),
-                    state_limits: options.plugins.state,
                 },
+                options.plugins.state,
             )
             .with_connectors(connectors.clone()),
         );
