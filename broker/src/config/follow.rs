@@ -152,21 +152,26 @@ impl StateLimits {
     /// The limits if the node's file has none.
     pub const DEFAULT: Self = Self { of_partition: 16 << 20, budget: 2 << 30 };
 
-    /// Refuses a change after which a broker could need more than the budget, unless that is no more than before.
+    /// Like [`Self::check_images`], with the place of the last state or table in the files.
     pub(super) fn check(self, desired: &[Desired], before: &Image, after: &Image) -> Result<(), Problem> {
         let options = desired.iter().flat_map(|topic| &topic.file.plugins).filter_map(|plugin| plugin.follow.as_ref());
         let mut places =
             options.filter_map(|it| it.table.as_ref().map(|it| &it.place).or(it.state.as_ref().map(|it| &it.place)));
         let Some(place) = places.next_back() else { return Ok(()) };
+        self.check_images(before, after).map_err(|reason| place.problem(reason))
+    }
+
+    /// Refuses a change after which a broker could need more than the budget, unless that is no more than before.
+    pub(super) fn check_images(self, before: &Image, after: &Image) -> Result<(), String> {
         let needed = self.needed(after);
         if needed <= self.budget.max(self.needed(before)) {
             return Ok(());
         }
         let [needed, budget] = [needed, self.budget].map(units::show_bytes);
-        Err(place.problem(format!(
+        Err(format!(
             "the states and tables of all plugins could take {needed} on one node, which has {budget} for them; \
              lower their limits, or raise state-budget in the [plugins] table of the nodes"
-        )))
+        ))
     }
 
     /// Returns the most that one broker needs if it leads all its partitions.

@@ -315,7 +315,7 @@ impl Plan {
     ///
     /// # Errors
     /// Fails with the reason if it had none, if a plugin at the stage produce or fetch would be removed, or if they cannot be attached any more.
-    pub fn rollback(topic: &Topic, image: &Image) -> Result<Self, String> {
+    pub fn rollback(topic: &Topic, image: &Image, state_limits: StateLimits) -> Result<Self, String> {
         let attachments = topic.previous_attachments.clone();
         // Without its plugins, a topic or a view would show what they hide.
         if attachments.is_empty() {
@@ -336,7 +336,9 @@ impl Plan {
         let mut differences = Differences::of(&topic.name);
         differences.attachments(&topic.attachments, &attachments);
         let command = Command::SetAttachments { topic: topic.id, attachments };
-        image.apply(image.index() + 1, &command).1.map_err(|error| error.to_string())?;
+        let (after, applied) = image.apply(image.index() + 1, &command);
+        applied.map_err(|error| error.to_string())?;
+        state_limits.check_images(image, &after)?;
         Ok(Self { differences: differences.all, commands: vec![command], ..Self::default() })
     }
 

@@ -33,12 +33,14 @@ impl Applier {
         for attachment in &topic.previous_attachments {
             self.store.check(name, attachment).await.map_err(|error| refused(error.to_string()))?;
             self.share([attachment.plugin.hash].into()).await?;
+            let checked = self.store.check_elsewhere(name, attachment).await;
+            checked.map_err(|error| ControlError::DoesNotStart { topic: name.to_owned(), error })?;
         }
         let one = self.one_at_a_time.lock().await;
         if self.topic(name)?.generation != topic.generation {
             return Err(refused("somebody has changed them in the meantime".to_owned()));
         }
-        let plan = Plan::rollback(&topic, &self.image()).map_err(refused)?;
+        let plan = Plan::rollback(&topic, &self.image(), self.state_limits).map_err(refused)?;
         self.metadata.propose(Command::All(plan.commands.clone())).await?;
         drop(one);
         self.confirm(&topic).await.map(|()| plan)
