@@ -171,7 +171,7 @@ fn a_refused_batch_is_explained_with_line_numbers_to_its_producer_and_in_the_lis
         return;
     }
     let (broker, files) = (Broker::start(), tempfile::tempdir().unwrap());
-    let file = "[topic]\nname = \"orders\"\n[[plugin]]\nuse = \"validate-json\"\nstage = \"produce\"\nrandom = true\n\
+    let file = "[topic]\nname = \"orders\"\n[[plugin]]\nuse = \"validate-json\"\nstage = \"produce\"\n\
                 config = { schema = { required = [\"id\"] } }\n";
     std::fs::write(files.path().join("orders.toml"), file).unwrap();
     done(&broker, &["apply", files.path().to_str().unwrap()], "");

@@ -9,7 +9,6 @@ name = "orders"
 partitions = 3
 [[plugin]]
 use = "validate-json"
-random = true
 stage = "produce"
 config = { schema = { required = ["id"] } }
 "#;

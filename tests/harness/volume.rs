@@ -23,9 +23,12 @@ impl Volume {
 
     /// Mounts a file system that can be frozen on a new directory. Returns `None` without root, loop devices or the programs for it.
     pub fn mount_freezable(dir: PathBuf) -> Option<Self> {
-        let can_mount = rustix::process::geteuid().is_root() && std::fs::exists("/dev/loop-control").unwrap_or(false);
-        let can_mount = if can_mount { Ok(()) } else { Err("they need root and loop devices".to_owned()) };
-        let found = can_mount.and(tools::found("mkfs.ext4")).and(tools::found("fsfreeze"));
+        // No package can provide these, so their absence is no error.
+        if !rustix::process::geteuid().is_root() || !std::fs::exists("/dev/loop-control").unwrap_or(false) {
+            eprintln!("skipped: volumes that freeze need root and loop devices");
+            return None;
+        }
+        let found = tools::found("mkfs.ext4").and(tools::found("fsfreeze"));
         found.map_err(|why| tools::missing("volumes that freeze", &why)).ok()?;
         std::fs::create_dir_all(&dir).expect("a directory for the volume");
         let image = dir.with_extension("image");

@@ -376,7 +376,7 @@ fn plugin(section: &Section<'_, '_>, is_view: bool) -> Option<PluginUse> {
         None => (MEMORY.2, default_time, None, section.place()),
     };
     let grants = grants(section, stage);
-    let host_grants = host_grants(section, &grants);
+    let host_grants = host_grants(section, &grants, component.as_ref().map(|it| &it.value));
     let (component, stage, on_fault, follow) = (component?, stage?, on_fault?, follow?);
     Some(PluginUse {
         component,
@@ -549,10 +549,12 @@ fn grants(section: &Section<'_, '_>, stage: Option<Stage>) -> Grants {
 }
 
 /// Reads the grants for the clock and for random numbers. The other grants include them.
-fn host_grants(section: &Section<'_, '_>, others: &Grants) -> HostGrants {
+fn host_grants(section: &Section<'_, '_>, others: &Grants, component: Option<&Component>) -> HostGrants {
+    // This first-party plugin only seeds hash tables, and its topic files are older than the grant.
+    let needs_seeds = matches!(component, Some(Component::Registered { name, .. }) if name == "validate-json");
     let is_included = *others != Grants::default();
     let [clock, random] = ["clock", "random"].map(|key| {
-        let is_granted = section.flag(key).map_or(is_included, |flag| flag.value);
+        let is_granted = section.flag(key).map_or(is_included || needs_seeds && key == "random", |flag| flag.value);
         if is_included && !is_granted {
             section.complain(key, format!("network, dirs and env include {key}; remove this key"));
         }
