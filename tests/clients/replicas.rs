@@ -121,14 +121,20 @@ fn a_replica_that_returns_without_its_log_cannot_join_the_in_sync_set_by_an_earl
 
 #[test]
 fn the_marker_of_a_transaction_goes_to_the_new_leader_as_soon_as_a_paused_one_is_fenced() {
-    let more = [("broker.session.timeout.ms", "4000"), ("transaction.state.log.num.partitions", "1")];
+    let more = [
+        ("broker.session.timeout.ms", "4000"),
+        ("transaction.state.log.num.partitions", "1"),
+        ("transaction.state.log.replication.factor", "2"),
+    ];
     let Some(mut cluster) = start_with(&[1, 2, 3], "", &more) else { return };
     let mut client = session::open(Library::Librdkafka, &cluster.bootstrap()).unwrap();
     client.must(json!({"op": "init", "producer": "p", "transactional": "p"}));
     let state = dumped(&cluster, 1, "__transaction_state");
     assert_eq!(state["config"]["min.insync.replicas"], "2");
-    let coordinator = usize::try_from(state["partitions"][0]["leader"].as_u64().unwrap()).unwrap();
-    let (leader, successor) = (coordinator % 3 + 1, (coordinator + 1) % 3 + 1);
+    // The decision must not wait for the paused node, so that has no replica of the transaction log.
+    let [coordinator, successor]: [usize; 2] =
+        serde_json::from_value(state["partitions"][0]["replicas"].clone()).unwrap();
+    let leader = 6 - coordinator - successor;
     let replicas = format!("{leader},{successor},{coordinator}");
     run(&cluster, 1, &["cluster", "reassign", "t", "--partition", "0", "--replicas", &replicas]);
     cluster.wait(leader, "itself as the leader", |response| {

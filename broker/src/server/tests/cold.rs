@@ -127,7 +127,9 @@ async fn a_follower_gets_its_hot_partitions_while_a_cold_one_is_read_from_the_di
     let mut follower = Peer::connect(address, "follower").await.unwrap();
     let request = |hot| {
         let replica = ReplicaState::default().with_replica_id(BrokerId(2));
-        fetch("orders", id, &[(0, 1000), (1, hot)]).with_replica_state(replica).with_max_wait_ms(600_000)
+        let mut request = fetch("orders", id, &[(0, 1000), (1, hot)]);
+        request.topics[0].partitions.iter_mut().for_each(|partition| partition.log_start_offset = 0);
+        request.with_replica_state(replica).with_max_wait_ms(600_000)
     };
     let have_records = |response: FetchResponse| {
         let partitions = response.responses[0].partitions.iter();
