@@ -4,9 +4,11 @@
 //! past them: kafkajs ignores them and requests the same offset again at once. So a consumer gets the batches after them, if there are any,
 //! and otherwise the request waits as if there were no new batches.
 
+use arc_swap::ArcSwap;
 use millrace_model::batch::HEADER_LEN;
-use millrace_model::{BatchHeader, Offload, Offset};
+use millrace_model::{BatchHeader, Offload, Offset, TopicPartition};
 use millrace_storage::{AbortedTransaction, FileSlice, LogReader, ReadError};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Notify;
@@ -18,6 +20,7 @@ const HEADERS: usize = 128;
 
 /// A read from a partition's log.
 pub(super) struct LogRead {
+    pub(super) at: TopicPartition,
     pub(super) reader: LogReader,
     pub(super) from: Offset,
     pub(super) upto: Offset,
@@ -79,20 +82,22 @@ impl LogRead {
 #[derive(Debug, Default)]
 pub(super) struct Warming {
     is_running: AtomicBool,
-    has_ended: AtomicBool,
+    /// The partitions and offsets of the last job that has ended.
+    warmed: ArcSwap<BTreeSet<(TopicPartition, Offset)>>,
     end: Notify,
 }
 
 impl Warming {
     /// Begins a job for these reads, unless one is running.
     pub(super) fn begin(self: &Arc<Self>, reads: Vec<LogRead>, offload: &dyn Offload) {
-        if reads.is_empty() || self.is_running.swap(true, Ordering::Relaxed) {
+        if reads.is_empty() || self.is_running.swap(true, Ordering::Acquire) {
             return;
         }
         let warming = Arc::clone(self);
         offload.run(Box::new(move || {
             reads.iter().for_each(LogRead::warm);
-            warming.has_ended.store(true, Ordering::Release);
+            warming.warmed.store(Arc::new(reads.iter().map(|read| (read.at, read.from)).collect()));
+            warming.is_running.store(false, Ordering::Release);
             warming.end.notify_one();
         }));
     }
@@ -102,9 +107,9 @@ impl Warming {
         self.end.notified().await;
     }
 
-    /// Returns true once after each job. The next job can begin then.
-    pub(super) fn take_ended(&self) -> bool {
-        self.has_ended.swap(false, Ordering::Acquire) && self.is_running.swap(false, Ordering::Relaxed)
+    /// Returns true if the last job has made this read.
+    pub(super) fn has_warmed(&self, read: &LogRead) -> bool {
+        self.warmed.load().contains(&(read.at, read.from))
     }
 }
 

@@ -360,10 +360,12 @@ impl FetchOperation {
         results
     }
 
-    /// Reads all partitions once. If that has to wait for the disk, another thread does.
+    /// Reads all partitions once. If that has to wait for the disk, another thread does. A follower gets the other partitions meanwhile.
     async fn read_without_blocking(&self) -> FetchResults {
-        let mut results = if self.follower.is_some() { self.read_resident() } else { self.read(false) };
-        if !results.cold.is_empty() {
+        let mut results = self.read(false);
+        if self.follower.is_some() {
+            self.connection.warming.begin(std::mem::take(&mut results.cold), &*self.context.offload);
+        } else if !results.cold.is_empty() {
             let cold = results.cold;
             self.context.offload.call(move || cold.iter().for_each(LogRead::warm)).await;
             results = self.read(true);
@@ -584,7 +586,7 @@ fn read_partition(handle: &PartitionHandle, entry: &Entry, limits: ReadLimits) -
     let most = entry.max_bytes.min(left).min(MAX_PARTITION_BYTES);
     // A follower needs every batch at once.
     let (from, skips_emptied) = (entry.offset, follower.is_none());
-    let log_read = LogRead { reader: reader.clone(), from, upto, most, committed, skips_emptied };
+    let log_read = LogRead { at: handle.id(), reader: reader.clone(), from, upto, most, committed, skips_emptied };
     let read = if may_block { log_read.read(reader) } else { log_read.read(&reader.without_waiting()) };
     match read {
         Ok(Batches { slice, .. }) if follower.is_some() && !may_block && !slice.is_hot() => Err(log_read),

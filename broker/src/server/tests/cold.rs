@@ -142,6 +142,13 @@ async fn a_follower_gets_its_hot_partitions_while_a_cold_one_is_read_from_the_di
         tokio::time::sleep(Duration::from_millis(20)).await;
         held.let_go();
         assert_eq!(have_records(follower.receive(sent).await.unwrap()), [true, false]);
+
+        let waits = disk.waits();
+        disk.drop_cached(Path::new("/data/orders-0"));
+        let mut next = request(0);
+        next.topics[0].partitions[0].fetch_offset = 2000;
+        assert_eq!(have_records(follower.ask(&next).await.unwrap()), [false, true]);
+        assert_eq!(disk.waits(), waits, "the next records are read by another thread, too");
     };
     tokio::time::timeout(Duration::from_secs(60), test).await.unwrap();
 }

@@ -45,15 +45,6 @@ impl ServedBy {
 }
 
 impl FetchOperation {
-    /// Reads for a follower, and leaves out the partitions that are not in the page cache. Another thread reads these meanwhile. After it, one
-    /// read may block, so that the follower also advances on a file system that never reports a page as cached.
-    pub(super) fn read_resident(&self) -> FetchResults {
-        let warming = &self.connection.warming;
-        let mut results = self.read(warming.take_ended());
-        warming.begin(std::mem::take(&mut results.cold), &*self.context.offload);
-        results
-    }
-
     /// Returns the replica on this node if it may serve the request.
     pub(super) fn replica<'a>(
         &self,
@@ -77,7 +68,13 @@ impl FetchOperation {
         entry: &Entry,
         limits: ReadLimits,
     ) -> Result<PartitionResult, LogRead> {
-        let result = read_partition(handle, entry, limits)?;
+        let result = match read_partition(handle, entry, limits) {
+            // A follower must also advance on a file system that never reports a page as cached.
+            Err(cold) if self.connection.warming.has_warmed(&cold) => {
+                read_partition(handle, entry, ReadLimits { may_block: true, ..limits })?
+            }
+            read => read?,
+        };
         if let Some(rate) = self.follower.and_then(|follower| handle.leader_rate(self.context.node, follower.id)) {
             let is_held_back = self.context.throttle.exceeds(0, rate);
             return Ok(if is_held_back {

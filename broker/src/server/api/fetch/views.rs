@@ -111,7 +111,8 @@ impl FetchOperation {
     /// Reads the next batches of a partition, if there are any.
     async fn read_on(&self, source: &PartitionHandle, from: Offset, upto: Offset) -> Option<Batches> {
         let (reader, committed) = (source.reader().clone(), self.committed);
-        let read = LogRead { reader, from, upto, most: MAX_VIEW_BYTES, committed, skips_emptied: true };
+        let read =
+            LogRead { at: source.id(), reader, from, upto, most: MAX_VIEW_BYTES, committed, skips_emptied: true };
         let batches = self.context.offload.call(move || read.read(&read.reader)).await?.ok()?;
         (!batches.slice.is_empty()).then_some(batches)
     }
