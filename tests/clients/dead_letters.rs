@@ -6,7 +6,7 @@ use crate::commands::done;
 use crate::hostile::produce_batch;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
-use millrace_model::{Clock as _, Compression, SystemClock};
+use millrace_model::{Clock as _, Compression, SystemClock, Timestamp};
 use millrace_tests::broker::{Broker, skipped_on_kafka, skipped_on_several_nodes};
 use millrace_tests::cluster::Cluster;
 use serde_json::Value;
@@ -61,6 +61,18 @@ fn records_that_plugins_refuse_are_dead_letters_as_they_were_produced_and_can_be
     let stored = done(&broker, &["consume", "in", "--json"], "");
     let last: Value = serde_json::from_str(stored.lines().last().unwrap()).unwrap();
     assert!(last["value"] == "reject why" && !stored.contains("millrace."), "{stored}");
+}
+
+#[test]
+fn a_letter_has_the_time_of_the_broker_if_its_source_ignores_that_of_producers() {
+    let Some(broker) = start() else { return };
+    let source = format!("config = {{ 'message.timestamp.type' = 'LogAppendTime' }}\n{DYNAMIC}");
+    apply(&broker, &[("in", &source), (LETTERS, "")]);
+    let (mut batch, now) = (BatchBuilder::new(), SystemClock::default().now());
+    batch.append(Timestamp::new(1), None, Some(b"trap"), HeaderSource::None).unwrap();
+    assert_eq!(produce_batch(broker.port(), "in", 0, batch.build().unwrap().into_bytes()).error, 0);
+    let letter: Value = serde_json::from_str(&done(&broker, &["consume", LETTERS, "--json"], "")).unwrap();
+    assert!(letter["timestamp"].as_i64() >= Some(now.get()), "{letter}");
 }
 
 #[test]

@@ -86,7 +86,7 @@ Examples:
     /// Read the state of an aggregate.
     #[command(subcommand)]
     State(StateCommand),
-    /// Show the records on which plugins at the stage follow have failed, and send them back.
+    /// Show the records on which plugins have failed, and send them back.
     #[command(subcommand)]
     DeadLetters(DeadLettersCommand),
     /// List topics with their plugins.

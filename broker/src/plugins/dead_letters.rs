@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use millrace_metadata::PluginReference;
 use millrace_model::Batch;
 use std::fmt;
+use std::sync::Arc;
 
 /// The records of a producer's batch that one plugin has refused or failed on.
 #[derive(Clone, Debug)]
@@ -19,7 +20,7 @@ pub struct DeadLetters {
     /// The plugin.
     pub plugin: PluginReference,
     /// The records, in ascending order.
-    pub refused: Vec<RecordRejection>,
+    pub refused: Arc<[RecordRejection]>,
     /// The dead-letter topic.
     pub topic: String,
 }

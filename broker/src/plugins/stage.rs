@@ -206,14 +206,14 @@ impl TopicStage {
         let mut records = records.into_iter();
         for (position, Attachment { plugin, dead_letter_topic, .. }) in self.attachments.iter().enumerate() {
             let count = refused_by.iter().filter(|by| **by == position).count();
-            let refused: Vec<_> = records.by_ref().take(count).collect();
+            let refused: Arc<[_]> = records.by_ref().take(count).collect();
             let Some(first) = refused.first().cloned() else { continue };
             let topic = dead_letter_topic.clone().ok_or_else(|| unavailable("there is no dead-letter topic"))?;
             let letters = DeadLetters {
                 batch: batch.clone(),
                 context: context.clone(),
                 plugin: plugin.clone(),
-                refused: refused.clone(),
+                refused: Arc::clone(&refused),
                 topic,
             };
             let failed = |reason| {
@@ -227,7 +227,7 @@ impl TopicStage {
                 Err(DeadLetterError::Refused(reason)) => {
                     let message = failed(reason);
                     self.keep_refusal(context.partition, context.now, message.clone());
-                    return Err(StageOutcome::Rejected { records: refused, message });
+                    return Err(StageOutcome::Rejected { records: refused.to_vec(), message });
                 }
             }
         }

@@ -6,6 +6,7 @@ use super::error::FollowError;
 use super::output::{DECOMPRESSED_LIMIT, NewRecord, Output};
 use super::producer::{addressed, refusal};
 use super::{Brokers, Parts};
+use crate::config::kafka_keys::{TimestampType, TopicSettings};
 use crate::partition::RecordRejection;
 use crate::plugins::{DeadLetterError, DeadLetterWriter, DeadLetters};
 use futures::FutureExt;
@@ -17,9 +18,12 @@ use millrace_model::record::{RecordView, Records};
 use millrace_model::{Batch, Compression, Offset, PartitionId, Timestamp, TopicPartition, rewrite};
 use millrace_protocol::messages::ProduceRequest;
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 
 /// The most bytes of the letters for one batch of a producer, before compression. A letter can be a hundred times as large as its record.
 const MOST_BYTES: usize = 64 << 20;
+/// The bytes that the headers add to a letter, roughly.
+const HEADER_BYTES: usize = 400;
 /// How long a leader waits for the in-sync replicas of the dead-letter topic.
 const TIMEOUT_MS: i32 = 8_000;
 /// The offset in the letter of a record that was never stored.
@@ -110,15 +114,19 @@ pub(super) struct ProduceStageWriter {
     parts: Arc<Parts>,
     /// On shared connections, a letter could wait behind a batch that waits for another letter.
     brokers: Brokers,
+    /// Permits for the bytes that headers add to the letters of all batches.
+    memory: Semaphore,
 }
 
 impl ProduceStageWriter {
     pub fn new(parts: Arc<Parts>) -> Self {
-        Self { brokers: parts.brokers.separate(), parts }
+        Self { brokers: parts.brokers.separate(), parts, memory: Semaphore::new(MOST_BYTES) }
     }
 
     async fn send(&self, letters: DeadLetters) -> Result<(), DeadLetterError> {
-        let Self { parts, brokers } = self;
+        let Self { parts, brokers, memory } = self;
+        let added = letters.refused.len().saturating_mul(HEADER_BYTES).min(MOST_BYTES);
+        let _memory = memory.acquire_many(u32::try_from(added).unwrap_or(u32::MAX)).await;
         let (image, topic) = (parts.cluster.image(), letters.topic.clone());
         // `apply` refuses this, but two changes through different nodes do not see each other.
         if image.topic(&topic).is_some_and(|it| it.attachments.iter().any(|it| it.stage == Stage::Produce)) {
@@ -128,7 +136,10 @@ impl ProduceStageWriter {
         let output = Output::find(&topic, &image, &keys)?;
         let partition = PartitionId::new(letters.context.partition.get() % output.partitions.max(1));
         let at = TopicPartition { topic: output.topic, partition };
-        let batches = parts.compute(move || in_batches(&letters, output.batch_bytes())).await?;
+        let source = image.topic(&letters.context.topic).and_then(|it| TopicSettings::resolve(&it.config, &keys).ok());
+        // Such a topic does not trust the times of producers. A wrong one could make retention delete the letter at once.
+        let time = source.filter(|it| it.timestamp_type == TimestampType::LogAppendTime).map(|_| letters.context.now);
+        let batches = parts.compute(move || in_batches(&letters, time, output.batch_bytes())).await?;
         for batch in batches.map_err(|error| DeadLetterError::Refused(error.to_string()))? {
             let (leader, data) = addressed(&image, at, &batch)?;
             let request =
@@ -156,8 +167,9 @@ impl From<FollowError> for DeadLetterError {
     }
 }
 
-/// Returns the letters in batches with the producer's codec. Each has at most `batch_bytes` before compression, or only one letter.
-fn in_batches(letters: &DeadLetters, batch_bytes: usize) -> Result<Vec<Batch>, FollowError> {
+/// Returns the letters in batches with the producer's codec. Each has at most `batch_bytes` before compression, or only one letter. `time`
+/// replaces the timestamps of the records.
+fn in_batches(letters: &DeadLetters, time: Option<Timestamp>, batch_bytes: usize) -> Result<Vec<Batch>, FollowError> {
     let DeadLetters { batch, context, plugin, refused, .. } = letters;
     let (topic, header) = (Arc::clone(&context.topic), batch.header());
     let common =
@@ -170,7 +182,9 @@ fn in_batches(letters: &DeadLetters, batch_bytes: usize) -> Result<Vec<Batch>, F
         let Some(refusal) = refused.next_if(|refusal| refusal.index == at) else { continue };
         let record = record.map_err(FollowError::new)?;
         let headers = letter_headers(&record, &common, NO_OFFSET, &refusal.reason);
-        let letter = NewRecord { headers: HeaderSource::Pairs(&headers), ..NewRecord::of(header, &record) };
+        let record = NewRecord::of(header, &record);
+        let letter =
+            NewRecord { timestamp: time.unwrap_or(record.timestamp), headers: HeaderSource::Pairs(&headers), ..record };
         bytes += letter.bytes();
         if bytes > MOST_BYTES {
             return Err(FollowError::new(format!("they have more than {MOST_BYTES} bytes; send smaller batches")));
