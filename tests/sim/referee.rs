@@ -199,11 +199,12 @@ impl Referee {
         Ok(())
     }
 
-    /// Like [`Self::may_lose_records`]. A partition whose only complete replica is on a missing disk would wait for an operator.
+    /// Like [`Self::may_lose_records`]. All other replicas must be in sync: if the missing disk may have the only complete one, its
+    /// partition waits for an operator.
     pub fn may_lose_disk(&mut self, victim: usize, views: &[View]) -> bool {
         let node = NodeId::new(i32::try_from(victim).unwrap() + 1);
-        let has_other = |it: &Partition| it.replicas.iter().any(|other| *other != node && it.can_elect(*other));
-        self.newest.topics().flat_map(|topic| &topic.partitions).all(has_other) && self.may_lose_records(victim, views)
+        let has_others = |it: &Partition| it.replicas.iter().all(|other| *other == node || it.isr.contains(other));
+        self.newest.topics().flat_map(|topic| &topic.partitions).all(has_others) && self.may_lose_records(victim, views)
     }
 
     /// Returns true if a node can lose its power or a disk without the loss of an acknowledged record. The caller must then
