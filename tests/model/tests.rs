@@ -1,8 +1,8 @@
 //! Checks the protocol, and that each error in it is found.
 //!
 //! The tests check 1.4 million states of the protocol, and find each error among at most 110,000 states. That takes 27 seconds of CPU time.
-//! `.ci/campaign model` checks 8.5 million states, and 180,000 random histories with many failures, which have 13 million steps. That takes
-//! less than five minutes of CPU time, which two cores share. (Debug build, 2026-12-26.)
+//! `.ci/campaign model` checks 9.3 million states, and 180,000 random histories with many failures, which have 13 million steps. That takes
+//! six minutes of CPU time, which two cores share. (Debug build, 2026-12-26.)
 
 use super::*;
 use Workload::{Group, Idempotent, TransactionData, TransactionState};
