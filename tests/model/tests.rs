@@ -1,6 +1,6 @@
 //! Checks the protocol, and that each error in it is found.
 //!
-//! The tests check 1.4 million states of the protocol, and find each error among at most 110,000 states. That takes 27 seconds of CPU time.
+//! The tests check 1.4 million states of the protocol, and find each error. That takes 14 seconds on two cores.
 //! `.ci/campaign model` checks 9.3 million states, and 180,000 random histories with many failures, which have 13 million steps. That takes
 //! six minutes of CPU time, which two cores share. (Debug build, 2026-12-26.)
 

@@ -9,7 +9,7 @@
 //! appended before it, and the sequence does not show the gap if the partition has no state of the producer yet. So the
 //! lowest refused sequence is stored, also for producers without transactions (KAFKA-15591), and also while another
 //! node leads the partition: a producer may know of a new leader before that node does. A truncated batch counts as
-//! refused. The sequence of an inactive producer is removed after `producer.id.expiration.ms`, as in Kafka.
+//! refused. A batch is awaited for [`AWAITED_MS`]; its entry is removed after `producer.id.expiration.ms`.
 
 use millrace_model::{ProducerEpoch, ProducerId, Timestamp};
 use millrace_storage::ProducerFacts;

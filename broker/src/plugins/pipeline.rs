@@ -1,8 +1,8 @@
 //! Runs a batch through the attachments of a topic, in their order. This happens on a guest thread.
 //!
 //! The fault policy of an attachment applies to records that the plugin *refuses* and to those on which it *fails*: `reject` refuses the
-//! batch and names the records, `drop` leaves them out, `dead-letter` also returns them to the caller, and `pass` stores them unchanged (a field that the plugin would have masked is
-//! then stored in clear text). The plugins of a view have the same policies for what its consumers get, but `halt` instead of `reject`.
+//! batch and names the records, `drop` leaves them out, `dead-letter` also returns them to the caller, and `pass` stores them unchanged (a field
+//! that the plugin would have masked is then stored in clear text). A view has `drop`, `pass` and `halt` for what its consumers get.
 //!
 //! A fault does not show which record caused it. The batch is bisected until the record is found, and only this record counts as faulty.
 //! The time of the search is limited. If records remain then, a plugin at the stage follow gets them in its next call, a producer's batch is
