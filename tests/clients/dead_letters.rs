@@ -101,7 +101,8 @@ fn two_nodes_write_dead_letters_to_each_other_and_these_survive_their_leader() {
     }
     let mut cluster = Cluster::start();
     let source = format!("replica-assignment = [[1, 3], [2, 3]]\n{DYNAMIC}");
-    let dir = files(&[("in", &source), (LETTERS, "replica-assignment = [[2, 3], [1, 3]]")]);
+    // With fewer replicas than `min.insync.replicas`, a new leader could not advance its high watermark to the last letter.
+    let dir = files(&[("in", &source), (LETTERS, "replica-assignment = [[2, 3, 1], [1, 3, 2]]")]);
     cluster_admin::run(&cluster, 1, &["apply", dir.path().to_str().unwrap()]);
     cluster.wait_until_in_sync();
     // This creates the topic of the group coordinator, which needs all three nodes.

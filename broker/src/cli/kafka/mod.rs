@@ -147,6 +147,9 @@ impl From<KafkaError> for CliError {
             Some(ErrorCode::NotLeaderOrFollower | ErrorCode::LeaderNotAvailable) => {
                 "the partition has no leader; `millrace topic describe NAME` shows its replicas"
             }
+            Some(ErrorCode::OffsetNotAvailable) => {
+                "a new leader waits for enough in-sync replicas; `millrace topic describe NAME` shows them"
+            }
             Some(ErrorCode::RequestTimedOut) => "look whether it took effect before you repeat the command",
             Some(ErrorCode::UnknownMemberId) => {
                 "the group has active members; choose another \
