@@ -2,19 +2,23 @@
 
 use crate::aggregates::read;
 use crate::cluster_admin::{run, tool};
+use crate::hostile::produce_frame;
 use crate::operate::command;
+use millrace_model::builder::BatchBuilder;
+use millrace_model::record::encode::HeaderSource;
+use millrace_model::{Clock as _, SystemClock};
 use millrace_protocol::messages::DescribeLogDirsRequest;
 use millrace_tests::broker::{Options, millrace, skipped_on_kafka};
 use millrace_tests::cluster::{Cluster, Layout};
-use millrace_tests::leash::Leashed;
 use millrace_tests::patience::until;
 use millrace_tests::volume::{Frozen, Volume};
-use millrace_tests::wire::ask;
+use millrace_tests::wire::{Wire, ask};
 use millrace_tests::{rest, tools};
 use serde_json::json;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 /// Starts three nodes. Node 1 leads all topics. It has `first` and `third` in its first directory, and `copied` and `only` in the second.
 fn start() -> Option<Cluster> {
@@ -225,7 +229,7 @@ fn move_to_volume(dir: &Path) -> Option<Volume> {
 
 /// Freezes the volume with a topic that only node 1 has, and writes to the topic. Returns when other nodes lead and node 1 has logged the directory.
 fn block_a_write(cluster: &mut Cluster, (dir, volume): (&Path, &Volume), topic: &str) -> Frozen {
-    // After a plugin, the write blocks a thread that does not poll the sockets, so the heartbeats continue.
+    // After a plugin, the write usually blocks a thread that does not poll the sockets, so the heartbeats continue.
     let file = cluster.file(1).with_file_name("t.toml");
     let plugin = "[[plugin]]\nuse = 'add-headers'\nstage = 'produce'\nconfig.texts.x = 'y'\nlimits.time = '5s'";
     let config = "replica-assignment = [[1]]\nconfig = { 'min.insync.replicas' = 1 }";
@@ -236,8 +240,12 @@ fn block_a_write(cluster: &mut Cluster, (dir, volume): (&Path, &Volume), topic: 
     becomes(cluster, "copied", 1, 0);
     write(cluster, topic, "b");
 
+    // A real producer might first need a block of producer ids. That would block the metadata log, and the node would be fenced before the write.
+    let mut batch = BatchBuilder::new();
+    batch.append(SystemClock::default().now(), None, Some(b"value"), HeaderSource::None).unwrap();
+    let mut wire = Wire::connect(cluster.port(1), Duration::from_secs(60)).unwrap();
     let frozen = volume.freeze();
-    let _blocked = Leashed::spawn(&mut millrace_at(cluster, 2, &["produce", topic, "value"]));
+    wire.send_frame(&produce_frame(topic, 0, batch.build().unwrap().into_bytes())).unwrap();
     cluster.wait(2, "other leaders", |response| {
         response.brokers.len() == 2
             && response.topics.iter().flat_map(|it| &it.partitions).all(|it| it.leader_id.0 != 1)

@@ -90,12 +90,17 @@ fn produce(port: u16, topic: &str, partition: i32, values: &[&'static str]) -> B
     produce_batch(port, topic, partition, Raw { values: values.to_vec(), ..Raw::default() }.bytes())
 }
 
-/// Produces the bytes of a batch.
-pub fn produce_batch(port: u16, topic: &str, partition: i32, records: Bytes) -> BatchResponse {
+/// Returns a request that produces the bytes of a batch.
+pub fn produce_frame(topic: &str, partition: i32, records: Bytes) -> Vec<u8> {
     let data = PartitionProduceData::default().with_index(partition).with_records(Some(records));
     let topic = TopicProduceData::default().with_name(name(topic)).with_partition_data(vec![data]);
     let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(30_000).with_topic_data(vec![topic]);
-    let frame = frame(&request, VERSION).expect("the version can say it");
+    frame(&request, VERSION).expect("the version can say it")
+}
+
+/// Produces the bytes of a batch.
+pub fn produce_batch(port: u16, topic: &str, partition: i32, records: Bytes) -> BatchResponse {
+    let frame = produce_frame(topic, partition, records);
     let mut response = answer::<ProduceRequest>(port, &frame, VERSION).expect("an answer");
     let told = response.responses.remove(0).partition_responses.remove(0);
     let text =

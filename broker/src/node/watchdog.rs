@@ -2,6 +2,7 @@
 //!
 //! The watchdog has a thread of its own, because one blocked write can stop the whole runtime: that happens if its thread was the one that polls the sockets
 //! and timers, and no other thread wakes up. The heartbeats then end, and the controller fences the broker. Otherwise they continue, and the node has to ask for it.
+//! Once a write counts as stalled, the watchdog wakes another thread, so that the node answers health checks as long as it has one.
 
 use crate::cluster::ClusterHandle;
 use crate::partition::{Partitions, StallDetector, StalledOperation};
@@ -9,6 +10,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::{Builder, JoinHandle};
+use tokio::runtime::Handle;
 
 /// The thread of the watchdog. It ends when this is dropped.
 #[derive(Debug)]
@@ -20,7 +22,8 @@ pub(super) struct Watchdog {
 impl Watchdog {
     pub(super) fn start(cluster: ClusterHandle, partitions: Partitions) -> io::Result<Self> {
         let (stop, stopped) = mpsc::channel();
-        let run = move || watch(&cluster, StallDetector::new(partitions), &stopped);
+        let runtime = Handle::current();
+        let run = move || watch(&cluster, StallDetector::new(partitions), &runtime, &stopped);
         Ok(Self { stop, thread: Some(Builder::new().name("millrace-disks".to_owned()).spawn(run)?) })
     }
 }
@@ -33,14 +36,26 @@ impl Drop for Watchdog {
     }
 }
 
-fn watch(cluster: &ClusterHandle, mut detector: StallDetector, stopped: &Receiver<()>) {
-    let mut known = BTreeSet::new();
+fn watch(cluster: &ClusterHandle, mut detector: StallDetector, runtime: &Handle, stopped: &Receiver<()>) {
+    let (mut known, mut was_stuck) = (BTreeSet::new(), false);
     while stopped.recv_timeout(detector.interval()) == Err(RecvTimeoutError::Timeout) {
         let stalled = detector.sample();
         // A stalled write keeps the node from applying metadata changes to any partition, so it is not enough to take one directory offline.
         let has_stalled_write = stalled.iter().any(|(_, operation)| *operation == StalledOperation::Write);
+        let is_stuck = cluster.is_stuck();
         // This comes before the log lines, which may go to the same disk.
-        cluster.set_blocked(has_stalled_write || cluster.is_stuck());
+        cluster.set_blocked(has_stalled_write || is_stuck);
+        if has_stalled_write {
+            // The thread that runs this task polls the sockets afterwards (tokio-rs/tokio#4730).
+            drop(runtime.spawn(async {}));
+        }
+        match (was_stuck, is_stuck) {
+            (false, true) => tracing::error!(
+                "the metadata log cannot be written, because its disk hangs or is full; other replicas have to take over"
+            ),
+            (true, false) => tracing::info!("the metadata log can be written again"),
+            _ => {}
+        }
         for (directory, operation) in stalled.difference(&known) {
             tracing::error!(
                 directory = %directory.display(), ?operation,
@@ -50,6 +65,6 @@ fn watch(cluster: &ClusterHandle, mut detector: StallDetector, stopped: &Receive
         for (directory, operation) in known.difference(&stalled) {
             tracing::info!(directory = %directory.display(), ?operation, "a disk responds again");
         }
-        known = stalled;
+        (known, was_stuck) = (stalled, is_stuck);
     }
 }
