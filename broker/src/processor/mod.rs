@@ -15,6 +15,7 @@
 //! - The outputs of records and the position after them are committed together, or neither is.
 //! - Each task has a transactional id for its attachment and partition. When a task begins, it fences the one before it, on whichever node that
 //!   is. After any error it begins again at the committed position.
+//! - The position has the leader epoch of its task. A task with a lower one commits nothing more.
 //! - Records of aborted transactions are not processed.
 //! - Records for the dead-letter topic and the changes of the state are part of the same transaction.
 //! - The fault policy of the attachment applies to records that its plugin refuses, and to those that an output refuses for good.
@@ -256,7 +257,13 @@ impl Processor {
             parts: Arc::clone(&self.parts),
             follower: Arc::clone(&follower),
             at: topic.at(index),
-            position: PositionKey { group, topic: topic.name.as_str().into(), partition: index.get(), since },
+            position: PositionKey {
+                group,
+                topic: topic.name.as_str().into(),
+                partition: index.get(),
+                since,
+                epoch: epoch.unwrap_or(LeaderEpoch::NONE),
+            },
             control,
             committed: Arc::clone(&committed),
             copy: Arc::clone(&copy),

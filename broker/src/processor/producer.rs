@@ -6,9 +6,11 @@ use super::Parts;
 use super::error::FollowError;
 use super::output::{OutputBatch, Refusal};
 use crate::partition::RecordRejection;
-use millrace_metadata::Image;
+use millrace_metadata::{Command, Image};
 use millrace_model::batch::add_sequence;
-use millrace_model::{Batch, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, TopicId, TopicPartition, rewrite};
+use millrace_model::{
+    Batch, LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, TopicId, TopicPartition, rewrite,
+};
 use millrace_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use millrace_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use millrace_protocol::messages::produce_response::PartitionProduceResponse;
@@ -41,24 +43,66 @@ pub(super) struct PositionKey {
     pub partition: i32,
     /// The index of the command that added the attachment. Positions of earlier attachments with the same name do not count.
     pub since: u64,
+    /// The leader epoch of the partition under which the task runs. It is committed with the position.
+    pub epoch: LeaderEpoch,
 }
 
 impl PositionKey {
     /// Returns the transactional id of the task.
-    pub fn transactional_id(&self) -> String {
+    fn transactional_id(&self) -> String {
         format!("{}/{}", self.group, self.partition)
     }
 
-    /// Returns the committed position, or `None` if there is none.
-    pub async fn committed(&self, parts: &Parts) -> Result<Option<Offset>, FollowError> {
+    /// Fences the earlier tasks, and returns a producer with the committed position, or `None` if there is none.
+    ///
+    /// The producer epoch fences the producer before it, but a former leader could get a new one. So the position gets the leader epoch at once.
+    ///
+    /// # Errors
+    /// Fails if the task of a later leader has committed.
+    pub async fn claim(&self, parts: &Arc<Parts>) -> Result<(Producer, Option<Offset>), FollowError> {
+        // Without this first look, each attempt of a former leader would abort a transaction of its successor.
+        self.committed(parts, Pending::Ignore).await?;
+        let mut producer = Producer::begin(Arc::clone(parts), &self.transactional_id()).await?;
+        let Some(saved) = self.committed(parts, Pending::Fail).await? else { return Ok((producer, None)) };
+        if saved.leader_epoch != self.epoch {
+            producer.commit(self, Offset::new(saved.offset)).await?;
+        }
+        Ok((producer, Some(Offset::new(saved.offset))))
+    }
+
+    async fn committed(&self, parts: &Parts, pending: Pending) -> Result<Option<GroupOffset>, FollowError> {
         let wanted = [(Arc::clone(&self.topic), self.partition)];
-        let Some(saved) = group_offsets(parts, &self.group, Some(&wanted)).await?.pop() else { return Ok(None) };
+        let Some(saved) = group_offsets(parts, &self.group, Some(&wanted), pending).await?.pop() else {
+            return Ok(None);
+        };
         let since = saved.metadata.parse::<u64>().ok();
         if since > Some(self.since) && parts.cluster.live_controller().is_none() {
             return Err(FollowError::new("the plugin was reset while this node had no controller"));
         }
-        Ok((since == Some(self.since)).then(|| Offset::new(saved.offset)))
+        if since != Some(self.since) {
+            return Ok(None);
+        }
+        if saved.leader_epoch > self.epoch && !self.is_of_current_leader(parts).await {
+            return Err(FollowError::new(format!("the leader with the epoch {} has taken over", saved.leader_epoch)));
+        }
+        Ok(Some(saved))
     }
+
+    /// Returns true if the controller confirms the leader epoch. A position can have a higher one after the metadata was recovered from an old copy.
+    async fn is_of_current_leader(&self, parts: &Parts) -> bool {
+        // After an empty command, the image has all earlier ones.
+        parts.cluster.propose(Command::All(Vec::new())).await.is_ok()
+            && (parts.cluster.image().topic(&self.topic))
+                .and_then(|topic| topic.partition(PartitionId::new(self.partition)))
+                .is_some_and(|partition| partition.leader_epoch == self.epoch)
+    }
+}
+
+/// What a read of offsets does while a transaction may change one of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pending {
+    Fail,
+    Ignore,
 }
 
 /// The offset of a consumer group in a partition.
@@ -67,14 +111,16 @@ pub(super) struct GroupOffset {
     pub topic: Arc<str>,
     pub partition: i32,
     pub offset: i64,
+    pub leader_epoch: LeaderEpoch,
     pub metadata: String,
 }
 
-/// Returns the offsets that a group has committed in these partitions, or in all. Fails while a transaction may change one.
+/// Returns the offsets that a group has committed in these partitions, or in all.
 pub(super) async fn group_offsets(
     parts: &Parts,
     group: &str,
     wanted: Option<&[(Arc<str>, i32)]>,
+    pending: Pending,
 ) -> Result<Vec<GroupOffset>, FollowError> {
     let topic = |same: &[(Arc<str>, i32)]| {
         let topic = OffsetFetchRequestTopics::default().with_name(TopicName(text(&same.first()?.0)));
@@ -85,7 +131,7 @@ pub(super) async fn group_offsets(
         .with_member_id(None)
         .with_member_epoch(-1)
         .with_topics(wanted.map(|wanted| wanted.chunk_by(|a, b| a.0 == b.0).filter_map(topic).collect()));
-    let request = OffsetFetchRequest::default().with_groups(vec![asked]).with_require_stable(true);
+    let request = OffsetFetchRequest::default().with_groups(vec![asked]).with_require_stable(pending == Pending::Fail);
     let coordinator = parts.groups.coordinator_of(group).await.map_err(FollowError::new)?;
     let answer = parts.brokers.ask(coordinator, &request).await?.groups.into_iter().next();
     let answer = answer.ok_or_else(|| FollowError::new("the response to OffsetFetch has no group"))?;
@@ -98,7 +144,14 @@ pub(super) async fn group_offsets(
             check("OffsetFetch", it.error_code)?;
             let (partition, offset, metadata) =
                 (it.partition_index, it.committed_offset, it.metadata.unwrap_or_default().to_string());
-            saved.extend((offset >= 0).then(|| GroupOffset { topic: name.into(), partition, offset, metadata }));
+            let leader_epoch = LeaderEpoch::new(it.committed_leader_epoch);
+            saved.extend((offset >= 0).then(|| GroupOffset {
+                topic: name.into(),
+                partition,
+                offset,
+                leader_epoch,
+                metadata,
+            }));
         }
     }
     Ok(saved)
@@ -213,7 +266,13 @@ impl Producer {
         let (topic, metadata) = (Arc::clone(&key.topic), key.since.to_string());
         self.commit_with(
             &key.group,
-            &[GroupOffset { topic, partition: key.partition, offset: position.get(), metadata }],
+            &[GroupOffset {
+                topic,
+                partition: key.partition,
+                offset: position.get(),
+                leader_epoch: key.epoch,
+                metadata,
+            }],
         )
         .await
     }
@@ -227,6 +286,7 @@ impl Producer {
             TxnOffsetCommitRequestPartition::default()
                 .with_partition_index(it.partition)
                 .with_committed_offset(it.offset)
+                .with_committed_leader_epoch(it.leader_epoch.get())
                 .with_committed_metadata(Some(text(&it.metadata)))
         };
         let topic = |same: &[GroupOffset]| {

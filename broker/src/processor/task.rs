@@ -140,8 +140,7 @@ impl Task {
     async fn follow(&self, started: &impl Fn(), stopped_at: Option<Offset>) -> Result<Infallible, FollowError> {
         let partition = self.parts.partitions.get(self.at);
         let partition = partition.ok_or_else(|| FollowError::new("the partition is not open"))?;
-        let mut producer = Producer::begin(Arc::clone(&self.parts), &self.position.transactional_id()).await?;
-        let committed = self.position.committed(&self.parts).await?;
+        let (mut producer, committed) = self.position.claim(&self.parts).await?;
         if committed.is_some() {
             // A change of the topic file does not wait until the state is restored.
             started();

@@ -7,12 +7,13 @@ use crate::cluster::ProposeError;
 use crate::config::connector::keep_hidden;
 use crate::processor::error::FollowError;
 use crate::processor::output::OutputBatch;
-use crate::processor::producer::{GroupOffset, check, group_offsets, text};
+use crate::processor::producer::{GroupOffset, Pending, check, group_offsets, text};
 use millrace_metadata::RunId;
 use millrace_metadata::{
     ApplyError, CONNECTOR_OFFSETS, Command, Connector, ConnectorChange, ConnectorKind, Image, RunState, Settings,
     TargetState,
 };
+use millrace_model::LeaderEpoch;
 use millrace_plugin_host::connector::{Failure, FieldProblem, SourceOffset};
 use millrace_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
 use millrace_protocol::messages::{GroupId, OffsetDeleteRequest, TopicName};
@@ -192,7 +193,7 @@ impl Connectors {
     async fn positions(&self, group: &str) -> Result<Vec<GroupOffset>, ConnectError> {
         let mut patience = Patience::new();
         loop {
-            match group_offsets(&self.parts, group, None).await {
+            match group_offsets(&self.parts, group, None, Pending::Fail).await {
                 Ok(saved) => return Ok(saved),
                 Err(error) => patience.after(error).await?,
             }
@@ -314,5 +315,5 @@ fn sink_position(image: &Image, wanted: &ConnectorOffset) -> Result<GroupOffset,
     if !exists && offset >= 0 {
         return Err(invalid(&format!("there is no partition {partition} of {topic:.250}")));
     }
-    Ok(GroupOffset { topic: topic.into(), partition, offset, metadata: String::new() })
+    Ok(GroupOffset { topic: topic.into(), partition, offset, leader_epoch: LeaderEpoch::NONE, metadata: String::new() })
 }

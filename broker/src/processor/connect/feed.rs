@@ -4,11 +4,11 @@ use super::worker::{Patience, Worker};
 use crate::config::connector::{ConnectorSettings, Topics};
 use crate::processor::error::FollowError;
 use crate::processor::leaders::{self, Boundary};
-use crate::processor::producer::{GroupOffset, check, group_offsets};
+use crate::processor::producer::{GroupOffset, Pending, check, group_offsets};
 use crate::processor::source::{self, AbortedProducers, Chunk};
 use crate::processor::{Brokers, Parts};
 use millrace_metadata::Image;
-use millrace_model::{Batch, NodeId, Offset, PartitionId, TopicId, TopicPartition, partition_of_key};
+use millrace_model::{Batch, LeaderEpoch, NodeId, Offset, PartitionId, TopicId, TopicPartition, partition_of_key};
 use millrace_plugin_host::connector::{Failure, Position, TaskSetup};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::fetch_response::PartitionData;
@@ -133,7 +133,7 @@ impl Feed {
         let image = self.parts.cluster.image();
         let share = share_of(&image, &self.topics, self.share);
         let wanted: Vec<_> = share.iter().map(|(at, topic)| (Arc::clone(topic), at.partition.get())).collect();
-        let saved = group_offsets(&self.parts, group, Some(&wanted)).await?;
+        let saved = group_offsets(&self.parts, group, Some(&wanted), Pending::Fail).await?;
         let saved: BTreeMap<_, _> = saved.into_iter().map(|it| ((Arc::clone(&it.topic), it.partition), it)).collect();
         (self.index, self.partitions) = (image.index(), BTreeMap::new());
         self.ids = share.iter().map(|(at, topic)| (Arc::clone(topic), at.topic)).collect();
@@ -188,6 +188,7 @@ impl Feed {
                 topic: Arc::clone(&it.topic),
                 partition: at.partition.get(),
                 offset: it.durable,
+                leader_epoch: LeaderEpoch::NONE,
                 metadata: metadata(*at),
             })
             .collect()
