@@ -222,6 +222,7 @@ fn every_node_shows_the_logs_and_the_state_and_a_standby_takes_over() {
     assert!(state(2, "tally/state?key=co").1.contains(r#""entries":[]"#));
     assert_eq!((state(2, "other/state").0, state(2, "tally/state?kye=count").0), (404, 400));
 
+    changelog_is_led_by(&mut cluster, 1);
     // A standby reads once a second.
     std::thread::sleep(Duration::from_secs(3));
     cluster.kill(1);
@@ -232,6 +233,25 @@ fn every_node_shows_the_logs_and_the_state_and_a_standby_takes_over() {
     let restored = log.lines().find(|line| line.contains("is restored")).unwrap();
     assert!(!restored.contains("from=0 ") && restored.contains("bytes=") && restored.contains("took="), "{log}");
     until(|| on(&cluster, 3, "plugin|logs|in|--last|1"), |logs| logs.contains("node 2") && logs.lines().count() == 1);
+
+    cluster.spawn(1);
+    cluster.wait_until_in_sync();
+    on(&cluster, 2, "cluster|reassign|in|--partition|0|--replicas|3,1");
+    changelog_is_led_by(&mut cluster, 3);
+    on(&cluster, 2, "produce|in|third");
+    let counts = until(|| read(cluster.address(2), "out"), |found| found.len() >= 3);
+    assert_eq!(counts.into_iter().map(|(_, count)| count).collect::<Vec<_>>(), ["1", "2", "3"]);
+}
+
+/// Waits until the topic `in` and the changelog of its plugin have this leader, and the same replicas.
+fn changelog_is_led_by(cluster: &mut Cluster, leader: i32) {
+    cluster.wait(2, &format!("leader {leader} for the changelog"), |response| {
+        let [source, changelog] = ["in", "__state.in.tally"].map(|name| {
+            let topic = response.topics.iter().find(|it| it.name.as_ref().unwrap().as_str() == name);
+            topic.map(|topic| (topic.partitions[0].leader_id.0, &topic.partitions[0].replica_nodes))
+        });
+        source == changelog && source.is_some_and(|(id, _)| id == leader)
+    });
 }
 
 #[test]

@@ -138,6 +138,11 @@ impl Image {
     fn check_goal(&self, goal: &Goal) -> Result<(), ApplyError> {
         let exists = self.placed().any(|one| goal.concerns(&one));
         let refuse = |reason| Err(ApplyError::Request { reason });
+        if let Goal::Factor(topic, _) | Goal::Replicas(topic, ..) = goal
+            && let Some(source) = self.topic(topic).and_then(|topic| self.source_of_changelog(topic))
+        {
+            return refuse(format!("the changelog {topic} has the replicas of {}; change those", source.name));
+        }
         match goal {
             Goal::Drain(_) if exists => Ok(()),
             Goal::Drain(id) | Goal::Undrain(id) => {

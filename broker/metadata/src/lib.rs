@@ -22,6 +22,7 @@ mod assign;
 mod assignment;
 mod attachment;
 mod broker;
+mod changelogs;
 mod command;
 mod connector;
 mod connector_placement;

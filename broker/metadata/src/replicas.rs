@@ -183,13 +183,14 @@ impl Image {
     /// Returns the partitions that could be led by their preferred leader, and are not.
     pub fn without_preferred_leader(&self) -> impl Iterator<Item = TopicPartition> {
         self.topics().flat_map(move |topic| {
-            let displaced = topic.numbered().filter(move |(_, partition)| {
-                let preferred =
-                    partition.replicas.first().filter(|id| partition.isr.contains(id) && self.is_live(**id));
-                partition.leader != NO_LEADER && preferred.is_some_and(|id| *id != partition.leader)
-            });
-            displaced.map(|(id, _)| topic.at(id))
+            topic.numbered().filter(|(_, partition)| self.is_displaced(partition)).map(|(id, _)| topic.at(id))
         })
+    }
+
+    /// Returns true if the preferred replica could lead the partition, and another one does.
+    pub(crate) fn is_displaced(&self, partition: &Partition) -> bool {
+        let preferred = partition.replicas.first().filter(|id| partition.isr.contains(id) && self.is_live(**id));
+        partition.leader != NO_LEADER && preferred.is_some_and(|id| *id != partition.leader)
     }
 
     /// Elects leaders. If `partitions` is `None`, the response omits the partitions that need no election.

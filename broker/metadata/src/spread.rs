@@ -16,7 +16,11 @@ pub(crate) struct Placed<'a> {
     pub partition: &'a Partition,
 }
 
-impl Placed<'_> {
+impl<'a> Placed<'a> {
+    pub fn all_of(topic: &'a Topic) -> impl Iterator<Item = Self> {
+        topic.numbered().map(move |(id, partition)| Self { topic, at: topic.at(id), partition })
+    }
+
     pub fn is_pinned(&self) -> bool {
         self.topic.pinned.contains(&self.at.partition)
     }
@@ -29,8 +33,7 @@ impl Placed<'_> {
 
 impl Image {
     pub(crate) fn placed(&self) -> impl Iterator<Item = Placed<'_>> {
-        self.topics()
-            .flat_map(|topic| topic.numbered().map(|(id, partition)| Placed { topic, at: topic.at(id), partition }))
+        self.topics().flat_map(|topic| Placed::all_of(topic))
     }
 }
 
@@ -84,7 +87,7 @@ impl<'a> Layout<'a> {
             moves: BTreeMap::new(),
             limit,
         };
-        image.placed().for_each(|one| layout.count(one.at.topic, &one.partition.target(), 1));
+        image.placed().for_each(|one| layout.count(one, &one.partition.target(), 1));
         layout
     }
 
@@ -92,9 +95,12 @@ impl<'a> Layout<'a> {
         self.moves.into_values().filter(|it| it.before != it.after).collect()
     }
 
-    fn count(&mut self, topic: TopicId, replicas: &[NodeId], change: isize) {
-        replicas.iter().for_each(|broker| self.replicas.add(topic, *broker, change));
-        replicas.iter().take(1).for_each(|broker| self.leaders.add(topic, *broker, change));
+    /// Changelogs do not count. They follow their topics later, and would undo the balance each time.
+    fn count(&mut self, one: Placed<'_>, replicas: &[NodeId], change: isize) {
+        if self.image.source_of_changelog(one.topic).is_none() {
+            replicas.iter().for_each(|broker| self.replicas.add(one.at.topic, *broker, change));
+            replicas.iter().take(1).for_each(|broker| self.leaders.add(one.at.topic, *broker, change));
+        }
     }
 
     fn get(&self, one: Placed<'_>) -> Vec<NodeId> {
@@ -108,8 +114,8 @@ impl<'a> Layout<'a> {
         if now == after || (self.moves.len() >= self.limit && !is_moving) {
             return false;
         }
-        self.count(one.at.topic, &now, -1);
-        self.count(one.at.topic, &after, 1);
+        self.count(one, &now, -1);
+        self.count(one, &after, 1);
         self.moves.insert(one.at, Move { at: one.at, before: one.partition.target(), after });
         true
     }
@@ -161,13 +167,15 @@ impl<'a> Layout<'a> {
         true
     }
 
-    /// Spreads the replicas over the racks and the brokers, and then the preferred leaders, of the partitions that are not pinned.
+    /// Spreads the replicas over the racks and the brokers, and then the preferred leaders, of the partitions that are neither pinned nor changelogs.
     pub fn balance(&mut self) {
         let image = self.image;
+        let is_movable =
+            |one: &Placed<'_>| one.has_leader() && !one.is_pinned() && image.source_of_changelog(one.topic).is_none();
         for improve in [Self::add_rack, Self::even_replicas, Self::even_leaders] {
             // Moves that also make their topic more even come first. Otherwise a new broker would get the whole of the first topics.
             for lead in [2, 1, isize::MIN] {
-                let movable = || image.placed().filter(|one| one.has_leader() && !one.is_pinned());
+                let movable = || image.placed().filter(is_movable);
                 while self.moves.len() < self.limit && movable().filter(|one| improve(self, *one, lead)).count() > 0 {}
             }
         }

@@ -68,7 +68,7 @@ pub use progress::StartProgress;
 pub use quorum_status::{QuorumStatus, ReplicaStatus};
 pub use recovery::{Recovery, RecoveryError, recover};
 pub use requests::{NodeConnection, NodeRequests};
-pub use spreading::spread_replicas;
+pub use spreading::{move_changelogs, spread_replicas};
 pub use start::{Cluster, ClusterOptions, OtherNodes, Seams};
 pub use versions::{NodeVersion, UpgradeError};
 pub use voters::{VoterChange, VoterError};

@@ -1,6 +1,6 @@
 //! The controller spreads replicas and leaders after a broker has joined, or was unregistered while it had replicas.
 //!
-//! The image says that this is due, so the next controller continues the work.
+//! The image says that this is due, so the next controller continues the work. The controller also keeps changelogs with their topics.
 
 use super::handle::ClusterHandle;
 use crate::config::kafka_keys::BrokerKeys;
@@ -13,6 +13,8 @@ use std::time::Duration;
 const BATCH: usize = 50;
 /// The time between two plans.
 const PAUSE: Duration = Duration::from_secs(1);
+/// The least time between two plans for changelogs. It is short, so that a changelog changes its leader before the plugin has restored its state.
+const CHANGELOG_PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs until the node shuts down. `keys` are the configs in the node's file.
 pub async fn spread_replicas(cluster: ClusterHandle, keys: BrokerKeys, offload: Arc<dyn Offload>) {
@@ -36,6 +38,26 @@ pub async fn spread_replicas(cluster: ClusterHandle, keys: BrokerKeys, offload: 
                 tracing::warn!(%error, "the replicas were not spread; trying again");
                 idle = 0;
             }
+        }
+    }
+}
+
+/// Gives changelogs the replicas and the leaders of their topics, until the node shuts down.
+pub async fn move_changelogs(cluster: ClusterHandle, offload: Arc<dyn Offload>) {
+    let mut images = cluster.watch();
+    loop {
+        let image = Arc::clone(&images.borrow_and_update());
+        if cluster.is_controller() {
+            for command in offload.call(move || image.plan_changelogs()).await.unwrap_or_default() {
+                if let Err(error) = cluster.propose(command).await {
+                    tracing::warn!(%error, "changelogs were not moved to their topics; trying again");
+                    images.mark_changed();
+                }
+            }
+            tokio::time::sleep(CHANGELOG_PAUSE).await;
+        }
+        if images.changed().await.is_err() {
+            return;
         }
     }
 }

@@ -21,7 +21,7 @@ pub use error::StartError;
 pub use running::Running;
 pub use seams::{Seams, new_runtime};
 
-use crate::cluster::{ClusterHandle, NodePlugins, NodeRequests, ProposeError, spread_replicas};
+use crate::cluster::{ClusterHandle, NodePlugins, NodeRequests, ProposeError, move_changelogs, spread_replicas};
 use crate::config::kafka_keys::{BrokerKeys, BrokerSettings, TopicSettings};
 use crate::config::plan::Defaults;
 use crate::config::{HostPort, NodeOptions};
@@ -379,6 +379,8 @@ fn background_tasks(
     ];
     if options.cluster.is_some() {
         tasks.push(keep_running("replication", replication));
+        let (handle, offload) = (cluster.clone(), Arc::clone(&seams.offload));
+        tasks.push(keep_running("moves of changelogs", move || move_changelogs(handle.clone(), Arc::clone(&offload))));
         let (cluster, keys, offload) = (cluster.clone(), options.keys.clone(), Arc::clone(&seams.offload));
         let spreading = move || spread_replicas(cluster.clone(), keys.clone(), Arc::clone(&offload));
         tasks.push(keep_running("spreading of replicas", spreading));

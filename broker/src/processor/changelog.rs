@@ -34,9 +34,14 @@ pub const ENTRY_PREFIX: &[u8] = b"key/";
 pub const EXPIRES_HEADER: &str = "millrace.expires";
 const CHECKPOINT: &[u8] = b"checkpoint";
 
-/// The configs of a changelog. The active segment is not compacted, so small segments make the restoration short.
-const CONFIG: [(&str, &str); 3] =
-    [("cleanup.policy", "compact"), ("segment.bytes", "16777216"), ("max.message.bytes", "1048588")];
+/// The configs of a changelog. A restoration reads the active segment, which is not compacted, and the tombstones and markers that are retained. So both
+/// are small.
+const CONFIG: [(&str, &str); 4] = [
+    ("cleanup.policy", "compact"),
+    ("segment.bytes", "16777216"),
+    ("delete.retention.ms", "3600000"),
+    ("max.message.bytes", "1048588"),
+];
 /// The configs that a new changelog takes from the topic of its plugin.
 const INHERITED: [&str; 3] = ["min.insync.replicas", "flush.messages", "flush.ms"];
 /// The size of a batch with several changes, before compression.
@@ -46,6 +51,8 @@ const SLACK: u64 = 64 << 20;
 
 /// A copy that was not complete within this time is read again, because compaction may have removed tombstones that it lacks.
 const STALE: Duration = Duration::from_secs(600);
+/// The same for a copy that is being read without an interruption. This is `delete.retention.ms`.
+const TOMBSTONES: Duration = Duration::from_secs(3600);
 
 /// The time between two log lines about a changelog that is still being read.
 const PROGRESS: Duration = Duration::from_secs(5);
@@ -156,6 +163,9 @@ impl StateCopy {
                 reported = Instant::now();
                 tracing::info!(changelog = topic.name, %partition, %from, at = %self.next, upto = %end, "a changelog is being read");
             }
+        }
+        if self.complete_at.elapsed() > TOMBSTONES {
+            return Err(FollowError::new(format!("reading {} took more than an hour, so it begins again", topic.name)));
         }
         self.complete_at = Instant::now();
         Ok(from..end)

@@ -3,6 +3,7 @@
 use super::*;
 use millrace_model::PartitionId;
 use proptest::prelude::*;
+use std::collections::BTreeSet;
 
 /// Returns a cluster at the newest version with a broker in each of these racks, and a topic that the controller has placed.
 fn cluster(racks: &[u8], partitions: i32, factor: i16) -> Cluster {
@@ -33,15 +34,24 @@ impl Cluster {
             if plan.commands.is_empty() {
                 return;
             }
-            plan.commands.into_iter().for_each(|command| drop(self.run(command)));
-            for Move { at, .. } in plan.moves {
-                let Partition { leader, leader_epoch, partition_epoch, isr, adding, .. } =
-                    self.image.partition(at).unwrap().1.clone();
-                let change = AlterPartition { at, leader_epoch, partition_epoch, isr: [isr, adding].concat() };
-                self.alter(self.epoch(leader.get()), change).unwrap();
-            }
+            self.carry_out(plan.commands);
         }
         panic!("{goal:?} is never reached");
+    }
+
+    /// Runs commands, and lets all replicas on running brokers catch up.
+    fn carry_out(&mut self, commands: Vec<Command>) {
+        commands.into_iter().for_each(|command| drop(self.run(command)));
+        for topic in self.image.clone().topics() {
+            for (id, partition) in topic.numbered().filter(|(_, partition)| partition.leader != NO_LEADER) {
+                let Partition { leader, leader_epoch, partition_epoch, replicas: mut isr, .. } = partition.clone();
+                isr.retain(|id| self.image.broker(*id).is_some_and(|broker| !broker.fenced));
+                if isr.iter().any(|id| !partition.isr.contains(id)) {
+                    let change = AlterPartition { at: topic.at(id), leader_epoch, partition_epoch, isr };
+                    self.alter(self.epoch(leader.get()), change).unwrap();
+                }
+            }
+        }
     }
 
     /// Returns the numbers of replicas and of leaders that a broker has of a topic.
@@ -182,4 +192,58 @@ proptest! {
             prop_assert!(used.collect::<std::collections::BTreeSet<_>>().len() >= after.min(all));
         }
     }
+}
+
+const CHANGELOG: &str = "__state.t1.count";
+
+impl Cluster {
+    /// Moves the changelog as the controller does, until nothing is left.
+    #[track_caller]
+    fn move_changelog(&mut self) {
+        // The new preferred leader can be elected when it has caught up.
+        for _ in 0..2 {
+            self.carry_out(self.image.plan_changelogs());
+        }
+        assert_eq!(self.image.plan_changelogs(), []);
+    }
+
+    /// Moves the changelog, and checks that it then has the replicas and the leaders of its topic.
+    #[track_caller]
+    fn settle_changelog(&mut self) {
+        self.move_changelog();
+        let layout = |topic| {
+            let partitions = self.image.topic(topic).unwrap().partitions.iter();
+            Vec::from_iter(partitions.map(|it| (it.leader, BTreeSet::from_iter(it.replicas.clone()))))
+        };
+        assert_eq!(layout(CHANGELOG), layout("t1"));
+    }
+}
+
+#[test]
+fn a_changelog_follows_the_replicas_and_the_leaders_of_its_topic() {
+    let mut cluster = cluster(&[0; 4], 8, 2);
+    let (id, placement) = (TopicId::new(Uuid::from_u128(2)), Placement::Spread { partitions: 8, factor: 2, seed: 1 });
+    let changelog = NewTopic { id, name: CHANGELOG.to_owned(), placement, ..new_topic(&[], BTreeMap::new()) };
+    cluster.run(Command::CreateTopics { topics: vec![changelog] });
+    cluster.fence(&[4]);
+    // This also checks that moves to a broker that is down are not proposed again and again.
+    cluster.move_changelog();
+    cluster.unfence(4);
+    cluster.carry_out(Vec::new());
+    cluster.settle_changelog();
+
+    cluster.join(5, 0);
+    let replicas = Goal::Replicas("t1".to_owned(), PartitionId::new(0), nodes(&[5, 2, 3]));
+    let rebalance = Goal::Rebalance { unpin: true };
+    for goal in
+        [Goal::Spread, Goal::Factor("t1".to_owned(), 3), replicas, Goal::Drain(NodeId::new(1)), rebalance.clone()]
+    {
+        cluster.reach(&goal);
+        cluster.settle_changelog();
+    }
+    assert_eq!(cluster.image.plan_moves(&rebalance, None).unwrap().commands, [], "the changelog has kept the balance");
+    cluster.fence(&[2]);
+    cluster.settle_changelog();
+    let refused = cluster.image.plan_moves(&Goal::Factor(CHANGELOG.to_owned(), 1), None).unwrap_err().to_string();
+    assert!(refused.contains("has the replicas of t1"), "{refused}");
 }
