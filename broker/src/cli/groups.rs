@@ -6,7 +6,10 @@ use super::kafka::{Kafka, KafkaError, LATEST, check, group_id};
 use super::output::{Output, Paint, printable};
 use crate::coordinator::group::consumer_protocol::Assignment;
 use millrace_protocol::messages::list_groups_response::ListedGroup;
-use millrace_protocol::messages::{ConsumerGroupDescribeRequest, DescribeGroupsRequest, ListGroupsRequest};
+use millrace_protocol::messages::{
+    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribeGroupsRequest, DescribeGroupsResponse,
+    ListGroupsRequest,
+};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -129,8 +132,10 @@ fn show(description: Description, output: &mut Output) {
 async fn classic_members(kafka: &mut Kafka, group: &str) -> Result<Vec<Member>, KafkaError> {
     let request = DescribeGroupsRequest::default().with_groups(vec![group_id(group)]);
     let mut members = Vec::new();
-    for group in kafka.ask_coordinator(group, DESCRIBE_GROUPS, &request).await?.groups {
-        check(group.error_code, group.error_message.as_ref())?;
+    let checked = |answer: &DescribeGroupsResponse| {
+        answer.groups.iter().try_for_each(|it| check(it.error_code, it.error_message.as_ref()))
+    };
+    for group in kafka.ask_coordinator(group, DESCRIBE_GROUPS, &request, checked).await?.groups {
         members.extend(group.members.into_iter().map(|member| {
             let assigned = Assignment::read(&member.member_assignment).unwrap_or_default().partitions;
             let each = |(topic, partitions): (String, Vec<i32>)| {
@@ -150,8 +155,10 @@ async fn classic_members(kafka: &mut Kafka, group: &str) -> Result<Vec<Member>, 
 async fn consumer_members(kafka: &mut Kafka, group: &str) -> Result<Vec<Member>, KafkaError> {
     let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![group_id(group)]);
     let mut members = Vec::new();
-    for group in kafka.ask_coordinator(group, CONSUMER_GROUP_DESCRIBE, &request).await?.groups {
-        check(group.error_code, group.error_message.as_ref())?;
+    let checked = |answer: &ConsumerGroupDescribeResponse| {
+        answer.groups.iter().try_for_each(|it| check(it.error_code, it.error_message.as_ref()))
+    };
+    for group in kafka.ask_coordinator(group, CONSUMER_GROUP_DESCRIBE, &request, checked).await?.groups {
         members.extend(group.members.into_iter().map(|member| {
             let assigned = member.assignment.topic_partitions.iter();
             let partitions = assigned

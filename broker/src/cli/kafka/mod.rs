@@ -24,7 +24,8 @@ use millrace_protocol::messages::produce_request::{PartitionProduceData, TopicPr
 use millrace_protocol::messages::produce_response::PartitionProduceResponse;
 use millrace_protocol::messages::{
     BrokerId, DescribeConfigsRequest, FetchRequest, FetchResponse, FindCoordinatorRequest, GroupId,
-    InitProducerIdRequest, ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest, TopicName,
+    InitProducerIdRequest, ListOffsetsRequest, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
+    OffsetFetchResponse, ProduceRequest, TopicName,
 };
 use millrace_protocol::{ErrorCode, Request, StrBytes};
 pub use records::Record;
@@ -277,22 +278,25 @@ impl Kafka {
         self.brokers.ask_each(version, requests).await.into_iter().collect()
     }
 
-    /// Sends a request to the coordinator of a group.
+    /// Sends a request to the coordinator of a group. `checked` returns the error in a response, so that the request is repeated while the coordinator
+    /// loads or moves.
     ///
     /// # Errors
-    /// Fails with [`KafkaError::Connection`], or with [`KafkaError::Refused`] if the group has no coordinator.
+    /// Fails with [`KafkaError::Connection`] or [`KafkaError::Refused`].
     pub async fn ask_coordinator<R: Request>(
         &mut self,
         group: &str,
         version: i16,
         request: &R,
+        checked: fn(&R::Response) -> Result<(), KafkaError>,
     ) -> Result<R::Response, KafkaError> {
         let wanted = FindCoordinatorRequest::default().with_key(StrBytes::from_string(group.to_owned()));
         let ask = async |brokers: &mut Brokers| {
             let found = brokers.ask(FIND_COORDINATOR, &wanted).await?;
             check(found.error_code, found.error_message.as_ref())?;
             let address = brokers.address_of(&found.host, found.port);
-            brokers.ask_at(&address, version, request).await
+            let answer = brokers.ask_at(&address, version, request).await?;
+            checked(&answer).map(|()| answer)
         };
         self.brokers.retry(ask).await
     }
@@ -437,9 +441,9 @@ impl Kafka {
     pub async fn committed(&mut self, group: &str) -> Result<BTreeMap<(String, i32), Offset>, KafkaError> {
         let asked = OffsetFetchRequestGroup::default().with_group_id(group_id(group)).with_topics(None);
         let request = OffsetFetchRequest::default().with_groups(vec![asked]);
-        let answer = self.ask_coordinator(group, OFFSET_FETCH, &request).await?;
+        let checked = |answer: &OffsetFetchResponse| answer.groups.iter().try_for_each(|it| check(it.error_code, None));
+        let answer = self.ask_coordinator(group, OFFSET_FETCH, &request, checked).await?;
         let answer = answer.groups.into_iter().next().ok_or_else(|| KafkaError::Incomplete(group.to_owned()))?;
-        check(answer.error_code, None)?;
         let mut committed = BTreeMap::new();
         for topic in answer.topics {
             for part in topic.partitions.iter().filter(|part| part.committed_offset >= 0) {
@@ -469,9 +473,10 @@ impl Kafka {
             .with_group_id(group_id(group))
             .with_generation_id_or_member_epoch(-1)
             .with_topics(vec![topic]);
-        let answer = self.ask_coordinator(group, OFFSET_COMMIT, &request).await?;
-        let mut parts = answer.topics.iter().flat_map(|topic| &topic.partitions);
-        parts.try_for_each(|part| check(part.error_code, None))
+        let checked = |answer: &OffsetCommitResponse| {
+            answer.topics.iter().flat_map(|topic| &topic.partitions).try_for_each(|part| check(part.error_code, None))
+        };
+        self.ask_coordinator(group, OFFSET_COMMIT, &request, checked).await.map(drop)
     }
 }
 
