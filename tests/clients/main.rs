@@ -69,6 +69,7 @@ mod streams;
 mod swap;
 mod times;
 mod transactions;
+mod trials;
 mod update_voter;
 mod upgrade;
 mod verifiable;

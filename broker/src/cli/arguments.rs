@@ -6,7 +6,8 @@ use super::attached::operate::OperateCommand;
 use super::attached::state::StateCommand;
 use super::cluster::{DrainOptions, ReassignOptions, RebalanceOptions, RecoverOptions};
 use super::connector::ConnectorCommand;
-use super::plugin::trial::{ReplayOptions, ShadowOptions};
+use super::plugin::replay::ReplayOptions;
+use super::plugin::trial::ShadowOptions;
 use crate::config::node::{DEFAULT_DATA_DIR, DEFAULT_HTTP, DEFAULT_LISTEN};
 use crate::config::topic::check_plugin_version;
 use crate::config::{Overrides, units};
@@ -183,8 +184,14 @@ Examples:
     /// The commands for attached plugins.
     #[command(flatten)]
     Operate(OperateCommand),
-    /// Run each plugin of a topic over one stored record on this machine, and show the results.
-    #[command(after_help = "Example:\n  millrace plugin replay orders/0@17")]
+    /// Run the plugins that have handled a record over it on this machine, and show the results.
+    #[command(after_help = "\
+The log names the components of the stage produce, and a dead letter names the one that has failed. Otherwise those in force are used.
+The report says where each component and each config comes from.
+
+Examples:
+  millrace plugin replay orders/0@17
+  millrace plugin replay orders-dead-letters/0@3")]
     Replay(ReplayOptions),
     /// Compare the plugins of a topic file with those in force, over stored or arriving records and without effect.
     #[command(

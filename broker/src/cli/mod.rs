@@ -65,7 +65,7 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
         Command::Plugin(PluginCommand::Refusals(options)) => remote::refusals(&options, output),
         Command::Topic(command) => return topics::run(&command, output),
         Command::Plugin(PluginCommand::Operate(command)) => attached::operate::run(&command, output),
-        Command::Plugin(PluginCommand::Replay(options)) => plugin::trial::replay(&options, output),
+        Command::Plugin(PluginCommand::Replay(options)) => plugin::replay::replay(&options, output),
         Command::Plugin(PluginCommand::Shadow(options)) => plugin::trial::shadow(&options, output),
         Command::Plugin(PluginCommand::Logs(options)) => attached::logs::run(&options, output),
         Command::Plugin(PluginCommand::Top(connection)) => attached::top::run(&connection, output),

@@ -124,6 +124,12 @@ pub struct TopicInfo {
     pub config: BTreeMap<String, String>,
     /// The plugins in the order in which they run.
     pub plugins: Vec<AttachmentInfo>,
+    /// The generation of these plugins.
+    #[serde(default)]
+    pub generation: u64,
+    /// The plugins before their last change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub previous_plugins: Vec<AttachmentInfo>,
     /// The names of the plugins at the stage follow that are paused.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub paused: Vec<String>,
@@ -157,6 +163,8 @@ impl TopicInfo {
             view_of: topic.view_of.map(|_| source.name.clone()),
             config: source.config.clone(),
             plugins: topic.attachments.iter().map(AttachmentInfo::from).collect(),
+            generation: topic.generation,
+            previous_plugins: topic.previous_attachments.iter().map(AttachmentInfo::from).collect(),
             paused: topic.controls.iter().filter(|(_, control)| control.paused).map(|(name, _)| name.clone()).collect(),
             generations,
         }

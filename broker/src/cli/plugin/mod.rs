@@ -6,6 +6,7 @@ mod inspect;
 mod new;
 mod project;
 mod records;
+pub mod replay;
 mod test;
 pub mod trial;
 

@@ -3,7 +3,6 @@
 use super::records::JsonRecord;
 use super::{load, test};
 use crate::cli::arguments::KafkaConnection;
-use crate::cli::attached::dead_letters::{original, position, record_at};
 use crate::cli::attached::find_topic;
 use crate::cli::client::Client;
 use crate::cli::consume::last;
@@ -11,20 +10,17 @@ use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};
 use crate::cli::output::{Output, Paint, printable};
 use crate::cli::remote::progress;
-use crate::cli::run::start_log;
 use crate::config::REPARTITION_PREFIX;
 use crate::config::bundle::ComponentFile;
 use crate::config::plan::{self, Desired};
 use crate::config::topic::parse_all;
 use crate::config::units::{duration, show_bytes};
 use crate::config::{Bundle, secrets};
-use crate::http::{AttachmentInfo, PluginInfo, TopicInfo};
-use crate::processor::DEAD_LETTER_HEADERS;
+use crate::http::{AttachmentInfo, PluginInfo};
 use clap::Args;
-use millrace_metadata::{Command, HostGrants, Image, MetadataVersion, Plugin, Stage};
-use millrace_model::Offset;
+use millrace_metadata::{Command, FaultPolicy, HostGrants, Image, MetadataVersion, Plugin};
 use millrace_plugin_host::{Attachment, AttachmentOptions, CancelToken, KeyedStore, Limits, StoredValue, Stores};
-use serde::Serialize;
+use serde::{Deserialize as _, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -32,23 +28,6 @@ use std::time::{Duration, Instant};
 
 /// The most differences that are shown for a plugin.
 const SHOWN: usize = 10;
-
-/// `millrace plugin replay`
-#[derive(Clone, Debug, Args)]
-pub struct ReplayOptions {
-    /// The record of a topic or view, or a dead letter
-    #[arg(value_name = "TOPIC/PARTITION@OFFSET", value_parser = record)]
-    record: (String, (i32, Offset)),
-    /// How to reach the broker.
-    #[command(flatten)]
-    pub connection: KafkaConnection,
-}
-
-fn record(text: &str) -> Result<(String, (i32, Offset)), &'static str> {
-    let parsed =
-        text.split_once('/').and_then(|(topic, at)| Some((topic.to_owned(), position(&at.replace('@', ":")).ok()?)));
-    parsed.ok_or("write TOPIC/PARTITION@OFFSET, such as orders/0@17")
-}
 
 /// `millrace plugin shadow`
 #[derive(Clone, Debug, Args)]
@@ -67,17 +46,18 @@ pub struct ShadowOptions {
 }
 
 /// What starts the plugins of a topic on this machine.
-struct Trial<'a> {
-    kafka: Kafka,
-    client: Client,
-    topic: &'a str,
+pub(super) struct Trial<'a> {
+    pub kafka: Kafka,
+    pub client: Client,
+    pub topic: &'a str,
     /// The components that the broker may not have.
-    files: &'a [ComponentFile],
+    pub files: &'a [ComponentFile],
 }
 
 /// A plugin that runs on this machine.
-struct LocalPlugin {
+pub(super) struct LocalPlugin {
     attached: Attachment,
+    on_fault: FaultPolicy,
     state_bytes: Option<u64>,
     states: BTreeMap<i32, KeyedStore>,
     table: Option<KeyedStore>,
@@ -111,64 +91,6 @@ struct Example {
     record: String,
     in_force: Value,
     new: Value,
-}
-
-/// `millrace plugin replay`
-pub fn replay(options: &ReplayOptions, output: &mut Output) -> Result<(), CliError> {
-    start_log("info");
-    let http = &options.connection.http;
-    let mut topic = find_topic(&options.record.0, http)?;
-    options.connection.run(async |mut kafka| {
-        kafka.read_committed();
-        let mut record = record_at(&mut kafka, topic.view_of.as_ref().unwrap_or(&topic.name), options.record.1).await?;
-        if topic.plugins.is_empty() {
-            let [.., Some(plugin), Some(hash), _] = DEAD_LETTER_HEADERS.map(|name| record.header(name)) else {
-                return Err(CliError::new(format!("{} has no plugins", topic.name)));
-            };
-            let (source, original) = original(&mut kafka, &record).await?;
-            topic = with_component(find_topic(&source, http)?, &topic.name, plugin, hash)?;
-            record = original;
-        }
-        let (input, mut results) = ([JsonRecord::from(record)], Vec::new());
-        let mut shown = input.to_vec();
-        let mut trial = Trial { kafka, client: Client::new(http)?, topic: &topic.name, files: &[] };
-        for plugin in &topic.plugins {
-            let result = match trial.start(plugin, None).await {
-                Ok(mut started) => {
-                    started.run(0, &shown)?.pop().unwrap_or_else(|| json!({"not run": "no record is left"}))
-                }
-                Err(error) => json!({"not run": error.error}),
-            };
-            if plugin.stage == Stage::Fetch {
-                shown = serde_json::from_value(result.clone()).into_iter().collect();
-            }
-            results.push((plugin, result));
-        }
-        if http.json {
-            let results =
-                results.iter().map(|(of, result)| json!({"plugin": of.plugin, "stage": of.stage, "result": result}));
-            return output.json(&json!({"record": input.first(), "results": results.collect::<Vec<_>>()}));
-        }
-        output.line(printable(&format!("{}", json!(input.first()))));
-        let rows = results.iter().map(|(of, result)| vec![of.plugin.clone(), of.stage.to_string(), result.to_string()]);
-        output.table(&["plugin", "stage", "result"], rows);
-        Ok(())
-    })
-}
-
-/// Leaves a topic the attachment that writes to a dead-letter topic, with the component that a letter names.
-fn with_component(mut topic: TopicInfo, letters: &str, plugin: &str, hash: &str) -> Result<TopicInfo, CliError> {
-    topic.plugins.retain(|it| {
-        it.follow.as_ref().map_or(&it.dead_letter_topic, |it| &it.dead_letter_topic).as_deref() == Some(letters)
-    });
-    // The attachment may have another version by now, or another file.
-    topic.plugins.sort_by_key(|it| it.plugin.split('@').next() != plugin.split('@').next());
-    topic.plugins.truncate(1);
-    let Some(attached) = topic.plugins.first_mut() else {
-        return Err(CliError::new(format!("no plugin of {} writes to {letters} any more", topic.name)));
-    };
-    (attached.plugin, attached.hash) = (plugin.to_owned(), hash.to_owned());
-    Ok(topic)
 }
 
 /// `millrace plugin shadow`
@@ -263,8 +185,8 @@ async fn last_records(
 }
 
 impl Trial<'_> {
-    /// Starts a plugin. It gets its secrets from the config `known`.
-    async fn start(&mut self, plugin: &AttachmentInfo, known: Option<&Value>) -> Result<LocalPlugin, CliError> {
+    /// Starts a plugin. It gets its secrets from the config `known`. The error has the kind `NotFound` if the broker lacks the component.
+    pub async fn start(&mut self, plugin: &AttachmentInfo, known: Option<&Value>) -> Result<LocalPlugin, CliError> {
         let failed = |reason: &dyn std::fmt::Display| CliError::new(format!("{}: {reason}", plugin.plugin));
         let mut config = plugin.config.clone();
         if !secrets::fill_in(&mut config, known) {
@@ -292,6 +214,7 @@ impl Trial<'_> {
         let follow = plugin.follow.as_ref();
         Ok(LocalPlugin {
             attached: attached.map_err(|error| failed(&error))?,
+            on_fault: plugin.on_fault,
             state_bytes: follow.and_then(|follow| follow.state_bytes),
             states: BTreeMap::new(),
             table: match follow.and_then(|follow| follow.table.as_ref()) {
@@ -320,7 +243,7 @@ impl Trial<'_> {
 
 impl LocalPlugin {
     /// Returns the results for records of one partition. The state is empty at first.
-    fn run(&mut self, partition: i32, input: &[JsonRecord]) -> Result<Vec<Value>, CliError> {
+    pub fn run(&mut self, partition: i32, input: &[JsonRecord]) -> Result<Vec<Value>, CliError> {
         let state = self
             .state_bytes
             .map(|limit| self.states.entry(partition).or_insert_with(|| KeyedStore::new(limit)).clone());
@@ -333,6 +256,15 @@ impl LocalPlugin {
         *seconds += time.as_secs_f64();
         *memory_bytes = self.attached.idle_memory().max(*memory_bytes);
         Ok(results)
+    }
+
+    /// Applies the fault policy to the result for a record. Returns the records that the next plugin gets, or else the result as an error.
+    pub fn outputs(&self, input: &JsonRecord, result: &Value) -> Vec<Result<JsonRecord, Value>> {
+        if self.on_fault == FaultPolicy::Pass && result.get("rejected").or(result.get("fault")).is_some() {
+            return vec![Ok(input.clone())];
+        }
+        let all = result.get("emitted").and_then(Value::as_array).map_or(std::slice::from_ref(result), Vec::as_slice);
+        all.iter().map(|one| JsonRecord::deserialize(one).map_err(|_| one.clone())).collect()
     }
 }
 

@@ -1,0 +1,280 @@
+//! `millrace plugin replay`: runs the plugins that have handled a record on this machine.
+//!
+//! | record | component | input |
+//! |---|---|---|
+//! | stored, stage produce | named by the log | the stored record, which is already the output |
+//! | stored, stage follow | attached now, because nothing records which one has read it | the stored record |
+//! | of a view | attached now, as for every consumer | the stored record |
+//! | dead letter | named by its headers | the original record |
+//!
+//! Neither the log nor a letter has configs. The metadata has those in force and those before the last change. The report says what was used.
+
+use super::records::JsonRecord;
+use super::trial::{LocalPlugin, Trial};
+use crate::cli::arguments::KafkaConnection;
+use crate::cli::attached::dead_letters::{original, position, record_at};
+use crate::cli::attached::find_topic;
+use crate::cli::client::Client;
+use crate::cli::error::CliError;
+use crate::cli::kafka::Kafka;
+use crate::cli::output::{Output, Paint, printable};
+use crate::cli::run::start_log;
+use crate::http::{AttachmentInfo, ErrorKind, GenerationInfo, StatusAnswer, TopicInfo};
+use crate::processor::DEAD_LETTER_HEADERS;
+use clap::Args;
+use millrace_metadata::Stage;
+use millrace_model::Offset;
+use serde_json::{Value, json};
+
+const IN_FORCE: &str = "in force now";
+const BEFORE_CHANGE: &str = "in force before the last change of the topic's plugins";
+
+/// `millrace plugin replay`
+#[derive(Clone, Debug, Args)]
+pub struct ReplayOptions {
+    /// The record of a topic or view, or a dead letter
+    #[arg(value_name = "TOPIC/PARTITION@OFFSET", value_parser = record)]
+    record: (String, (i32, Offset)),
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: KafkaConnection,
+}
+
+fn record(text: &str) -> Result<(String, (i32, Offset)), &'static str> {
+    let parsed =
+        text.split_once('/').and_then(|(topic, at)| Some((topic.to_owned(), position(&at.replace('@', ":")).ok()?)));
+    parsed.ok_or("write TOPIC/PARTITION@OFFSET, such as orders/0@17")
+}
+
+/// The plugins that are run, in their order, and what the user must know to read their results.
+#[derive(Default)]
+struct Selection {
+    plugins: Vec<Selected>,
+    notes: Vec<String>,
+}
+
+/// A plugin that is run, and where its component and its config come from.
+struct Selected {
+    attachment: AttachmentInfo,
+    component_origin: String,
+    config_origin: &'static str,
+}
+
+impl Selected {
+    fn new(attachment: &AttachmentInfo, origin: &'static str) -> Self {
+        Self { attachment: attachment.clone(), component_origin: origin.to_owned(), config_origin: origin }
+    }
+
+    fn with_component(mut self, plugin: &str, hash: &str, origin: &str) -> Self {
+        (self.attachment.plugin, self.attachment.hash) = (plugin.to_owned(), hash.to_owned());
+        Self { component_origin: origin.to_owned(), ..self }
+    }
+
+    /// Starts the plugin. If the broker no longer has its component, it becomes the one that has replaced it.
+    async fn start(&mut self, trial: &mut Trial<'_>, topic: &TopicInfo) -> Result<LocalPlugin, CliError> {
+        let gone = match trial.start(&self.attachment, None).await {
+            Err(error) if error.kind == Some(ErrorKind::NotFound) => {
+                format!("the broker no longer has the component of {}", self.attachment.plugin)
+            }
+            started => return started,
+        };
+        let is_successor = |it: &&AttachmentInfo| {
+            it.stage == self.attachment.stage && name(&it.plugin) == name(&self.attachment.plugin)
+        };
+        let successor = topic.plugins.iter().find(is_successor).ok_or_else(|| CliError::new(&gone))?;
+        *self = Self { component_origin: format!("{IN_FORCE}, because {gone}"), ..Self::new(successor, IN_FORCE) };
+        trial.start(successor, None).await
+    }
+}
+
+/// Returns the name in `name@version`.
+fn name(plugin: &str) -> &str {
+    plugin.split_once('@').map_or(plugin, |(name, _)| name)
+}
+
+/// `millrace plugin replay`
+pub fn replay(options: &ReplayOptions, output: &mut Output) -> Result<(), CliError> {
+    start_log("info");
+    let (http, at) = (&options.connection.http, options.record.1);
+    let (mut topic, client) = (find_topic(&options.record.0, http)?, Client::new(http)?);
+    options.connection.run(async |mut kafka| {
+        kafka.read_committed();
+        let stored = record_at(&mut kafka, topic.view_of.as_ref().unwrap_or(&topic.name), at).await?;
+        let (record, mut selection) = match DEAD_LETTER_HEADERS.map(|name| stored.header(name)) {
+            [.., Some(plugin), Some(hash), _] if topic.plugins.is_empty() => {
+                let (source, original) = original(&mut kafka, &stored).await?;
+                topic = find_topic(&source, http)?;
+                (original, Selection::of_letter(&topic, &options.record.0, plugin, hash)?)
+            }
+            _ => (stored.clone(), Selection::of_stored(&topic, at, &mut kafka, &client).await?),
+        };
+        let (record, trial) = (JsonRecord::from(record), Trial { kafka, client, topic: &topic.name, files: &[] });
+        let results = selection.run(trial, &topic, &record).await?;
+        selection.print(&record, &results, http.json, output)
+    })
+}
+
+impl Selection {
+    /// Selects the plugins for a record of a topic or a view.
+    async fn of_stored(
+        topic: &TopicInfo,
+        (partition, offset): (i32, Offset),
+        kafka: &mut Kafka,
+        client: &Client,
+    ) -> Result<Self, CliError> {
+        let (mut selection, mut has_log) = (Self::default(), true);
+        if topic.view_of.is_none() {
+            let node = client.get::<StatusAnswer>("/v1/status")?.node_id;
+            let partitions = kafka.partitions(&topic.name).await?.into_iter();
+            let replicas = partitions.filter(|it| it.partition_index == partition).flat_map(|it| it.isr_nodes);
+            let replicas: Vec<_> = replicas.map(|id| id.0).collect();
+            has_log = replicas.contains(&node);
+            match topic.generations.iter().rfind(|it| it.partition == partition && it.first_offset <= offset.get()) {
+                _ if !has_log => selection.notes.push(format!(
+                    "node {node} has no replica in sync, so it cannot say which plugins at the stage produce have handled the \
+                     record; name one of the nodes {replicas:?} with --broker"
+                )),
+                Some(generation) if !generation.plugins.is_empty() => selection.add_recorded(topic, generation),
+                _ => selection.notes.push("the log names no plugin at the stage produce for this record".to_owned()),
+            }
+        }
+        let others = topic.plugins.iter().filter(|it| it.stage != Stage::Produce || !has_log);
+        selection.plugins.extend(others.map(|it| Selected::new(it, IN_FORCE)));
+        for (stage, note) in [
+            (Stage::Produce, "the stored record is already the output of the stage produce, whose input is not kept"),
+            (Stage::Follow, "at the stage follow, only a dead letter says which version has read a record"),
+        ] {
+            selection
+                .notes
+                .extend(selection.plugins.iter().any(|it| it.attachment.stage == stage).then(|| note.into()));
+        }
+        if selection.plugins.is_empty() {
+            let error = CliError::new(format!("{} has no plugin to run: {}", topic.name, selection.notes.join("; ")));
+            return Err(
+                error.next("try the plugins of a topic file on stored records with `millrace plugin shadow FILE`")
+            );
+        }
+        Ok(selection)
+    }
+
+    /// Adds the plugins at the stage produce that the log names, each with the config that fits best.
+    fn add_recorded(&mut self, topic: &TopicInfo, generation: &GenerationInfo) {
+        let is_current = generation.generation == topic.generation;
+        let lists = match is_current {
+            true => vec![(&topic.plugins, "in force now, and when the record was stored")],
+            false => vec![(&topic.previous_plugins, BEFORE_CHANGE), (&topic.plugins, IN_FORCE)],
+        };
+        for (at, entry) in generation.plugins.iter().enumerate() {
+            let (plugin, hash) = entry.rsplit_once(':').unwrap_or((entry, ""));
+            // A topic can have the same plugin several times.
+            let nth = generation.plugins.iter().take(at).filter(|earlier| name(earlier) == name(plugin)).count();
+            let namesakes = lists.iter().filter_map(|(list, origin)| {
+                let mut all = list.iter().filter(|it| it.stage == Stage::Produce && name(&it.plugin) == name(plugin));
+                Some(Selected::new(all.nth(nth)?, origin))
+            });
+            match namesakes.min_by_key(|it| it.attachment.hash != hash) {
+                Some(found) => {
+                    self.plugins.push(found.with_component(plugin, hash, "named by the log for this record"))
+                }
+                None => self.notes.push(format!("{plugin} has handled the record, but its config is no longer known")),
+            }
+        }
+        if !is_current {
+            self.notes.push(
+                "the plugins have changed since, and the log has no configs: the record may have had others".into(),
+            );
+        }
+    }
+
+    /// Selects the plugin that has written a letter to the topic `letters`, and those that had the record before it.
+    fn of_letter(topic: &TopicInfo, letters: &str, plugin: &str, hash: &str) -> Result<Self, CliError> {
+        let writes = |it: &AttachmentInfo| {
+            it.follow.as_ref().map_or(&it.dead_letter_topic, |it| &it.dead_letter_topic).as_deref() == Some(letters)
+        };
+        let lists = [(&topic.plugins, IN_FORCE), (&topic.previous_plugins, BEFORE_CHANGE)].into_iter();
+        let all = lists.flat_map(|(list, origin)| list.iter().enumerate().map(move |(at, it)| (it, at, list, origin)));
+        // The attachment may have another version by now, or another file.
+        let best = all
+            .filter(|(it, ..)| writes(it))
+            .min_by_key(|(it, ..)| (it.hash != hash, name(&it.plugin) != name(plugin)));
+        let (writer, at, list, origin) = best.ok_or_else(|| {
+            CliError::new(format!(
+                "no plugin of {} writes to {letters} any more, so {plugin} has no config",
+                topic.name
+            ))
+        })?;
+        // A letter of the stage produce has the record as it was before all plugins.
+        let before = list.iter().take(at).filter(|it| it.stage == Stage::Produce && writer.stage == Stage::Produce);
+        let writer = Selected::new(writer, origin).with_component(plugin, hash, "named by the dead letter");
+        Ok(Self {
+            plugins: before.map(|it| Selected::new(it, origin)).chain([writer]).collect(),
+            notes: vec!["a dead letter has no config: the record may have had another one".to_owned()],
+        })
+    }
+
+    /// Returns the result of each plugin. One at the stage follow gets the record, and the others get the output of the one before them.
+    async fn run(
+        &mut self,
+        mut trial: Trial<'_>,
+        topic: &TopicInfo,
+        record: &JsonRecord,
+    ) -> Result<Vec<Value>, CliError> {
+        let (mut chained, mut all) = (vec![record.clone()], Vec::new());
+        for selected in &mut self.plugins {
+            let is_chained = selected.attachment.stage != Stage::Follow;
+            let input = if is_chained { std::mem::take(&mut chained) } else { vec![record.clone()] };
+            let (plugin, results) = match selected.start(&mut trial, topic).await {
+                Ok(mut plugin) => plugin.run(0, &input).map(|results| (plugin, results))?,
+                Err(error) => {
+                    all.push(json!({"not run": error.error}));
+                    continue;
+                }
+            };
+            if is_chained {
+                chained = input
+                    .iter()
+                    .zip(&results)
+                    .flat_map(|(one, result)| plugin.outputs(one, result))
+                    .flatten()
+                    .collect();
+            }
+            all.push(match results.as_slice() {
+                [] => json!({"not run": "no record reaches it"}),
+                [only] => only.clone(),
+                several => json!(several),
+            });
+        }
+        Ok(all)
+    }
+
+    fn print(
+        &self,
+        record: &JsonRecord,
+        results: &[Value],
+        as_json: bool,
+        output: &mut Output,
+    ) -> Result<(), CliError> {
+        let all = self.plugins.iter().zip(results);
+        if as_json {
+            let results = all.map(|(Selected { attachment, component_origin, config_origin }, result)| {
+                json!({
+                    "plugin": attachment.plugin, "stage": attachment.stage, "result": result,
+                    "component": attachment.hash, "component_origin": component_origin,
+                    "config": attachment.config, "config_origin": config_origin,
+                })
+            });
+            return output
+                .json(&json!({"record": record, "results": results.collect::<Vec<_>>(), "notes": self.notes}));
+        }
+        output.line(printable(&json!(record).to_string()));
+        for (Selected { attachment, component_origin, config_origin }, result) in all {
+            let AttachmentInfo { plugin, stage, hash, config, .. } = attachment;
+            output.line(output.paint(Paint::Bold, printable(&format!("{plugin} at the stage {stage}"))));
+            output.line(printable(&format!("  component  {hash:.12} ({component_origin})")));
+            output.line(printable(&format!("  config     {config} ({config_origin})")));
+            output.line(printable(&format!("  result     {result}")));
+        }
+        self.notes.iter().for_each(|note| output.note(printable(&format!("note: {note}"))));
+        Ok(())
+    }
+}

@@ -1,0 +1,60 @@
+//! `millrace plugin replay` and `shadow` with plugins that have changed, and with several at one stage.
+
+use crate::aggregates::{apply, files};
+use crate::commands::{done, run};
+use crate::guests::guest;
+use millrace_tests::broker::{Broker, skipped_on_kafka, skipped_on_several_nodes};
+use serde_json::{Value, json};
+
+const DYNAMIC: &str = "[[plugin]]\npath = 'dynamic.wasm'\nstage = 'produce'\nlimits = { time = '5s' }\n";
+
+fn start() -> Option<Broker> {
+    let is_skipped = skipped_on_kafka("it has no plugins") || skipped_on_several_nodes("one node must have all logs");
+    (!is_skipped).then(Broker::start)
+}
+
+fn replay(broker: &Broker, record: &str) -> Value {
+    serde_json::from_str(&done(broker, &["plugin", "replay", record, "--json"], "")).unwrap()
+}
+
+#[test]
+fn replay_runs_the_component_and_the_config_that_have_handled_a_stored_record() {
+    let Some(broker) = start() else { return };
+    apply(&broker, &[("in", "")]);
+    done(&broker, &["produce", "in", "before"], "");
+    apply(&broker, &[("in", &format!("{DYNAMIC}config.build = 1"))]);
+    done(&broker, &["produce", "in", "append x"], "");
+    // The next build has the same name, and does something else.
+    let next = files(&[("in", DYNAMIC)]);
+    std::fs::write(next.path().join("dynamic.wasm"), guest("bench-upper")).unwrap();
+    done(&broker, &["apply", next.path().to_str().unwrap()], "");
+    done(&broker, &["produce", "in", "append y"], "");
+
+    // The log has a control record before the first record of each generation.
+    let [old, new] = ["in/0@2", "in/0@4"].map(|record| replay(&broker, record)["results"][0].take());
+    assert_eq!([&old["result"]["value"], &old["config"]], [&json!("append x!!"), &json!({"build": 1})], "{old}");
+    assert!(old["config_origin"].to_string().contains("before the last change"), "{old}");
+    assert_eq!([&new["result"]["value"], &new["config"]], [&json!("APPEND Y"), &json!({})], "{new}");
+    assert!(new["config_origin"].to_string().contains("when the record was stored"), "{new}");
+
+    apply(&broker, &[("in", "")]);
+    for (record, reason) in [("in/0@0", "the log names no plugin"), ("in/0@2", "named by the log")] {
+        let (_, shown, notes) = run(&broker, &["plugin", "replay", record], "");
+        assert!(format!("{shown}{notes}").contains(reason), "{shown}{notes}");
+    }
+}
+
+#[test]
+fn replay_passes_a_dead_letter_through_the_earlier_plugins_and_says_if_its_component_is_gone() {
+    let Some(broker) = start() else { return };
+    apply(&broker, &[("in", &format!("{DYNAMIC}{DYNAMIC}on-fault = 'dead-letter'")), ("in-dead-letters", "")]);
+    let headers =
+        ["topic=in", "partition=0", "offset=-1", "plugin=dynamic@9", &format!("component={}", "0".repeat(64))];
+    let headers = headers.map(|header| format!("--header=millrace.{header}"));
+    let command = ["produce", "in-dead-letters", "append x"].into_iter().chain(headers.iter().map(String::as_str));
+    done(&broker, &Vec::from_iter(command), "");
+
+    let last = replay(&broker, "in-dead-letters/0@0")["results"][1].take();
+    assert_eq!(last["result"]["value"], "append x!!", "{last}");
+    assert!(last["component_origin"].to_string().contains("no longer has the component of dynamic@9"), "{last}");
+}
