@@ -149,7 +149,7 @@ fn replay_and_shadow_show_the_results_of_plugins_without_effect() {
     let changed = files(&[("in", &file("key"))]);
     let report = ask(&format!("shadow {} --last 3", changed.path().join("in.toml").display()));
     assert_eq!([0, 1, 2].map(|at| report[at]["different"].clone()), [0, 2, 0], "{report}");
-    assert_eq!([&report[0]["records"], &report[0]["new"]["faults"], &report[0]["new"]["rejected"]], [3, 1, 0]);
+    assert_eq!([&report[0]["records"], &report[0]["new"][0]["faults"], &report[0]["new"][0]["rejected"]], [3, 1, 0]);
     assert_eq!(report[1]["examples"][0]["new"], json!({"dropped": true}));
     expect_values(&broker, "unique", "reject double poison");
 
@@ -185,7 +185,7 @@ fn a_live_shadow_sees_only_arriving_records_and_a_rate_delays_a_plugin() {
     });
     // The new config keeps only the first record with the key, so its state lasts from one fetch to the next.
     assert_eq!(report[0]["different"], report[0]["records"].as_u64().unwrap() - 1, "{report}");
-    assert_eq!(report[0]["new"]["rejected"], 0, "the stored records have no key");
+    assert_eq!(report[0]["new"][0]["rejected"], 0, "the stored records have no key");
 }
 
 #[test]

@@ -58,3 +58,23 @@ fn replay_passes_a_dead_letter_through_the_earlier_plugins_and_says_if_its_compo
     assert_eq!(last["result"]["value"], "append x!!", "{last}");
     assert!(last["component_origin"].to_string().contains("no longer has the component of dynamic@9"), "{last}");
 }
+
+#[test]
+fn shadow_gives_each_plugin_the_output_of_the_one_before_it_and_compares_the_whole_stage() {
+    let Some(broker) = start() else { return };
+    let plugin = DYNAMIC.replace("produce", "fetch");
+    let view = |policy| format!("kind = 'view'\nof = 'in'\n{plugin}on-fault = '{policy}'\n");
+    apply(&broker, &[("in", ""), ("view", &view("drop"))]);
+    done(&broker, &["produce", "in"], "append x\ndrop\nkeep\ntrap\n");
+
+    let longer = files(&[("view", &format!("{}{plugin}", view("pass")))]);
+    let report = done(&broker, &["plugin", "shadow", longer.path().join("view.toml").to_str().unwrap(), "--json"], "");
+    let [report]: [Value; 1] = serde_json::from_str(&report).unwrap();
+    assert_eq!([&report["records"], &report["different"]], [4, 1], "{report}");
+    assert_eq!(["in_force", "new"].map(|side| &report["examples"][0][side]["value"]), ["append x!", "append x!!"]);
+    // The second plugin does not get the record that was dropped, but the one that has passed after a fault.
+    for (totals, records) in [(&report["in_force"][0], 4), (&report["new"][0], 4), (&report["new"][1], 3)] {
+        assert_eq!([&totals["records"], &totals["faults"]], [records, 1], "{report}");
+        assert!(totals["seconds"].as_f64() > Some(0.0) && totals["memory_bytes"].as_u64() > Some(0), "{report}");
+    }
+}

@@ -7,7 +7,7 @@ use super::attached::state::StateCommand;
 use super::cluster::{DrainOptions, ReassignOptions, RebalanceOptions, RecoverOptions};
 use super::connector::ConnectorCommand;
 use super::plugin::replay::ReplayOptions;
-use super::plugin::trial::ShadowOptions;
+use super::plugin::shadow::ShadowOptions;
 use crate::config::node::{DEFAULT_DATA_DIR, DEFAULT_HTTP, DEFAULT_LISTEN};
 use crate::config::topic::check_plugin_version;
 use crate::config::{Overrides, units};

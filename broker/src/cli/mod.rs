@@ -66,7 +66,7 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
         Command::Topic(command) => return topics::run(&command, output),
         Command::Plugin(PluginCommand::Operate(command)) => attached::operate::run(&command, output),
         Command::Plugin(PluginCommand::Replay(options)) => plugin::replay::replay(&options, output),
-        Command::Plugin(PluginCommand::Shadow(options)) => plugin::trial::shadow(&options, output),
+        Command::Plugin(PluginCommand::Shadow(options)) => plugin::shadow::shadow(&options, output),
         Command::Plugin(PluginCommand::Logs(options)) => attached::logs::run(&options, output),
         Command::Plugin(PluginCommand::Top(connection)) => attached::top::run(&connection, output),
         Command::Connector(command) => return connector::run(&command, output),

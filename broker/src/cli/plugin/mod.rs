@@ -7,8 +7,9 @@ mod new;
 mod project;
 mod records;
 pub mod replay;
+pub mod shadow;
 mod test;
-pub mod trial;
+mod trial;
 
 use super::arguments::{Kind, Language};
 use super::error::CliError;

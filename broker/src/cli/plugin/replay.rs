@@ -10,7 +10,7 @@
 //! Neither the log nor a letter has configs. The metadata has those in force and those before the last change. The report says what was used.
 
 use super::records::JsonRecord;
-use super::trial::{LocalPlugin, Trial};
+use super::trial::{LocalPlugin, Trial, name};
 use crate::cli::arguments::KafkaConnection;
 use crate::cli::attached::dead_letters::{original, position, record_at};
 use crate::cli::attached::find_topic;
@@ -85,11 +85,6 @@ impl Selected {
         *self = Self { component_origin: format!("{IN_FORCE}, because {gone}"), ..Self::new(successor, IN_FORCE) };
         trial.start(successor, None).await
     }
-}
-
-/// Returns the name in `name@version`.
-fn name(plugin: &str) -> &str {
-    plugin.split_once('@').map_or(plugin, |(name, _)| name)
 }
 
 /// `millrace plugin replay`

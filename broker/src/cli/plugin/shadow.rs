@@ -1,0 +1,258 @@
+//! `millrace plugin shadow`: compares the plugins of a topic file with those in force, on this machine.
+//!
+//! Pipelines are compared, as the broker runs them: all plugins at the stage produce or fetch are one, and each plugin at the stage follow is one.
+//! So a plugin can be added to a chain, or moved in it, and only the records whose outputs change are reported.
+
+use super::records::JsonRecord;
+use super::trial::{LocalPlugin, Totals, Trial, name};
+use crate::cli::arguments::KafkaConnection;
+use crate::cli::attached::find_topic;
+use crate::cli::client::Client;
+use crate::cli::consume::last;
+use crate::cli::error::CliError;
+use crate::cli::kafka::{Kafka, Record};
+use crate::cli::output::{Output, Paint, printable};
+use crate::cli::remote::progress;
+use crate::config::plan::{self, Desired};
+use crate::config::topic::parse_all;
+use crate::config::units::{duration, show_bytes};
+use crate::config::{Bundle, REPARTITION_PREFIX};
+use crate::http::{AttachmentInfo, PluginInfo};
+use clap::Args;
+use millrace_metadata::{Attachment, Command, Image, MetadataVersion, Plugin, Stage};
+use serde::{Serialize, Serializer};
+use serde_json::{Value, json};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+/// The most differences that are shown for a pipeline.
+const SHOWN: usize = 10;
+
+/// `millrace plugin shadow`
+#[derive(Clone, Debug, Args)]
+pub struct ShadowOptions {
+    /// The changed topic file
+    file: PathBuf,
+    /// The number of records from the end of each partition
+    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(i64).range(1..=1_000_000))]
+    last: i64,
+    /// Use the records that arrive within this time instead, such as 30s
+    #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "last")]
+    live: Option<Duration>,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: KafkaConnection,
+}
+
+/// The comparison of two versions of a pipeline.
+#[derive(Serialize)]
+struct Comparison {
+    stage: Stage,
+    /// The name of the attachment at the stage follow.
+    name: Option<String>,
+    records: usize,
+    different: usize,
+    in_force: Chain,
+    new: Chain,
+    examples: Vec<Example>,
+}
+
+/// Plugins of which each gets the output of the one before it.
+#[derive(Default)]
+struct Chain(Vec<LocalPlugin>);
+
+#[derive(Serialize)]
+struct Example {
+    record: String,
+    in_force: Value,
+    new: Value,
+}
+
+/// `millrace plugin shadow`
+pub fn shadow(options: &ShadowOptions, output: &mut Output) -> Result<(), CliError> {
+    let http = &options.connection.http;
+    let (bundle, client) = (Bundle::read(&[&options.file])?, Client::new(http)?);
+    let desired = resolve(&bundle, &client)?;
+    let topic = find_topic(&desired.file.name.value, http)?;
+    let source = topic.view_of.as_ref().unwrap_or(&topic.name);
+    options.connection.run(async |mut kafka| {
+        kafka.read_committed();
+        let mut trial = Trial { kafka, client, topic: &topic.name, files: &bundle.components };
+        let mut comparisons = start(&mut trial, &topic.plugins, &desired.attachments).await?;
+        let compare = |records: &[Record]| comparisons.iter_mut().try_for_each(|comparison| comparison.add(records));
+        match options.live {
+            Some(time) => arriving_records(&mut trial.kafka, source, time, compare).await?,
+            None => last_records(&mut trial.kafka, source, options.last, output)
+                .await?
+                .iter()
+                .map(Vec::as_slice)
+                .try_for_each(compare)?,
+        }
+        if topic.plugins.iter().any(|it| it.stage == Stage::Produce) {
+            output.note("note: the records are already the output of the stage produce, whose input is not kept");
+        }
+        if http.json {
+            return output.json(&comparisons);
+        }
+        comparisons.iter().for_each(|comparison| comparison.print(output));
+        Ok(())
+    })
+}
+
+/// Starts the plugins of both sides. Returns a comparison for each pipeline that one of them has.
+async fn start(
+    trial: &mut Trial<'_>,
+    in_force: &[AttachmentInfo],
+    new: &[Attachment],
+) -> Result<Vec<Comparison>, CliError> {
+    let pipeline = |it: &AttachmentInfo| (it.stage, it.follow.as_ref().map(|follow| follow.name.clone()));
+    let configs: Vec<Value> = new.iter().map(|it| serde_json::from_str(&it.config).unwrap_or_default()).collect();
+    let new: Vec<_> = new.iter().map(AttachmentInfo::from).collect();
+    let mut all = Vec::<Comparison>::new();
+    for key in new.iter().chain(in_force).map(pipeline) {
+        if all.iter().any(|known| (known.stage, &known.name) == (key.0, &key.1)) {
+            continue;
+        }
+        let of_file: Vec<_> = new.iter().zip(&configs).filter(|(it, _)| pipeline(it) == key).collect();
+        let mut sides = [Chain::default(), Chain::default()];
+        for (chain, plugins) in sides.iter_mut().zip([in_force, &new]) {
+            for (at, plugin) in plugins.iter().filter(|it| pipeline(it) == key).enumerate() {
+                // Only the file has the secrets. They are those of the nearest plugin with this name.
+                let nearest = of_file.iter().enumerate();
+                let nearest = nearest
+                    .min_by_key(|(other, (it, _))| (name(&it.plugin) != name(&plugin.plugin), other.abs_diff(at)));
+                chain.0.push(trial.start(plugin, nearest.map(|(_, (_, config))| *config)).await?);
+            }
+        }
+        let ((stage, name), [in_force, new]) = (key, sides);
+        all.push(Comparison { stage, name, records: 0, different: 0, in_force, new, examples: Vec::new() });
+    }
+    Ok(all)
+}
+
+/// Selects the versions of the plugins in a topic file as `millrace apply` would.
+fn resolve(bundle: &Bundle, client: &Client) -> Result<Desired, CliError> {
+    let registry = client.get::<Vec<PluginInfo>>("/v1/plugins")?.into_iter();
+    let register = registry.filter_map(|PluginInfo { name, version, hash, size, .. }| {
+        Some(Command::RegisterPlugin(Plugin { name, version, hash: hash.parse().ok()?, size }))
+    });
+    let commands = register.chain([Command::Upgrade(MetadataVersion::NEWEST)]);
+    let (image, _) = Image::default().apply(1, &Command::All(commands.collect()));
+    let mut topics = plan::resolve(parse_all(&bundle.request.files)?, &image, &bundle.request.components)?;
+    topics.retain(|topic| !topic.file.name.value.starts_with(REPARTITION_PREFIX));
+    topics.pop().filter(|_| topics.is_empty()).ok_or_else(|| CliError::new("name one topic file, not a directory"))
+}
+
+/// Calls `visit` with the records that arrive within a time, each time with some of one partition.
+async fn arriving_records(
+    kafka: &mut Kafka,
+    topic: &str,
+    time: Duration,
+    mut visit: impl FnMut(&[Record]) -> Result<(), CliError>,
+) -> Result<(), CliError> {
+    let mut positions = kafka.ranges(topic, None).await?.into_iter().map(|(at, range)| (at, range.end)).collect();
+    let (began, working, mut count) = (Instant::now(), progress(format!("reading {topic} for {time:?}")), 0);
+    while began.elapsed() < time {
+        let records = kafka.fetch(topic, &mut positions).await?;
+        records.chunk_by(|one, next| one.partition == next.partition).try_for_each(&mut visit)?;
+        count += records.len();
+        working.set_message(format!("{count} records compared"));
+    }
+    working.finish_and_clear();
+    Ok(())
+}
+
+/// Returns the last records of each partition.
+async fn last_records(
+    kafka: &mut Kafka,
+    topic: &str,
+    count: i64,
+    output: &mut Output,
+) -> Result<Vec<Vec<Record>>, CliError> {
+    let ranges = kafka.ranges(topic, None).await?;
+    let (starts, ends) = ranges.iter().map(|(at, range)| ((*at, range.start), (*at, range.end))).unzip();
+    let mut partitions = Vec::new();
+    for ((partition, from), range) in
+        last(kafka, topic, count, (&starts, &ends), output).await?.into_iter().zip(ranges.values())
+    {
+        let mut records = Vec::new();
+        kafka.read(topic, partition, from..range.end, |record| records.push(record)).await?;
+        partitions.push(records);
+    }
+    Ok(partitions)
+}
+
+impl Chain {
+    /// Returns for each record of one partition what the last plugin returns, or why the record does not get that far.
+    fn run(&mut self, partition: i32, records: &[JsonRecord]) -> Result<Vec<Value>, CliError> {
+        // A plugin can make several records of one.
+        let mut outputs: Vec<Vec<Result<JsonRecord, Value>>> = records.iter().map(|it| vec![Ok(it.clone())]).collect();
+        for plugin in &mut self.0 {
+            let input: Vec<_> = outputs.iter().flatten().flatten().cloned().collect();
+            let mut results = plugin.run(partition, &input)?.into_iter();
+            for parts in &mut outputs {
+                let next = |part| match part {
+                    Ok(record) => plugin.outputs(&record, &results.next().unwrap_or_default()),
+                    ended => vec![ended],
+                };
+                *parts = std::mem::take(parts).into_iter().flat_map(next).collect();
+            }
+        }
+        let shown = |part: &Result<JsonRecord, Value>| part.as_ref().map_or_else(Value::clone, |record| json!(record));
+        let shown = outputs.iter().map(|parts| match parts.as_slice() {
+            [only] => shown(only),
+            several => json!({"emitted": several.iter().map(shown).collect::<Vec<_>>()}),
+        });
+        Ok(shown.collect())
+    }
+}
+
+impl Serialize for Chain {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.iter().map(|plugin| &plugin.totals))
+    }
+}
+
+impl Comparison {
+    /// Compares the results for the next records of one partition.
+    fn add(&mut self, records: &[Record]) -> Result<(), CliError> {
+        let Some(first) = records.first() else { return Ok(()) };
+        let input: Vec<_> = records.iter().cloned().map(JsonRecord::from).collect();
+        // Without a plugin, the stage follow has no output. The other stages leave the records unchanged.
+        let [in_force, new] = [&mut self.in_force, &mut self.new].map(|chain| match self.stage {
+            Stage::Follow if chain.0.is_empty() => Ok(vec![json!({"dropped": true}); input.len()]),
+            _ => chain.run(first.partition, &input),
+        });
+        self.records += records.len();
+        for ((record, in_force), new) in records.iter().zip(in_force?).zip(new?).filter(|((_, a), b)| a != b) {
+            self.different += 1;
+            if self.examples.len() < SHOWN {
+                let record = format!("{}:{}", record.partition, record.offset);
+                self.examples.push(Example { record, in_force, new });
+            }
+        }
+        Ok(())
+    }
+
+    fn print(&self, output: &mut Output) {
+        let Self { stage, name, different, records, .. } = self;
+        let name = name.as_ref().map(|name| format!("{name} at ")).unwrap_or_default();
+        output.line(
+            output.paint(Paint::Bold, format!("{name}the stage {stage}: {different} of {records} results differ")),
+        );
+        let row =
+            |side: &str, Totals { plugin, records, dropped, rejected, faults, seconds, memory_bytes }: &Totals| {
+                let counts = [records, dropped, rejected, faults].map(ToString::to_string);
+                let costs = [format!("{:.1} ms", seconds * 1000.0), show_bytes(*memory_bytes)];
+                [side.to_owned(), plugin.clone()].into_iter().chain(counts).chain(costs).collect()
+            };
+        let sides = [("in force", &self.in_force), ("new", &self.new)].into_iter();
+        let rows = sides.flat_map(|(side, chain)| chain.0.iter().map(move |plugin| row(side, &plugin.totals)));
+        output.table(&["", "plugin", "in", "dropped", "rejected", "faults", "time", "memory"], rows);
+        for Example { record, in_force, new } in &self.examples {
+            output.line(record);
+            output.line(output.paint(Paint::Red, printable(&format!("- {in_force}"))));
+            output.line(output.paint(Paint::Green, printable(&format!("+ {new}"))));
+        }
+    }
+}
