@@ -255,6 +255,37 @@ fn changelog_is_led_by(cluster: &mut Cluster, leader: i32) {
 }
 
 #[test]
+fn top_adds_up_the_records_and_the_lag_of_all_nodes() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let mut cluster = Cluster::start();
+    let on = |cluster: &Cluster, line: &str| crate::cluster_admin::run(cluster, 3, &Vec::from_iter(line.split(' ')));
+    let dir =
+        files(&[("in", &format!("replica-assignment = [[1], [2]]\n{TALLY}")), ("out", ""), ("in-dead-letters", "")]);
+    on(&cluster, &format!("apply {}", dir.path().display()));
+    let expect = |cluster: &Cluster, records, lag: u64| {
+        let top = || serde_json::from_str::<Value>(&on(cluster, "plugin top --json")).unwrap();
+        until(top, |top| top[0]["records"].as_u64() >= Some(records) && top[0]["lag"] == lag);
+    };
+    let produce = |partitions: &[u8]| {
+        partitions.iter().for_each(|partition| drop(on(&cluster, &format!("produce in a --partition {partition}"))));
+    };
+    produce(&[0, 1]);
+    expect(&cluster, 2, 0);
+    on(&cluster, "plugin pause in");
+    produce(&[0, 0, 1]);
+    expect(&cluster, 2, 3);
+    let is_lag = |line: &str| line.starts_with("millrace_plugin_lag{plugin=\"tally@") && line.ends_with("} 2");
+    until(|| crate::hostile::metrics(cluster.http(1)), |metrics| metrics.lines().any(is_lag));
+
+    cluster.kill(2);
+    let (_, answer) = rest::call(cluster.http(3), "GET", "/v1/usage", None).unwrap();
+    let answer: Value = serde_json::from_str(&answer).unwrap();
+    assert!(answer["unanswered"].as_array().unwrap().iter().any(|broker| broker["id"] == 2), "{answer}");
+}
+
+#[test]
 fn random_numbers_need_a_grant_that_a_plan_shows_and_a_node_can_refuse() {
     if skipped_on_kafka("it has no plugins") {
         return;

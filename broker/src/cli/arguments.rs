@@ -198,7 +198,7 @@ Examples:
         after_help = "Examples:\n  millrace plugin shadow topics/orders.toml --last 5000\n  millrace plugin shadow topics/orders.toml --live 30s"
     )]
     Shadow(ShadowOptions),
-    /// List the attached plugins of one node by the time that they have taken since they were started.
+    /// List the attached plugins of all nodes by the time that they have taken since they were started, with their lag.
     Top(Connection),
     /// Show what the plugins of a topic have logged, on all nodes.
     #[command(after_help = "Example:\n  millrace plugin logs orders -f")]

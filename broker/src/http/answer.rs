@@ -3,6 +3,7 @@
 use crate::cluster::NodeVersion;
 use crate::config::plan::{Difference, Plan};
 use crate::config::secrets;
+use crate::metrics::PluginUsage;
 use crate::plugins::{Effect, Refusal};
 use millrace_metadata::{Attachment, FaultPolicy, Follow, HostGrants, Image, Plugin, Stage, Topic};
 use millrace_model::NodeId;
@@ -177,6 +178,16 @@ pub struct RefusalsAnswer {
     /// The last ones of each broker that has answered, oldest first.
     pub refusals: Vec<RefusalInfo>,
     /// The brokers with replicas of the topic that have not answered. Their refusals are missing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unanswered: Vec<UnansweredBroker>,
+}
+
+/// What the attached plugins of the cluster have done.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct UsageAnswer {
+    /// The sums over the brokers that have answered. The attachment with the most time comes first.
+    pub attachments: Vec<PluginUsage>,
+    /// The brokers that have not answered.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unanswered: Vec<UnansweredBroker>,
 }

@@ -16,6 +16,7 @@
 //! POST /v1/topics/NAME/rollback      attaches the earlier plugins again; the body is `{}`
 //! POST /v1/plan  /v1/apply           compares or applies topic files (`ApplyRequest`, `PlanAnswer`)
 //! POST /v1/moves                     plans or begins moves of replicas (`MovesRequest`, `MovesAnswer`)
+//! GET  /v1/usage                     time, records, memory and lag of each attached plugin, over all brokers
 //! GET  /v1/plugins                   the registry
 //! PUT  /v1/plugins/NAME/VERSION      adds a plugin to the registry
 //! DELETE /v1/plugins/NAME/VERSION    removes a plugin that no topic uses
@@ -48,7 +49,7 @@ mod uploads;
 
 pub use answer::{
     AttachmentInfo, BrokerInfo, GenerationInfo, LimitsInfo, PlanAnswer, PluginInfo, RefusalInfo, RefusalsAnswer,
-    StatusAnswer, TopicInfo, UnansweredBroker, VersionsAnswer,
+    StatusAnswer, TopicInfo, UnansweredBroker, UsageAnswer, VersionsAnswer,
 };
 pub use apply::{Applier, AtStart, ClusterMetadata, PluginStore};
 pub use connect::{LogLevels, path_segment};
@@ -74,6 +75,8 @@ pub struct HttpContext {
     pub processor: Option<crate::processor::Processor>,
     /// Returns the text of `/metrics`.
     pub metrics: Arc<dyn Fn() -> BoxFuture<'static, String> + Send + Sync>,
+    /// Returns what each attachment has done on all brokers.
+    pub plugin_usage: Arc<dyn Fn() -> BoxFuture<'static, UsageAnswer> + Send + Sync>,
     /// Returns the plugins that handled the records of a topic, by range of offsets.
     pub generations: Arc<dyn Fn(TopicId) -> Vec<GenerationInfo> + Send + Sync>,
     /// Returns true if requests of Kafka clients are served.

@@ -1,7 +1,7 @@
 //! The paths of the HTTP port and their handlers.
 
 use super::answer::{
-    BrokerInfo, PlanAnswer, PluginInfo, RefusalsAnswer, StartInfo, StatusAnswer, TopicInfo, VersionsAnswer,
+    BrokerInfo, PlanAnswer, PluginInfo, RefusalsAnswer, StartInfo, StatusAnswer, TopicInfo, UsageAnswer, VersionsAnswer,
 };
 use super::error::{ErrorAnswer, ErrorKind};
 use super::{HttpContext, MAX_REQUEST, MovesAnswer, MovesRequest, connect, connections, guard, ingest, state, uploads};
@@ -55,6 +55,7 @@ pub(super) fn router(context: HttpContext) -> Router {
         .route("/v1/topics/{name}/rollback", post(roll_back))
         .route("/v1/topics/{name}/records", post(ingest::store))
         .merge(connect::router())
+        .route("/v1/usage", get(usage))
         .route("/v1/plugins", get(plugins))
         .route("/v1/plan", post(plan))
         .route("/v1/apply", post(apply))
@@ -180,6 +181,10 @@ async fn topics(State(context): State<HttpContext>) -> Json<Vec<TopicInfo>> {
 
 async fn refusals(State(context): State<HttpContext>, Path(topic): Path<String>) -> Answer<RefusalsAnswer> {
     Ok(Json(context.applier.refusals(&topic).await?))
+}
+
+async fn usage(State(context): State<HttpContext>) -> Json<UsageAnswer> {
+    Json((context.plugin_usage)().await)
 }
 
 async fn plugins(State(context): State<HttpContext>) -> Json<Vec<PluginInfo>> {

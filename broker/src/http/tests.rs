@@ -174,6 +174,7 @@ impl Port {
         let context = HttpContext {
             applier: Arc::clone(&applier),
             metrics: Arc::new(|| Box::pin(async { "# EOF\n".to_owned() })),
+            plugin_usage: Arc::new(|| Box::pin(async { super::UsageAnswer::default() })),
             generations: Arc::new(|_| Vec::new()),
             processor: None,
             ready: Arc::new(|| true),

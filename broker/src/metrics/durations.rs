@@ -32,6 +32,11 @@ impl Durations {
         let nanoseconds = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         self.0.nanoseconds.fetch_add(nanoseconds, Ordering::Relaxed);
     }
+
+    /// Returns the sum of all durations.
+    pub fn sum(&self) -> Duration {
+        Duration::from_nanos(self.0.nanoseconds.load(Ordering::Relaxed))
+    }
 }
 
 impl TypedMetric for Durations {
@@ -44,8 +49,7 @@ impl EncodeMetric for Durations {
         // The encoder writes f64::MAX as +Inf.
         let buckets: Vec<_> = BOUNDS.into_iter().chain([f64::MAX]).zip(counts).collect();
         let count = buckets.iter().map(|(_, count)| count).sum();
-        let seconds = Duration::from_nanos(self.0.nanoseconds.load(Ordering::Relaxed)).as_secs_f64();
-        encoder.encode_histogram::<NoLabelSet>(seconds, count, &buckets, None)
+        encoder.encode_histogram::<NoLabelSet>(self.sum().as_secs_f64(), count, &buckets, None)
     }
 
     fn metric_type(&self) -> MetricType {

@@ -11,11 +11,13 @@ mod durations;
 mod plugins;
 mod process;
 mod snapshot;
+mod usage;
 
 pub use connectors::ConnectorMetrics;
 pub use durations::Durations;
-pub use plugins::{PipelineMetrics, PluginMetrics};
+pub use plugins::{PartitionLag, PipelineMetrics, PluginMetrics};
 pub use snapshot::{CommittedOffset, MOST_SERIES, PartitionSample, ReplicationSample, Snapshot};
+pub use usage::PluginUsage;
 
 use connectors::{ConnectorFamilies, ConnectorStates};
 use millrace_metadata::Image;
@@ -154,6 +156,11 @@ impl Metrics {
     /// last holder drops them.
     pub fn plugin(&self, plugin: &str, topic: &str, stage: &'static str, nth: usize) -> Arc<PluginMetrics> {
         self.plugins.attachment(plugin, topic, stage, nth)
+    }
+
+    /// Returns what each attachment has done on this node.
+    pub fn plugin_usage(&self) -> Vec<PluginUsage> {
+        self.plugins.attachments().iter().map(|metrics| metrics.usage()).collect()
     }
 
     /// Registers the memory use of all plugins. `used` is called for each scrape.

@@ -3,10 +3,11 @@
 //! A pipeline holds the [`PluginMetrics`] of its attachments. When a topic file is applied again, the old and the new
 //! pipeline share them, so the counters continue. Their series are removed when the last pipeline drops them.
 
-use super::Durations;
+use super::{Durations, PluginUsage};
 use millrace_plugin_host::Fault;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
+use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
@@ -14,6 +15,9 @@ use prometheus_client::registry::Registry;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+/// Returns the number of offsets that a plugin at the stage follow has yet to process in one partition.
+pub type PartitionLag = dyn Fn() -> u64 + Send + Sync;
 
 /// The metrics of one attachment, updated once for each batch.
 #[derive(Debug)]
@@ -42,6 +46,8 @@ pub struct PluginMetrics {
     pub seconds: Durations,
     /// One counter for each kind of fault, so that each series exists before the first fault.
     faults: BTreeMap<&'static str, Counter>,
+    /// They are read for each scrape, so the lag also grows while the plugin is paused or has stopped.
+    lags: Mutex<Vec<Weak<PartitionLag>>>,
     label: PluginLabel,
     families: Arc<PluginFamilies>,
 }
@@ -51,6 +57,37 @@ impl PluginMetrics {
     pub fn fault(&self, kind: &'static str) {
         if let Some(counter) = self.faults.get(kind) {
             counter.inc();
+        }
+    }
+
+    /// Adds a partition to the lag of the attachment, until the caller drops `lag`.
+    pub fn add_lag(&self, lag: &Arc<PartitionLag>) {
+        let mut lags = self.lags.lock().unwrap_or_else(PoisonError::into_inner);
+        lags.retain(|lag| lag.strong_count() > 0);
+        lags.push(Arc::downgrade(lag));
+    }
+
+    fn lag(&self) -> Option<u64> {
+        let lags = self.lags.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        lags.iter().filter_map(Weak::upgrade).map(|lag| lag()).reduce(u64::saturating_add)
+    }
+
+    pub(super) fn usage(&self) -> PluginUsage {
+        let PluginLabel { plugin, topic, stage, attachment } = self.label.clone();
+        PluginUsage {
+            topic,
+            plugin,
+            stage: stage.to_owned(),
+            attachment,
+            seconds: self.seconds.sum().as_secs_f64(),
+            records: self.records.get(),
+            kept: self.kept.get(),
+            dropped: self.dropped.get(),
+            refused: self.refused.get(),
+            failed: self.failed.get(),
+            bytes: self.received_bytes.get(),
+            memory_bytes: self.memory.get().cast_unsigned(),
+            lag: self.lag(),
         }
     }
 
@@ -71,6 +108,7 @@ impl PluginMetrics {
                 .iter()
                 .map(|kind| (*kind, families.faults.get_or_create_owned(&label.with_kind(kind))))
                 .collect(),
+            lags: Mutex::default(),
             families: Arc::clone(families),
             label,
         }
@@ -196,6 +234,11 @@ impl PluginFamilies {
         self.live.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the metrics of all attachments. Dropping them can take the lock, so they are collected first.
+    pub(super) fn attachments(&self) -> Vec<Arc<PluginMetrics>> {
+        self.live().attachments.values().filter_map(Weak::upgrade).collect()
+    }
+
     pub(super) fn attachment(
         self: &Arc<Self>,
         plugin: &str,
@@ -240,7 +283,8 @@ impl PluginFamilies {
         ]
     }
 
-    pub(super) fn register(&self, registry: &mut Registry) {
+    pub(super) fn register(self: &Arc<Self>, registry: &mut Registry) {
+        registry.register_collector(Box::new(PluginLags(Arc::clone(self))));
         for (name, help, family) in self.counters() {
             registry.register(format!("millrace_plugin_{name}"), help, family.clone());
         }
@@ -258,6 +302,22 @@ impl PluginFamilies {
         ] {
             registry.register(format!("millrace_pipeline_{name}"), help, family.clone());
         }
+    }
+}
+
+#[derive(Debug)]
+struct PluginLags(Arc<PluginFamilies>);
+
+impl Collector for PluginLags {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let help =
+            "Offsets that a plugin at the stage follow has yet to process in the partitions that this node leads";
+        let mut family = encoder.encode_descriptor("millrace_plugin_lag", help, None, MetricType::Gauge)?;
+        for metrics in self.0.attachments() {
+            let Some(lag) = metrics.lag() else { continue };
+            ConstGauge::new(i64::try_from(lag).unwrap_or(i64::MAX)).encode(family.encode_family(&metrics.label)?)?;
+        }
+        Ok(())
     }
 }
 

@@ -174,7 +174,7 @@ fn context(
     options: &NodeOptions,
     (opened, stopped): (watch::Receiver<bool>, watch::Receiver<bool>),
 ) -> HttpContext {
-    let (scraper, partitions) = (node.scraper(), node.partitions().clone());
+    let (scraper, for_usage, partitions) = (node.scraper(), node.scraper(), node.partitions().clone());
     let (cluster, node_id) = (node.cluster().clone(), options.node_id);
     let takes_part = move || {
         let is_fenced = cluster.image().broker(node_id).is_some_and(|broker| broker.fenced);
@@ -186,6 +186,7 @@ fn context(
         applier: Arc::clone(node.applier()),
         processor: Some(node.processor.clone()),
         metrics: Arc::new(move || Box::pin(scraper.clone().scrape())),
+        plugin_usage: Arc::new(move || Box::pin(for_usage.clone().plugin_usage())),
         ready: Arc::new(move || *opened.borrow() && !*stopped.borrow() && takes_part()),
         token,
         node_id: options.node_id,

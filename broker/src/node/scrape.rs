@@ -4,8 +4,12 @@
 use crate::cluster::ClusterHandle;
 use crate::coordinator::group::OffsetFetch;
 use crate::coordinator::groups::GroupCoordinator;
-use crate::metrics::{CommittedOffset, MOST_SERIES, Metrics, PartitionSample, ReplicationSample, Snapshot};
+use crate::http::{UnansweredBroker, UsageAnswer};
+use crate::metrics::{
+    CommittedOffset, MOST_SERIES, Metrics, PartitionSample, PluginUsage, ReplicationSample, Snapshot,
+};
 use crate::partition::{PartitionHandle, Partitions};
+use crate::server::usage_of_other_brokers;
 use millrace_metadata::{Image, NO_LEADER};
 use millrace_model::NodeId;
 use std::sync::Arc;
@@ -14,7 +18,7 @@ use std::time::Duration;
 /// The time that a scrape waits for the group coordinator. After that, the committed offsets are omitted.
 const GROUPS_WITHIN: Duration = Duration::from_secs(2);
 
-/// Returns the text of `/metrics`.
+/// Returns the text of `/metrics`, and the usage of plugins in the cluster.
 #[derive(Clone, Debug)]
 pub(super) struct Scraper {
     pub(super) cluster: ClusterHandle,
@@ -35,6 +39,18 @@ impl Scraper {
         let is_controller = self.cluster.live_controller() == Some(node);
         let replication = replication(&self.cluster.image(), node, is_controller);
         self.metrics.encode_with(Snapshot { replication, partitions, committed, volumes, offline_directories })
+    }
+
+    /// Returns what each attachment has done on all brokers.
+    pub(super) async fn plugin_usage(self) -> UsageAnswer {
+        let (mut all, mut unanswered) = (self.metrics.plugin_usage(), Vec::new());
+        for (node, usage) in usage_of_other_brokers(&self.cluster).await {
+            match usage {
+                Ok(usage) => all.extend(usage),
+                Err(reason) => unanswered.push(UnansweredBroker { id: node.get(), reason }),
+            }
+        }
+        UsageAnswer { attachments: PluginUsage::total(all), unanswered }
     }
 }
 

@@ -59,7 +59,7 @@ pub(super) struct AttachmentState {
     can_defer: bool,
     /// `limits.failures`, and the records on which the plugin has failed since the last batch with a success.
     breaker: Option<(u32, AtomicU64)>,
-    metrics: Arc<PluginMetrics>,
+    pub(super) metrics: Arc<PluginMetrics>,
     /// Limits the log lines about refused records.
     refused: LogLimiter,
 }

@@ -6,7 +6,7 @@ use super::error::AttachmentError;
 use super::pipeline::{AttachmentState, Pipeline, Processed};
 use super::refusals::{Effect, Refusal};
 use super::{PluginsInner, job};
-use crate::metrics::PipelineMetrics;
+use crate::metrics::{PartitionLag, PipelineMetrics};
 use crate::partition::{BatchStage, RecordRejection, StageContext, StageOutcome};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, ready};
@@ -114,6 +114,11 @@ impl TopicStage {
         let started = start.boxed().shared();
         *last = Some((now, started.clone()));
         started
+    }
+
+    /// Adds a partition to the lag of a plugin at the stage follow, until the caller drops `lag`.
+    pub fn add_lag(&self, lag: &Arc<PartitionLag>) {
+        self.states.iter().for_each(|state| state.metrics.add_lag(lag));
     }
 
     /// Runs a batch of committed records through the plugins.

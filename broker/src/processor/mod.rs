@@ -27,6 +27,7 @@ mod connect;
 mod dead_letters;
 mod error;
 mod ingest;
+mod lag;
 mod leaders;
 mod logs;
 mod output;

@@ -101,6 +101,7 @@ pub(super) struct Task {
 impl Task {
     /// Runs until it is dropped. Calls `started` when the position has been committed, so that later records are seen.
     pub async fn run(self, started: impl Fn()) {
+        let _lag = super::lag::report(&self, &self.follower.stage);
         let (mut pause, mut stopped_at) = (PAUSE.0, None);
         loop {
             let began = Instant::now();
@@ -141,7 +142,8 @@ impl Task {
         let partition = self.parts.partitions.get(self.at);
         let partition = partition.ok_or_else(|| FollowError::new("the partition is not open"))?;
         let (mut producer, committed) = self.position.claim(&self.parts).await?;
-        if committed.is_some() {
+        if let Some(position) = committed {
+            self.committed.store(position.get(), Ordering::Relaxed);
             // A change of the topic file does not wait until the state is restored.
             started();
         }

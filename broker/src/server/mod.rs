@@ -23,6 +23,7 @@ mod log_read;
 pub mod net;
 mod node_api;
 mod output;
+mod plugin_usage;
 pub mod service;
 #[cfg(test)]
 mod tests;
@@ -32,4 +33,5 @@ pub use context::{Context, Metrics, NoMetrics, Parts};
 pub use limits::{Limits, Options};
 pub use listener::serve;
 pub use node_api::NodeApi;
+pub use plugin_usage::usage_of_other_brokers;
 pub use service::{Answer, Call, ConnectionInfo, Outcome, Reply, Service};

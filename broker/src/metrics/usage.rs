@@ -1,0 +1,62 @@
+//! The figures of `millrace plugin top`.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// What an attachment has done since it was started, on one node or on several. Nodes send this to each other, so a new field needs a default.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PluginUsage {
+    /// The topic, or the connector of a transform.
+    pub topic: String,
+    /// The plugin as `name@version`.
+    pub plugin: String,
+    /// The stage.
+    pub stage: String,
+    /// The position among the topic's attachments of the same plugin, from 1.
+    pub attachment: u32,
+    /// The time that batches spent in the plugin.
+    pub seconds: f64,
+    /// Records passed to the plugin.
+    pub records: u64,
+    /// Records that the plugin returned.
+    pub kept: u64,
+    /// Records that the plugin dropped.
+    pub dropped: u64,
+    /// Records that the plugin refused.
+    pub refused: u64,
+    /// Records on which the plugin failed.
+    pub failed: u64,
+    /// Bytes of the records that were passed to the plugin.
+    pub bytes: u64,
+    /// The memory of its idle instances.
+    pub memory_bytes: u64,
+    /// The offsets that it has yet to process. `None` if it follows no partition here.
+    pub lag: Option<u64>,
+}
+
+impl PluginUsage {
+    /// Adds up the values that several nodes have for the same attachment. The one with the most time comes first.
+    pub fn total(of_nodes: Vec<Self>) -> Vec<Self> {
+        let mut all = BTreeMap::<_, Self>::new();
+        for one in of_nodes {
+            let key = (one.topic.clone(), one.plugin.clone(), one.stage.clone(), one.attachment);
+            all.entry(key).and_modify(|sum| sum.add(&one)).or_insert(one);
+        }
+        let mut all: Vec<_> = all.into_values().collect();
+        all.sort_by(|one, other| other.seconds.total_cmp(&one.seconds));
+        all
+    }
+
+    fn add(&mut self, other: &Self) {
+        self.seconds += other.seconds;
+        self.records += other.records;
+        self.kept += other.kept;
+        self.dropped += other.dropped;
+        self.refused += other.refused;
+        self.failed += other.failed;
+        self.bytes += other.bytes;
+        self.memory_bytes += other.memory_bytes;
+        self.lag = self.lag.into_iter().chain(other.lag).reduce(u64::saturating_add);
+    }
+}
