@@ -157,6 +157,7 @@ fn attach(runtime: &Runtime, name: &str, component: &[u8], config: &str) -> Atta
         stage: "produce",
         outputs: Vec::new(),
         config: config.to_owned(),
+        secrets: Vec::new(),
         limits: Limits { time: Duration::from_secs(1), ..Limits::default() },
     };
     let attachment = runtime.attach(&plugin, options, &CancelToken::default()).unwrap();

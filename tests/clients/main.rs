@@ -61,6 +61,7 @@ mod recovery;
 mod replicas;
 mod restart;
 mod scale;
+mod secrets;
 mod spring;
 mod stages;
 mod stock;

@@ -44,6 +44,7 @@ fn setting(config: &str, limits: Limits) -> AttachmentOptions {
         stage: "produce",
         outputs: Vec::new(),
         config: config.to_owned(),
+        secrets: Vec::new(),
         limits,
         clock: false,
         random: false,

@@ -81,6 +81,8 @@ pub struct AttachmentOptions {
     pub outputs: Vec<String>,
     /// The config of the plugin as JSON.
     pub config: String,
+    /// The texts that are removed from the log lines and the reasons of the plugin.
+    pub secrets: Vec<String>,
     /// The limits of each instance.
     pub limits: Limits,
     /// Whether the guest may read the clocks.

@@ -199,8 +199,7 @@ impl Runtime {
         Attachment::new(Arc::clone(&self.0), (plugin.clone(), None), options, cancel)
     }
 
-    /// Like [`Self::attach`], with grants. The calls of the attachment may wait, so no task may make them. `secrets` are removed from its log
-    /// lines and its reasons.
+    /// Like [`Self::attach`], with grants. The calls of the attachment may wait, so no task may make them.
     ///
     /// # Errors
     /// Like [`Self::attach`].
@@ -208,11 +207,11 @@ impl Runtime {
         &self,
         plugin: &Plugin,
         options: AttachmentOptions,
-        (grants, secrets): (Grants, Vec<String>),
+        grants: Grants,
         cancel: &CancelToken,
     ) -> Result<Attachment, AttachError> {
         let Linked::OfRecords { pre, .. } = &plugin.0.linked else { return Err(AttachError::Connector) };
-        let granted = Granted::new(&self.0, pre.component(), grants, secrets)?;
+        let granted = Granted::new(&self.0, pre.component(), grants)?;
         Attachment::new(Arc::clone(&self.0), (plugin.clone(), Some(granted)), options, cancel)
     }
 

@@ -106,6 +106,7 @@ impl State {
         let state = Self::named(host, plugin, topic, options.limits.memory, &host.budget);
         Self {
             time: options.limits.time.max(host.start_time),
+            secrets: options.secrets.clone(),
             clock: options.clock.then(|| Arc::clone(&host.clock)),
             random: options.random.then(|| Arc::clone(&host.random)),
             ..state

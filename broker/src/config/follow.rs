@@ -326,9 +326,9 @@ mod tests {
         }
         let file = |(file, text): &(&str, &str)| SourceFile { file: (*file).into(), text: (*text).into() };
         let files = parse_all(&files.iter().map(file).collect::<Vec<_>>()).unwrap();
-        let desired = resolve(files, &image, &[]).unwrap();
         let defaults = Defaults { partitions: 1, replication_factor: 1 };
-        let plan = Plan::new(&desired, &image, defaults, StateLimits::DEFAULT, &SystemRandom);
+        let plan = resolve(files, &image, &[])
+            .and_then(|desired| Plan::new(&desired, &image, defaults, StateLimits::DEFAULT, &SystemRandom));
         plan.map_or_else(|problems| problems.to_string(), |_| String::new())
     }
 
@@ -415,6 +415,14 @@ mod tests {
                 problems_at(MetadataVersion::V1, &[("a", &(topic("a", &["b"]) + option)), ("b", &topic("b", &[]))]);
             assert_eq!(found.contains("need metadata version 2"), !option.is_empty(), "{option}: {found}");
         }
+    }
+
+    #[test]
+    fn a_reference_to_a_secret_needs_an_upgrade() {
+        let file = topic("a", &["b"]) + "config.key = '${file:/keys}'";
+        let files = [("a", file.as_str()), ("b", &topic("b", &[]))];
+        assert_eq!(problems(&files), "");
+        assert!(problems_at(MetadataVersion::V6, &files).contains("secrets need metadata version 7"));
     }
 
     #[test]

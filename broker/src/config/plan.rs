@@ -129,6 +129,11 @@ pub fn resolve(files: Vec<TopicFile>, image: &Image, uploads: &[Upload]) -> Resu
     for file in files {
         let mut desired = Desired { attachments: Vec::new(), register: Vec::new(), file };
         for plugin in &desired.file.plugins {
+            // An older node would give the plugin the reference, which it might use as its key.
+            if image.version() < MetadataVersion::V7 && secrets::has_references(&plugin.config.value) {
+                let reason = "references to secrets need metadata version 7; raise it when all nodes are upgraded";
+                problems.push(plugin.config.place.problem(reason));
+            }
             match component(&plugin.component, image, uploads) {
                 Ok((reference, register)) => {
                     desired.attachments.push(attachment(&desired.file.name.value, plugin, reference, image.version()));

@@ -3,6 +3,8 @@
 //! The broker does not know the schema of a plugin's config, so the name of a field decides. A string is a secret if
 //! the last word of its field's name is in [`SECRET`], as in `api-key`, `clientSecret` or the `hash` key of
 //! `mask-fields`.
+//!
+//! A reference such as `${file:PATH:KEY}` is shown, because it is a grant. Its secret is never stored: each node reads it when it starts the plugin.
 
 use serde_json::Value;
 
@@ -12,6 +14,19 @@ const SECRET: [&str; 11] =
 /// What is shown instead of a secret.
 pub const HIDDEN: &str = "(hidden)";
 const CHANGED: &str = "(hidden, changed)";
+
+/// How the references to secrets begin.
+const REFERENCES: [&str; 2] = ["${file:", "${env:"];
+
+/// Returns true if a config refers to secrets.
+pub fn has_references(config: &str) -> bool {
+    REFERENCES.iter().any(|start| config.contains(start))
+}
+
+/// Returns true if a text is one reference, and nothing else.
+fn is_reference(text: &str) -> bool {
+    REFERENCES.iter().any(|start| text.starts_with(start)) && text.find('}') == Some(text.len() - 1)
+}
 
 /// Returns a config without its secrets. `replaced` is the previous config; secrets that differ from it are marked as
 /// changed.
@@ -66,9 +81,9 @@ fn hidden(value: &Value, replaced: Option<&Value>) -> Value {
         Value::Object(fields) => {
             let field = |(name, value): (&String, &Value)| {
                 let replaced = replaced.map(|replaced| replaced.get(name).unwrap_or(&Value::Null));
-                let is_text = |value: &Value| value.is_string();
+                let texts = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
                 let is_secret =
-                    is_text(value) || value.as_array().is_some_and(|all| !all.is_empty() && all.iter().all(is_text));
+                    texts.iter().all(Value::is_string) && !texts.iter().filter_map(Value::as_str).all(is_reference);
                 let shown = if is_secret && names_a_secret(name) {
                     let changed = replaced.is_some_and(|replaced| replaced != value);
                     Value::from(if changed { CHANGED } else { HIDDEN })
@@ -115,6 +130,14 @@ mod tests {
             "api-key": "(hidden)", "clientSecret": "(hidden)", "API_TOKENS": "(hidden)", "keys": 3, "monkey": "shown",
             "schema": {"properties": {"password": {"type": "string"}}},
         });
+        assert_eq!(hide(&config.to_string(), None), expected);
+    }
+
+    #[test]
+    fn a_reference_is_shown_unless_a_secret_is_next_to_it() {
+        let config =
+            json!({"key": "${file:/a:b}", "token": "${env:A}abc}", "salts": ["${env:A}", "abc"], "hash": "${abc}"});
+        let expected = json!({"key": "${file:/a:b}", "token": HIDDEN, "salts": HIDDEN, "hash": HIDDEN});
         assert_eq!(hide(&config.to_string(), None), expected);
     }
 

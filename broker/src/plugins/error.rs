@@ -23,6 +23,9 @@ pub enum AttachmentFault {
     /// An option of the attachment is not implemented.
     #[error("{0}")]
     Unsupported(String),
+    /// A secret to which the config refers cannot be read on this node.
+    #[error("{0}")]
+    Secret(String),
     /// The component is missing or is not a plugin.
     #[error(transparent)]
     Component(#[from] ComponentError),
@@ -68,7 +71,7 @@ impl AttachmentError {
     /// Returns the part of the attachment that must be changed.
     pub const fn part(&self) -> AttachmentPart {
         match &self.cause {
-            AttachmentFault::Attach(AttachError::Configure(_)) => AttachmentPart::Config,
+            AttachmentFault::Secret(_) | AttachmentFault::Attach(AttachError::Configure(_)) => AttachmentPart::Config,
             AttachmentFault::Attach(
                 AttachError::Limits(_) | AttachError::Memory(_) | AttachError::Fault(Fault::Time(_)),
             ) => AttachmentPart::Limits,

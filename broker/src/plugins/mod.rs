@@ -390,12 +390,13 @@ impl PluginsInner {
         let plugin = self.components.plugin(attachment.plugin.hash).await.map_err(|error| failed(error.into()))?;
         check_kind(&plugin, attachment).map_err(|reason| failed(AttachmentFault::Unsupported(reason.to_owned())))?;
         let HostGrants { clock, random } = narrowed(attachment.host_grants, self.host_grants).map_err(failed)?;
-        let options = AttachmentOptions {
+        let mut options = AttachmentOptions {
             name: attachment.plugin.to_string().into(),
             topic,
             stage: attachment.stage.name(),
             outputs: attachment.outputs.clone(),
             config: attachment.config.clone(),
+            secrets: Vec::new(),
             limits: Limits {
                 memory: attachment.limits.memory_bytes,
                 time: Duration::from_millis(attachment.limits.time_ms.into()),
@@ -404,14 +405,17 @@ impl PluginsInner {
             random,
         };
         let (runtime, policy, grants) = (self.runtime.clone(), Arc::clone(&self.policy), attachment.grants.clone());
-        let start = move |cancel: &_| match grants == Grants::default() {
-            true => runtime.attach(&plugin, options, cancel).map_err(AttachmentFault::from),
-            false => Ok(runtime.attach_granted(
-                &plugin,
-                options,
-                policy.grant(&grants).map_err(AttachmentFault::Unsupported)?,
-                cancel,
-            )?),
+        // The configs from before metadata version 7 have no references, and those in the transforms of a connector are already resolved.
+        let may_refer = attachment.host_grants.is_some();
+        let start = move |cancel: &_| -> Result<_, AttachmentFault> {
+            if may_refer {
+                policy.read_secrets(&mut options).map_err(AttachmentFault::Secret)?;
+            }
+            if grants == Grants::default() {
+                return Ok(runtime.attach(&plugin, options, cancel)?);
+            }
+            let grants = policy.grant(&grants, &mut options.secrets).map_err(AttachmentFault::Unsupported)?;
+            Ok(runtime.attach_granted(&plugin, options, grants, cancel)?)
         };
         match job::run(&*self.threads, &Lane::control(), start).await {
             Some(attached) => attached.map_err(failed),

@@ -27,7 +27,6 @@ pub(crate) struct Granted {
     pub host: Arc<ConnectorHost>,
     pub pre: InstancePre<ConnectorState>,
     grants: Grants,
-    secrets: Vec<String>,
 }
 
 impl fmt::Debug for Granted {
@@ -38,12 +37,7 @@ impl fmt::Debug for Granted {
 
 impl Granted {
     /// Loads the compiled code of a component into the engine of the connectors.
-    pub(crate) fn new(
-        host: &Host,
-        component: &Component,
-        grants: Grants,
-        secrets: Vec<String>,
-    ) -> Result<Self, AttachError> {
+    pub(crate) fn new(host: &Host, component: &Component, grants: Grants) -> Result<Self, AttachError> {
         let failed = |error: &dyn fmt::Display| AttachError::Fault(Fault::Instance(format!("{error:#}")));
         let host = host.connectors().map_err(|error| failed(&error))?;
         let code = component.serialize().map_err(|error| failed(&error))?;
@@ -52,12 +46,12 @@ impl Granted {
         let component = unsafe { Component::deserialize(&host.engine, code) }.map_err(|error| failed(&error))?;
         let linker = link(&host.engine).map_err(|error| failed(&error))?;
         let pre = linker.instantiate_pre(&component).map_err(|error| failed(&error))?;
-        Ok(Self { host, pre, grants, secrets })
+        Ok(Self { host, pre, grants })
     }
 
     /// Returns the data of a new instance.
     pub(crate) fn state(&self, mut base: State) -> Result<ConnectorState, AttachError> {
-        (base.secrets, base.waits) = (self.secrets.clone(), true);
+        base.waits = true;
         ConnectorState::new(base, &self.grants, &self.host).map_err(|reason| Fault::Instance(reason).into())
     }
 }

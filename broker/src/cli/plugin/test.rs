@@ -13,6 +13,7 @@ use crate::cli::output::{Output, Paint};
 use crate::cli::run::start_log;
 use crate::config::Problems;
 use crate::config::bundle::read_component;
+use crate::config::connector::ConnectorPolicy;
 use crate::config::units::show_bytes;
 use millrace_metadata::Stage;
 use millrace_model::record::Records as RecordViews;
@@ -90,21 +91,23 @@ pub(super) fn attach(project: &Project) -> Result<Attachment, CliError> {
     let refused = |reason: String| CliError::from(Problems::from(use_of.config.place.problem(reason)));
     let (runtime, plugin) = load(&bytes)?;
     let plugin = plugin.map_err(|error| refused(format!("{}: {error}", path.display())))?;
-    let options = AttachmentOptions {
+    let mut options = AttachmentOptions {
         name: project.sources.component.as_str().into(),
         topic: project.topic.as_str().into(),
         stage: use_of.stage.name(),
         outputs: use_of.follow.as_ref().map(|follow| follow.outputs.value.clone()).unwrap_or_default(),
         config: use_of.config.value.clone(),
+        secrets: Vec::new(),
         limits: Limits { memory: use_of.memory, time: use_of.time },
         clock: use_of.host_grants.clock,
         random: use_of.host_grants.random,
     };
+    let policy = ConnectorPolicy::default();
+    policy.read_secrets(&mut options).map_err(refused)?;
     let attached = match use_of.grants == millrace_metadata::Grants::default() {
         true => runtime.attach(&plugin, options, &CancelToken::default()),
         false => {
-            let granted =
-                crate::config::connector::ConnectorPolicy::default().grant(&use_of.grants).map_err(refused)?;
+            let granted = policy.grant(&use_of.grants, &mut options.secrets).map_err(refused)?;
             runtime.attach_granted(&plugin, options, granted, &CancelToken::default())
         }
     };

@@ -6,6 +6,7 @@ use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};
 use crate::config::bundle::ComponentFile;
+use crate::config::connector::ConnectorPolicy;
 use crate::config::secrets;
 use crate::http::AttachmentInfo;
 use millrace_metadata::{FaultPolicy, HostGrants};
@@ -59,12 +60,13 @@ impl Trial<'_> {
             None => load(&self.client.get_bytes(&format!("/v1/components/{}", plugin.hash))?)?,
         };
         let HostGrants { clock, random } = plugin.host_grants.unwrap_or(HostGrants::ALL);
-        let options = AttachmentOptions {
+        let mut options = AttachmentOptions {
             name: plugin.plugin.as_str().into(),
             topic: self.topic.into(),
             stage: plugin.stage.name(),
             outputs: plugin.outputs.clone(),
             config: config.to_string(),
+            secrets: Vec::new(),
             limits: Limits {
                 memory: plugin.limits.memory_bytes,
                 time: Duration::from_millis(plugin.limits.time_ms.into()),
@@ -72,6 +74,10 @@ impl Trial<'_> {
             clock,
             random,
         };
+        if plugin.host_grants.is_some() {
+            let read = ConnectorPolicy::default().read_secrets(&mut options);
+            read.map_err(|reason| failed(&format!("on this machine, {reason}")))?;
+        }
         let attached = runtime.attach(&loaded.map_err(|error| failed(&error))?, options, &CancelToken::default());
         let follow = plugin.follow.as_ref();
         Ok(LocalPlugin {

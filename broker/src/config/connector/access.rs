@@ -1,10 +1,12 @@
-//! What the connectors of a node may be granted, and the secrets that their configs refer to.
+//! What the connectors and the plugins of a node may be granted, and the secrets that their configs refer to.
 
 use super::items;
 use crate::config::document::Section;
-use crate::config::units;
+use crate::config::{secrets, units};
 use millrace_metadata::Settings;
+use millrace_plugin_host::AttachmentOptions;
 use millrace_plugin_host::connector::{Address, FieldProblem, Grants};
+use serde_json::Value;
 use std::fs::{self, File};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -135,12 +137,12 @@ impl ConnectorPolicy {
         resolved
     }
 
-    /// Checks the grants of an attachment, and resolves the references to secrets in its environment. Returns them with these secrets. Blocks.
+    /// Checks the grants of an attachment, and resolves the references to secrets in its environment. Adds these to `secrets`. Blocks.
     ///
     /// # Errors
     /// Fails with the key and the reason.
-    pub fn grant(&self, wanted: &millrace_metadata::Grants) -> Result<(Grants, Vec<String>), String> {
-        let (mut grants, mut secrets) = (Grants::default(), Vec::new());
+    pub fn grant(&self, wanted: &millrace_metadata::Grants, secrets: &mut Vec<String>) -> Result<Grants, String> {
+        let mut grants = Grants::default();
         for text in &wanted.network {
             grants
                 .network
@@ -152,11 +154,34 @@ impl ConnectorPolicy {
                 .push(self.path(text, "read", self.read.as_ref(), Path::is_dir).map_err(|it| format!("dirs: {it}"))?);
         }
         for (name, text) in &wanted.env {
-            let value = self.substitute(text, &mut secrets).map_err(|reason| format!("env.{name}: {reason}"))?;
-            secrets.extend(crate::config::secrets::names_a_secret(name).then(|| value.clone()));
+            let value = self.substitute(text, secrets).map_err(|reason| format!("env.{name}: {reason}"))?;
+            secrets.extend(secrets::names_a_secret(name).then(|| value.clone()));
             grants.env.push((name.clone(), value));
         }
-        Ok((grants, secrets))
+        Ok(grants)
+    }
+
+    /// Replaces the references in the config of a plugin by their secrets, and has the host hide these. Blocks if there are any.
+    ///
+    /// # Errors
+    /// Fails if a secret cannot be read, or if this node does not allow it.
+    pub fn read_secrets(&self, options: &mut AttachmentOptions) -> Result<(), String> {
+        if secrets::has_references(&options.config) {
+            let mut config = serde_json::from_str(&options.config).map_err(|error| error.to_string())?;
+            let read = self.substitute_all(&mut config, &mut options.secrets);
+            read.map_err(|reason| format!("a secret of its config cannot be read: {reason}"))?;
+            options.config = config.to_string();
+        }
+        Ok(())
+    }
+
+    fn substitute_all(&self, value: &mut Value, secrets: &mut Vec<String>) -> Result<(), String> {
+        match value {
+            Value::String(text) => self.substitute(text, secrets).map(|done| *text = done),
+            Value::Array(items) => items.iter_mut().try_for_each(|item| self.substitute_all(item, secrets)),
+            Value::Object(fields) => fields.values_mut().try_for_each(|field| self.substitute_all(field, secrets)),
+            _ => Ok(()),
+        }
     }
 
     /// Checks a path after its links were followed.
