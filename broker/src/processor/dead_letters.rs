@@ -124,9 +124,7 @@ impl ProduceStageWriter {
     }
 
     async fn send(&self, letters: DeadLetters) -> Result<(), DeadLetterError> {
-        let Self { parts, brokers, memory } = self;
-        let added = letters.refused.len().saturating_mul(HEADER_BYTES).min(MOST_BYTES);
-        let _memory = memory.acquire_many(u32::try_from(added).unwrap_or(u32::MAX)).await;
+        let Self { parts, brokers, .. } = self;
         let (image, topic) = (parts.cluster.image(), letters.topic.clone());
         // `apply` refuses this, but two changes through different nodes do not see each other.
         if image.topic(&topic).is_some_and(|it| it.attachments.iter().any(|it| it.stage == Stage::Produce)) {
@@ -157,8 +155,15 @@ impl ProduceStageWriter {
 
 impl DeadLetterWriter for ProduceStageWriter {
     fn write(&self, letters: DeadLetters) -> BoxFuture<'_, Result<(), DeadLetterError>> {
-        self.send(letters).boxed()
+        within_memory(&self.memory, letters.refused.len(), self.send(letters)).boxed()
     }
+}
+
+/// Runs `write` while it has the permits for the headers of its letters. It gets all permits if it needs more than there are.
+async fn within_memory<T>(memory: &Semaphore, letters: usize, write: impl Future<Output = T>) -> T {
+    let added = letters.saturating_mul(HEADER_BYTES).min(MOST_BYTES);
+    let _permits = memory.acquire_many(u32::try_from(added).unwrap_or(u32::MAX)).await;
+    write.await
 }
 
 impl From<FollowError> for DeadLetterError {
@@ -199,4 +204,28 @@ fn in_batches(letters: &DeadLetters, time: Option<Timestamp>, batch_bytes: usize
     }
     closed.push(open.build().map_err(FollowError::new)?);
     Ok(closed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::future::{pending, ready};
+
+    #[test]
+    fn letters_wait_while_those_of_other_batches_take_all_memory() {
+        let (memory, half) = (Semaphore::new(MOST_BYTES), MOST_BYTES / HEADER_BYTES / 2);
+        let mut unanswered = [(); 2].map(|()| within_memory(&memory, half, pending::<()>()).boxed());
+        assert!(unanswered.iter_mut().all(|write| write.now_or_never().is_none()));
+        let mut next = within_memory(&memory, half, ready(())).boxed();
+        assert!((&mut next).now_or_never().is_none());
+        let [cancelled, remaining] = unanswered;
+        drop(cancelled);
+        assert!(next.now_or_never().is_some());
+
+        let mut largest = within_memory(&memory, usize::MAX, ready(())).boxed();
+        assert!((&mut largest).now_or_never().is_none());
+        drop(remaining);
+        assert!(largest.now_or_never().is_some(), "it must not wait for ever");
+        assert_eq!(memory.available_permits(), MOST_BYTES);
+    }
 }
