@@ -253,11 +253,14 @@ impl Quorum {
         }
     }
 
-    /// Waits until another node is the controller.
+    /// Waits until a controller is elected again. That may be the same node after a power loss, which closes no connection.
     async fn succeeded(&self, controller: NodeId) {
         let id = u64::try_from(controller.get()).ok();
         let mut metrics = self.group.raft.server_metrics();
-        drop(metrics.wait_for(|metrics| metrics.current_leader.is_some() && metrics.current_leader != id).await);
+        let asked = (id, metrics.borrow().vote.leader_id().get_term());
+        let elected = metrics
+            .wait_for(|it| it.current_leader.is_some() && (it.current_leader, it.vote.leader_id().get_term()) != asked);
+        drop(elected.await);
         tokio::time::sleep(RETRY).await;
     }
 

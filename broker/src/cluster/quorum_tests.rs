@@ -28,6 +28,8 @@ use uuid::Uuid;
 mod clocks;
 mod voters;
 
+/// A request with this text gets no response, and its connection is never closed, as if the machine had lost its power.
+const UNANSWERED: &str = "unanswered";
 const SESSION: Duration = Duration::from_secs(9);
 const BALANCE: Duration = Duration::from_secs(300);
 
@@ -173,6 +175,9 @@ async fn answer(mut stream: DuplexStream, requests: NodeRequests, change: impl F
         let mut frame = Bytes::from(frame);
         let header = RequestHeader::split_from(&mut frame).unwrap();
         let (text, data) = split_request(frame).unwrap();
+        if String::from_utf8_lossy(&text).contains(UNANSWERED) {
+            return std::mem::forget(stream);
+        }
         let response = match &other {
             Some(other) => {
                 let response = other.answer(&text, data).await;
@@ -634,6 +639,23 @@ async fn a_node_waits_for_the_failover_of_a_suspected_broker_but_not_long_if_it_
         other.image().broker(broker.id).unwrap().fenced
     };
     assert!(tokio::join!(biased; is_fenced, machines[victim].kill(nodes.remove(victim))).0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_forwarded_proposal_ends_when_its_controller_is_elected_again_after_a_power_loss() {
+    let network = MemoryNetwork::default();
+    let (mut machines, mut nodes) = form(&network, 1, seed()).await;
+    let observer = Machine::new(&network, 2, &[1], seed()).start().await.unwrap();
+    let set = BTreeMap::from([(UNANSWERED.to_owned(), None)]);
+    let restart = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        machines[0].kill(nodes.remove(0)).await;
+        machines[0].start().await.unwrap()
+    };
+    let (lost, _controller) =
+        tokio::join!(biased; observer.cluster.propose(Command::SetClusterConfig { set, replace: false }), restart);
+    assert!(matches!(lost, Err(ProposeError::Unknown { .. })), "{lost:?}");
+    observer.cluster.propose(Command::All(Vec::new())).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

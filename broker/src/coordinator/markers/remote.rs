@@ -42,9 +42,12 @@ impl SendMarkers for ClusterHandle {
     ) -> BoxFuture<'static, Result<WriteTxnMarkersResponse, String>> {
         let cluster = self.clone();
         async move {
-            // A node that is paused or cut off does not respond, and other nodes lead its partitions as soon as it is fenced.
-            let mut images = cluster.watch();
-            let fenced = images.wait_for(|image| image.broker(node).is_none_or(|broker| broker.fenced)).map(drop);
+            // A node that is paused or cut off does not respond, and other nodes lead its partitions as soon as it is fenced. After a restart, it
+            // may have been fenced only between two images that this task sees.
+            let (mut images, epoch) = (cluster.watch(), cluster.image().broker(node).map(|broker| broker.epoch));
+            let fenced = images
+                .wait_for(|image| image.broker(node).is_none_or(|it| it.fenced || Some(it.epoch) != epoch))
+                .map(drop);
             tokio::select! {
                 biased;
                 () = fenced => Err("it is fenced".to_owned()),
