@@ -148,11 +148,7 @@ impl State {
     }
 
     pub(crate) fn without_secrets(&self, text: String) -> String {
-        // Replacing a very short secret would garble other words.
-        self.secrets
-            .iter()
-            .filter(|secret| secret.len() >= 4)
-            .fold(text, |text, secret| text.replace(secret, "(hidden)"))
+        hide(text, &self.secrets)
     }
 
     /// Writes a line of the plugin to the broker's log.
@@ -289,5 +285,28 @@ impl ResourceLimiter for Memory {
 impl Drop for Memory {
     fn drop(&mut self) {
         self.budget.give(self.used);
+    }
+}
+
+/// Replaces each line of the secrets, because output is logged line by line. Error messages quote texts, so the escaped form is replaced, too.
+fn hide(text: String, secrets: &[String]) -> String {
+    // Replacing a very short secret would garble other words.
+    let lines = secrets.iter().flat_map(|secret| secret.lines()).map(str::trim).filter(|line| line.len() >= 4);
+    lines.fold(text, |text, line| {
+        let escaped = line.replace('\\', r"\\").replace('"', r#"\""#).replace('\t', r"\t");
+        text.replace(&escaped, "(hidden)").replace(line, "(hidden)")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_is_also_hidden_line_by_line_and_in_quotes() {
+        let secret = "a=first\nb=\"se\\cond\"\tend";
+        let hidden = |text: String| hide(text, &[secret.to_owned(), "is".to_owned()]);
+        assert_eq!(hidden(format!("it is {secret:?}")), r#"it is "(hidden)\n(hidden)""#);
+        assert_eq!(Vec::from_iter(secret.lines().map(|line| hidden(line.to_owned()))), ["(hidden)"; 2]);
     }
 }
