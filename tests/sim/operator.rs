@@ -76,12 +76,19 @@ impl Operator {
         self.nodes.iter().filter_map(Console::view).max_by_key(|view| view.cluster.image().index())
     }
 
-    /// Proposes what `next` returns, until that is `None`.
+    /// Proposes what `next` returns, until that is `None` for an image that has all committed changes.
     async fn until(&mut self, next: impl Fn(&Image) -> Option<Vec<Command>>) {
         loop {
             sleep(PAUSE).await;
             let Some(view) = self.newest() else { continue };
-            let Some(commands) = next(&view.cluster.image()) else { return };
+            let Some(commands) = next(&view.cluster.image()) else {
+                // The nodes with newer metadata may be down.
+                let confirmed = timeout(10 * PAUSE, view.cluster.propose(Command::All(Vec::new()))).await;
+                if matches!(confirmed, Ok(Ok(_))) && next(&view.cluster.image()).is_none() {
+                    return;
+                }
+                continue;
+            };
             for command in commands {
                 drop(timeout(10 * PAUSE, view.cluster.propose(command)).await);
             }

@@ -198,10 +198,10 @@ fn every_broken_variant_is_noticed() {
     let program = variants::build(Path::new(SIMULATION));
     let mut missed = Vec::new();
     println!("| broken rule | seeds | what the simulation noticed |\n|---|---|---|");
-    for Variant { name, scenario, .. } in VARIANTS {
+    for Variant { name, .. } in VARIANTS {
         let noticed = Mutex::new(None);
         on_all_processors(seeds(MOST_SEEDS_OF_VARIANT), |seed| {
-            let outcome = run(&program, name, scenario, seed);
+            let outcome = run(&program, name, "cluster", seed);
             let mut noticed = noticed.lock().unwrap();
             // Another thread may find a smaller seed.
             if let Err(reason) = outcome

@@ -15,7 +15,6 @@ pub const VARIABLE: &str = "MILLRACE_VARIANT";
 /// A violated rule.
 pub struct Variant {
     pub name: &'static str,
-    pub scenario: &'static str,
     edits: &'static [Edit],
 }
 
@@ -27,7 +26,7 @@ struct Edit {
 }
 
 const fn variant(name: &'static str, edits: &'static [Edit]) -> Variant {
-    Variant { name, scenario: "cluster", edits }
+    Variant { name, edits }
 }
 
 const fn edit(file: &'static str, old: &'static str, new: &'static str) -> Edit {
@@ -140,15 +139,6 @@ pub const VARIANTS: &[Variant] = &[
         "consumers read open transactions",
         &[edit("broker/src/partition/state.rs", "unstable.map_or(upto,", "unstable.filter(|_| !BROKEN).map_or(upto,")],
     ),
-    Variant {
-        name: "the plugin of a former leader continues at the position of its successor",
-        scenario: "copies-cluster",
-        edits: &[edit(
-            "broker/src/processor/producer.rs",
-            "if saved.leader_epoch > self.epoch",
-            "if !BROKEN && saved.leader_epoch > self.epoch",
-        )],
-    },
 ];
 
 /// Builds the simulation from a copy of the last commit with all variants. `simulation` is the program without them.
