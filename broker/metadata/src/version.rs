@@ -29,7 +29,8 @@ pub enum MetadataVersion {
     V5 = 5,
     /// The cluster has connectors, and plugins at the stage follow can have grants. Removed nodes leave the Raft group.
     V6 = 6,
-    /// Plugins at the stage produce can have a dead-letter topic. Plugins need grants for the clock and for random numbers.
+    /// Plugins at the stage produce can have a dead-letter topic. Plugins need grants for the clock and for random numbers, and their configs can
+    /// refer to secrets. Changelogs move with their topics.
     V7 = 7,
 }
 

@@ -15,7 +15,7 @@ use super::leaders::{self, Boundary};
 use super::output::{self, Output, OutputBatch};
 use super::producer::Producer;
 use crate::plugins::{KeyChange, KeyedStore, Route, RoutePartition, StoredValue};
-use millrace_metadata::{Command, NewPartitions, NewTopic, Placement, Topic};
+use millrace_metadata::{Command, Image, NewPartitions, NewTopic, Placement, Topic};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::RecordView;
 use millrace_model::record::encode::HeaderSource;
@@ -53,6 +53,9 @@ const SLACK: u64 = 64 << 20;
 const STALE: Duration = Duration::from_secs(600);
 /// The same for a copy that is being read without an interruption. This is `delete.retention.ms`.
 const TOMBSTONES: Duration = Duration::from_secs(3600);
+
+/// How long a new leader waits for the leadership of the changelog.
+const LEADERSHIP: Duration = Duration::from_millis(500);
 
 /// The time between two log lines about a changelog that is still being read.
 const PROGRESS: Duration = Duration::from_secs(5);
@@ -93,6 +96,15 @@ pub(super) async fn prepare(parts: &Parts, source: TopicId, name: &str) -> Resul
     let proposed = parts.cluster.propose(Command::All(vec![command])).await;
     proposed.map_err(|error| FollowError::new(format!("the topic {name} cannot be created: {error}")))?;
     parts.cluster.image().topic(name).cloned().ok_or_else(|| FollowError::new(format!("{name} was deleted")))
+}
+
+/// Gives the controller a moment to make this node the leader of a partition of the changelog, and returns the topic as it is then. If the leader changed
+/// during a transaction, the state would have to be restored again.
+pub(super) async fn await_leadership(parts: &Parts, topic: Arc<Topic>, partition: PartitionId) -> Arc<Topic> {
+    let (mut images, at) = (parts.cluster.watch(), topic.at(partition));
+    let leads = |image: &Arc<Image>| image.partition(at).is_none_or(|(_, it)| it.leader == parts.cluster.node_id());
+    drop(tokio::time::timeout(LEADERSHIP, images.wait_for(leads)).await);
+    parts.cluster.image().topic_by_id(topic.id).cloned().unwrap_or(topic)
 }
 
 /// The committed state of a partition, as far as it has been read from the changelog.

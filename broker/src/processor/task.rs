@@ -191,6 +191,11 @@ impl Task {
         let creating = creating.lock().await;
         let topic = changelog::prepare(&self.parts, self.at.topic, &follow.changelog(&self.position.topic)).await?;
         drop(creating);
+        let topic = if position.is_some() {
+            changelog::await_leadership(&self.parts, topic, self.at.partition).await
+        } else {
+            topic
+        };
         let _turn = turns.acquire().await.map_err(FollowError::new)?;
         Changelog::restore(&self.parts, topic, self.at.partition, &mut *self.copy.lock().await, position)
             .await

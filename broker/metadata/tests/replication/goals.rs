@@ -197,6 +197,12 @@ proptest! {
 const CHANGELOG: &str = "__state.t1.count";
 
 impl Cluster {
+    fn create_changelog(&mut self, partitions: i32, factor: i16) {
+        let (id, placement) = (TopicId::new(Uuid::from_u128(2)), Placement::Spread { partitions, factor, seed: 1 });
+        let changelog = NewTopic { id, name: CHANGELOG.to_owned(), placement, ..new_topic(&[], BTreeMap::new()) };
+        self.run(Command::CreateTopics { topics: vec![changelog] });
+    }
+
     /// Moves the changelog as the controller does, until nothing is left.
     #[track_caller]
     fn move_changelog(&mut self) {
@@ -222,9 +228,7 @@ impl Cluster {
 #[test]
 fn a_changelog_follows_the_replicas_and_the_leaders_of_its_topic() {
     let mut cluster = cluster(&[0; 4], 8, 2);
-    let (id, placement) = (TopicId::new(Uuid::from_u128(2)), Placement::Spread { partitions: 8, factor: 2, seed: 1 });
-    let changelog = NewTopic { id, name: CHANGELOG.to_owned(), placement, ..new_topic(&[], BTreeMap::new()) };
-    cluster.run(Command::CreateTopics { topics: vec![changelog] });
+    cluster.create_changelog(8, 2);
     cluster.fence(&[4]);
     // This also checks that moves to a broker that is down are not proposed again and again.
     cluster.move_changelog();
@@ -246,4 +250,25 @@ fn a_changelog_follows_the_replicas_and_the_leaders_of_its_topic() {
     cluster.settle_changelog();
     let refused = cluster.image.plan_moves(&Goal::Factor(CHANGELOG.to_owned(), 1), None).unwrap_err().to_string();
     assert!(refused.contains("has the replicas of t1"), "{refused}");
+}
+
+#[test]
+fn at_most_fifty_partitions_of_changelogs_are_copied_at_a_time() {
+    let mut cluster = cluster(&[0; 2], 60, 2);
+    cluster.create_changelog(60, 1);
+    for _ in 0..2 {
+        cluster.image.plan_changelogs().into_iter().for_each(|command| drop(cluster.run(command)));
+        let partitions = cluster.image.topic(CHANGELOG).unwrap().partitions.iter();
+        assert_eq!(partitions.filter(|it| it.is_reassigned()).count(), 50);
+    }
+    cluster.carry_out(Vec::new());
+    cluster.settle_changelog();
+}
+
+#[test]
+fn a_changelog_with_more_partitions_than_its_topic_is_moved_like_any_topic() {
+    let mut cluster = cluster(&[0; 3], 2, 3);
+    cluster.create_changelog(4, 3);
+    cluster.reach(&Goal::Factor(CHANGELOG.to_owned(), 2));
+    assert_eq!(cluster.image.plan_changelogs(), []);
 }
