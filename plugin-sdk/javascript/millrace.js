@@ -249,23 +249,20 @@ function reason(error) {
   return error instanceof Error && error.name === "Error" ? error.message : String(error);
 }
 
-// QuickJS has neither TextEncoder nor TextDecoder.
+const NOT_ASCII = /[^\0-\x7f]/;
+
+// QuickJS has neither TextEncoder nor TextDecoder, and a loop over the bytes is slow. Its conversions from and to Base64 are native, so these two
+// functions go through Base64 and a string with one character for each byte. For ASCII, that string is the text.
 function bytes(content) {
   if (content === null || content instanceof Uint8Array) return content;
   if (typeof content !== "string") throw new TypeError("expected a Uint8Array, a text or null");
-  const characters = unescape(encodeURIComponent(content));
-  const encoded = new Uint8Array(characters.length);
-  for (let at = 0, end = characters.length; at < end; at++) encoded[at] = characters.charCodeAt(at);
-  return encoded;
+  return Uint8Array.fromBase64(btoa(NOT_ASCII.test(content) ? unescape(encodeURIComponent(content)) : content));
 }
 
 function text(content) {
   if (content === null) return null;
-  let characters = "";
-  // A function has a limited number of arguments.
-  for (let at = 0; at < content.length; at += 8192) {
-    characters += String.fromCharCode.apply(null, content.subarray(at, at + 8192));
-  }
+  const characters = atob(content.toBase64());
+  if (!NOT_ASCII.test(characters)) return characters;
   try {
     return decodeURIComponent(escape(characters));
   } catch {

@@ -182,6 +182,11 @@ fn check_sdk(language: &str) {
             json!({"value": {"hex": "00ff"}, "headers": [long, empty, absent, added], "timestamp": 400_i64 << 32}),
         ),
     ];
+    // Texts of each UTF-8 length, and bytes that only look like UTF-8: a surrogate, an overlong zero, and a cut character.
+    let texts = ["\0%41\u{7f}", "\u{80}ÿ", "\u{feff}€", "a😀"].map(|text| json!(text));
+    for value in texts.into_iter().chain(["eda080", "c080", "61c3"].map(|hex| json!({"hex": hex}))) {
+        pairs.push((json!({"value": value}), json!({"key": value, "headers": [added], "timestamp": 1})));
+    }
     for (at, length) in [1_000_000].into_iter().chain([20_000; 1000]).enumerate() {
         let text = format!("{at:05}").repeat(length / 5);
         pairs.push((json!({"value": text}), json!({"key": text, "headers": [added], "timestamp": 1})));

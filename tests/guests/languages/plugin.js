@@ -9,7 +9,7 @@ export const { lifecycle, transform } = plugin({
     if (timestamp === 5) record.emit();
     record.headers = [];
     if (timestamp === 2) return;
-    [record.key, record.value] = [value, key];
+    [record.key, record.value] = [record.text ?? value, key];
     record.headers = [{ name: "suffix", value: suffix }, ...headers].reverse();
     if (timestamp === 3) record.drop();
     if (timestamp === 4) throw new Error(suffix);
