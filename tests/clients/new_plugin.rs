@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
-use crate::guests::guest;
+use crate::guests::{guest, plugin};
 use millrace_tests::broker::{Broker, millrace, skipped_on_kafka, skipped_on_several_nodes};
 use millrace_tests::shared::at_once;
 use millrace_tests::{paths, tools};
@@ -288,6 +288,16 @@ fn inspect_shows_the_interfaces_of_a_component_and_why_a_broker_refuses_it() {
     let (code, said) = run(&["plugin", "inspect", "dynamic.wasm"], dir.path());
     for line in ["world    millrace:plugin/transform-plugin\n", "imports  millrace:plugin/logging@0.1.0\n"] {
         assert!(code == Some(0) && said.contains(line), "{said}");
+    }
+    for (component, grants) in [
+        (plugin("dedupe"), "needs    stage = \"follow\" and state = \"SIZE\"\n"),
+        (plugin("sample"), "needs    random = true\n"),
+        (plugin("flatten"), ""),
+        (guest("granted"), "needs    stage = \"follow\" and network = [\"HOST:PORT\"]\n"),
+    ] {
+        std::fs::write(dir.path().join("plugin.wasm"), component).expect("a file");
+        let (_, said) = run(&["plugin", "inspect", "plugin.wasm"], dir.path());
+        assert_eq!(said.split_inclusive('\n').filter(|line| line.starts_with("needs")).collect::<String>(), grants);
     }
     std::fs::write(dir.path().join("module.wasm"), b"\0asm\x01\0\0\0").expect("a file");
     let (code, said) = run(&["plugin", "inspect", "module.wasm"], dir.path());

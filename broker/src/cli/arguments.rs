@@ -174,7 +174,7 @@ Examples:
   millrace plugin dev
   millrace plugin dev --input orders")]
     Dev(DevPluginOptions),
-    /// Show the world, the imports, the size and the hash of a component, and why a broker refuses it.
+    /// Show the world, the imports, the size and the hash of a component, the grants that it needs, and why a broker refuses it.
     Inspect(InspectPluginOptions),
     /// Delete a plugin from the registry. No topic may use it.
     #[command(after_help = "Example:\n  millrace plugin delete mask-cards@1.0.0")]

@@ -9,6 +9,19 @@ use crate::config::units::show_bytes;
 use millrace_model::ContentHash;
 use millrace_plugin_host::{Direction, Interfaces, Kind};
 
+/// The imports for which a topic file needs a grant, and the grant.
+const GRANTS: [(&str, &str); 5] = [
+    ("millrace:plugin/clock@", "clock = true"),
+    ("millrace:plugin/random@", "random = true"),
+    ("millrace:plugin/state@", "stage = \"follow\" and state = \"SIZE\""),
+    ("millrace:plugin/table@", "stage = \"follow\" and table.topic = \"TOPIC\""),
+    ("wasi:http/", "stage = \"follow\" and network = [\"HOST:PORT\"]"),
+];
+
+/// The imports of WASI that need a grant only if they are called. Standard libraries import them anyway.
+const GRANTS_IF_CALLED: [(&str, &str); 2] =
+    [("wasi:clocks/", "clock = true"), ("wasi:random/random@", "random = true")];
+
 /// `millrace plugin inspect FILE`
 pub fn inspect(options: &InspectPluginOptions, output: &mut Output) -> Result<(), CliError> {
     let file = options.file.display();
@@ -28,6 +41,16 @@ pub fn inspect(options: &InspectPluginOptions, output: &mut Output) -> Result<()
     output.line(format!("size     {}", show_bytes(bytes.len() as u64)));
     output.line(format!("hash     {}", ContentHash::of(&bytes)));
     let Interfaces { imports, exports } = Interfaces::of(&bytes);
+    // The grants of a connector depend on its config.
+    if plugin.as_ref().is_ok_and(|plugin| plugin.kind().is_some()) {
+        let is_imported = |(prefix, _): &(&str, &str)| imports.iter().any(|name| name.starts_with(prefix));
+        for (_, grant) in GRANTS.into_iter().filter(is_imported) {
+            output.line(format!("needs    {grant}"));
+        }
+        for (_, grant) in GRANTS_IF_CALLED.into_iter().filter(is_imported) {
+            output.line(format!("may need {grant}"));
+        }
+    }
     for (direction, names) in [("imports", imports), ("exports", exports)] {
         for name in names {
             output.line(format!("{direction}  {name}"));
