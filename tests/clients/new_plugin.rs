@@ -216,6 +216,7 @@ pub fn results(component: &[u8], attachment: &str, records: &[Value]) -> Vec<Val
     let write = |name: &str, bytes: &[u8]| std::fs::write(dir.path().join(name), bytes).expect("a file");
     std::fs::create_dir(dir.path().join("test")).expect("a directory");
     write("plugin.wasm", component);
+    write("test/table.jsonl", b"");
     write(
         "topic.toml",
         format!("[topic]\nname = \"t\"\n[[plugin]]\npath = \"plugin.wasm\"\n{attachment}\n").as_bytes(),

@@ -3,8 +3,12 @@
 use millrace::window::Period;
 use millrace::{NewRecord, Record, State};
 use serde::Deserialize;
+use sha2::{Digest, Sha256};
 use std::borrow::Cow;
 use toolkit::{Json, Path, ValueError};
+
+/// The most bytes of an entry of the state.
+const LONGEST_ID: usize = 512 << 10;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -43,6 +47,7 @@ fn dedupe(record: &Record, state: &mut State, config: &Config) -> Result<Option<
             Err(ValueError::Invalid(reason) | ValueError::Rejected(reason)) => return Err(reason),
         },
     };
+    let id = if id.len() > LONGEST_ID { Sha256::digest(id).to_vec().into() } else { id };
     if state.get(&id).is_some() {
         return Ok(None);
     }

@@ -33,7 +33,8 @@ public class Transform {
                     byte[] bytes = new SimpleHeaderConverter().fromConnectHeader("t", header.key(), header.schema(), header.value());
                     headers.add(Map.of("key", header.key(), "value", new String(bytes, StandardCharsets.UTF_8)));
                 }
-                var result = new HashMap<String, Object>(Map.of("value", record.value(), "headers", headers));
+                var result = new HashMap<String, Object>(Map.of("headers", headers));
+                result.put("value", record.value());
                 result.put("key", record.key());
                 System.out.write(json.writeValueAsBytes(result));
                 System.out.println();
