@@ -214,4 +214,5 @@ fn the_optional_plugins_are_built_pushed_and_attached_as_their_pages_say() {
             r#"{ filter = '.name = "x"' }"#,
         ),
     ]);
+    crate::schema_registry::check(&author);
 }

@@ -61,6 +61,7 @@ mod recovery;
 mod replicas;
 mod restart;
 mod scale;
+mod schema_registry;
 mod secrets;
 mod spring;
 mod stages;

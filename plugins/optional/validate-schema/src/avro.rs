@@ -1,6 +1,7 @@
 //! Checks Avro's binary encoding. The library's decoder would build the value, for which a few hostile bytes can demand any amount of memory.
 
 use crate::long;
+use crate::references::References;
 use apache_avro::schema::{DecimalSchema, InnerDecimalSchema, Name, ResolvedSchema, Schema, UuidSchema};
 use std::collections::HashMap;
 
@@ -12,9 +13,11 @@ pub struct Avro {
 }
 
 impl Avro {
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let root = Schema::parse_str(text).map_err(|error| error.to_string())?;
-        let resolved = ResolvedSchema::new(&root).map_err(|error| error.to_string())?;
+    pub fn parse(text: &str, references: &References) -> Result<Self, String> {
+        let (root, others) =
+            Schema::parse_str_with_list(text, references.texts()).map_err(|error| error.to_string())?;
+        let resolved = ResolvedSchema::new_with_schemata(others.iter().chain([&root]).collect());
+        let resolved = resolved.map_err(|error| error.to_string())?;
         let named = resolved.get_names().iter().map(|(name, schema)| (name.clone(), (*schema).clone())).collect();
         Ok(Self { root: Box::new(root), named })
     }
@@ -128,6 +131,10 @@ mod tests {
     use apache_avro::writer::datum::GenericDatumWriter;
     use millrace::serde_json::json;
 
+    fn parse(text: &str) -> Avro {
+        Avro::parse(text, &References::default()).unwrap()
+    }
+
     #[test]
     fn what_the_library_encodes_is_accepted_and_no_part_of_it() {
         let fields = json!([
@@ -139,7 +146,7 @@ mod tests {
         ]);
         let fields = || fields.as_array().unwrap().iter().zip('a'..);
         let types: Vec<_> = fields().map(|(field, name)| json!({"name": name, "type": field[0]})).collect();
-        let avro = Avro::parse(&json!({"type": "record", "name": "shop.R", "fields": types}).to_string()).unwrap();
+        let avro = parse(&json!({"type": "record", "name": "shop.R", "fields": types}).to_string());
         let value =
             Value::Record(fields().map(|(field, name)| (name.into(), field[1].clone().try_into().unwrap())).collect());
         let writer = GenericDatumWriter::builder(&avro.root).build().unwrap();
@@ -152,12 +159,11 @@ mod tests {
 
     #[test]
     fn counts_and_depths_cannot_cause_unbounded_work() {
-        let array = |items: &str| Avro::parse(&json!({"type": "array", "items": items}).to_string()).unwrap();
+        let array = |items: &str| parse(&json!({"type": "array", "items": items}).to_string());
         let huge = b"\xfe\xff\xff\xff\xff\xff\xff\x7f\0";
         assert!(array("null").check(huge).is_ok() && array("int").check(huge).is_err());
         assert!(array("int").check(&[1, 2, 9, 0]).is_ok() && array("int").check(&[1, 4, 9, 0]).is_err());
-        let list =
-            Avro::parse(r#"{"type":"record","name":"L","fields":[{"name":"next","type":["null","L"]}]}"#).unwrap();
+        let list = parse(r#"{"type":"record","name":"L","fields":[{"name":"next","type":["null","L"]}]}"#);
         assert_eq!(list.check(&[2, 2, 0]), Ok(()));
         assert!(list.check(&vec![2; 1_000_000]).unwrap_err().ends_with("128 levels"));
     }

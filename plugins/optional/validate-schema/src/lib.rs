@@ -5,8 +5,10 @@ mod avro;
 mod protobuf;
 #[path = "../../../validate-json/src/reason.rs"]
 mod reason;
+mod references;
 
 use millrace::{Change, Record, serde_json};
+use references::References;
 use std::collections::BTreeMap;
 use toolkit::{Fallbacks, Table, ValueError, is_kept};
 
@@ -39,13 +41,18 @@ impl TryFrom<Table> for Config {
             for (id, schema) in schemas.entries()? {
                 let id = id.parse().map_err(|_| schema.error("expected the number of the schema in its registry"))?;
                 let mut schema = schema.table()?;
-                schema.allow(&["avro", "protobuf", "message", "json"])?;
+                schema.allow(&["avro", "protobuf", "message", "json", "references"])?;
                 by_id.insert(id, Schema::take(&mut schema)?);
             }
             Schemas::ById(by_id)
         } else {
-            table.allow(&["avro", "protobuf", "message", "json", "schemas", "invalid", "tombstones"])?;
-            Schemas::One(Schema::take(&mut table)?)
+            table.allow(&["avro", "protobuf", "message", "json", "references", "schemas", "invalid", "tombstones"])?;
+            match Schema::take(&mut table)? {
+                Schema::Protobuf(protobuf::Protobuf::Any(_)) => {
+                    return Err("`message`: \"*\" is only for `schemas`, whose values name their message".to_owned());
+                }
+                schema => Schemas::One(schema),
+            }
         };
         Ok(Self { schemas, fallbacks: Fallbacks::take(&mut table)? })
     }
@@ -53,15 +60,17 @@ impl TryFrom<Table> for Config {
 
 impl Schema {
     fn take(table: &mut Table) -> Result<Self, String> {
+        let references = References::take(table)?;
         let (schema, setting) = match ["avro", "protobuf", "message", "json"].map(|key| table.take(key)) {
-            [Some(avro), None, None, None] => (avro::Avro::parse(avro.text()?).map(Self::Avro), avro),
+            [Some(avro), None, None, None] => (avro::Avro::parse(avro.text()?, &references).map(Self::Avro), avro),
             [None, Some(file), message, None] => {
                 let message = message.as_ref().map(|message| message.text()).transpose()?;
-                (protobuf::Protobuf::parse(file.text()?, message).map(Self::Protobuf), file)
+                (protobuf::Protobuf::parse(file.text()?, message, references).map(Self::Protobuf), file)
             }
             [None, None, None, Some(json)] => {
                 let schema = serde_json::from_str(json.text()?).map_err(|error| json.error(&error.to_string()))?;
-                let validator = jsonschema::options().should_validate_formats(false).build(&schema);
+                let validator =
+                    jsonschema::options().should_validate_formats(false).with_retriever(references).build(&schema);
                 (validator.map(Self::Json).map_err(|error| reason::mistake(&error)), json)
             }
             _ => return Err("a schema has one of `avro`, `json`, and `protobuf` with an optional `message`".to_owned()),

@@ -1,57 +1,66 @@
 //! Checks messages of Protobuf against the text of a `.proto` file.
 
 use crate::long;
+use crate::references::References;
 use protox::file::{File, FileResolver, GoogleFileResolver};
-use protox::prost_reflect::{Cardinality, DynamicMessage, MessageDescriptor, ReflectMessage, Value};
+use protox::prost_reflect::{Cardinality, DynamicMessage, FileDescriptor, MessageDescriptor, ReflectMessage, Value};
 
 const FILE: &str = "schema.proto";
 
-pub struct Protobuf {
-    message: MessageDescriptor,
+/// The messages that a value may be.
+pub enum Protobuf {
+    One(MessageDescriptor),
+    /// The prefix of the value chooses a message of the file.
+    Any(FileDescriptor),
 }
 
-/// The text of the file, which may import the well-known types.
-struct Source(String);
+/// The text of the file, which may import its references and the well-known types.
+struct Source(String, References);
 
 impl FileResolver for Source {
     fn open_file(&self, name: &str) -> Result<File, protox::Error> {
-        if name == FILE { File::from_source(name, &self.0) } else { GoogleFileResolver::new().open_file(name) }
+        let text = if name == FILE { Some(self.0.as_str()) } else { self.1.get(name) };
+        text.map_or_else(|| GoogleFileResolver::new().open_file(name), |text| File::from_source(name, text))
     }
 }
 
 impl Protobuf {
-    pub fn parse(text: &str, message: Option<&str>) -> Result<Self, String> {
-        let mut compiler = protox::Compiler::with_file_resolver(Source(text.to_owned()));
+    pub fn parse(text: &str, message: Option<&str>, references: References) -> Result<Self, String> {
+        let mut compiler = protox::Compiler::with_file_resolver(Source(text.to_owned(), references));
         // Only this format has the line and the column.
         let pool = compiler.open_file(FILE).map_err(|error| format!("{error:?}"))?.descriptor_pool();
-        let message = match message {
-            Some(name) => {
-                pool.get_message_by_name(name).ok_or_else(|| format!("no message has the full name {name}"))?
-            }
-            None => {
-                pool.get_file_by_name(FILE).and_then(|file| file.messages().next()).ok_or("the file has no message")?
-            }
-        };
-        Ok(Self { message })
+        let file = pool.get_file_by_name(FILE).ok_or("the file was not compiled")?;
+        match message {
+            Some("*") => Ok(Self::Any(file)),
+            Some(name) => pool
+                .get_message_by_name(name)
+                .map(Self::One)
+                .ok_or_else(|| format!("no message has the full name {name}")),
+            None => file.messages().next().map(Self::One).ok_or_else(|| "the file has no message".to_owned()),
+        }
     }
 
     pub fn check(&self, mut value: &[u8], has_prefix: bool) -> Result<(), String> {
-        if has_prefix && !self.is_named_by(&mut value) {
-            return Err(format!("the prefix of the value does not name the message {}", self.message.full_name()));
-        }
-        check_fields(&DynamicMessage::decode(self.message.clone(), value).map_err(|error| error.to_string())?)
+        let message = match self {
+            Self::One(message) if has_prefix && named(&message.parent_file(), &mut value).as_ref() != Some(message) => {
+                return Err(format!("the prefix of the value does not name the message {}", message.full_name()));
+            }
+            Self::One(message) => message.clone(),
+            Self::Any(file) => {
+                named(file, &mut value).ok_or("the prefix of the value names no message of the schema")?
+            }
+        };
+        check_fields(&DynamicMessage::decode(message, value).map_err(|error| error.to_string())?)
     }
+}
 
-    /// Reads the message indexes of Confluent's wire format: their number, and the position of the message at each level of the file. No
-    /// indexes mean the first message.
-    fn is_named_by(&self, rest: &mut &[u8]) -> bool {
-        // The path has a field number of the descriptor before each position.
-        let mut positions = self.message.path().iter().skip(1).step_by(2).map(|position| i64::from(*position));
-        match long(rest) {
-            Ok(0) => positions.eq([0]),
-            count => count == Ok(positions.len() as i64) && positions.all(|position| long(rest) == Ok(position)),
-        }
-    }
+/// Reads the message indexes of Confluent's wire format: their number, and the position of the message at each level of the file. No
+/// indexes mean the first message.
+fn named(file: &FileDescriptor, rest: &mut &[u8]) -> Option<MessageDescriptor> {
+    let mut number = || usize::try_from(long(rest).ok()?).ok();
+    let count = number()?;
+    let outermost = file.messages().nth(if count == 0 { 0 } else { number()? })?;
+    (1..count).try_fold(outermost, |message, _| message.child_messages().nth(number()?))
 }
 
 /// Checks what the decoder tolerates. The decoder has limited the depth.
