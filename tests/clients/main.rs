@@ -72,6 +72,7 @@ mod swap;
 mod times;
 mod transactions;
 mod trials;
+mod tutorial;
 mod update_voter;
 mod upgrade;
 mod verifiable;

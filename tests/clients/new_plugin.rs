@@ -146,7 +146,7 @@ fn every_kind_of_new_plugin_with_state_can_scan_and_delete() {
 }
 
 /// Adds the grants that the runtime of a language needs.
-fn with_grants(attachment: &str, language: &str) -> String {
+pub fn with_grants(attachment: &str, language: &str) -> String {
     format!("{attachment}\nclock = {needs}\nrandom = {needs}", needs = language != "c")
 }
 
