@@ -54,6 +54,7 @@ mod new_plugin;
 mod operate;
 mod plugin_cost;
 mod plugin_dev;
+mod plugin_times;
 mod poison;
 mod probe;
 mod racks;

@@ -1,5 +1,6 @@
 //! The commands for authors of plugins, as README.md and the READMEs of new projects show them.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
@@ -35,6 +36,8 @@ pub fn has_tools(language: &str) -> bool {
 pub struct Author {
     pub broker: Broker,
     dir: TempDir,
+    /// True if the tools have caches of their own in `dir`.
+    is_cold: bool,
 }
 
 impl Author {
@@ -45,7 +48,15 @@ impl Author {
         }
         let dir = tempfile::tempdir().expect("a directory");
         std::os::unix::fs::symlink(millrace(), dir.path().join("millrace")).expect("a link");
-        Some(Self { broker: Broker::start(), dir })
+        Some(Self { broker: Broker::start(), dir, is_cold: false })
+    }
+
+    /// Gives the tools empty caches, and makes these programs fail.
+    pub fn begins_anew<'a>(&mut self, missing: impl Iterator<Item = &'a str>) {
+        self.is_cold = true;
+        for program in BTreeSet::from_iter(missing) {
+            std::os::unix::fs::symlink("/bin/false", self.dir.path().join(program)).expect("a link");
+        }
     }
 
     /// Returns a shell that runs a line and finds `millrace`.
@@ -58,6 +69,11 @@ impl Author {
             .env("MILLRACE_BROKER", format!("127.0.0.1:{}", self.broker.http()));
         // Packages are installed and compiled only once.
         shell.env("XDG_CACHE_HOME", paths::cache()).env("CARGO_TARGET_DIR", paths::cache().join("new-plugins"));
+        if self.is_cold {
+            let caches =
+                ["XDG_CACHE_HOME", "CARGO_HOME", "CARGO_TARGET_DIR", "GOCACHE", "PIP_CACHE_DIR", "npm_config_cache"];
+            shell.envs(caches.map(|variable| (variable, self.dir.path().join(variable))));
+        }
         shell
     }
 
@@ -72,7 +88,8 @@ impl Author {
         self.dir.path().join(name)
     }
 
-    fn follows_the_readme(&self, language: &str, kind: &str) -> PathBuf {
+    /// Creates a project and types the commands of its README. Prints the time, and returns the directory.
+    pub fn follows_the_readme(&self, language: &str, kind: &str) -> PathBuf {
         let (name, began) = (format!("{kind}-in-{language}"), Instant::now());
         let project = self.creates(&name, language, kind);
         let readme = std::fs::read_to_string(project.join("README.md")).expect("a README");
@@ -86,7 +103,7 @@ impl Author {
             _ => "\tan error\n",
         };
         assert!(shown.ends_with(last), "{name}: {shown}");
-        eprintln!("{name}: {:.0?} from new to the first record", began.elapsed());
+        eprintln!("{name}: {:.1?} from new to the first record", began.elapsed());
         project
     }
 }
