@@ -144,6 +144,15 @@ impl Processor {
         leaders::starts(&self.parts, topic, &partitions, from).await.ok()
     }
 
+    /// Commits a position in the first partition of a topic, as the task of the leader with this epoch would.
+    #[cfg(test)]
+    pub(crate) async fn commit_as_leader(&self, topic: &str, epoch: i32) -> Result<(), String> {
+        let (group, epoch) = ("task".to_owned(), LeaderEpoch::new(epoch));
+        let key = PositionKey { group, topic: topic.into(), partition: 0, since: 1, epoch };
+        let committed = async { key.claim(&self.parts).await?.0.commit(&key, Offset::ZERO).await };
+        committed.await.map_err(|error| error.to_string())
+    }
+
     /// Stores what the plugins of all stages log, until it is dropped.
     pub async fn store_logs(self) {
         logs::store(&self.parts).await;

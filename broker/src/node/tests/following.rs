@@ -385,3 +385,21 @@ async fn a_plugin_that_began_now_reads_later_partitions_from_their_beginning() {
     let bench = Bench::start(dir.path()).await;
     assert_eq!(bench.outputs(1).await.concat().len(), 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_task_of_a_former_leader_commits_nothing_after_that_of_a_later_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let bench = Bench::start(dir.path()).await;
+    bench.apply(&[ORDERS]).await;
+    // Other errors are those of coordinators that are loading, or completing the last transaction.
+    let is_fenced = async |epoch| loop {
+        match bench.node.processor.commit_as_leader("orders", epoch).await {
+            Ok(()) => break false,
+            Err(error) if error.contains("has taken over") => break true,
+            Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
+        }
+    };
+    let all = async { [is_fenced(3).await, is_fenced(5).await, is_fenced(3).await, is_fenced(0).await] };
+    let fenced = tokio::time::timeout(Duration::from_secs(120), all).await.unwrap();
+    assert_eq!(fenced, [false, false, true, false], "the last one is the leader in the metadata, as after a recovery");
+}
