@@ -30,11 +30,7 @@ type KeyValue = (Vec<u8>, Option<Vec<u8>>);
 /// Compares the committed records of the topics.
 pub fn compare(views: &[View]) -> Outcome<()> {
     let image = views.first().ok_or("no node serves")?.cluster.image();
-    let topic = image.topic(TOPIC).ok_or("the topic does not exist")?;
-    if let Some((_, paused)) = topic.followers().find(|(_, follow)| topic.control(&follow.name).paused) {
-        return Err(format!("the operator has left {} paused", paused.name));
-    }
-    let partitions = topic.partitions.len();
+    let partitions = image.topic(TOPIC).ok_or("the topic does not exist")?.partitions.len();
     let (mut counts, mut numbers) = (Vec::new(), Vec::new());
     for index in (0..).map(PartitionId::new).take(partitions) {
         let text = |(_, value): KeyValue| String::from_utf8_lossy(&value.unwrap_or_default()).into_owned();

@@ -104,3 +104,15 @@ impl Operator {
         }
     }
 }
+
+/// Returns the work that resumes a plugin, if one is paused. A pause for which the operator has stopped waiting can take effect after its resumption.
+pub fn resume_again(views: &[View]) -> Option<impl Future<Output = Outcome<()>> + use<>> {
+    let cluster = views.first()?.cluster.clone();
+    let topic = cluster.image().topic(TOPIC)?.clone();
+    let name = topic.followers().map(|(_, follow)| follow.name.clone()).find(|name| topic.control(name).paused)?;
+    let resume = Command::ControlFollower { topic: topic.id, name, action: FollowAction::Resume };
+    Some(async move {
+        drop(timeout(10 * PAUSE, cluster.propose(resume)).await);
+        Ok(())
+    })
+}

@@ -10,7 +10,7 @@ use crate::history::History;
 use crate::machine::{Machine, Time};
 use crate::network::{Cut, Link, Network, Stop};
 use crate::node::{Server, Setup, TOPIC, View};
-use crate::operator::Operator;
+use crate::operator::{Operator, resume_again};
 use crate::producers::produce_and_check;
 use crate::referee::Referee;
 use crate::seeded::{Seeded, hash_order};
@@ -221,6 +221,9 @@ impl World {
         let until = self.time.ms() + HEALING_MS;
         while self.scenario.nodes > 1 || self.scenario.copies {
             let views = self.views();
+            if self.clients.is_empty() {
+                self.clients.extend(resume_again(&views).map(|work| (OPERATOR, Machine::start(work))));
+            }
             let is_whole = match self.scenario.nodes {
                 1 => Ok(()),
                 _ => self.referee.compare(&views, self.scenario.nodes.into()),
