@@ -197,7 +197,9 @@ impl DataDirs {
 
     /// Forgets a replica that the node does not have any more.
     pub fn forget(&self, at: TopicPartition) {
-        lock(&self.placement).replicas.remove(&at);
+        let mut placement = lock(&self.placement);
+        // If it returns while only the first directory is open, it gets no line. The old one would select an old copy at the next start.
+        placement.is_unwritten |= placement.replicas.remove(&at).is_some();
     }
 
     fn write(&self, placement: &mut Placement) -> Result<(), StorageError> {
@@ -262,5 +264,47 @@ impl DataDir {
         let path = set_aside(&*self.disk, &self.partition_path(topic, partition), DELETED)?;
         self.disk.sync_dir(&self.path).map_err(StorageError::io("sync", &self.path))?;
         Ok(DeletedDir::new(Arc::clone(&self.disk), path))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::data_dir::Meta;
+    use crate::io::sim::SimDisk;
+
+    fn open(disk: &SimDisk, further: &[PathBuf]) -> DataDirs {
+        let mut dirs = DataDirs::open(Arc::new(disk.clone()), "/data".into(), further).unwrap();
+        let name = |dir: &mut DataDir| {
+            dir.set_meta(Meta { directory_id: Some(dir.path().display().to_string()), ..Meta::default() })
+        };
+        dirs.prepare(&name).unwrap();
+        dirs
+    }
+
+    #[test]
+    fn a_replica_that_was_created_again_is_not_replaced_by_the_old_copy_in_a_directory_that_returns() {
+        let (disk, more) = (SimDisk::new(1), [PathBuf::from("/more")]);
+        let at = TopicPartition { topic: TopicId::new(uuid::Uuid::from_u128(1)), partition: PartitionId::new(0) };
+        let create = |dirs: &DataDirs, index| {
+            let path = dirs.get(index).partition_path("t", at.partition);
+            disk.create_dir_all(&path).and_then(|()| disk.create_dir_all(&path.join("records"))).unwrap();
+        };
+        let dirs = open(&disk, &more);
+        dirs.commit_move(at, DirIndex::FIRST, DirIndex(1)).unwrap();
+        create(&dirs, DirIndex(1));
+        drop(dirs);
+
+        // The node loses the replica and gets it again while the second directory is missing.
+        let dirs = open(&disk, &[]);
+        dirs.locate(&[("t", at, true)]);
+        dirs.forget(at);
+        assert_eq!(dirs.place(&[("t".into(), at)]), [Some(DirIndex::FIRST)]);
+        create(&dirs, DirIndex::FIRST);
+        drop(dirs);
+
+        let dirs = open(&disk, &more);
+        assert_eq!(dirs.locate(&[("t", at, false)]), BTreeSet::new());
+        assert_eq!(dirs.place(&[("t".into(), at)]), [Some(DirIndex::FIRST)]);
     }
 }
