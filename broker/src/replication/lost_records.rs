@@ -20,7 +20,7 @@ pub async fn report_lost_records(
     cluster: &ClusterHandle,
     has_lost: impl Fn(&str, TopicPartition) -> bool,
 ) -> Result<(), ProposeError> {
-    let (image, broker, mut lost) = (cluster.image(), cluster.broker_epoch(), Vec::new());
+    let (image, mut broker, mut lost) = (cluster.image(), cluster.broker_epoch(), Vec::new());
     let is_by_partition = image.version() >= MetadataVersion::V3;
     for topic in image.topics() {
         for (index, partition) in topic.numbered() {
@@ -37,7 +37,14 @@ pub async fn report_lost_records(
     }
     if is_by_partition {
         for part in lost.chunks(MOST) {
-            cluster.propose_at_start(Command::ReportLostRecords { broker, partitions: part.to_vec() }).await?;
+            let report =
+                |broker| cluster.propose_at_start(Command::ReportLostRecords { broker, partitions: part.to_vec() });
+            // A registration that was repeated can take effect a second time, and give this process another epoch.
+            while let Err(error) = report(broker).await {
+                if std::mem::replace(&mut broker, cluster.broker_epoch()) == broker {
+                    return Err(error);
+                }
+            }
         }
     } else if let Some(known) = image.broker(broker.id).filter(|_| !lost.is_empty()) {
         // These versions can only be told that all replicas of the broker are affected.
