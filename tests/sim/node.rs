@@ -281,8 +281,8 @@ impl Server {
             }
             self.setup.network.stop(self.address(), Stop::Process);
             self.console.view.lock().unwrap().take();
-            // A node that has shut down in order has nothing to lose with its power.
-            let is_switched_off = reason.is_ok() && self.random.below(2) == 0;
+            // A node that has shut down in order has nothing to lose with its power, unless a failed disk could not be synced.
+            let is_switched_off = reason.is_ok() && self.random.below(2) == 0 && !has_offline_disk;
             self.disk = self.disk.restart(if is_switched_off { Crash::Power } else { Crash::Process });
             self.start_at_ms = (!self.shutdown.send_replace(false)).then_some(now_ms + PAUSE_MS);
         } else {
