@@ -442,9 +442,16 @@ pub struct SimStream {
     at: usize,
 }
 
+impl SimStream {
+    /// Acts on the connection. If it is gone, both ends are closed, so the machine of this one has stopped.
+    fn poll<T>(&self, act: impl FnOnce(&mut State) -> Poll<T>) -> Poll<T> {
+        self.network.act(|state| if state.connections.contains_key(&self.id) { act(state) } else { Poll::Pending })
+    }
+}
+
 impl AsyncRead for SimStream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        self.network.act(|state| {
+        self.poll(|state| {
             let end = state.end(self.id, self.at);
             if end.open && !end.arrived.is_empty() {
                 let len = end.arrived.len().min(buf.remaining());
@@ -468,7 +475,7 @@ impl AsyncRead for SimStream {
 
 impl AsyncWrite for SimStream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        self.network.act(|state| {
+        self.poll(|state| {
             let room = WINDOW.saturating_sub(state.end(self.id, 1 - self.at).unread());
             let end = state.end(self.id, self.at);
             if end.open && (end.reset || end.shut) {
@@ -490,13 +497,13 @@ impl AsyncWrite for SimStream {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.network.act(|state| {
+        self.poll(|state| {
             let end = state.end(self.id, self.at);
             if end.open && !std::mem::replace(&mut end.shut, true) {
                 state.send(self.id, 1 - self.at, Segment::Fin);
             }
-        });
-        Poll::Ready(Ok(()))
+            Poll::Ready(Ok(()))
+        })
     }
 }
 
