@@ -10,6 +10,7 @@
 //! | keys, in a compacted topic | all records, decompressed |
 //! | `message.timestamp.before.max.ms`, if it is set | all records, decompressed, because the header does not contain the smallest timestamp |
 //! | `message.timestamp.after.max.ms` | the header's largest timestamp; if it is too large, all records, to report the invalid ones |
+//! | a largest timestamp in the header that is less than the first one | all records, decompressed, to correct it |
 //! | other compressed batches | the header, and the codec's frame and block headers |
 //!
 //! Therefore two errors that Kafka detects are not detected in a compressed batch whose records are not read:
@@ -29,6 +30,9 @@ use crate::codec::{self, CodecError, Compression};
 use crate::record::{RecordError, Records};
 use crate::rewrite;
 use thiserror::Error;
+
+/// The most bytes to which the records of a batch are decompressed for validation. A reader with this limit can read every validated batch.
+pub const DECOMPRESSED_LIMIT: usize = 256 << 20;
 
 /// The largest number of invalid records that an error lists. Further ones are only counted.
 pub const MOST_FAULTS: usize = 1000;
@@ -69,7 +73,7 @@ impl Default for Rules {
             after_max_ms: 3_600_000,
             keys_required: false,
             open_compressed: false,
-            decompressed_limit: 256 << 20,
+            decompressed_limit: DECOMPRESSED_LIMIT,
         }
     }
 }
@@ -240,6 +244,7 @@ fn needs_records(header: &BatchHeader, rules: &Rules, bounds: &Bounds) -> bool {
         || header.attributes.is_log_append_time()
         || bounds.earliest > Timestamp::new(i64::MIN)
         || header.max_timestamp > bounds.latest
+        || header.max_timestamp < header.base_timestamp
 }
 
 /// The timestamps that are allowed. With LogAppendTime all are allowed.

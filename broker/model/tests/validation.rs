@@ -179,6 +179,16 @@ fn a_wrong_largest_timestamp_is_corrected() {
 }
 
 #[test]
+fn a_compressed_batch_whose_header_has_no_largest_timestamp_is_read() {
+    let unset = |later| {
+        let batch = batch_of(Compression::Lz4, &[(NOW.get(), None), (NOW.get() + later, None)]);
+        check(&with_header(&batch, |h| h.max_timestamp = Timestamp::NONE), &Rules::default())
+    };
+    assert_eq!(unset(7).unwrap().restamp, Some(NOW.plus_ms(7)));
+    assert_eq!(faults(unset(2 * HOUR)).len(), 1);
+}
+
+#[test]
 fn a_producer_cannot_set_log_append_time() {
     let batch = batch_of(Compression::None, &[(NOW.get() - 9, None), (NOW.get(), None)]);
     let claimed = with_header(&batch, |h| h.attributes = h.attributes.with_log_append_time(true));

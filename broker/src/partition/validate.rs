@@ -22,7 +22,7 @@ const LARGEST_PROCESSED: usize = 32 << 20;
 pub(super) const SMALL: usize = 128 << 10;
 
 /// The most bytes of records in a batch that are decompressed at all.
-pub(super) const LARGEST: usize = 256 << 20;
+pub(super) const LARGEST: usize = validate::DECOMPRESSED_LIMIT;
 
 /// Converts the error that a batch exceeds `limit` to `None`, so that the caller can continue on another thread. At
 /// [`LARGEST`] the error remains.
