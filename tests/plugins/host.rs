@@ -11,6 +11,7 @@ use guests::guest;
 use millrace_model::record::Records as Views;
 use millrace_model::record::encode::{self, HeaderSource, RecordParts};
 use millrace_model::{SystemClock, SystemRandom};
+use millrace_plugin_host::connector::Grants;
 use millrace_plugin_host::{
     Applied, AttachError, Attachment, AttachmentOptions, CancelOnDrop, CancelToken, CompileLimit, Fault, Interruption,
     Kind, Limits, LoadError, OnRejection, Plugin, Records, Runtime, RuntimeOptions,
@@ -384,6 +385,29 @@ fn more_memory_than_the_node_has_for_plugins_is_refused_with_both_figures() {
 fn a_storm_of_log_lines_is_bounded_and_harmless() {
     let limits = Limits { time: Duration::from_secs(1), ..Limits::default() };
     assert!(run(&attach_with(limits), &["log 10000"], OnRejection::Drop).is_ok());
+}
+
+#[test]
+fn a_trap_does_not_renew_the_limit_on_log_lines() {
+    let (limits, lines) = (Limits { time: Duration::from_secs(1), ..Limits::default() }, Lines::default());
+    let (attachment, began) = (attach_with(limits), Instant::now());
+    tracing::subscriber::with_default(lines.clone(), || {
+        (0..20).for_each(|_| drop(run(&attachment, &["log 50", "trap"], OnRejection::Drop).unwrap_err()));
+    });
+    let count = lines.0.lock().unwrap().len() as u64;
+    assert!((1..=50 * (began.elapsed().as_secs() + 2)).contains(&count), "{count}");
+}
+
+#[test]
+fn a_granted_directory_that_is_missing_does_not_cost_other_plugins_their_instances() {
+    let runtime = start(options());
+    let (plugin, cancel) = (runtime.load(&guest("dynamic-filter")).unwrap(), CancelToken::default());
+    let neighbour = runtime.attach(&plugin, setting("{}", Limits::default()), &cancel).unwrap();
+    let grants = Grants { read: vec!["/no/such/directory".into()], ..Grants::default() };
+    let granted = AttachmentOptions { clock: true, random: true, ..setting("{}", Limits::default()) };
+    let error = runtime.attach_granted(&plugin, granted, grants, &cancel).unwrap_err();
+    assert!(matches!(error, AttachError::Fault(Fault::Instance(_))), "{error}");
+    assert!(neighbour.idle_memory() > 0);
 }
 
 #[test]

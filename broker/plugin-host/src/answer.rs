@@ -1,5 +1,6 @@
 //! The result of a call: the guest's answer or a fault.
 
+use crate::apply::MOST_RESULTS;
 use crate::state::State;
 use std::time::Duration;
 use thiserror::Error;
@@ -171,7 +172,7 @@ pub enum Fault {
     /// The plugin used more CPU time than the attachment's `limits.time`.
     #[error("the plugin ran longer than its limit of {0:?}")]
     Time(Duration),
-    /// The call has waited too long for another system.
+    /// The call has waited too long for another system, or for a processor.
     #[error("the plugin has waited for more than {0:?}")]
     Wait(Duration),
     /// The plugin requested more memory than the attachment's `limits.memory`.
@@ -192,6 +193,9 @@ pub enum Fault {
     /// The answer is not valid for the records of the call.
     #[error("the plugin's answer is unusable: {0}")]
     Answer(String),
+    /// With this answer, the results for the batch would have more than this many bytes, or too many records. Earlier answers count, too.
+    #[error("the plugin's results for the batch would have more than {} MiB or {MOST_RESULTS} records", .0 >> 20)]
+    ResultSize(usize),
     /// The records do not fit into the guest's memory.
     #[error("{bytes} bytes of records do not fit into a plugin with a limit of {limit} bytes")]
     Large {
@@ -203,6 +207,9 @@ pub enum Fault {
     /// No new instance could be started.
     #[error("no instance of the plugin could be started: {0}")]
     Instance(String),
+    /// The runtime has no place for another instance.
+    #[error("no instance of the plugin could be started: {0}")]
+    NoPlace(String),
     /// The guest has read the clock or random numbers without this grant. The operator must decide, so no fault policy applies.
     #[error("the plugin needs `{0} = true` in its topic file, and a node that allows it")]
     NotGranted(&'static str),
@@ -238,9 +245,9 @@ impl Fault {
             Self::StateFull(_) => "state-full",
             Self::StateStore(_) => "state-store",
             Self::Stack => "stack",
-            Self::Answer(_) => "answer",
+            Self::Answer(_) | Self::ResultSize(_) => "answer",
             Self::Large { .. } => "large",
-            Self::Instance(_) => "instance",
+            Self::Instance(_) | Self::NoPlace(_) => "instance",
             Self::NotGranted(_) => "not-granted",
             Self::Cancelled => "cancelled",
         }
@@ -248,7 +255,10 @@ impl Fault {
 
     /// Returns true if a call with fewer of the records may succeed.
     pub const fn is_of_records(&self) -> bool {
-        matches!(self, Self::Trap(_) | Self::Time(_) | Self::Memory(_) | Self::Stack | Self::Answer(_))
+        matches!(
+            self,
+            Self::Trap(_) | Self::Time(_) | Self::Memory(_) | Self::Stack | Self::Answer(_) | Self::ResultSize(_)
+        )
     }
 
     /// Returns true if neither the plugin nor its records are at fault, so that the same call may succeed later.
@@ -259,6 +269,7 @@ impl Fault {
                 | Self::StateStore(_)
                 | Self::HostMemory(_)
                 | Self::Instance(_)
+                | Self::NoPlace(_)
                 | Self::NotGranted(_)
                 | Self::Cancelled
                 | Self::Wait(_)

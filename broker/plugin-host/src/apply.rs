@@ -15,6 +15,8 @@ const SAME_PARTITION: u32 = u32::MAX - 1;
 /// The most bytes of records to which the answers for a batch may grow, unless the batch itself has more than half of it. An answer may give
 /// every record the same bytes as its value, so it says little about the size of the result.
 const LARGEST_RESULT: usize = 64 << 20;
+/// The most records in those answers. The index of a small record takes several times its size.
+pub(crate) const MOST_RESULTS: i32 = 1 << 20;
 
 const KEEP: u8 = 0;
 const DROP: u8 = 1;
@@ -118,7 +120,7 @@ impl Records {
     /// Checks the answer for a range of records and appends the resulting records to `out`.
     ///
     /// # Errors
-    /// Fails with [`Fault::Answer`] if the answer is not valid for the range, or if the records become too large. `out` is then unchanged.
+    /// Fails with [`Fault::Answer`] if the answer is not valid for the range, and with [`Fault::ResultSize`]. `out` is then unchanged.
     pub fn apply(
         &self,
         range: Range<usize>,
@@ -299,7 +301,7 @@ impl Records {
                 REJECT => out.changed = true,
                 VALUE => {
                     let span: [u32; 2] = take(&mut spans, i)?;
-                    self.new_value(i, words, place, bytes(&changes.data, span, i)?, out)?;
+                    self.new_value(words, place, bytes(&changes.data, span, i)?, out)?;
                 }
                 RECORD => self.new_record(i, words, place, &changes.data, take(&mut spans, i)?, out)?,
                 RECORDS => {
@@ -333,7 +335,6 @@ impl Records {
     #[inline]
     fn new_value(
         &self,
-        i: usize,
         words: &[u32; WORDS],
         place: &Place,
         value: Option<&[u8]>,
@@ -341,7 +342,7 @@ impl Records {
     ) -> Result<(), Fault> {
         let (front, back) = (self.part(place.body, place.value), self.part(place.headers, place.end));
         let len = front.len() + back.len() + field_len(value);
-        self.check_size(i, len, out)?;
+        self.check_size(len, out)?;
         put_long(&mut out.bytes, len as i64);
         out.bytes.extend_from_slice(front);
         put_field(&mut out.bytes, value);
@@ -352,12 +353,12 @@ impl Records {
 
     /// Checks that the result remains within its limit with another record of this size.
     #[inline]
-    fn check_size(&self, i: usize, len: usize, out: &Applied) -> Result<(), Fault> {
+    fn check_size(&self, len: usize, out: &Applied) -> Result<(), Fault> {
         let limit = LARGEST_RESULT.max(self.data.len().saturating_mul(2));
-        if out.bytes.len().saturating_add(len) <= limit {
+        if out.bytes.len().saturating_add(len) <= limit && out.count < MOST_RESULTS {
             return Ok(());
         }
-        Err(fault(format!("with record {i} the batch would have more than {} MiB", limit >> 20)))
+        Err(Fault::ResultSize(limit))
     }
 
     /// Appends a record with the fields that the eight words describe.
@@ -395,7 +396,7 @@ impl Records {
             + field_len(key.as_deref())
             + field_len(value.as_deref())
             + headers.len();
-        self.check_size(i, body, out)?;
+        self.check_size(body, out)?;
         put_long(&mut out.bytes, body as i64);
         out.bytes.push(self.part(place.body, place.body + 1).first().copied().unwrap_or(0));
         put_long(&mut out.bytes, delta);
@@ -573,7 +574,7 @@ mod tests {
             records.apply(0..40, &answer(40), OnRejection::Drop, &mut out).unwrap();
             let stored = out.section().len();
             let refused = records.apply(40..6000, &answer(5960), OnRejection::Drop, &mut out).unwrap_err();
-            assert_eq!(refused, Fault::Answer("with record 23 the batch would have more than 64 MiB".to_owned()));
+            assert_eq!(refused, Fault::ResultSize(LARGEST_RESULT));
             assert_eq!((out.section().len(), out.count), (stored, 40), "a refused answer leaves nothing");
             assert!(out.bytes.capacity() <= 2 * LARGEST_RESULT);
         }

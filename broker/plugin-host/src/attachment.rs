@@ -9,6 +9,7 @@ use crate::host::Host;
 use crate::instance::Instance;
 use crate::keyed::Stores;
 use crate::limits::{AttachmentOptions, LimitError};
+use crate::logs::LogRate;
 use crate::plugin::{Kind, Plugin};
 use crate::records::{NULL, Records, WORDS};
 use crate::ticker::RunningGuard;
@@ -26,6 +27,7 @@ pub struct Attachment {
     granted: Option<Granted>,
     options: AttachmentOptions,
     idle: Arc<IdleInstances>,
+    log_rate: Arc<LogRate>,
 }
 
 /// The most bytes of records and index in one call, unless a single record is larger.
@@ -58,7 +60,7 @@ impl Attachment {
             return Err(LimitError::HostMemory { given, host }.into());
         }
         let idle = runtime.budget.new_idle();
-        let attachment = Self { runtime, plugin, kind, granted, options, idle };
+        let attachment = Self { runtime, plugin, kind, granted, options, idle, log_rate: Arc::default() };
         let mut waited = Duration::ZERO;
         let first = attachment.start(cancel, &mut waited)?;
         attachment.put_back(first);
@@ -78,6 +80,16 @@ impl Attachment {
     /// Returns the options with which the plugin was attached.
     pub const fn options(&self) -> &AttachmentOptions {
         &self.options
+    }
+
+    /// Returns true if the plugin can wait for other systems, so that `limits.time` does not bound the duration of a call.
+    pub const fn can_wait(&self) -> bool {
+        self.granted.is_some()
+    }
+
+    /// Discards all lines that the plugin logs or prints from now on.
+    pub fn mute(&self) {
+        self.log_rate.mute();
     }
 
     /// Returns the most bytes of records and index that one call should have. This is a quarter of the instance's memory, so that there
@@ -181,10 +193,16 @@ impl Attachment {
     fn start(&self, cancel: &CancelToken, waited: &mut Duration) -> Result<IdleInstance, AttachError> {
         loop {
             let _running = self.running();
-            match Instance::new(&self.runtime, (&self.plugin, self.granted.as_ref()), &self.options, cancel) {
+            match Instance::new(
+                &self.runtime,
+                (&self.plugin, self.granted.as_ref()),
+                &self.options,
+                &self.log_rate,
+                cancel,
+            ) {
                 Ok(instance) => return Ok(IdleInstance { instance, index: Vec::new() }),
-                Err(AttachError::Fault(Fault::Instance(_))) if self.runtime.budget.drop_idle() => continue,
-                Err(AttachError::Fault(Fault::HostMemory(_) | Fault::Instance(_)))
+                Err(AttachError::Fault(Fault::NoPlace(_))) if self.runtime.budget.drop_idle() => continue,
+                Err(AttachError::Fault(Fault::HostMemory(_) | Fault::NoPlace(_)))
                     if self.runtime.calls.wait(waited, cancel) => {}
                 Err(error) => return Err(error),
             }

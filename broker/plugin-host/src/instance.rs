@@ -7,9 +7,11 @@ use crate::error::AttachError;
 use crate::host::{Host, Interrupt};
 use crate::keyed::Stores;
 use crate::limits::AttachmentOptions;
+use crate::logs::LogRate;
 use crate::plugin::{Kind, Linked, Plugin};
 use crate::state::State;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 use wasmtime::component::{
     ComponentExportIndex, ComponentNamedList, ComponentType, Func, InstancePre, Lift, Lower, TypedFunc,
@@ -90,6 +92,7 @@ impl Instance {
         runtime: &Host,
         (plugin, granted): (&Plugin, Option<&Granted>),
         options: &AttachmentOptions,
+        log_rate: &Arc<LogRate>,
         cancel: &CancelToken,
     ) -> Result<Self, AttachError> {
         let Linked::OfRecords { kind, pre, lifecycle, interface } = &plugin.0.linked else {
@@ -97,7 +100,7 @@ impl Instance {
         };
         let (mut state, interrupt, exports) =
             (State::new(runtime, options), runtime.interrupt, (*kind, &**lifecycle, &**interface));
-        state.cancel = cancel.clone();
+        (state.cancel, state.log_rate) = (cancel.clone(), Arc::clone(log_rate));
         let (store, func) = match granted {
             None => {
                 start(runtime, (pre, state), exports, options).map(|(store, func)| (AnyStore::Inline(store), func))?
@@ -171,11 +174,8 @@ fn start<T: Mode>(
     store.set_hostcall_fuel(usize::try_from(options.limits.memory).unwrap_or(usize::MAX));
     if interrupt == Interrupt::Epochs {
         store.epoch_deadline_callback(|mut store: StoreContextMut<'_, T>| {
-            if store.data_mut().as_mut().must_stop() {
-                Err(Trap::Interrupt.into())
-            } else {
-                Ok(UpdateDeadline::Continue(1))
-            }
+            store.data_mut().as_mut().tick()?;
+            Ok(UpdateDeadline::Continue(1))
         });
     }
     arm(&mut store, interrupt);
@@ -292,7 +292,7 @@ pub(crate) fn fault(state: &mut State, error: &wasmtime::Error) -> Fault {
         return fault.clone();
     }
     if error.is::<PoolConcurrencyLimitError>() {
-        return Fault::Instance(error.root_cause().to_string());
+        return Fault::NoPlace(error.root_cause().to_string());
     }
     match error.downcast_ref::<Trap>() {
         Some(Trap::Interrupt) if state.cancel.is_cancelled() => return Fault::Cancelled,

@@ -15,7 +15,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fmt, io};
 
-/// The bytes that are counted for an entry in addition to its key and value: an estimate of allocations and tree nodes.
+/// The bytes that are counted for an entry in addition to its key and value: an estimate of allocations and tree nodes. Changelogs have the
+/// size of their state, so this must not change.
 const OVERHEAD: u64 = 160;
 /// The most bytes of a key and its value. A record of the changelog must hold them.
 const LARGEST_ENTRY: usize = 512 << 10;

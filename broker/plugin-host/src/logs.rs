@@ -2,10 +2,36 @@
 
 use millrace_model::Timestamp;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// The most lines that wait for each topic. So one plugin does not displace the lines of others.
 const MOST: usize = 200;
+
+/// The most lines of an attachment in a second.
+const LINES: u32 = 50;
+
+/// Limits the lines of an attachment. Its instances share this, because a plugin gets a new instance with each trap.
+#[derive(Debug, Default)]
+pub(crate) struct LogRate {
+    /// The current second, and the lines in it.
+    lines: Mutex<(i64, u32)>,
+    is_muted: AtomicBool,
+}
+
+impl LogRate {
+    /// Counts a line, and returns true if it may be logged.
+    pub(crate) fn admit(&self, now: Timestamp) -> bool {
+        let (second, mut lines) =
+            (now.get().div_euclid(1000), self.lines.lock().unwrap_or_else(PoisonError::into_inner));
+        *lines = (second, if lines.0 == second { lines.1.saturating_add(1) } else { 1 });
+        lines.1 <= LINES && !self.is_muted.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn mute(&self) {
+        self.is_muted.store(true, Ordering::Relaxed);
+    }
+}
 
 /// A line that a plugin has logged.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use crate::cancel::CancelToken;
 use crate::host::Host;
 use crate::keyed::Stores;
 use crate::limits::AttachmentOptions;
-use crate::logs::{LogLine, WaitingLines};
+use crate::logs::{LogLine, LogRate, WaitingLines};
 use crate::runtime::{MOST_CORE_INSTANCES, MOST_MEMORIES, MOST_TABLES};
 use crate::threads::{ThreadTime, computing};
 use millrace_model::{Clock, Random};
@@ -18,14 +18,14 @@ use wasmtime::{ResourceLimiter, Result};
 
 /// The most elements of a table. Guests have only function tables.
 const TABLE: usize = 100_000;
-/// The most log lines of an instance in a second.
-const LINES: u32 = 50;
 /// The most bytes of a log line that are kept.
 const LINE: usize = 1024;
 /// The most bytes of errors in a call that are kept to explain a trap.
 const ERRORS: usize = 512;
 /// The wall time that a call may take, as a multiple of its limit on CPU time.
 const WALL: u32 = 50;
+/// It may always take this long, so that it outlasts a stall of the node.
+const LEAST_WALL: Duration = Duration::from_secs(60);
 
 /// The data of a [`wasmtime::Store`].
 pub(crate) struct State {
@@ -49,8 +49,7 @@ pub(crate) struct State {
     /// Texts that must not be shown.
     pub(crate) secrets: Vec<String>,
     logs: Arc<WaitingLines>,
-    log_second: i64,
-    log_lines: u32,
+    pub(crate) log_rate: Arc<LogRate>,
     /// The incomplete last lines that the guest wrote to its standard output and standard error.
     written: [Vec<u8>; 2],
     /// The limit on the CPU time of the current call.
@@ -128,8 +127,7 @@ impl State {
             stores: Stores::default(),
             reads: [true; 3],
             logs: Arc::clone(&host.logs),
-            log_second: 0,
-            log_lines: 0,
+            log_rate: Arc::default(),
             written: Default::default(),
             time: host.start_time,
             cancel: CancelToken::default(),
@@ -156,7 +154,7 @@ impl State {
         let mut line = self.without_secrets(line);
         cut(&mut line, LINE);
         let line = line.replace(char::is_control, " ");
-        if self.may_log() {
+        if self.log_rate.admit(self.log_clock.now()) {
             let (plugin, topic) = (&*self.plugin, &*self.topic);
             match level {
                 Level::Trace => tracing::trace!(plugin, topic, line, "message of a plugin"),
@@ -226,22 +224,24 @@ impl State {
         self.log(if output == Output::Stderr { Level::Warn } else { Level::Info }, line);
     }
 
-    fn may_log(&mut self) -> bool {
-        let second = self.log_clock.now().get().div_euclid(1000);
-        if second != self.log_second {
-            (self.log_second, self.log_lines) = (second, 0);
-        }
-        self.log_lines = self.log_lines.saturating_add(1);
-        self.log_lines <= LINES
-    }
-
-    /// Returns true if the call has exceeded its time or is cancelled. Called at each tick.
-    pub(crate) fn must_stop(&mut self) -> bool {
+    /// Fails if the call has exceeded its time or is cancelled. Called at each tick.
+    pub(crate) fn tick(&mut self) -> Result<(), Fault> {
         let now = ThreadTime { cpu: nanoseconds(ClockId::ThreadCPUTime), wall: nanoseconds(ClockId::Monotonic) };
         computing(now);
         let used = now.since(*self.began.get_or_insert(now));
-        let limit = u64::try_from(self.time.as_nanos()).unwrap_or(u64::MAX);
-        self.cancel.is_cancelled() || used.cpu >= limit || !self.waits && used.wall >= limit.saturating_mul(WALL.into())
+        if self.cancel.is_cancelled() { Err(Fault::Cancelled) } else { check_time(used, self.time, self.waits) }
+    }
+}
+
+/// Only CPU time is the fault of the plugin. If a call that cannot wait has got too little of it, the node was busy or stopped.
+fn check_time(used: ThreadTime, limit: Duration, waits: bool) -> Result<(), Fault> {
+    let longest = limit.saturating_mul(WALL).max(LEAST_WALL);
+    if Duration::from_nanos(used.cpu) >= limit {
+        Err(Fault::Time(limit))
+    } else if !waits && Duration::from_nanos(used.wall) >= longest {
+        Err(Fault::Wait(longest))
+    } else {
+        Ok(())
     }
 }
 
@@ -301,6 +301,15 @@ fn hide(text: String, secrets: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stall_of_the_node_is_not_the_fault_of_a_record() {
+        let limit = Duration::from_millis(20);
+        let after =
+            |cpu: u64, wall: u64| check_time(ThreadTime { cpu: cpu * 1_000_000, wall: wall * 1_000_000 }, limit, false);
+        assert_eq!((after(5, 6_000), after(20, 6_000)), (Ok(()), Err(Fault::Time(limit))));
+        assert!(after(5, 60_000).unwrap_err().is_of_host());
+    }
 
     #[test]
     fn a_secret_is_also_hidden_line_by_line_and_in_quotes() {

@@ -59,6 +59,9 @@ pub trait GuestThreads: Send + Sync + fmt::Debug {
 
     /// Notes that the job of the calling thread continues with another attachment, which has its own share of the time.
     fn next_share(&self) {}
+
+    /// Lets the job of the calling thread continue without a slot and with a lower priority, because no client waits for it.
+    fn step_back(&self) {}
 }
 
 /// Runs each job immediately on the caller's thread. For simulations, in which fuel limits the guests.
@@ -176,6 +179,10 @@ impl GuestThreads for OsThreads {
 
     fn next_share(&self) {
         with_worker(Worker::end_share);
+    }
+
+    fn step_back(&self) {
+        will_take_long();
     }
 }
 
