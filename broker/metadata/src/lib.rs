@@ -71,7 +71,7 @@ pub use leadership::{FollowerFetch, Leadership, Progress};
 pub use millrace_model::{ContentHash, ContentHashError};
 pub use names::{
     CONNECTOR_OFFSETS, CONSUMER_OFFSETS, MAX_TOPIC_NAME, NameFault, PLUGIN_LOGS, SHARE_GROUP_STATE, TRANSACTION_STATE,
-    check_topic_name, is_internal_topic, is_plugin_topic,
+    check_topic_name, is_changelog, is_internal_topic, is_plugin_topic, is_plugin_transaction,
 };
 pub use recover::RecoveryCost;
 pub use sorted::{Order, Sorted};

@@ -27,7 +27,17 @@ pub fn is_internal_topic(name: &str) -> bool {
 
 /// Returns true if only the nodes may write to the topic, because it has the state, the offsets or the logs of plugins.
 pub fn is_plugin_topic(name: &str) -> bool {
-    matches!(name, PLUGIN_LOGS | CONNECTOR_OFFSETS) || name.starts_with(CHANGELOGS)
+    matches!(name, PLUGIN_LOGS | CONNECTOR_OFFSETS) || is_changelog(name)
+}
+
+/// Returns true if the topic has the state of a plugin.
+pub fn is_changelog(name: &str) -> bool {
+    name.starts_with(CHANGELOGS)
+}
+
+/// Returns true if only the nodes may use the transactional id, because it is that of a plugin at the stage follow or of a connector.
+pub fn is_plugin_transaction(id: &str) -> bool {
+    id.starts_with("millrace-follow/") || id.starts_with("millrace-connect/")
 }
 
 /// Why a topic name is not valid, in the words of Kafka's own messages.

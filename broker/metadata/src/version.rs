@@ -32,11 +32,13 @@ pub enum MetadataVersion {
     /// Plugins at the stage produce can have a dead-letter topic. Plugins need grants for the clock and for random numbers, and their configs can
     /// refer to secrets. Changelogs move with their topics.
     V7 = 7,
+    /// The position of a plugin at the stage follow names the versions that have processed its records.
+    V8 = 8,
 }
 
 impl MetadataVersion {
     /// The newest version that this release knows.
-    pub const NEWEST: Self = Self::V7;
+    pub const NEWEST: Self = Self::V8;
 
     /// Returns its number, which Kafka's tools call the level of a feature.
     pub const fn level(self) -> i16 {
@@ -62,6 +64,7 @@ impl TryFrom<i16> for MetadataVersion {
             5 => Ok(Self::V5),
             6 => Ok(Self::V6),
             7 => Ok(Self::V7),
+            8 => Ok(Self::V8),
             _ => Err(format!("metadata version {level} is not among the known versions 1 to {}", Self::NEWEST)),
         }
     }
