@@ -69,7 +69,8 @@ impl Views {
         Self { clock, cache: Mutex::new(Cache::new(CACHE_BYTES)) }
     }
 
-    /// Runs consecutive batches of the source through the pipeline of a view. Returns those that were done at `until`.
+    /// Runs consecutive batches of the source through the pipeline of a view. Returns those that were done at `until`, as far as
+    /// they have `most` bytes. The first one may have more.
     ///
     /// # Errors
     /// Fails if there is no result for the first batch.
@@ -78,6 +79,7 @@ impl Views {
         view: &View,
         partition: PartitionId,
         batches: Bytes,
+        most: usize,
         until: Instant,
     ) -> Result<ShownBatches, ViewError> {
         // The last batch may have been truncated since it was found.
@@ -85,7 +87,12 @@ impl Views {
         let mut outcomes = stream::iter(batches).map(|batch| self.outcome(view, partition, batch)).buffered(AHEAD);
         let first = timeout_at(until, outcomes.next()).await.map_err(|_| ViewError::Late)?;
         let mut shown = vec![first.ok_or(ViewError::Unavailable)??];
+        let mut bytes: usize = shown.iter().map(|batch| batch.bytes().len()).sum();
         while let Ok(Some(Ok(batch))) = timeout_at(until, outcomes.next()).await {
+            bytes += batch.bytes().len();
+            if bytes > most {
+                break;
+            }
             shown.push(batch);
         }
         let last = shown.last().map(|batch| *batch.header()).ok_or(ViewError::Unavailable)?;

@@ -57,7 +57,7 @@ fn batch(value: &[u8]) -> Batch {
 
 async fn show(views: &Views, view: &View, batch: &Batch) -> Result<ShownBatches, ViewError> {
     let until = Instant::now() + Duration::from_secs(60);
-    views.show(view, PartitionId::new(0), batch.bytes().clone(), until).await
+    views.show(view, PartitionId::new(0), batch.bytes().clone(), usize::MAX, until).await
 }
 
 #[tokio::test]
@@ -115,7 +115,7 @@ async fn a_slow_batch_does_not_hold_up_those_before_it() {
     );
     let batches = [emptied.unwrap().bytes().clone(), batch(b"slow").bytes().clone()].concat();
     let until = Instant::now() + Duration::from_secs(1);
-    let shown = views.show(&view, PartitionId::new(0), batches.into(), until).await.unwrap();
+    let shown = views.show(&view, PartitionId::new(0), batches.into(), usize::MAX, until).await.unwrap();
     assert_eq!((shown.end, shown.emptied), (Offset::new(1), Some(Offset::ZERO)));
 }
 
@@ -129,10 +129,21 @@ async fn a_slow_batch_is_shown_when_it_is_done_and_does_not_run_again() {
     let mut late = 0;
     let shown = loop {
         let until = Instant::now() + Duration::from_secs(1);
-        match views.show(&view, PartitionId::new(0), batch.bytes().clone(), until).await {
+        match views.show(&view, PartitionId::new(0), batch.bytes().clone(), usize::MAX, until).await {
             Err(ViewError::Late) => late += 1,
             shown => break shown.unwrap(),
         }
     };
     assert_eq!((shown.bytes, late, slow.runs.load(Ordering::Relaxed)), (batch.into_bytes(), 2, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn results_that_are_larger_than_their_source_end_at_the_limit_of_the_request() {
+    let large = batch(&[0; 1000]);
+    let (views, (view, _)) = (Views::new(Arc::<Time>::default()), view(Some(StageOutcome::Replaced(large.clone()))));
+    let (batches, until) = (Bytes::from(batch(b"a").bytes().repeat(5)), Instant::now() + Duration::from_secs(1));
+    for (most, count) in [(10, 1), (2500, 2)] {
+        let shown = views.show(&view, PartitionId::new(0), batches.clone(), most, until).await.unwrap();
+        assert_eq!(shown.bytes.len(), count * large.bytes().len());
+    }
 }

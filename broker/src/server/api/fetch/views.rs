@@ -41,12 +41,18 @@ impl FetchOperation {
             let result = results.partitions.get_mut(at)?;
             results.useful_bytes -= result.useful_bytes();
             let read = std::mem::replace(result, PartitionResult::empty(result.head));
-            Some(async move { (at, self.shown(&view, read, until).await) })
+            let most = self.session.entries.get(at)?.max_bytes.min(self.max_bytes);
+            Some(async move { (at, self.shown(&view, read, most as usize, until).await) })
         });
         let views: Vec<_> = views.collect();
+        let mut bytes: u64 = results.partitions.iter().map(|result| u64::from(result.slice.len())).sum();
         for (at, shown) in join_all(views).await {
-            match (results.partitions.get_mut(at), shown) {
+            // Plugins can enlarge records, and only the first batch of a response may exceed its limit (KIP-74).
+            let fits =
+                |shown: &PartitionResult| bytes == 0 || bytes + shown.shown.len() as u64 <= u64::from(self.max_bytes);
+            match (results.partitions.get_mut(at), shown.filter(|shown| shown.shown.is_empty() || fits(shown))) {
                 (Some(result), Some(shown)) => {
+                    bytes += shown.shown.len() as u64;
                     results.useful_bytes += shown.useful_bytes();
                     *result = shown;
                 }
@@ -62,6 +68,7 @@ impl FetchOperation {
         &self,
         ViewPartition { view, source }: &ViewPartition,
         read: PartitionResult,
+        most: usize,
         until: Instant,
     ) -> Option<PartitionResult> {
         let PartitionResult { head, mut slice, mut aborted, .. } = read;
@@ -72,7 +79,7 @@ impl FetchOperation {
         let mut skipped = None;
         loop {
             let shown = match self.load(slice).await {
-                Some(stored) => self.context.views.show(view, head.partition, stored, until).await,
+                Some(stored) => self.context.views.show(view, head.partition, stored, most, until).await,
                 None => Err(ViewError::Unavailable),
             };
             let ShownBatches { bytes, end, emptied } = match shown {
