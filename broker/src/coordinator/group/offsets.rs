@@ -41,7 +41,10 @@ impl GroupMachine {
         for CommitTopic { name, id, partitions } in commit.topics {
             let mut outcome = Vec::with_capacity(partitions.len());
             for partition in partitions {
-                if self.is_too_long(partition.metadata.as_deref()) {
+                // The position of a plugin has a bound of its own, and a lower limit for clients must not stop it.
+                if self.is_too_long(partition.metadata.as_deref())
+                    && !self.images.image().is_group_of_follower(&commit.group)
+                {
                     outcome.push((partition.partition, Some(GroupError::OffsetMetadataTooLarge)));
                     continue;
                 }

@@ -17,11 +17,17 @@ use millrace_model::{
     Batch, Clock, Compression, PartitionId, ProducerEpoch, ProducerId, SystemClock, partition_of_key, rewrite,
 };
 use millrace_plugin_host::Compiler;
+use millrace_protocol::messages::add_partitions_to_txn_request::{
+    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+};
 use millrace_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use millrace_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use millrace_protocol::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
 use millrace_protocol::messages::{
-    DeleteGroupsRequest, EndTxnRequest, GroupId, InitProducerIdRequest, OffsetCommitRequest, ProduceRequest, TopicName,
-    TransactionalId,
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, DeleteGroupsRequest, EndTxnRequest, GroupId,
+    InitProducerIdRequest, OffsetCommitRequest, ProduceRequest, TopicName, TransactionalId, TxnOffsetCommitRequest,
 };
 use millrace_protocol::{ErrorCode, StrBytes};
 use std::path::Path;
@@ -345,6 +351,39 @@ async fn nobody_else_changes_the_position_of_a_plugin() {
     let answer = bench.client.ask(&DeleteGroupsRequest::default().with_groups_names(groups)).await.unwrap();
     let errors: Vec<_> = answer.results.iter().map(|result| ErrorCode::from_code(result.error_code).unwrap()).collect();
     assert_eq!(errors, [ErrorCode::NonEmptyGroup, ErrorCode::None]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_client_fences_a_plugin_or_moves_its_position_in_a_transaction() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut bench = Bench::start(dir.path()).await;
+    bench.apply(&[&filtered("beginning"), EU]).await;
+    let (text, client) = (StrBytes::from_static_str, &mut bench.client);
+    let commit = |id: &TransactionalId, group| {
+        let partitions = vec![TxnOffsetCommitRequestPartition::default().with_committed_offset(7)];
+        let topic =
+            TxnOffsetCommitRequestTopic::default().with_name(TopicName(text("orders"))).with_partitions(partitions);
+        let request = TxnOffsetCommitRequest::default().with_transactional_id(id.clone()).with_generation_id(-1);
+        request.with_group_id(GroupId(text(group))).with_topics(vec![topic])
+    };
+    for id in ["millrace-follow/orders/filter-fields/0", "millrace-connect/shop/0"].map(|id| TransactionalId(text(id)))
+    {
+        let init =
+            InitProducerIdRequest::default().with_transactional_id(Some(id.clone())).with_transaction_timeout_ms(1000);
+        let topic = AddPartitionsToTxnTopic::default().with_name(TopicName(text("eu"))).with_partitions(vec![0]);
+        let added = AddPartitionsToTxnTransaction::default().with_transactional_id(id.clone()).with_topics(vec![topic]);
+        let added = client.ask(&AddPartitionsToTxnRequest::default().with_transactions(vec![added])).await.unwrap();
+        let codes = [
+            client.ask(&init).await.unwrap().error_code,
+            added.results_by_transaction[0].topic_results[0].results_by_partition[0].partition_error_code,
+            client.ask(&AddOffsetsToTxnRequest::default().with_transactional_id(id.clone())).await.unwrap().error_code,
+            client.ask(&commit(&id, "other")).await.unwrap().topics[0].partitions[0].error_code,
+            client.ask(&EndTxnRequest::default().with_transactional_id(id)).await.unwrap().error_code,
+        ];
+        assert_eq!(codes, [ErrorCode::TransactionalIdAuthorizationFailed.code(); 5]);
+    }
+    let answer = client.ask(&commit(&TransactionalId(text("own")), "millrace-follow/orders/filter-fields")).await;
+    assert_eq!(answer.unwrap().topics[0].partitions[0].error_code, ErrorCode::GroupAuthorizationFailed.code());
 }
 
 #[tokio::test(flavor = "multi_thread")]

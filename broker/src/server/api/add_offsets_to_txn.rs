@@ -17,6 +17,9 @@ pub(super) async fn handle(asked: Asked, request: AddOffsetsToTxnRequest) -> Add
 }
 
 async fn add(asked: &Asked, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorCode> {
+    if asked.is_foreign_transaction(&request.transactional_id) {
+        return Err(ErrorCode::TransactionalIdAuthorizationFailed);
+    }
     let group = request.group_id.as_str();
     // This creates the offsets topic if it does not exist.
     asked.context.groups.coordinator_of(group).await.map_err(super::group_wire::code)?;

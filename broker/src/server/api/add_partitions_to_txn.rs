@@ -63,7 +63,9 @@ async fn one(asked: &Asked, wanted: &Wanted<'_>) -> Vec<AddPartitionsToTxnTopicR
     // Clients add the offsets partition of a group with AddOffsetsToTxn or TxnOffsetCommit.
     let is_closed = |partition: &TxnPartition| asked.version < 4 && is_internal_topic(&partition.0);
     let is_view = |partition: &TxnPartition| image.topic(&partition.0).is_some_and(|topic| topic.view_of.is_some());
-    if codes.keys().all(|partition| exists(partition) && !is_closed(partition)) {
+    if asked.is_foreign_transaction(wanted.id) {
+        codes.values_mut().for_each(|code| *code = ErrorCode::TransactionalIdAuthorizationFailed);
+    } else if codes.keys().all(|partition| exists(partition) && !is_closed(partition)) {
         decide(asked, wanted, &mut codes).await;
     } else {
         for (partition, code) in &mut codes {

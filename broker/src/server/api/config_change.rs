@@ -10,7 +10,7 @@ use crate::config::kafka_keys::{
     Key, KeyError, Kind, broker_key, check_dynamic, check_length, group_keys, topic_key, validate_group, validate_topic,
 };
 use futures::future::join_all;
-use millrace_metadata::{ApplyError, Command, ConfigOf, Image, check_topic_name};
+use millrace_metadata::{ApplyError, Command, ConfigOf, Image, check_topic_name, is_changelog};
 use millrace_protocol::{ErrorCode, StrBytes};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -163,6 +163,10 @@ fn topic(image: &Image, change: &Change) -> Result<Command, Refused> {
         return Err((ErrorCode::InvalidTopicException, Some(format!("Topic name is invalid: {fault}"))));
     }
     validate_topic(&altered.configs).map_err(|error| invalid(&error))?;
+    if is_changelog(name) && altered.configs.get("cleanup.policy").is_none_or(|policy| policy != "compact") {
+        let reason = format!("The topic '{name}' has the state of a plugin, which needs cleanup.policy=compact.");
+        return Err((ErrorCode::PolicyViolation, Some(reason)));
+    }
     match found {
         Some(topic) => {
             let set = Command::SetTopicConfig { topic: topic.id, set: altered.set, replace: change.replace };

@@ -4,6 +4,7 @@
 //! the command is only checked against the current metadata.
 
 use super::{Asked, errors, text};
+use crate::config::REPARTITION_PREFIX;
 use millrace_metadata::{ApplyError, Command, CreatedTopic, Image, NewPartitions, Response};
 use millrace_model::NodeId;
 use millrace_protocol::ErrorCode;
@@ -54,6 +55,10 @@ fn wanted(image: &Image, topic: &CreatePartitionsTopic, seed: u64) -> Result<New
     let Some(found) = image.topic(&topic.name) else {
         return Err((ErrorCode::UnknownTopicOrPartition, None));
     };
+    if found.name.starts_with(REPARTITION_PREFIX) {
+        let reason = "The keys of a repartition topic would move away from their state.";
+        return Err((ErrorCode::PolicyViolation, Some(reason.to_owned())));
+    }
     let assignment = topic.assignments.as_ref().map(|assignments| {
         let nodes =
             |assignment: &millrace_protocol::messages::create_partitions_request::CreatePartitionsAssignment| {

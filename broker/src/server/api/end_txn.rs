@@ -8,9 +8,13 @@
 use super::Asked;
 use super::txn_wire::{code_since, producer};
 use crate::coordinator::txn::{EndTxn, TxnVersion};
+use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 
 pub(super) async fn handle(asked: Asked, request: EndTxnRequest) -> EndTxnResponse {
+    if asked.is_foreign_transaction(&request.transactional_id) {
+        return EndTxnResponse::default().with_error_code(ErrorCode::TransactionalIdAuthorizationFailed.code());
+    }
     let ask = EndTxn {
         id: request.transactional_id.as_str().into(),
         producer: producer(request.producer_id.0, request.producer_epoch),

@@ -18,6 +18,9 @@ pub(super) async fn handle(asked: Asked, request: InitProducerIdRequest) -> Init
         (id, epoch) => Some(txn_wire::producer(id, epoch)),
     };
     let Some(id) = &request.transactional_id else { return idempotent(&asked).await };
+    if asked.is_foreign_transaction(id) {
+        return refused(ErrorCode::TransactionalIdAuthorizationFailed);
+    }
     let ask = InitProducer {
         id: id.as_str().into(),
         timeout_ms: request.transaction_timeout_ms,

@@ -172,6 +172,11 @@ impl Asked {
     pub fn client_id(&self) -> &str {
         self.client_id.as_deref().and_then(|text| std::str::from_utf8(text).ok()).unwrap_or_default()
     }
+
+    /// Returns true if a client uses the transactional id of a plugin or a connector. It could fence the task, or end its transaction.
+    fn is_foreign_transaction(&self, id: &str) -> bool {
+        self.connection.node().is_none() && millrace_metadata::is_plugin_transaction(id)
+    }
 }
 
 /// Decodes the request, runs the handler, encodes its response.

@@ -142,6 +142,13 @@ async fn admission(asked: &Asked, request: &TxnOffsetCommitRequest) -> Result<Op
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
+    if asked.is_foreign_transaction(&request.transactional_id) {
+        return Err(ErrorCode::TransactionalIdAuthorizationFailed);
+    }
+    // Only its task may move the position of a plugin or a sink.
+    if asked.connection.node().is_none() && asked.context.cluster.image().is_group_of_follower(&request.group_id) {
+        return Err(ErrorCode::GroupAuthorizationFailed);
+    }
     let partition = asked.context.groups.partition_for(&request.group_id).await.map_err(group_wire::code)?;
     let producer = producer(request.producer_id.0, request.producer_epoch);
     if asked.version < ADDS_PARTITION && !partition.settings().verifies_transactions {
