@@ -117,6 +117,8 @@ pub struct Plan {
     pub unnamed: Vec<String>,
     /// The new plugins at the stage follow of topics that exist, each with its topic.
     pub new_followers: Vec<(Arc<Topic>, Follow)>,
+    /// Consequences that the differences do not show.
+    pub warnings: Vec<String>,
 }
 
 /// Resolves the components that topic files name.
@@ -169,7 +171,8 @@ pub fn component(
                 .find(|upload| upload.file == place.file && upload.path == *path)
                 .ok_or_else(|| place.problem(format!("the component {path} was not uploaded")))?;
             let entry = entry_for(path, upload);
-            match image.plugins().find(|known| known.hash == entry.hash) {
+            let same = image.plugins().filter(|known| known.hash == entry.hash);
+            match same.min_by_key(|known| known.name != entry.name) {
                 Some(known) => Ok((reference(known), None)),
                 None => Ok((reference(&entry), Some(entry))),
             }
@@ -182,14 +185,18 @@ pub fn reference(plugin: &Plugin) -> PluginReference {
     PluginReference { name: plugin.name.clone(), version: plugin.version.clone(), hash: plugin.hash }
 }
 
-/// A component from a file gets the name of the file, and a version made from the hash of its content.
-fn entry_for(path: &str, upload: &Upload) -> Plugin {
+/// Returns the name of the plugin in a file.
+fn name_of_file(path: &str) -> String {
     let stem = path.rsplit(['/', '\\']).next().unwrap_or(path).trim_end_matches(".wasm").to_lowercase();
     let legal = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
     let name: String = stem.chars().map(legal).take(64).collect();
-    let name = if name.is_empty() { "plugin".to_owned() } else { name };
+    if name.is_empty() { "plugin".to_owned() } else { name }
+}
+
+/// A component from a file gets the name of the file, and a version made from the hash of its content.
+fn entry_for(path: &str, upload: &Upload) -> Plugin {
     let content: String = upload.hash.to_string().chars().take(12).collect();
-    Plugin { name, version: format!("0.0.0+{content}"), hash: upload.hash, size: upload.size }
+    Plugin { name: name_of_file(path), version: format!("0.0.0+{content}"), hash: upload.hash, size: upload.size }
 }
 
 /// Returns the newest version of a plugin that begins with the wanted version.
@@ -233,7 +240,11 @@ fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference, versi
         None => format!("{topic}-dead-letters"),
     });
     let follow = plugin.follow.as_ref().map(|options| Follow {
-        name: options.name.clone().unwrap_or_else(|| reference.name.clone()),
+        // The position is stored under this name, so it must not depend on what else is in the registry.
+        name: options.name.clone().unwrap_or_else(|| match &plugin.component.value {
+            Component::Registered { name, .. } => name.clone(),
+            Component::File(path) => name_of_file(path),
+        }),
         from: options.from,
         dead_letter_topic: dead_letter_topic.take(),
         state_bytes: options.state.as_ref().map(|state| state.value),
@@ -309,6 +320,7 @@ impl Plan {
         plan.unnamed = unnamed.map(|topic| topic.name.clone()).collect();
         for wanted in desired {
             let Some(topic) = image.topic(&wanted.file.name.value) else { continue };
+            plan.warnings.extend(tried.topic(&topic.name).and_then(|planned| moved_keys(topic, planned)));
             let follows = wanted.attachments.iter().filter_map(|attachment| attachment.follow.clone());
             let new = follows.filter(|follow| !topic.followed_since.contains_key(&follow.name));
             plan.new_followers.extend(new.map(|follow| (Arc::clone(topic), follow)));
@@ -326,8 +338,11 @@ impl Plan {
         if attachments.is_empty() {
             return Err("it has no earlier plugins; to remove plugins, apply a topic file without them".to_owned());
         }
-        let remains =
-            |it: &Attachment| attachments.iter().any(|old| old.stage == it.stage && old.plugin.name == it.plugin.name);
+        // A topic can have the same plugin several times, for example to mask different fields.
+        let count = |all: &[Attachment], it: &Attachment| {
+            all.iter().filter(|other| other.stage == it.stage && other.plugin.name == it.plugin.name).count()
+        };
+        let remains = |it: &Attachment| count(&attachments, it) >= count(&topic.attachments, it);
         if let Some(removed) = topic.attachments.iter().find(|it| it.follow.is_none() && !remains(it)) {
             return Err(format!(
                 "that would remove {}; to remove it, apply a topic file without it",
@@ -427,6 +442,7 @@ fn change(topic: &Desired, existing: &Topic, image: &Image, random: &dyn Random)
         commands.push(Command::SetTopicConfig { topic: existing.id, set, replace: true });
     }
     if existing.attachments != topic.attachments {
+        check_names(topic, existing)?;
         differences.attachments(&existing.attachments, &topic.attachments);
         let attachments = topic.attachments.clone();
         commands.push(Command::SetAttachments { topic: existing.id, attachments });
@@ -436,6 +452,41 @@ fn change(topic: &Desired, existing: &Topic, image: &Image, random: &dyn Random)
         commands.clear();
     }
     Ok((differences.all, commands))
+}
+
+/// Refuses to give a component at the stage follow another name only because of the name of its file. It would process all records again.
+fn check_names(topic: &Desired, existing: &Topic) -> Result<(), Problem> {
+    let is_kept = |name: &str| topic.attachments.iter().flat_map(|it| &it.follow).any(|follow| follow.name == name);
+    for (plugin, attachment) in topic.file.plugins.iter().zip(&topic.attachments) {
+        let (Component::File(_), Some(options), Some(Follow { name, .. })) =
+            (&plugin.component.value, &plugin.follow, &attachment.follow)
+        else {
+            continue;
+        };
+        if options.name.is_some() || existing.followed_since.contains_key(name) {
+            continue;
+        }
+        let mut same = existing.followers().filter(|(old, _)| old.plugin.hash == attachment.plugin.hash);
+        if let Some((_, Follow { name: old, .. })) = same.find(|(_, old)| !is_kept(&old.name)) {
+            return Err(plugin.component.place.problem(format!(
+                "this component runs as {old}; write name = \"{old}\" to continue at its position, or name = \"{name}\" to begin anew"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns a warning if a topic gets more partitions while an aggregate continues with its state.
+fn moved_keys(existing: &Topic, planned: &Topic) -> Option<String> {
+    let continues =
+        |follow: &Follow| follow.state_bytes.is_some() && existing.followed_since.contains_key(&follow.name);
+    let names: Vec<_> = planned.followers().filter(|(_, it)| continues(it)).map(|(_, it)| it.name.as_str()).collect();
+    (planned.partitions.len() > existing.partitions.len() && !names.is_empty()).then(|| {
+        let (topic, names) = (&existing.name, names.join(", "));
+        format!(
+            "with more partitions, producers send keys of {topic} to partitions in which {names} has no state for them"
+        )
+    })
 }
 
 fn partitions(
