@@ -66,6 +66,7 @@ const NONDETERMINISM: [(&str, &[&str], &[&str]); 8] = [
             "plugin-host/src/shortage.rs",
             "src/cli/cluster/moves.rs",
             "src/cli/connector/operate.rs",
+            "src/cli/plugin/shadow.rs",
             "src/node/watchdog.rs",
         ],
     ),

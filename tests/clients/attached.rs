@@ -8,6 +8,8 @@ use millrace_tests::cluster::Cluster;
 use millrace_tests::patience::until;
 use millrace_tests::rest;
 use serde_json::{Value, json};
+use std::io::{BufRead as _, BufReader};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 /// Runs a command line that must succeed.
@@ -119,6 +121,8 @@ fn dead_letters_are_sent_back_as_they_were_after_a_rollback() {
 
     let mask = "[[plugin]]\nuse = \"mask-fields\"\nstage = \"produce\"\nconfig = { fields = [\"card\"] }\n";
     apply(&broker, &[("in", &format!("{mask}{}", dedupe("value")))]);
+    fails(&broker, "plugin rollback in", "that would remove mask-fields");
+    apply(&broker, &[("in", &format!("{mask}{}{}", mask.replace("card", "email"), dedupe("value")))]);
     fails(&broker, "plugin rollback in", "that would remove mask-fields");
 
     // The earlier plugin would now close a circle.
@@ -279,10 +283,17 @@ fn top_adds_up_the_records_and_the_lag_of_all_nodes() {
     let is_lag = |line: &str| line.starts_with("millrace_plugin_lag{plugin=\"tally@") && line.ends_with("} 2");
     until(|| crate::hostile::metrics(cluster.http(1)), |metrics| metrics.lines().any(is_lag));
 
+    let mut following = std::process::Command::new(millrace_tests::broker::millrace());
+    following.args(["plugin", "top", "-f", &format!("--broker=127.0.0.1:{}", cluster.http(3))]);
+    let mut following = following.stdout(Stdio::piped()).spawn().unwrap();
+    let lines = BufReader::new(following.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert_eq!(lines.filter(|line| line.contains("tally@")).take(2).count(), 2);
+
     cluster.kill(2);
     let (_, answer) = rest::call(cluster.http(3), "GET", "/v1/usage", None).unwrap();
     let answer: Value = serde_json::from_str(&answer).unwrap();
     assert!(answer["unanswered"].as_array().unwrap().iter().any(|broker| broker["id"] == 2), "{answer}");
+    assert!(following.wait().unwrap().success(), "it ends when nobody reads its output");
 }
 
 #[test]

@@ -4,6 +4,7 @@ use super::attached::dead_letters::DeadLettersCommand;
 use super::attached::logs::LogsOptions;
 use super::attached::operate::OperateCommand;
 use super::attached::state::StateCommand;
+use super::attached::top::TopOptions;
 use super::cluster::{DrainOptions, ReassignOptions, RebalanceOptions, RecoverOptions};
 use super::connector::ConnectorCommand;
 use super::plugin::replay::ReplayOptions;
@@ -199,7 +200,7 @@ Examples:
     )]
     Shadow(ShadowOptions),
     /// List the attached plugins of all nodes by the time that they have taken since they were started, with their lag.
-    Top(Connection),
+    Top(TopOptions),
     /// Show what the plugins of a topic have logged, on all nodes.
     #[command(after_help = "Example:\n  millrace plugin logs orders -f")]
     Logs(LogsOptions),
@@ -331,7 +332,7 @@ impl Command {
             Self::Plugin(PluginCommand::Shadow(options)) => &options.connection.http,
             Self::Plugin(PluginCommand::Logs(options)) => &options.tail.connection.http,
             Self::Connector(command) => command.connection(),
-            Self::Plugin(PluginCommand::Top(connection)) => connection,
+            Self::Plugin(PluginCommand::Top(options)) => &options.connection,
             Self::DeadLetters(command) => &command.topic().connection.http,
             Self::State(StateCommand::Get { of, .. } | StateCommand::Scan { of, .. }) => &of.connection.http,
             Self::Produce(options) => &options.connection.http,

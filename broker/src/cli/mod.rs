@@ -68,7 +68,7 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
         Command::Plugin(PluginCommand::Replay(options)) => plugin::replay::replay(&options, output),
         Command::Plugin(PluginCommand::Shadow(options)) => plugin::shadow::shadow(&options, output),
         Command::Plugin(PluginCommand::Logs(options)) => attached::logs::run(&options, output),
-        Command::Plugin(PluginCommand::Top(connection)) => attached::top::run(&connection, output),
+        Command::Plugin(PluginCommand::Top(options)) => attached::top::run(&options, output),
         Command::Connector(command) => return connector::run(&command, output),
         Command::DeadLetters(command) => attached::dead_letters::run(&command, output),
         Command::State(command) => attached::state::run(&command, output),

@@ -39,7 +39,7 @@ pub fn plan(options: &PlanOptions, output: &mut Output) -> Result<ExitCode, CliE
     } else {
         output.line("no differences");
     }
-    unnamed(&answer, &options.paths, output);
+    notes(&answer, &options.paths, output);
     Ok(if differs && options.exit_code { ExitCode::from(DIFFERS) } else { ExitCode::SUCCESS })
 }
 
@@ -56,12 +56,13 @@ pub fn apply(options: &ApplyOptions, output: &mut Output) -> Result<(), CliError
         let done = output.paint(Paint::Green, "done");
         output.line(format!("\n{done}: {} changed", count(&answer, "value")));
     }
-    unnamed(&answer, &options.paths, output);
+    notes(&answer, &options.paths, output);
     Ok(())
 }
 
-/// Prints the topics that have plugins but no topic file.
-fn unnamed(answer: &PlanAnswer, from: &[PathBuf], output: &mut Output) {
+/// Prints the warnings, and the topics that have plugins but no topic file.
+fn notes(answer: &PlanAnswer, from: &[PathBuf], output: &mut Output) {
+    answer.warnings.iter().for_each(|warning| output.note(format!("warning: {warning}")));
     // Single files are not expected to describe all topics.
     let shown: &[String] = if from.iter().any(|path| path.is_dir()) { &answer.unnamed } else { &[] };
     if !shown.is_empty() {
@@ -254,15 +255,18 @@ fn ask(path: &str, from: &[PathBuf], connection: &Connection, output: &mut Outpu
     let client = Client::new(connection)?;
     let text = "compiling plugins on the broker";
     let working = if bundle.components.is_empty() { progress(text.to_owned()) } else { compiling(text, output) };
-    let sent = bundle.components.into_iter().try_for_each(|mut one| {
-        let bytes = std::mem::take(&mut one.bytes);
-        let answer = client.put_checked(&format!("/v1/components/{}", one.hash), bytes)?;
-        // A problem with a component names the file that contains its path.
-        answer.map_err(|reason| Problems::from(one.refused(&reason)).into())
-    });
-    let answer = sent.and_then(|()| client.post(path, &bundle.request));
+    let answer = upload(&bundle, &client).and_then(|()| client.post(path, &bundle.request));
     working.finish_and_clear();
     answer
+}
+
+/// Uploads the components that files name by path.
+pub(super) fn upload(bundle: &Bundle, client: &Client) -> Result<(), CliError> {
+    bundle.components.iter().try_for_each(|one| {
+        let answer = client.put_checked(&format!("/v1/components/{}", one.hash), one.bytes.clone())?;
+        // A problem with a component names the file that contains its path.
+        answer.map_err(|reason| Problems::from(one.refused(&reason)).into())
+    })
 }
 
 /// Shows that plugins are being compiled, which can take many seconds, also if stderr is no terminal.

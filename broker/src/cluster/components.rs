@@ -8,9 +8,10 @@ use super::messages::{NodeRequest, PluginError, PluginRequest, RequestError};
 use super::network::{CallError, decode};
 use super::requests::encode;
 use crate::config::bundle::MAX_COMPONENT;
+use crate::metrics::PluginUsage;
 use bytes::{Bytes, BytesMut};
 use futures::future::{BoxFuture, join_all, try_join_all};
-use millrace_metadata::{Attachment, Broker, ContentHash, MetadataVersion};
+use millrace_metadata::{Attachment, Broker, ContentHash, MetadataVersion, Topic};
 use millrace_model::{NodeId, TopicId};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
@@ -24,8 +25,8 @@ use tokio::time::Instant;
 const PART: usize = 1 << 20;
 /// The time for the response with a part.
 const PART_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time for the response with the refusals of a topic.
-const REFUSALS_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for the response with the refusals of a topic, or with the usage of plugins.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time for a connection to a node that has to compile a component.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time that a node gets to compile and start plugins. The requests of users end earlier.
@@ -54,6 +55,17 @@ pub trait NodePlugins: Send + Sync + fmt::Debug {
 
     /// Returns the last records of a topic that its plugins refused on this node, as JSON.
     fn refusals(&self, topic: &str) -> serde_json::Value;
+
+    /// Returns what each attachment has done on this node.
+    fn usage(&self) -> Vec<PluginUsage>;
+
+    /// Compares plugins at the stage produce with those in force, over the batches that this node gets within a time. Returns the report as JSON.
+    fn shadow(
+        &self,
+        topic: TopicId,
+        attachments: Vec<Attachment>,
+        time: Duration,
+    ) -> BoxFuture<'_, Result<serde_json::Value, PluginError>>;
 }
 
 /// Answers a request of another node.
@@ -65,6 +77,9 @@ pub(super) async fn answer(plugins: &dyn NodePlugins, request: PluginRequest) ->
         }
         PluginRequest::InForce { topics, index } => encode(Ok(plugins.in_force(topics, index).await)),
         PluginRequest::Refusals { topic } => encode(Ok(plugins.refusals(&topic))),
+        PluginRequest::Shadow { topic, attachments, time_ms } => {
+            encode(plugins.shadow(topic, attachments, Duration::from_millis(time_ms)).await.map_err(Into::into))
+        }
         PluginRequest::Part { hash, offset } => match plugins.part(hash, offset, PART).await {
             Ok(Some((size, part))) => [&encode(Ok(Some(size)))[..], &part].concat(),
             Ok(None) => encode(Ok(None::<u64>)),
@@ -192,16 +207,46 @@ impl ClusterHandle {
         let image = self.image();
         let partitions = image.topic(topic).map_or(&[][..], |topic| &image.source(topic).partitions);
         let brokers: BTreeSet<_> = partitions.iter().flat_map(|partition| partition.replicas.iter().copied()).collect();
-        let others = brokers.into_iter().filter(|node| *node != self.node_id());
-        join_all(others.map(|node| async move { (node, self.refusals_on(node, topic).await) })).await
+        self.reports(brokers, &NodeRequest::Plugins(PluginRequest::Refusals { topic: topic.to_owned() })).await
     }
 
-    async fn refusals_on<T: DeserializeOwned>(&self, node: NodeId, topic: &str) -> Result<T, String> {
+    /// Asks all other brokers what their plugins have done. Returns the response of each, or the reason why there is none.
+    pub async fn plugin_usage(&self) -> Vec<(NodeId, Result<Vec<PluginUsage>, String>)> {
+        let brokers = self.image().brokers().map(|broker| broker.id()).collect();
+        self.reports(brokers, &NodeRequest::PluginUsage).await
+    }
+
+    /// Runs a shadow on the other running brokers with replicas of a topic, and returns their reports. One that fails meanwhile has an empty report.
+    ///
+    /// # Errors
+    /// Fails if one of them cannot run it.
+    pub async fn shadow<T: DeserializeOwned + Default>(
+        &self,
+        topic: &Topic,
+        attachments: Vec<Attachment>,
+        time: Duration,
+    ) -> Result<Vec<T>, PluginError> {
+        let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let request = PluginRequest::Shadow { topic: topic.id, attachments, time_ms };
+        let has_replica = |node: &NodeId| topic.partitions.iter().any(|partition| partition.replicas.contains(node));
+        try_join_all(self.other_brokers().into_iter().filter(has_replica).map(|node| self.ask_broker(node, &request)))
+            .await
+    }
+
+    async fn reports<T: DeserializeOwned>(
+        &self,
+        brokers: BTreeSet<NodeId>,
+        request: &NodeRequest,
+    ) -> Vec<(NodeId, Result<T, String>)> {
+        let others = brokers.into_iter().filter(|node| *node != self.node_id());
+        join_all(others.map(|node| async move { (node, self.report_of(node, request).await) })).await
+    }
+
+    async fn report_of<T: DeserializeOwned>(&self, node: NodeId, request: &NodeRequest) -> Result<T, String> {
         let address = self.image().broker(node).and_then(|broker| address(broker));
         let address = address.ok_or("it has no address for other nodes")?;
-        let request = NodeRequest::Plugins(PluginRequest::Refusals { topic: topic.to_owned() });
-        let request = serde_json::to_vec(&request).map_err(|error| error.to_string())?;
-        let response = self.peers().ask_node(&address, Some(node), (&request, &[]), REFUSALS_TIMEOUT).await;
+        let request = serde_json::to_vec(request).map_err(|error| error.to_string())?;
+        let response = self.peers().ask_node(&address, Some(node), (&request, &[]), REPORT_TIMEOUT).await;
         let response = response.map_err(|error| error.to_string())?;
         decode(node, &address, &response).map_err(|error| error.to_string())
     }

@@ -35,6 +35,8 @@ pub(super) enum NodeRequest {
     ChangeVoter(VoterChange),
     /// A request about the plugins of the node. See [`PluginRequest`]
     Plugins(PluginRequest),
+    /// Asks what the plugins of the node have done. A list of [`PluginUsage`](crate::metrics::PluginUsage)
+    PluginUsage,
 }
 
 /// A request that concerns the plugins of a node.
@@ -53,6 +55,8 @@ pub(super) enum PluginRequest {
     InForce { topics: Vec<TopicId>, index: u64 },
     /// Asks for the last records of a topic that its plugins refused on the node. A JSON value, whose type `cluster` does not know
     Refusals { topic: String },
+    /// Asks the node to compare these plugins at the stage produce with those in force, for a time. A JSON value, too
+    Shadow { topic: TopicId, attachments: Vec<Attachment>, time_ms: u64 },
 }
 
 /// Why a node does not answer a request.

@@ -466,6 +466,19 @@ impl NodePlugins for OneComponent {
     fn refusals(&self, topic: &str) -> serde_json::Value {
         topic.into()
     }
+
+    fn usage(&self) -> Vec<crate::metrics::PluginUsage> {
+        Vec::new()
+    }
+
+    fn shadow(
+        &self,
+        _: TopicId,
+        _: Vec<millrace_metadata::Attachment>,
+        _: Duration,
+    ) -> BoxFuture<'_, Result<serde_json::Value, PluginError>> {
+        Box::pin(pending())
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -521,6 +534,19 @@ impl NodePlugins for Hanging {
 
     fn refusals(&self, _: &str) -> serde_json::Value {
         serde_json::Value::Null
+    }
+
+    fn usage(&self) -> Vec<crate::metrics::PluginUsage> {
+        Vec::new()
+    }
+
+    fn shadow(
+        &self,
+        _: TopicId,
+        _: Vec<millrace_metadata::Attachment>,
+        _: Duration,
+    ) -> BoxFuture<'_, Result<serde_json::Value, PluginError>> {
+        Box::pin(pending())
     }
 }
 

@@ -1,6 +1,7 @@
 //! The JSON responses of the HTTP port. The command line parses them with the same types.
 
 use crate::cluster::NodeVersion;
+use crate::config::ApplyRequest;
 use crate::config::plan::{Difference, Plan};
 use crate::config::secrets;
 use crate::metrics::PluginUsage;
@@ -23,6 +24,9 @@ pub struct PlanAnswer {
     /// Where new plugins at the stage follow would begin if the files were applied now. Only a plan has them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub starts: Vec<StartInfo>,
+    /// Consequences that the differences do not show.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The first records of a plugin at the stage follow.
@@ -39,7 +43,13 @@ pub struct StartInfo {
 impl PlanAnswer {
     /// Creates the response for a plan.
     pub fn new(plan: Plan, applied: bool) -> Self {
-        Self { differences: plan.differences, applied, unnamed: plan.unnamed, starts: Vec::new() }
+        Self {
+            differences: plan.differences,
+            applied,
+            unnamed: plan.unnamed,
+            starts: Vec::new(),
+            warnings: plan.warnings,
+        }
     }
 }
 
@@ -64,7 +74,7 @@ pub struct AttachmentInfo {
     /// The options of the stage follow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub follow: Option<Follow>,
-    /// The dead-letter topic of a plugin at the stage produce.
+    /// The dead-letter topic, at any stage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letter_topic: Option<String>,
     /// Whether the plugin may read the clock and random numbers. Before metadata version 7, it may read both.
@@ -99,7 +109,7 @@ impl From<&Attachment> for AttachmentInfo {
             },
             outputs: attachment.outputs.clone(),
             follow: attachment.follow.clone(),
-            dead_letter_topic: attachment.dead_letter_topic.clone(),
+            dead_letter_topic: attachment.dead_letters().map(str::to_owned),
             host_grants: attachment.host_grants,
         }
     }
@@ -180,6 +190,16 @@ pub struct RefusalsAnswer {
     /// The brokers with replicas of the topic that have not answered. Their refusals are missing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unanswered: Vec<UnansweredBroker>,
+}
+
+/// The request for a shadow at the stage produce.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ShadowRequest {
+    /// The changed topic file.
+    pub bundle: ApplyRequest,
+    /// How long batches are compared, at most [`LONGEST_SHADOW`](crate::plugins::LONGEST_SHADOW).
+    pub time_ms: u64,
 }
 
 /// What the attached plugins of the cluster have done.

@@ -15,16 +15,17 @@ use crate::config::follow::StateLimits;
 use crate::config::plan::{self, Defaults, Desired, Plan};
 use crate::config::topic::{PluginUse, SourceFile, check_plugin_name, check_plugin_version, named_topic, parse_all};
 use crate::config::{Place, Problem, Problems, serde_text};
-use crate::plugins::{AttachmentError, AttachmentPart, ComponentError};
+use crate::plugins::{AttachmentError, AttachmentPart, ComponentError, ShadowReport};
 use crate::processor::Connectors;
 use bytes::Bytes;
 use futures::future::{BoxFuture, try_join_all};
-use millrace_metadata::{Attachment, Command, ConnectorChange, ContentHash, Image, Plugin};
+use millrace_metadata::{Attachment, Command, ConnectorChange, ContentHash, Image, Plugin, Topic};
 use millrace_model::{NodeId, Random, TopicId};
 use millrace_plugins::builtins;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 use tokio::sync::Mutex;
 
 /// Access to the cluster metadata.
@@ -73,6 +74,14 @@ pub trait PluginStore: Send + Sync + fmt::Debug {
     /// Returns the last records that the plugins of a topic refused, or on which they failed, on all brokers with
     /// replicas of the topic.
     fn refusals<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, RefusalsAnswer>;
+
+    /// Compares plugins at the stage produce with those in force, over the batches that all brokers get within a time.
+    fn shadow<'a>(
+        &'a self,
+        topic: &'a Topic,
+        attachments: &'a [Attachment],
+        time: Duration,
+    ) -> BoxFuture<'a, Result<ShadowReport, PluginError>>;
 }
 
 /// The result of applying a node's topic files at its start.

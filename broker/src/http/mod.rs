@@ -14,6 +14,7 @@
 //! GET  /v1/topics/NAME/plugins/NAME/state   its committed state; see `state`
 //! POST /v1/topics/NAME/records       stores records; see `ingest`
 //! POST /v1/topics/NAME/rollback      attaches the earlier plugins again; the body is `{}`
+//! POST /v1/topics/NAME/shadow        compares plugins at the stage produce on arriving batches (`ShadowRequest`, `ShadowReport`)
 //! POST /v1/plan  /v1/apply           compares or applies topic files (`ApplyRequest`, `PlanAnswer`)
 //! POST /v1/moves                     plans or begins moves of replicas (`MovesRequest`, `MovesAnswer`)
 //! GET  /v1/usage                     time, records, memory and lag of each attached plugin, over all brokers
@@ -49,7 +50,7 @@ mod uploads;
 
 pub use answer::{
     AttachmentInfo, BrokerInfo, GenerationInfo, LimitsInfo, PlanAnswer, PluginInfo, RefusalInfo, RefusalsAnswer,
-    StatusAnswer, TopicInfo, UnansweredBroker, UsageAnswer, VersionsAnswer,
+    ShadowRequest, StatusAnswer, TopicInfo, UnansweredBroker, UsageAnswer, VersionsAnswer,
 };
 pub use apply::{Applier, AtStart, ClusterMetadata, PluginStore};
 pub use connect::{LogLevels, path_segment};

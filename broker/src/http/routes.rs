@@ -1,7 +1,8 @@
 //! The paths of the HTTP port and their handlers.
 
 use super::answer::{
-    BrokerInfo, PlanAnswer, PluginInfo, RefusalsAnswer, StartInfo, StatusAnswer, TopicInfo, UsageAnswer, VersionsAnswer,
+    BrokerInfo, PlanAnswer, PluginInfo, RefusalsAnswer, ShadowRequest, StartInfo, StatusAnswer, TopicInfo, UsageAnswer,
+    VersionsAnswer,
 };
 use super::error::{ErrorAnswer, ErrorKind};
 use super::{HttpContext, MAX_REQUEST, MovesAnswer, MovesRequest, connect, connections, guard, ingest, state, uploads};
@@ -10,6 +11,7 @@ use crate::config::ApplyRequest;
 use crate::config::bundle::MAX_COMPONENT;
 use crate::config::connector::shown;
 use crate::config::secrets;
+use crate::plugins::ShadowReport;
 use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, JsonRejection};
 use axum::extract::{DefaultBodyLimit, Path, Request, State};
@@ -53,6 +55,7 @@ pub(super) fn router(context: HttpContext) -> Router {
         .route("/v1/topics/{name}/plugins/{plugin}", post(control))
         .route("/v1/topics/{name}/plugins/{plugin}/state", get(state::read))
         .route("/v1/topics/{name}/rollback", post(roll_back))
+        .route("/v1/topics/{name}/shadow", post(shadow))
         .route("/v1/topics/{name}/records", post(ingest::store))
         .merge(connect::router())
         .route("/v1/usage", get(usage))
@@ -255,6 +258,14 @@ async fn roll_back(
     let plan = within_limit(context.applier.roll_back(&topic)).await?;
     tracing::info!(topic, "plugins rolled back");
     Ok(Json(PlanAnswer::new(plan, true)))
+}
+
+async fn shadow(
+    State(context): State<HttpContext>,
+    Path(topic): Path<String>,
+    request: JsonBody<ShadowRequest>,
+) -> Answer<ShadowReport> {
+    Ok(Json(within_limit(context.applier.shadow(&topic, &request?.0)).await?))
 }
 
 async fn push(

@@ -115,6 +115,15 @@ impl PluginStore for Store {
         })
     }
 
+    fn shadow<'a>(
+        &'a self,
+        _: &'a millrace_metadata::Topic,
+        _: &'a [Attachment],
+        _: std::time::Duration,
+    ) -> BoxFuture<'a, Result<crate::plugins::ShadowReport, PluginError>> {
+        Box::pin(std::future::pending())
+    }
+
     fn check_elsewhere(&self, _: &str, attachment: &Attachment) -> BoxFuture<'_, Result<(), PluginError>> {
         self.share(attachment.plugin.hash)
     }

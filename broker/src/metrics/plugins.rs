@@ -72,7 +72,8 @@ impl PluginMetrics {
         lags.iter().filter_map(Weak::upgrade).map(|lag| lag()).reduce(u64::saturating_add)
     }
 
-    pub(super) fn usage(&self) -> PluginUsage {
+    /// Returns what the attachment has done so far.
+    pub fn usage(&self) -> PluginUsage {
         let PluginLabel { plugin, topic, stage, attachment } = self.label.clone();
         PluginUsage {
             topic,

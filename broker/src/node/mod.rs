@@ -184,7 +184,7 @@ impl Node {
         });
         let (stop, stopped) = watch::channel(false);
         let service = Arc::new(KafkaApi(context));
-        node_api.open(KafkaApi::clone(&service), Arc::clone(&metrics));
+        node_api.open(KafkaApi::clone(&service));
         let parts = processor::Parts {
             cluster: cluster.clone(),
             partitions: partitions.clone(),

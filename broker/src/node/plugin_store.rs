@@ -2,16 +2,18 @@
 
 use crate::cluster::{ClusterHandle, NodePlugins, PluginError};
 use crate::http::{PluginStore, RefusalInfo, RefusalsAnswer, UnansweredBroker};
+use crate::metrics::PluginUsage;
 use crate::partition::Partitions;
-use crate::plugins::{AttachmentError, ComponentError, Plugins};
+use crate::plugins::{AttachmentError, ComponentError, Plugins, ShadowReport};
 use crate::processor::Positions;
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::{BoxFuture, join, join_all};
-use millrace_metadata::{Attachment, ContentHash};
+use futures::future::{BoxFuture, join, join_all, try_join};
+use millrace_metadata::{Attachment, ContentHash, Topic};
 use millrace_model::{Offload, TopicId};
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The plugins of this node. The two traits also need the cluster and the partitions.
 #[derive(Clone, Debug)]
@@ -88,6 +90,21 @@ impl PluginStore for SharedPlugins {
         }
         .boxed()
     }
+
+    fn shadow<'a>(
+        &'a self,
+        topic: &'a Topic,
+        attachments: &'a [Attachment],
+        time: Duration,
+    ) -> BoxFuture<'a, Result<ShadowReport, PluginError>> {
+        async move {
+            let elsewhere = self.cluster.shadow::<ShadowReport>(topic, attachments.to_vec(), time);
+            let (mut report, others) = try_join(self.plugins.shadow(topic, attachments, time), elsewhere).await?;
+            others.into_iter().for_each(|other| report.add(other));
+            Ok(report)
+        }
+        .boxed()
+    }
 }
 
 impl NodePlugins for SharedPlugins {
@@ -118,5 +135,23 @@ impl NodePlugins for SharedPlugins {
 
     fn refusals(&self, topic: &str) -> serde_json::Value {
         serde_json::json!(self.refusals_here(topic))
+    }
+
+    fn usage(&self) -> Vec<PluginUsage> {
+        self.plugins.usage()
+    }
+
+    fn shadow(
+        &self,
+        topic: TopicId,
+        attachments: Vec<Attachment>,
+        time: Duration,
+    ) -> BoxFuture<'_, Result<serde_json::Value, PluginError>> {
+        async move {
+            let topic = self.cluster.image().topic_by_id(topic).cloned();
+            let topic = topic.ok_or_else(|| PluginError::failed("it does not know the topic"))?;
+            Ok(serde_json::json!(self.plugins.shadow(&topic, &attachments, time).await?))
+        }
+        .boxed()
     }
 }

@@ -9,7 +9,6 @@ use crate::metrics::{
     CommittedOffset, MOST_SERIES, Metrics, PartitionSample, PluginUsage, ReplicationSample, Snapshot,
 };
 use crate::partition::{PartitionHandle, Partitions};
-use crate::server::usage_of_other_brokers;
 use millrace_metadata::{Image, NO_LEADER};
 use millrace_model::NodeId;
 use std::sync::Arc;
@@ -44,7 +43,7 @@ impl Scraper {
     /// Returns what each attachment has done on all brokers.
     pub(super) async fn plugin_usage(self) -> UsageAnswer {
         let (mut all, mut unanswered) = (self.metrics.plugin_usage(), Vec::new());
-        for (node, usage) in usage_of_other_brokers(&self.cluster).await {
+        for (node, usage) in self.cluster.plugin_usage().await {
             match usage {
                 Ok(usage) => all.extend(usage),
                 Err(reason) => unanswered.push(UnansweredBroker { id: node.get(), reason }),

@@ -22,6 +22,7 @@ mod error;
 mod job;
 mod pipeline;
 mod refusals;
+mod shadow;
 mod stage;
 #[cfg(test)]
 mod tests;
@@ -31,13 +32,14 @@ pub use dead_letters::{DeadLetterError, DeadLetterWriter, DeadLetters};
 pub use error::{AttachmentError, AttachmentFault, AttachmentPart};
 pub use pipeline::Processed;
 pub use refusals::{Effect, Refusal};
+pub use shadow::{LONGEST_SHADOW, PluginTotals, ShadowReport};
 pub use stage::{Halt, TopicStage};
 
 pub use millrace_plugin_host::{KeyChange, KeyedStore, Route, RoutePartition, StoredValue, Stores, Values};
 
 use crate::cluster::ClusterHandle;
 use crate::config::connector::ConnectorPolicy;
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, PluginUsage};
 use crate::partition::{BatchStage, StageProvider};
 use bytes::Bytes;
 use components::Components;
@@ -59,7 +61,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 /// The time between two searches for unused components.
 const CHECK_UNUSED: Duration = Duration::from_secs(60);
@@ -98,6 +100,8 @@ struct PluginsInner {
     stages: Mutex<BTreeMap<TopicId, Weak<TopicStage>>>,
     refusals: RecentRefusals,
     dead_letters: OnceLock<Weak<dyn DeadLetterWriter>>,
+    /// A permit for each shadow that may run.
+    shadows: Semaphore,
 }
 
 impl fmt::Debug for PluginsInner {
@@ -141,6 +145,7 @@ impl Plugins {
             stages: Mutex::default(),
             refusals: RecentRefusals::default(),
             dead_letters: OnceLock::new(),
+            shadows: Semaphore::new(shadow::AT_ONCE),
         })))
     }
 
@@ -298,6 +303,11 @@ impl Plugins {
     /// Returns the lines that plugins have logged since the last call.
     pub fn take_logs(&self) -> LogLines {
         self.0.runtime.take_logs()
+    }
+
+    /// Returns what each attachment has done on this node.
+    pub fn usage(&self) -> Vec<PluginUsage> {
+        self.0.metrics.plugin_usage()
     }
 
     /// Returns the last records of a topic that its plugins refused or failed on, oldest first.

@@ -9,7 +9,10 @@
 //! refused under every policy, and in a view they count as faulty together. If the host
 //! fails, the batch is refused with a retriable error under every policy.
 //!
-//! With `limits.failures`, so is a batch on all of whose records the plugin fails, if it has failed that often since its last success (a circuit
+//! The policy applies only to what a record causes alone. If the results of a batch become too large, a plugin at the stage follow gets the
+//! rest in its next run, and a producer's batch is refused.
+//!
+//! With `limits.failures`, a batch on all of whose records the plugin fails gets a retriable error, too, if it has failed that often since its last success (a circuit
 //! breaker). The plugin still gets every batch, so its next success ends this.
 //!
 //! A call changes the state of an aggregate only if it succeeds and its answer is valid, so the search counts no record twice.
@@ -26,7 +29,7 @@ use millrace_model::codec::{CodecError, Compression};
 use millrace_model::{Batch, LogLimiter, rewrite};
 use millrace_plugin_host::{Applied, Attachment as Attached, CancelToken, Fault, OnRejection, Records, Route, Stores};
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -40,12 +43,20 @@ const PATIENT_SEARCH: Duration = Duration::from_secs(5);
 const LEAST_SHARE: u32 = 16;
 /// The number of index buffers that are kept for the next batches.
 const BUFFERS: usize = 4;
+/// The memory for the index of a record, roughly. The index of a batch has the same limit as its decompressed records.
+pub(super) const INDEX_BYTES: usize = 64;
+/// The most bytes of reasons that are kept for a batch. No response and no dead letters can have more.
+const REASON_BYTES: usize = 64 << 20;
+/// The intended duration of a call of a plugin that waits for other systems, and of its run, in nanoseconds. A transaction waits for it.
+const WAITING_NS: u64 = 1_000_000_000;
 
 /// The started attachments of a topic.
 pub(super) struct Pipeline {
     plugins: Arc<PluginsInner>,
     attachments: Vec<(Attached, Arc<AttachmentState>)>,
     buffers: Mutex<Vec<Records>>,
+    /// Its results are only compared. So it reports no refusals, compresses nothing, and added records keep the offset delta of their source.
+    is_shadow: bool,
 }
 
 /// The policy, metrics and log limits of an attachment. They remain when the pipeline is started again.
@@ -59,6 +70,8 @@ pub(super) struct AttachmentState {
     can_defer: bool,
     /// `limits.failures`, and the records on which the plugin has failed since the last batch with a success.
     breaker: Option<(u32, AtomicU64)>,
+    /// The records for the next call of a plugin that can wait.
+    call_records: AtomicUsize,
     pub(super) metrics: Arc<PluginMetrics>,
     /// Limits the log lines about refused records.
     refused: LogLimiter,
@@ -81,6 +94,7 @@ impl AttachmentState {
                 breaker: attachment.limits.failures.map(|most| (most, AtomicU64::new(0))),
                 has_state: attachment.follow.as_ref().is_some_and(|follow| follow.state_bytes.is_some()),
                 can_defer: attachment.follow.is_some(),
+                call_records: AtomicUsize::new(1),
                 metrics: metrics.plugin(&plugin, topic, attachment.stage.name(), before + 1),
                 plugin: plugin.into(),
                 refused: LogLimiter::default(),
@@ -177,7 +191,7 @@ pub struct Processed {
     pub refused_by: Vec<usize>,
     /// The outputs of each record, if the plugin is a router.
     pub routes: Vec<Route>,
-    /// The position of the first record that a plugin at the stage follow has not handled, because the search for faults took too long.
+    /// The position of the first record that a plugin at the stage follow has not handled, because the others took too much time or memory.
     pub deferred: Option<usize>,
 }
 
@@ -202,7 +216,13 @@ fn unencodable(reason: impl std::fmt::Display) -> StageOutcome {
 
 impl Pipeline {
     pub(super) fn new(plugins: Arc<PluginsInner>, attachments: Vec<(Attached, Arc<AttachmentState>)>) -> Self {
-        Self { plugins, attachments, buffers: Mutex::default() }
+        Self { plugins, attachments, buffers: Mutex::default(), is_shadow: false }
+    }
+
+    /// Creates a pipeline that leaves no trace of its records in logs and refusals.
+    pub(super) fn shadow(plugins: Arc<PluginsInner>, attachments: Vec<(Attached, Arc<AttachmentState>)>) -> Self {
+        attachments.iter().for_each(|(attached, _)| attached.mute());
+        Self { is_shadow: true, ..Self::new(plugins, attachments) }
     }
 
     /// Runs a batch through the plugins.
@@ -234,8 +254,12 @@ impl Pipeline {
         cancel: &CancelToken,
         records: &mut Records,
     ) -> Result<Processed, StageOutcome> {
-        let header = batch.header();
-        let plain = rewrite::plain_records(batch, self.plugins.decompressed_limit).map_err(undecodable)?;
+        let (header, limit) = (batch.header(), self.plugins.decompressed_limit);
+        let codec = Compression::of(header.attributes).map_err(malformed)?;
+        let plain = rewrite::plain_records(batch, limit).map_err(undecodable)?;
+        if usize::try_from(header.records_count).is_ok_and(|count| count > limit / INDEX_BYTES) {
+            return Err(StageOutcome::TooLarge(CodecError::TooLarge { codec, limit }));
+        }
         let base = header.base_timestamp.get();
         records.parse(plain, header.records_count, base).map_err(malformed)?;
         // In the log, compaction and plugins leave gaps.
@@ -274,12 +298,12 @@ impl Pipeline {
         let Some((bytes, count, latest)) = changed else {
             return Ok(Processed { batch: None, dead_letters, refused_by, routes, deferred });
         };
-        let added = if is_produced { records.added() } else { 0 };
+        let added = if is_produced && !self.is_shadow { records.added() } else { 0 };
         let bytes = if added > 0 { records.renumbered().into() } else { bytes };
         // Now `bytes` has a single owner, so that the section can take it without a copy.
         records.clear();
         let section = Section::encoded(bytes.into(), count, Some(latest.saturating_sub(base)));
-        let codec = Compression::of(header.attributes).map_err(malformed)?;
+        let codec = if self.is_shadow { Compression::None } else { codec };
         let batch =
             rewrite::replace_records(&rewrite::widened(header, added), section, codec, None).map_err(unencodable)?;
         Ok(Processed { batch: Some(batch), dead_letters, refused_by, routes, deferred })
@@ -302,6 +326,8 @@ struct AttachmentRun<'a> {
     out: Applied,
     /// The first records that the plugin refused or failed on, with reasons.
     refusals: Vec<RecordRejection>,
+    /// The size of those reasons.
+    reason_bytes: usize,
     /// The number of records that the plugin refused.
     refused: u64,
     /// The number of records that the plugin failed on.
@@ -312,9 +338,9 @@ struct AttachmentRun<'a> {
     unavailable: Option<Fault>,
     /// The time that the search for faulty records has taken.
     searched: Duration,
-    /// The first record that is left for the next call, because the search has ended.
+    /// The first record that is left for the next run.
     deferred: Option<usize>,
-    /// Whether the search has ended in a producer's batch. The producer must not lose records that are not at fault.
+    /// Whether the search has ended in a producer's batch, or its results are too large. The producer must not lose records that are not at fault.
     is_abandoned: bool,
     calls: u64,
     guest_ns: u64,
@@ -343,6 +369,7 @@ impl<'a> AttachmentRun<'a> {
             records,
             out,
             refusals: Vec::new(),
+            reason_bytes: 0,
             refused: 0,
             failed: 0,
             dropped: 0,
@@ -356,16 +383,51 @@ impl<'a> AttachmentRun<'a> {
     }
 
     fn call_all(&mut self) {
-        let time = self.attached.options().limits.time;
         for range in self.records.chunks(self.attached.call_bytes()) {
-            if let Err(fault) = self.call(range.clone(), time) {
-                self.find(range.clone(), range.len(), fault);
+            match self.attached.can_wait() && self.state.can_defer {
+                true => self.call_in_parts(range),
+                false => self.call_or_search(range),
             }
             if self.has_stopped() {
                 break;
             }
         }
         self.count();
+    }
+
+    fn call_or_search(&mut self, range: Range<usize>) {
+        if let Err(fault) = self.call(range.clone(), self.attached.options().limits.time) {
+            self.find(range.clone(), range.len(), fault);
+        }
+    }
+
+    /// Gives a plugin that waits for other systems as many records at a time as it has lately handled in [`WAITING_NS`]. With all records
+    /// of a backlog, every call would time out.
+    fn call_in_parts(&mut self, mut rest: Range<usize>) {
+        while !rest.is_empty() && !self.has_stopped() {
+            if self.guest_ns >= WAITING_NS {
+                return self.defer(rest.start);
+            }
+            let (most, before) = (self.state.call_records.load(Ordering::Relaxed), self.guest_ns);
+            let count = most.min(rest.len());
+            self.call_or_search(rest.start..rest.start + count);
+            rest.start += count;
+            let fitting = usize::try_from(count as u64 * WAITING_NS / (self.guest_ns - before).max(1));
+            let next = fitting.unwrap_or(usize::MAX).clamp(1, most.max(2 * count));
+            self.state.call_records.store(next, Ordering::Relaxed);
+        }
+    }
+
+    /// Leaves the records from this position on for the next run.
+    const fn defer(&mut self, from: usize) {
+        self.deferred = Some(from);
+        self.out.changed = true;
+    }
+
+    fn report(&self, refused: &[RecordRejection], count: u64, effect: Effect) {
+        if !self.pipeline.is_shadow {
+            self.state.report(&self.pipeline.plugins, self.context, refused, count, effect);
+        }
     }
 
     const fn has_stopped(&self) -> bool {
@@ -389,7 +451,16 @@ impl<'a> AttachmentRun<'a> {
         if let Fault::StateFull(_) | Fault::StateStore(_) | Fault::NotGranted(_) = fault {
             let index = self.records.offset_delta(range.start).unwrap_or_default();
             let refused = [RecordRejection { index, reason: fault.to_string() }];
-            self.state.report(&self.pipeline.plugins, self.context, &refused, 1, Effect::Halted);
+            self.report(&refused, 1, Effect::Halted);
+        }
+        // The records before these are committed first. Then these have the time and the memory for themselves.
+        if matches!(fault, Fault::ResultSize(_) | Fault::Wait(_)) && self.state.can_defer && range.start > 0 {
+            return self.defer(range.start);
+        }
+        let is_produced = self.attached.options().stage == Stage::Produce.name();
+        if matches!(fault, Fault::ResultSize(_)) && is_produced {
+            self.is_abandoned = true;
+            return self.give_up(range, &fault);
         }
         if fault.is_of_host() {
             self.unavailable = Some(fault);
@@ -400,13 +471,12 @@ impl<'a> AttachmentRun<'a> {
             return self.give_up(range, &fault);
         }
         if self.has_searched_enough() && !self.state.can_defer {
-            self.is_abandoned = self.attached.options().stage == Stage::Produce.name();
+            self.is_abandoned = is_produced;
             return self.give_up(range, &fault);
         }
         // Each call handles at least one record.
         if self.has_searched_enough() && range.start > 0 {
-            (self.deferred, self.out.changed) = (Some(range.start), true);
-            return;
+            return self.defer(range.start);
         }
         let middle = range.start + range.len() / 2;
         for half in [range.start..middle, middle..range.end] {
@@ -463,6 +533,8 @@ impl<'a> AttachmentRun<'a> {
             let index = self.records.offset_delta(index).unwrap_or_default();
             // An earlier plugin may have made several records of one.
             if self.refusals.last().is_none_or(|last| last.index != index) {
+                let reason = if self.reason_bytes < REASON_BYTES { reason } else { "" };
+                self.reason_bytes += reason.len();
                 self.refusals.push(RecordRejection { index, reason: reason.to_owned() });
             }
         }
@@ -528,17 +600,17 @@ impl<'a> AttachmentRun<'a> {
     /// Returns the records that remain, and the refusals. Of dropped and unchanged records only the first refusals are kept.
     fn end(self) -> Result<(Applied, Vec<RecordRejection>), StageOutcome> {
         let name = &self.attached.options().name;
-        if let Some(fault) = self.unavailable {
+        if let Some(fault) = &self.unavailable {
             return Err(StageOutcome::Unavailable { message: format!("{name}: {fault}") });
         }
         if let Some(refusal) = self.breakdown() {
             let message = format!("{name}: {}", refusal.reason);
-            self.state.report(&self.pipeline.plugins, self.context, &[refusal], self.failed, Effect::Halted);
+            self.report(&[refusal], self.failed, Effect::Halted);
             return Err(StageOutcome::Unavailable { message });
         }
         let Some(first) = self.refusals.first() else { return Ok((self.out, Vec::new())) };
         let refused = self.refused + self.failed;
-        self.state.report(&self.pipeline.plugins, self.context, &self.refusals, refused, self.effect());
+        self.report(&self.refusals, refused, self.effect());
         if !self.is_rejected() {
             return Ok((self.out, self.refusals));
         }

@@ -5,6 +5,7 @@ use super::dead_letters::{DeadLetterError, DeadLetters};
 use super::error::AttachmentError;
 use super::pipeline::{AttachmentState, Pipeline, Processed};
 use super::refusals::{Effect, Refusal};
+use super::shadow::Taps;
 use super::{PluginsInner, job};
 use crate::metrics::{PartitionLag, PipelineMetrics};
 use crate::partition::{BatchStage, RecordRejection, StageContext, StageOutcome};
@@ -29,8 +30,10 @@ type Started = Shared<BoxFuture<'static, Result<Arc<Pipeline>, AttachmentError>>
 pub struct TopicStage {
     plugins: Arc<PluginsInner>,
     topic: Arc<str>,
-    attachments: Vec<Attachment>,
+    pub(super) attachments: Vec<Attachment>,
     states: Vec<Arc<AttachmentState>>,
+    /// The shadows that get copies of its batches.
+    pub(super) taps: Taps,
     lane: Lane,
     metrics: Arc<PipelineMetrics>,
     /// Limits the log lines about batches that plugins cannot read.
@@ -74,6 +77,7 @@ impl TopicStage {
             plugins,
             topic: topic.into(),
             attachments,
+            taps: Taps::default(),
             lane: Lane::new(),
             unreadable: LogLimiter::default(),
             too_large: LogLimiter::default(),
@@ -347,6 +351,7 @@ impl BatchStage for TopicStage {
             }
             _ => Arc::clone(&stage).submit_when(started, batch.clone(), context.clone()).boxed().right_future(),
         };
+        self.taps.offer(&batch, &context);
         async move {
             let outcome = match processed.await {
                 Ok(Processed { batch: kept, dead_letters, refused_by, .. }) => {

@@ -5,6 +5,8 @@ mod added_and_failed;
 #[path = "../../../tests/harness/guests.rs"]
 mod guests;
 mod host_grants;
+mod large_results;
+mod shadows;
 mod whole_batches;
 
 use super::*;

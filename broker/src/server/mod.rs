@@ -23,7 +23,6 @@ mod log_read;
 pub mod net;
 mod node_api;
 mod output;
-mod plugin_usage;
 pub mod service;
 #[cfg(test)]
 mod tests;
@@ -33,5 +32,4 @@ pub use context::{Context, Metrics, NoMetrics, Parts};
 pub use limits::{Limits, Options};
 pub use listener::serve;
 pub use node_api::NodeApi;
-pub use plugin_usage::usage_of_other_brokers;
 pub use service::{Answer, Call, ConnectionInfo, Outcome, Reply, Service};

@@ -4,10 +4,8 @@
 //! node needs the others to start. Clients get neither: [`KafkaApi`] does not know [`ApiKey::Node`].
 
 use super::api::KafkaApi;
-use super::plugin_usage;
 use super::service::{Answer, Call, ConnectionInfo, Outcome, Service};
 use crate::cluster::NodeRequests;
-use crate::metrics::Metrics;
 use bytes::{Bytes, BytesMut};
 use millrace_protocol::ApiKey;
 use millrace_protocol::node::{encode_response, split_request};
@@ -19,20 +17,18 @@ use std::time::Duration;
 pub struct NodeApi {
     requests: NodeRequests,
     kafka: OnceLock<KafkaApi>,
-    metrics: OnceLock<Arc<Metrics>>,
 }
 
 impl NodeApi {
     /// Returns the service of a node that starts.
     pub const fn new(requests: NodeRequests) -> Self {
-        Self { requests, kafka: OnceLock::new(), metrics: OnceLock::new() }
+        Self { requests, kafka: OnceLock::new() }
     }
 
-    /// Begins to serve Kafka's requests, and that for the usage of plugins.
-    pub fn open(&self, kafka: KafkaApi, metrics: Arc<Metrics>) {
+    /// Begins to serve Kafka's requests.
+    pub fn open(&self, kafka: KafkaApi) {
         // A node starts once.
         let _ = self.kafka.set(kafka);
-        let _ = self.metrics.set(metrics);
     }
 
     /// Takes the first request of a connection.
@@ -66,9 +62,6 @@ impl NodeApi {
                 Ok(response) => Answer::Now(reply(&mut out, correlation, &response)),
                 Err(reason) => refuse(reason),
             };
-        }
-        if let Some(metrics) = self.metrics.get().filter(|_| text == plugin_usage::REQUEST) {
-            return Answer::Now(reply(&mut out, correlation, &plugin_usage::answer(metrics)));
         }
         Answer::Later(Box::pin(answer(connection, correlation, (text, data), out)))
     }

@@ -4,9 +4,15 @@ use crate::cli::arguments::Connection;
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
+use crate::cli::run::in_runtime;
 use crate::config::units::show_bytes;
 use crate::http::UsageAnswer;
 use crate::metrics::PluginUsage;
+use clap::Args;
+use std::time::Duration;
+
+/// The time between two tables with `--follow`.
+const INTERVAL: Duration = Duration::from_secs(2);
 
 const COLUMNS: [&str; 13] = [
     "topic",
@@ -25,12 +31,40 @@ const COLUMNS: [&str; 13] = [
 ];
 
 /// `millrace plugin top`
-pub fn run(connection: &Connection, output: &mut Output) -> Result<(), CliError> {
-    let UsageAnswer { attachments, unanswered } = Client::new(connection)?.get("/v1/usage")?;
+#[derive(Clone, Debug, Args)]
+pub struct TopOptions {
+    /// Show the figures again every two seconds
+    #[arg(short, long)]
+    follow: bool,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
+/// `millrace plugin top`
+pub fn run(options: &TopOptions, output: &mut Output) -> Result<(), CliError> {
+    let client = Client::new(&options.connection)?;
+    loop {
+        show(client.get("/v1/usage")?, options.connection.json, output)?;
+        if !options.follow || !output.write(b"\n") {
+            return Ok(());
+        }
+        in_runtime(async {
+            tokio::time::sleep(INTERVAL).await;
+            Ok(())
+        })?;
+    }
+}
+
+fn show(
+    UsageAnswer { attachments, unanswered }: UsageAnswer,
+    as_json: bool,
+    output: &mut Output,
+) -> Result<(), CliError> {
     for broker in unanswered {
         output.note(format!("broker {} has not answered, so its figures are missing: {}", broker.id, broker.reason));
     }
-    if connection.json {
+    if as_json {
         return output.json(&attachments);
     }
     let row = |one: PluginUsage| {

@@ -1,10 +1,12 @@
-//! `millrace plugin shadow`: compares the plugins of a topic file with those in force, on this machine.
+//! `millrace plugin shadow`: compares the plugins of a topic file with those in force.
+//!
+//! They run on this machine, over stored records. Only the brokers have the input of the stage produce, so with `--live` they compare that stage.
 //!
 //! Pipelines are compared, as the broker runs them: all plugins at the stage produce or fetch are one, and each plugin at the stage follow is one.
 //! So a plugin can be added to a chain, or moved in it, and only the records whose outputs change are reported.
 
 use super::records::JsonRecord;
-use super::trial::{LocalPlugin, Totals, Trial, name};
+use super::trial::{LocalPlugin, Trial, name};
 use crate::cli::arguments::KafkaConnection;
 use crate::cli::attached::find_topic;
 use crate::cli::client::Client;
@@ -12,17 +14,19 @@ use crate::cli::consume::last;
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};
 use crate::cli::output::{Output, Paint, printable};
-use crate::cli::remote::progress;
+use crate::cli::remote::{progress, upload};
 use crate::config::plan::{self, Desired};
 use crate::config::topic::parse_all;
 use crate::config::units::{duration, show_bytes};
 use crate::config::{Bundle, REPARTITION_PREFIX};
-use crate::http::{AttachmentInfo, PluginInfo};
+use crate::http::{AttachmentInfo, PluginInfo, ShadowRequest, TopicInfo};
+use crate::plugins::{LONGEST_SHADOW, PluginTotals, ShadowReport};
 use clap::Args;
 use millrace_metadata::{Attachment, Command, Image, MetadataVersion, Plugin, Stage};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// The most differences that are shown for a pipeline.
@@ -36,7 +40,7 @@ pub struct ShadowOptions {
     /// The number of records from the end of each partition
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(i64).range(1..=1_000_000))]
     last: i64,
-    /// Use the records that arrive within this time instead, such as 30s
+    /// Use the records that arrive within this time instead, such as 30s. The stage produce then gets them as they were produced
     #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "last")]
     live: Option<Duration>,
     /// How to reach the broker.
@@ -57,6 +61,14 @@ struct Comparison {
     examples: Vec<Example>,
 }
 
+/// The comparison that the brokers have made.
+#[derive(Serialize)]
+struct Produced<'a> {
+    stage: Stage,
+    #[serde(flatten)]
+    report: &'a ShadowReport,
+}
+
 /// Plugins of which each gets the output of the one before it.
 #[derive(Default)]
 struct Chain(Vec<LocalPlugin>);
@@ -72,31 +84,83 @@ struct Example {
 pub fn shadow(options: &ShadowOptions, output: &mut Output) -> Result<(), CliError> {
     let http = &options.connection.http;
     let (bundle, client) = (Bundle::read(&[&options.file])?, Client::new(http)?);
-    let desired = resolve(&bundle, &client)?;
-    let topic = find_topic(&desired.file.name.value, http)?;
-    let source = topic.view_of.as_ref().unwrap_or(&topic.name);
+    let mut desired = resolve(&bundle, &client)?;
+    let mut topic = find_topic(&desired.file.name.value, http)?;
+    let has_produce = topic.plugins.iter().any(|it| it.stage == Stage::Produce);
+    let in_brokers = options.live.filter(|_| has_produce);
+    if in_brokers.is_some() {
+        upload(&bundle, &client)?;
+        topic.plugins.retain(|it| it.stage != Stage::Produce);
+        desired.attachments.retain(|it| it.stage != Stage::Produce);
+    } else if has_produce {
+        output
+            .note("note: stored records are already the output of the stage produce; --live compares it on its input");
+    }
+    let has_failed = AtomicBool::new(false);
+    let (produced, local) = std::thread::scope(|scope| {
+        let (name, bundle, client, has_failed) = (&topic.name, &bundle, &client, &has_failed);
+        let brokers =
+            in_brokers.map(|time| scope.spawn(move || compare_produced(name, bundle, client, time, has_failed)));
+        let local = compare_locally(options, &topic, &desired.attachments, bundle, output);
+        has_failed.store(local.is_err(), Ordering::Relaxed);
+        (brokers.map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))), local)
+    });
+    let (local, produced) = (local?, produced.transpose()?);
+    if http.json {
+        let produced = produced.iter().map(|report| json!(Produced { stage: Stage::Produce, report }));
+        return output.json(&produced.chain(local.iter().map(|it| json!(it))).collect::<Vec<_>>());
+    }
+    produced.iter().for_each(|report| print_produced(report, output));
+    local.iter().for_each(|comparison| comparison.print(output));
+    Ok(())
+}
+
+/// Lets the brokers compare the stage produce for a time. Each request ends after seconds, and so does the shadow if this command is killed.
+fn compare_produced(
+    topic: &str,
+    bundle: &Bundle,
+    client: &Client,
+    mut time: Duration,
+    has_failed: &AtomicBool,
+) -> Result<ShadowReport, CliError> {
+    let mut report = ShadowReport::default();
+    while !time.is_zero() && !has_failed.load(Ordering::Relaxed) {
+        let round = time.min(LONGEST_SHADOW);
+        let request = ShadowRequest { bundle: bundle.request.clone(), time_ms: round.as_millis() as u64 };
+        report.add(client.post(&format!("/v1/topics/{topic}/shadow"), &request)?);
+        time -= round;
+    }
+    Ok(report)
+}
+
+/// Compares the plugins of a topic with new ones on this machine, over stored records.
+fn compare_locally(
+    options: &ShadowOptions,
+    topic: &TopicInfo,
+    new: &[Attachment],
+    bundle: &Bundle,
+    output: &mut Output,
+) -> Result<Vec<Comparison>, CliError> {
+    let (source, mut comparisons) = (topic.view_of.as_ref().unwrap_or(&topic.name), Vec::new());
+    if topic.plugins.is_empty() && new.is_empty() {
+        return Ok(comparisons);
+    }
     options.connection.run(async |mut kafka| {
         kafka.read_committed();
+        let client = Client::new(&options.connection.http)?;
         let mut trial = Trial { kafka, client, topic: &topic.name, files: &bundle.components };
-        let mut comparisons = start(&mut trial, &topic.plugins, &desired.attachments).await?;
+        comparisons = start(&mut trial, &topic.plugins, new).await?;
         let compare = |records: &[Record]| comparisons.iter_mut().try_for_each(|comparison| comparison.add(records));
         match options.live {
-            Some(time) => arriving_records(&mut trial.kafka, source, time, compare).await?,
+            Some(time) => arriving_records(&mut trial.kafka, source, time, compare).await,
             None => last_records(&mut trial.kafka, source, options.last, output)
                 .await?
                 .iter()
                 .map(Vec::as_slice)
-                .try_for_each(compare)?,
+                .try_for_each(compare),
         }
-        if topic.plugins.iter().any(|it| it.stage == Stage::Produce) {
-            output.note("note: the records are already the output of the stage produce, whose input is not kept");
-        }
-        if http.json {
-            return output.json(&comparisons);
-        }
-        comparisons.iter().for_each(|comparison| comparison.print(output));
-        Ok(())
-    })
+    })?;
+    Ok(comparisons)
 }
 
 /// Starts the plugins of both sides. Returns a comparison for each pipeline that one of them has.
@@ -240,19 +304,36 @@ impl Comparison {
         output.line(
             output.paint(Paint::Bold, format!("{name}the stage {stage}: {different} of {records} results differ")),
         );
-        let row =
-            |side: &str, Totals { plugin, records, dropped, rejected, faults, seconds, memory_bytes }: &Totals| {
-                let counts = [records, dropped, rejected, faults].map(ToString::to_string);
-                let costs = [format!("{:.1} ms", seconds * 1000.0), show_bytes(*memory_bytes)];
-                [side.to_owned(), plugin.clone()].into_iter().chain(counts).chain(costs).collect()
-            };
-        let sides = [("in force", &self.in_force), ("new", &self.new)].into_iter();
-        let rows = sides.flat_map(|(side, chain)| chain.0.iter().map(move |plugin| row(side, &plugin.totals)));
-        output.table(&["", "plugin", "in", "dropped", "rejected", "faults", "time", "memory"], rows);
+        let totals = |chain: &Chain| chain.0.iter().map(|plugin| plugin.totals.clone()).collect::<Vec<_>>();
+        print_totals(&totals(&self.in_force), &totals(&self.new), output);
         for Example { record, in_force, new } in &self.examples {
             output.line(record);
             output.line(output.paint(Paint::Red, printable(&format!("- {in_force}"))));
             output.line(output.paint(Paint::Green, printable(&format!("+ {new}"))));
         }
     }
+}
+
+fn print_produced(report: &ShadowReport, output: &mut Output) {
+    let ShadowReport { records, different, skipped, differences, in_force, new } = report;
+    output.line(output.paint(Paint::Bold, format!("the stage produce: {different} of {records} results differ")));
+    print_totals(in_force, new, output);
+    if !differences.is_empty() {
+        let rows = differences.iter().map(|(kind, records)| vec![records.to_string(), kind.clone()]);
+        output.table(&["records", "difference"], rows);
+    }
+    if *skipped > 0 {
+        output.line(format!("{skipped} records were not compared, because the shadow was slower than the producers"));
+    }
+}
+
+fn print_totals(in_force: &[PluginTotals], new: &[PluginTotals], output: &mut Output) {
+    let row = |side: &str, totals: &PluginTotals| {
+        let PluginTotals { plugin, records, dropped, rejected, faults, seconds, memory_bytes } = totals;
+        let counts = [records, dropped, rejected, faults].map(ToString::to_string);
+        let costs = [format!("{:.1} ms", seconds * 1000.0), show_bytes(*memory_bytes)];
+        [side.to_owned(), plugin.clone()].into_iter().chain(counts).chain(costs).collect()
+    };
+    let rows = in_force.iter().map(|it| row("in force", it)).chain(new.iter().map(|it| row("new", it)));
+    output.table(&["", "plugin", "in", "dropped", "rejected", "faults", "time", "memory"], rows);
 }

@@ -9,9 +9,10 @@ use crate::config::bundle::ComponentFile;
 use crate::config::connector::ConnectorPolicy;
 use crate::config::secrets;
 use crate::http::AttachmentInfo;
+use crate::plugins::PluginTotals;
 use millrace_metadata::{FaultPolicy, HostGrants};
 use millrace_plugin_host::{Attachment, AttachmentOptions, CancelToken, KeyedStore, Limits, StoredValue, Stores};
-use serde::{Deserialize as _, Serialize};
+use serde::Deserialize as _;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,19 +33,7 @@ pub(super) struct LocalPlugin {
     state_bytes: Option<u64>,
     states: BTreeMap<i32, KeyedStore>,
     table: Option<KeyedStore>,
-    pub totals: Totals,
-}
-
-/// What a plugin has done on this machine.
-#[derive(Default, Serialize)]
-pub(super) struct Totals {
-    pub plugin: String,
-    pub records: usize,
-    pub dropped: usize,
-    pub rejected: usize,
-    pub faults: usize,
-    pub seconds: f64,
-    pub memory_bytes: u64,
+    pub totals: PluginTotals,
 }
 
 impl Trial<'_> {
@@ -89,7 +78,7 @@ impl Trial<'_> {
                 Some(table) => Some(self.read_table(&table.topic).await?),
                 None => None,
             },
-            totals: Totals { plugin: plugin.plugin.clone(), ..Totals::default() },
+            totals: PluginTotals { plugin: plugin.plugin.clone(), ..PluginTotals::default() },
         })
     }
 
@@ -119,11 +108,11 @@ impl LocalPlugin {
         // An instance that fails is discarded, so there may be none to measure afterwards.
         let memory_before = self.attached.idle_memory();
         let (results, time) = test::run(&self.attached, &stores, input)?;
-        let Totals { records, dropped, rejected, faults, seconds, memory_bytes, .. } = &mut self.totals;
+        let PluginTotals { records, dropped, rejected, faults, seconds, memory_bytes, .. } = &mut self.totals;
         for (total, name) in [(dropped, "dropped"), (rejected, "rejected"), (faults, "fault")] {
-            *total += results.iter().filter(|result| result.get(name).is_some()).count();
+            *total += results.iter().filter(|result| result.get(name).is_some()).count() as u64;
         }
-        *records += input.len();
+        *records += input.len() as u64;
         *seconds += time.as_secs_f64();
         *memory_bytes = self.attached.idle_memory().max(memory_before).max(*memory_bytes);
         Ok(results)

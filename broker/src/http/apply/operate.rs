@@ -1,11 +1,16 @@
-//! Changes of attached plugins without topic files: pause, resume, reset and rollback. Each returns when it is in force.
+//! Changes of attached plugins without topic files: pause, resume, reset and rollback. Each returns when it is in force. A shadow
+//! changes nothing.
 
 use super::Applier;
 use crate::cluster::ProposeError;
-use crate::config::plan::Plan;
+use crate::config::plan::{self, Plan};
+use crate::config::topic::parse_all;
+use crate::http::ShadowRequest;
 use crate::http::error::ControlError;
-use millrace_metadata::{Command, FollowAction, Topic};
+use crate::plugins::ShadowReport;
+use millrace_metadata::{Command, FollowAction, Stage, Topic};
 use std::sync::Arc;
+use std::time::Duration;
 
 impl Applier {
     /// Pauses, resumes or resets a plugin at the stage follow.
@@ -44,6 +49,22 @@ impl Applier {
         self.metadata.propose(Command::All(plan.commands.clone())).await?;
         drop(one);
         self.confirm(&topic).await.map(|()| plan)
+    }
+
+    /// Compares the plugins at the stage produce in the file of a topic with those in force, over the batches that producers send within a time.
+    ///
+    /// # Errors
+    /// Fails if the topic or its file is missing, or if the plugins do not start on a broker.
+    pub async fn shadow(&self, name: &str, request: &ShadowRequest) -> Result<ShadowReport, ControlError> {
+        let (topic, image, ShadowRequest { bundle, time_ms }) = (self.topic(name)?, self.image(), request);
+        let desired = plan::resolve(parse_all(&bundle.files)?, &image, &bundle.components)?;
+        let file = desired.into_iter().find(|it| it.file.name.value == name);
+        let mut attachments = file.ok_or_else(|| ControlError::UnknownTopic { topic: name.to_owned() })?.attachments;
+        attachments.retain(|attachment| attachment.stage == Stage::Produce);
+        // Otherwise the brokers would begin at different times, each when it has compiled them.
+        self.share(attachments.iter().map(|attachment| attachment.plugin.hash).collect()).await?;
+        let report = self.store.shadow(&topic, &attachments, Duration::from_millis(*time_ms)).await;
+        report.map_err(|error| ControlError::DoesNotStart { topic: name.to_owned(), error })
     }
 
     fn topic(&self, name: &str) -> Result<Arc<Topic>, ControlError> {
