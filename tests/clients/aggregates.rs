@@ -6,12 +6,17 @@ use std::time::{Duration, Instant};
 
 use crate::commands::{done, run};
 use crate::guests::guest;
+use crate::probe::topics::name;
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::CreatePartitionsRequest;
+use millrace_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use millrace_tests::broker::{Broker, Options, millrace, skipped_on_kafka};
 use millrace_tests::cluster::Cluster;
 use millrace_tests::librdkafka::config;
 use millrace_tests::network::Network;
 use millrace_tests::patience::{Closing, until};
 use millrace_tests::seed::Seed;
+use millrace_tests::wire::ask;
 use millrace_tests::{flights, paths, tools};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::KafkaError;
@@ -24,12 +29,17 @@ const PATIENCE: Duration = Duration::from_secs(90);
 
 /// Returns the committed keys and values of the first partition of a topic.
 pub fn read(bootstrap: &str, topic: &str) -> Vec<(String, String)> {
+    read_partition(bootstrap, topic, 0)
+}
+
+/// Does the same for any partition.
+pub fn read_partition(bootstrap: &str, topic: &str, partition: i32) -> Vec<(String, String)> {
     let mut settings = config(bootstrap);
     settings.set("group.id", "unused").set("enable.auto.commit", "false").set("enable.partition.eof", "true");
     settings.set("isolation.level", "read_committed").set("fetch.wait.max.ms", "10");
     let consumer: Closing<BaseConsumer> = settings.create().map(Closing::new).unwrap();
     let mut assigned = TopicPartitionList::new();
-    assigned.add_partition_offset(topic, 0, Offset::Beginning).unwrap();
+    assigned.add_partition_offset(topic, partition, Offset::Beginning).unwrap();
     consumer.assign(&assigned).unwrap();
     let text = |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned();
     let (mut found, deadline) = (Vec::new(), Instant::now() + PATIENCE);
@@ -55,7 +65,10 @@ pub fn files(topics: &[(&str, &str)]) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     for (name, text) in topics {
         std::fs::write(dir.path().join(format!("{name}.toml")), format!("[topic]\nname = {name:?}\n{text}")).unwrap();
-        for name in ["tally", "dynamic", "bench-filter"].into_iter().filter(|it| text.contains(&format!("{it}.wasm"))) {
+        for name in ["tally", "dynamic", "bench-filter", "granted"]
+            .into_iter()
+            .filter(|it| text.contains(&format!("{it}.wasm")))
+        {
             std::fs::write(dir.path().join(format!("{name}.wasm")), guest(name)).unwrap();
         }
     }
@@ -85,6 +98,15 @@ config = { field = "origin", routes = { EWR = "newark" }, otherwise = "others" }
 limits = { time = "10s" }
 "#;
 
+const ENRICHER: &str = r#"[[plugin]]
+use = "enrich"
+stage = "follow"
+outputs = ["enriched"]
+table = { topic = "airports" }
+config = { into = "airport", invalid = "drop" }
+limits = { time = "10s" }
+"#;
+
 const COUNTS: &str = r#"[[plugin]]
 use = "enrich"
 stage = "follow"
@@ -98,7 +120,8 @@ const COMPACTED: &str = "partitions = 3\nconfig = { \"cleanup.policy\" = \"compa
 
 fn counting() -> (TempDir, Options) {
     let dir = files(&[
-        ("flights", &*format!("{FLIGHTS}{ROUTER}")),
+        ("flights", &*format!("{FLIGHTS}{ROUTER}{ENRICHER}")),
+        ("enriched", ""),
         ("counts", COUNTS),
         ("named", ""),
         ("airports", COMPACTED),
@@ -115,7 +138,7 @@ fn counting() -> (TempDir, Options) {
 /// Pauses and resumes each plugin, or deploys all with other limits.
 fn operate(http: u16, turn: i64) {
     let dir = files(
-        &[("flights", &*format!("{FLIGHTS}{ROUTER}")), ("counts", COUNTS)]
+        &[("flights", &*format!("{FLIGHTS}{ROUTER}{ENRICHER}")), ("counts", COUNTS)]
             .map(|(topic, text)| {
                 (
                     topic,
@@ -133,12 +156,13 @@ fn operate(http: u16, turn: i64) {
         return millrace(format!("apply {}", dir.path().display()));
     }
     for action in ["pause", "resume"] {
-        let plugins = ["flights --name count-by-window", "flights --name route-by-field", "counts"];
+        let plugins =
+            ["flights --name count-by-window", "flights --name route-by-field", "flights --name enrich", "counts"];
         plugins.iter().for_each(|plugin| millrace(format!("plugin {action} {plugin}")));
     }
 }
 
-/// Routes flights by origin, and counts them by destination. Some arrive out of order, and some too late. `crash` kills a node and starts it again.
+/// Routes flights by origin, enriches them, and counts them by destination. Some arrive out of order, and some too late. `crash` kills a node and starts it again.
 fn count_through_crashes(bootstrap: &str, http: u16, mut crash: impl FnMut()) {
     let variable = |name, default: i64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
     let (kills, each) = (variable("MILLRACE_FOLLOW_KILLS", 4), variable("MILLRACE_FOLLOW_RECORDS", 5000));
@@ -166,7 +190,9 @@ fn count_through_crashes(bootstrap: &str, http: u16, mut crash: impl FnMut()) {
         let (partition, start) = (partitions[airport], time / 3000 * 3000);
         send(partition, airport, line, time);
         let output = if flights::field(line, "origin").contains("EWR") { "newark" } else { "others" };
-        routed.entry(output).or_default().push((airport, line.as_str()));
+        routed.entry(output).or_default().push((airport, line.clone()));
+        let enriched = format!(r#"{},"airport":{airport}}}"#, line.strip_suffix('}').unwrap());
+        routed.entry("enriched").or_default().push((airport, enriched));
         stream_time[partition] = time.max(stream_time[partition]);
         match stream_time[partition] < start + 3100 {
             true => *counts.entry((airport, start)).or_default() += 1,
@@ -203,7 +229,7 @@ fn count_through_crashes(bootstrap: &str, http: u16, mut crash: impl FnMut()) {
         let mut found = flights();
         found.sort_by(|one, other| one.0.cmp(&other.0));
         expected.sort_by_key(|(airport, _)| *airport);
-        assert!(found.iter().map(|(airport, line)| (&**airport, &**line)).eq(expected), "{output}");
+        assert!(found.iter().map(|(airport, line)| (&**airport, line.clone())).eq(expected), "{output}");
     }
     eprintln!(
         "aggregates: {} records, {kills} kills, {} windows, {late} late records",
@@ -273,7 +299,9 @@ fn records_at_fault_do_not_change_the_state_and_a_full_or_lost_state_stops_the_p
     // A plugin that is added again has no state, also after it has restored it. The changelog grows with the topic.
     apply(&broker, &[("in", "")]);
     apply(&broker, &[("in", &format!("{larger}from = \"now\""))]);
-    apply(&broker, &[("in", &format!("partitions = 2\n{TALLY}"))]);
+    let more = files(&[("in", &format!("partitions = 2\n{TALLY}"))]);
+    let (code, _, notes) = run(&broker, &["apply", more.path().to_str().unwrap()], "");
+    assert!(code == 0 && notes.contains("in which tally has no state for them"), "{notes}");
     produce("e");
     done(&broker, &["produce", "in", "f", "--partition", "1"], "");
     until(|| done(&broker, &["state", "scan", "in"], ""), |found| found == "0\tcount\t1\n1\tcount\t1\n");
@@ -305,7 +333,7 @@ fn the_example_works_and_a_look_up_sees_the_last_change_of_the_table() {
     let expires = entry["expires"].as_i64().unwrap();
     let stored = done(&broker, &["consume", "__state.clicks.dedupe"], "");
     assert!(stored.contains(&format!("\tkey/2\t\tmillrace.expires={expires}\n")), "{stored}");
-    let checkpoint = format!("\tcheckpoint\t{{\"position\":3,\"time\":{}}}\n", expires - 3_600_000);
+    let checkpoint = format!("\tcheckpoint\t{{\"position\":3,\"time\":{},\"bytes\":322}}\n", expires - 3_600_000);
     assert!(stored.ends_with(&checkpoint), "{stored}");
     broker.kill();
     broker.restart();
@@ -365,6 +393,9 @@ fn a_new_key_is_repartitioned_and_a_large_state_is_in_a_file() {
     click(&broker, "0", 990..1000, 1012);
     assert_eq!(done(&broker, &["state", "scan", internal], "").lines().count(), 10);
 
+    let more = CreatePartitionsTopic::default().with_name(name(internal)).with_count(2).with_assignments(None);
+    let more = CreatePartitionsRequest::default().with_timeout_ms(5000).with_topics(vec![more]);
+    assert_eq!(ask(&broker.bootstrap(), &more).unwrap().results[0].error_code, ErrorCode::PolicyViolation.code());
     for (text, reason) in
         [(plugins, "are in 1 partitions"), (plugins.split("\n\n").next().unwrap(), "the next [[plugin]]")]
     {

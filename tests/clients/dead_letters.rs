@@ -64,15 +64,24 @@ fn records_that_plugins_refuse_are_dead_letters_as_they_were_produced_and_can_be
 }
 
 #[test]
-fn a_letter_has_the_time_of_the_broker_if_its_source_ignores_that_of_producers() {
+fn a_letter_has_the_time_of_the_broker_and_is_sent_back_with_that_of_its_record() {
     let Some(broker) = start() else { return };
-    let source = format!("config = {{ 'message.timestamp.type' = 'LogAppendTime' }}\n{DYNAMIC}");
-    apply(&broker, &[("in", &source), (LETTERS, "")]);
-    let (mut batch, now) = (BatchBuilder::new(), SystemClock::default().now());
-    batch.append(Timestamp::new(1), None, Some(b"trap"), HeaderSource::None).unwrap();
-    assert_eq!(produce_batch(broker.port(), "in", 0, batch.build().unwrap().into_bytes()).error, 0);
-    let letter: Value = serde_json::from_str(&done(&broker, &["consume", LETTERS, "--json"], "")).unwrap();
-    assert!(letter["timestamp"].as_i64() >= Some(now.get()), "{letter}");
+    let (kept, now) = ("config = { 'retention.ms' = -1 }\n", SystemClock::default().now());
+    let times = |topic| {
+        let time = |line: &str| serde_json::from_str::<Value>(line).unwrap()["timestamp"].as_i64().unwrap();
+        Vec::from_iter(done(&broker, &["consume", topic, "--json"], "").lines().map(time))
+    };
+    for (time, plugin) in [(1, DYNAMIC.to_owned()), (2, DYNAMIC.replace("'produce'", "'follow'\noutputs = ['out']"))] {
+        apply(&broker, &[("in", &format!("{kept}{plugin}")), (LETTERS, ""), ("out", "")]);
+        let mut batch = BatchBuilder::new();
+        batch.append(Timestamp::new(time), None, Some(b"trap"), HeaderSource::None).unwrap();
+        assert_eq!(produce_batch(broker.port(), "in", 0, batch.build().unwrap().into_bytes()).error, 0);
+    }
+    expect_values(&broker, LETTERS, "trap trap");
+    assert!(times(LETTERS).iter().all(|time| *time >= now.get()));
+    apply(&broker, &[("in", kept)]);
+    done(&broker, &["dead-letters", "redrive", LETTERS], "");
+    assert_eq!(times("in"), [2, 1, 2]);
 }
 
 #[test]

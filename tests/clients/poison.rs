@@ -1,17 +1,23 @@
 //! Records that could stop a plugin at the stage follow for ever, or cost other records.
 
-use crate::aggregates::{apply, expect_values, files, read};
+use crate::aggregates::{TALLY, apply, expect_values, files, read};
 use crate::cluster_admin;
 use crate::commands::{done, run};
+use crate::guests::guest;
 use crate::hostile::produce_batch;
 use crate::probe::batch::Raw;
+use crate::probe::topics::name;
 use bytes::Bytes;
 use millrace_model::builder::Section;
 use millrace_model::{Batch, Compression, rewrite};
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::AlterConfigsRequest;
+use millrace_protocol::messages::alter_configs_request::AlterConfigsResource;
 use millrace_tests::broker::{Broker, millrace, skipped_on_kafka, skipped_on_several_nodes};
 use millrace_tests::cluster::Cluster;
 use millrace_tests::patience::until;
 use millrace_tests::tools;
+use millrace_tests::wire::ask;
 use std::process::Command;
 
 const LETTERS: &str = "in-dead-letters";
@@ -80,6 +86,76 @@ fn a_long_search_for_faults_costs_no_other_record() {
     let values = Vec::from_iter((0..200).map(|it| if it % 20 == 0 { "loop".to_owned() } else { it.to_string() }));
     done(&broker, &["produce", "in"], &(values.join("\n") + "\n"));
     expect_values(&broker, "out", &values.join(" ").replace("loop ", ""));
+}
+
+#[test]
+fn a_plugin_that_waits_for_each_record_advances_through_a_backlog() {
+    let Some(broker) = start("drop") else { return };
+    // All of them take longer than a call may.
+    done(&broker, &["produce", "out"], &"wait 50\n".repeat(2000));
+    let plugin =
+        "[[plugin]]\npath = 'granted.wasm'\nstage = 'follow'\noutputs = ['slow']\nenv.A = 'a'\nlimits.time = '5s'";
+    apply(&broker, &[("out", plugin), ("slow", "")]);
+    until(|| read(&broker.bootstrap(), "slow").len(), |found| *found > 30);
+}
+
+#[test]
+fn records_that_replace_lost_ones_are_processed() {
+    let Some(mut broker) = start("drop") else { return };
+    let copy =
+        format!("[[plugin]]\npath = 'dynamic.wasm'\nstage = 'follow'\noutputs = ['copy']\nlimits.time = '5s'\n{TALLY}");
+    apply(&broker, &[("in", &copy), ("copy", "")]);
+    let segment = broker.data_dir().join("in-0/00000000000000000000.log");
+    done(&broker, &["produce", "in", "a"], "");
+    let length = segment.metadata().unwrap().len();
+    done(&broker, &["produce", "in"], "b\nc\n");
+    expect_values(&broker, "copy", "a b c");
+    expect_values(&broker, "out", "1 2 3");
+    done(&broker, &["plugin", "pause", "in", "--name", "tally"], "");
+    broker.kill();
+    std::fs::File::options().write(true).open(segment).unwrap().set_len(length).unwrap();
+    broker.restart();
+    done(&broker, &["produce", "in"], "d\ne\nf\n");
+    done(&broker, &["plugin", "resume", "in", "--name", "tally"], "");
+    expect_values(&broker, "copy", "a b c d e f");
+    expect_values(&broker, "out", "1 2 3 4 5 6");
+    assert!(broker.log().contains("the log has lost records that a plugin at the stage follow has processed"));
+}
+
+#[test]
+fn an_aggregate_stops_if_its_changelog_has_lost_its_beginning() {
+    let Some(mut broker) = start("drop") else { return };
+    let changelog = "__state.in.tally";
+    apply(&broker, &[("in", &TALLY.replace("1KiB", "1MiB"))]);
+    done(&broker, &["produce", "in", "grow"], "");
+    expect_values(&broker, "out", "1");
+    done(&broker, &["produce", "in", "a"], "");
+    expect_values(&broker, "out", "1 2");
+    let defaults = AlterConfigsResource::default().with_resource_type(2).with_resource_name(name(changelog).0);
+    let altered = ask(&broker.bootstrap(), &AlterConfigsRequest::default().with_resources(vec![defaults])).unwrap();
+    assert_eq!(altered.responses[0].error_code, ErrorCode::PolicyViolation.code());
+
+    // Only the first transaction with records has the key `large`. It ends at offset 5.
+    broker.stop();
+    std::fs::write(broker.data_dir().join("log-start-offset-checkpoint"), format!("0\n1\n{changelog} 0 6\n")).unwrap();
+    broker.restart();
+    until(|| broker.log(), |log| log.contains("__state.in.tally does not have the state at offset 2"));
+}
+
+#[test]
+fn a_plugin_by_path_does_not_begin_anew_because_its_component_gets_another_name() {
+    let Some(broker) = start("drop") else { return };
+    let kept = "config = { 'retention.ms' = -1 }\n";
+    let plan = |dir: &std::path::Path| run(&broker, &["plan", dir.to_str().unwrap()], "");
+    let same = files(&[("in", &format!("{kept}{}", attached("drop")))]);
+    let file = same.path().join("dynamic.wasm");
+    done(&broker, &["push", file.to_str().unwrap(), "--name", "another", "--version", "1.0.0"], "");
+    assert_eq!(plan(same.path()).1, "no differences\n");
+
+    let renamed = files(&[("in", &attached("drop").replace("dynamic", "renamed"))]);
+    std::fs::write(renamed.path().join("renamed.wasm"), guest("dynamic")).unwrap();
+    let (code, _, error) = plan(renamed.path());
+    assert!(code == 1 && error.contains("write name = \"dynamic\" to continue"), "{error}");
 }
 
 #[test]

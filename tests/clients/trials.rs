@@ -1,6 +1,6 @@
 //! `millrace plugin replay` and `shadow` with plugins that have changed, and with several at one stage.
 
-use crate::aggregates::{apply, files};
+use crate::aggregates::{apply, expect_values, files};
 use crate::commands::{done, run};
 use crate::guests::guest;
 use millrace_tests::broker::{Broker, skipped_on_kafka, skipped_on_several_nodes};
@@ -41,6 +41,34 @@ fn replay_runs_the_component_and_the_config_that_have_handled_a_stored_record() 
     for (record, reason) in [("in/0@0", "the log names no plugin"), ("in/0@2", "named by the log")] {
         let (_, shown, notes) = run(&broker, &["plugin", "replay", record], "");
         assert!(format!("{shown}{notes}").contains(reason), "{shown}{notes}");
+    }
+}
+
+#[test]
+fn replay_runs_the_component_that_has_read_a_record_at_the_stage_follow() {
+    let Some(mut broker) = start() else { return };
+    let plugin = DYNAMIC.replace("'produce'", "'follow'\noutputs = ['out']");
+    apply(&broker, &[("in", &plugin), ("out", "")]);
+    done(&broker, &["produce", "in", "a"], "");
+    expect_values(&broker, "out", "a");
+    let next = files(&[("in", &plugin)]);
+    std::fs::write(next.path().join("dynamic.wasm"), guest("bench-upper")).unwrap();
+    done(&broker, &["apply", next.path().to_str().unwrap()], "");
+    broker.kill();
+    broker.restart();
+    done(&broker, &["produce", "in", "b"], "");
+    expect_values(&broker, "out", "a B");
+    done(&broker, &["plugin", "pause", "in"], "");
+    done(&broker, &["produce", "in", "c"], "");
+
+    for (record, value, origin) in
+        [("in/0@0", "a", "position"), ("in/0@1", "B", "position"), ("in/0@2", "C", "in force")]
+    {
+        let result = replay(&broker, record)["results"][0].take();
+        assert!(
+            result["result"]["value"] == value && result["component_origin"].to_string().contains(origin),
+            "{result}"
+        );
     }
 }
 

@@ -6,8 +6,8 @@
 //! | `key/` and a key of the state | its value, or null if it was deleted | `millrace.expires`: the stream time, in decimal |
 //! | `checkpoint` | [`Checkpoint`] as JSON | |
 //!
-//! Every transaction of the task writes a checkpoint with its position. So a task notices if the changelog was deleted or has lost its end, and
-//! stops instead of continuing with a wrong state.
+//! Every transaction of the task writes a checkpoint with its position and the size of the state. So a task notices if the changelog was
+//! deleted or has lost records, and stops instead of continuing with a wrong state.
 
 use super::Parts;
 use super::error::FollowError;
@@ -66,6 +66,9 @@ struct Checkpoint {
     position: i64,
     /// The stream time.
     time: i64,
+    /// The size of the state, as it counts towards its limit. Earlier releases did not write it.
+    #[serde(default)]
+    bytes: Option<u64>,
 }
 
 /// Returns the changelog with this name for a plugin of `source`. Creates it, or adds partitions to it, if necessary.
@@ -211,7 +214,7 @@ impl Changelog {
             changelog = name, %partition, from = %read.start, upto = %read.end, bytes = state.bytes(), took = ?began.elapsed(),
             "the state of a plugin is restored",
         );
-        match (position, checkpoint) {
+        match (position, checkpoint.filter(|found| found.bytes.is_none_or(|bytes| bytes == state.bytes()))) {
             (None, _) => state.clear(),
             (Some(position), Some(found)) if found.position == position.get() => state.restore_time(found.time),
             (Some(position), _) => {
@@ -240,7 +243,7 @@ impl Changelog {
         let take = move || {
             files.spill(&state)?;
             let (time, changes) = state.take_changes().map_err(FollowError::new)?;
-            let checkpoint = time.map(|time| Checkpoint { position: position.get(), time });
+            let checkpoint = time.map(|time| Checkpoint { position: position.get(), time, bytes: Some(state.bytes()) });
             encode(changes, checkpoint, now, topic, partition).map(|batches| (batches, checkpoint.is_some()))
         };
         let (batches, is_last) = parts.compute(take).await??;

@@ -1,12 +1,13 @@
 //! Records for the dead-letter topic: the records as they were, with headers that say where they come from and why they are there.
 //!
+//! A letter has the broker's time. With that of an old record, retention could delete it before anybody has seen it.
+//!
 //! At the stage follow, the task writes them in its transaction. At the stage produce, [`ProduceStageWriter`] does so without one.
 
 use super::error::FollowError;
-use super::output::{DECOMPRESSED_LIMIT, NewRecord, Output};
+use super::output::{NewRecord, Output};
 use super::producer::{addressed, refusal};
 use super::{Brokers, Parts};
-use crate::config::kafka_keys::{TimestampType, TopicSettings};
 use crate::partition::RecordRejection;
 use crate::plugins::{DeadLetterError, DeadLetterWriter, DeadLetters};
 use futures::FutureExt;
@@ -15,6 +16,7 @@ use millrace_metadata::{PluginReference, Stage};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::record::{RecordView, Records};
+use millrace_model::validate::DECOMPRESSED_LIMIT;
 use millrace_model::{Batch, Compression, Offset, PartitionId, Timestamp, TopicPartition, rewrite};
 use millrace_protocol::messages::ProduceRequest;
 use std::sync::Arc;
@@ -38,6 +40,9 @@ pub const DEAD_LETTER_HEADERS: [&str; 6] = [
     "millrace.component",
     "millrace.reason",
 ];
+
+/// The header with the timestamp of the record, in decimal. It precedes the reason. Letters of earlier releases have that timestamp themselves.
+pub const TIMESTAMP_HEADER: &str = "millrace.timestamp";
 
 /// The last header of a dead letter without the key, value and headers of its record, which is only in its own topic.
 pub const OMITTED_HEADER: &str = "millrace.omitted";
@@ -73,10 +78,12 @@ fn headers<'a>(
 fn letter_headers<'a>(
     record: &RecordView<'a>,
     common: &'a [String; 4],
-    offset: &'a str,
-    reason: &'a str,
+    [offset, timestamp, reason]: [&'a str; 3],
 ) -> Vec<(&'a [u8], Option<&'a [u8]>)> {
-    record.headers().iter().map(|header| (header.key, header.value)).chain(headers(common, offset, reason)).collect()
+    let own = record.headers().iter().map(|header| (header.key, header.value));
+    let mut all: Vec<_> = own.chain(headers(common, offset, reason)).collect();
+    all.insert(all.len() - 1, (TIMESTAMP_HEADER.as_bytes(), Some(timestamp.as_bytes())));
+    all
 }
 
 /// Returns a batch with letters that only name their records, because these cannot be read or the dead-letter topic refuses them.
@@ -91,7 +98,12 @@ pub(super) fn reference(now: Timestamp, reason: &str, from: &Origin) -> Result<B
 }
 
 /// Returns the refused records in a batch. `refused` has their positions in `records`, in ascending order.
-pub(super) fn collect(records: &Batch, refused: &[RecordRejection], from: &Origin) -> Result<Batch, FollowError> {
+pub(super) fn collect(
+    now: Timestamp,
+    records: &Batch,
+    refused: &[RecordRejection],
+    from: &Origin,
+) -> Result<Batch, FollowError> {
     let (header, common) = (records.header(), from.common());
     let mut refused = refused.iter().peekable();
     let mut letters = BatchBuilder::new();
@@ -99,10 +111,9 @@ pub(super) fn collect(records: &Batch, refused: &[RecordRejection], from: &Origi
     for (at, (record, offset)) in (0..).zip(Records::new(&section, header.records_count).zip(&*from.offsets)) {
         let Some(refusal) = refused.next_if(|refusal| refusal.index == at) else { continue };
         let record = record.map_err(FollowError::new)?;
-        let offset = offset.to_string();
-        let headers = letter_headers(&record, &common, &offset, &refusal.reason);
-        let timestamp = header.base_timestamp.plus_ms(record.timestamp_delta());
-        let appended = letters.append(timestamp, record.key(), record.value(), HeaderSource::Pairs(&headers));
+        let (offset, timestamp) = (offset.to_string(), NewRecord::of(header, &record).timestamp.get().to_string());
+        let headers = letter_headers(&record, &common, [&offset, &timestamp, &refusal.reason]);
+        let appended = letters.append(now, record.key(), record.value(), HeaderSource::Pairs(&headers));
         appended.map_err(FollowError::new)?;
     }
     letters.build().map_err(FollowError::new)
@@ -134,10 +145,7 @@ impl ProduceStageWriter {
         let output = Output::find(&topic, &image, &keys)?;
         let partition = PartitionId::new(letters.context.partition.get() % output.partitions.max(1));
         let at = TopicPartition { topic: output.topic, partition };
-        let source = image.topic(&letters.context.topic).and_then(|it| TopicSettings::resolve(&it.config, &keys).ok());
-        // Such a topic does not trust the times of producers. A wrong one could make retention delete the letter at once.
-        let time = source.filter(|it| it.timestamp_type == TimestampType::LogAppendTime).map(|_| letters.context.now);
-        let batches = parts.compute(move || in_batches(&letters, time, output.batch_bytes())).await?;
+        let batches = parts.compute(move || in_batches(&letters, output.batch_bytes())).await?;
         for batch in batches.map_err(|error| DeadLetterError::Refused(error.to_string()))? {
             let (leader, data) = addressed(&image, at, &batch)?;
             let request =
@@ -172,9 +180,8 @@ impl From<FollowError> for DeadLetterError {
     }
 }
 
-/// Returns the letters in batches with the producer's codec. Each has at most `batch_bytes` before compression, or only one letter. `time`
-/// replaces the timestamps of the records.
-fn in_batches(letters: &DeadLetters, time: Option<Timestamp>, batch_bytes: usize) -> Result<Vec<Batch>, FollowError> {
+/// Returns the letters in batches with the producer's codec. Each has at most `batch_bytes` before compression, or only one letter.
+fn in_batches(letters: &DeadLetters, batch_bytes: usize) -> Result<Vec<Batch>, FollowError> {
     let DeadLetters { batch, context, plugin, refused, .. } = letters;
     let (topic, header) = (Arc::clone(&context.topic), batch.header());
     let common =
@@ -186,10 +193,10 @@ fn in_batches(letters: &DeadLetters, time: Option<Timestamp>, batch_bytes: usize
     for (at, record) in (0..).zip(Records::new(&plain, header.records_count)) {
         let Some(refusal) = refused.next_if(|refusal| refusal.index == at) else { continue };
         let record = record.map_err(FollowError::new)?;
-        let headers = letter_headers(&record, &common, NO_OFFSET, &refusal.reason);
-        let record = NewRecord::of(header, &record);
-        let letter =
-            NewRecord { timestamp: time.unwrap_or(record.timestamp), headers: HeaderSource::Pairs(&headers), ..record };
+        let original = NewRecord::of(header, &record);
+        let timestamp = original.timestamp.get().to_string();
+        let headers = letter_headers(&record, &common, [NO_OFFSET, &timestamp, &refusal.reason]);
+        let letter = NewRecord { timestamp: context.now, headers: HeaderSource::Pairs(&headers), ..original };
         bytes += letter.bytes();
         if bytes > MOST_BYTES {
             return Err(FollowError::new(format!("they have more than {MOST_BYTES} bytes; send smaller batches")));

@@ -16,16 +16,19 @@
 //! - Each task has a transactional id for its attachment and partition. When a task begins, it fences the one before it, on whichever node that
 //!   is. After any error it begins again at the committed position.
 //! - The position has the leader epoch of its task. A task with a lower one commits nothing more.
+//! - A position is within the records of its leader epoch. So the next task can tell if the log has lost records before it, and goes back.
 //! - Records of aborted transactions are not processed.
 //! - Records for the dead-letter topic and the changes of the state are part of the same transaction.
 //! - The fault policy of the attachment applies to records that its plugin refuses, and to those that an output refuses for good.
 //! - A task waits for its own plugin, outputs and coordinators only.
 
+mod backoff;
 mod brokers;
 mod changelog;
 mod connect;
 mod dead_letters;
 mod error;
+mod history;
 mod ingest;
 mod lag;
 mod leaders;
@@ -41,7 +44,8 @@ mod task;
 pub use brokers::{Brokers, LocalBroker};
 pub use changelog::{ENTRY_PREFIX, EXPIRES_HEADER};
 pub use connect::{Checked, ConnectError, ConnectorOffset, Connectors, Described, connector_subject};
-pub use dead_letters::{DEAD_LETTER_HEADERS, OMITTED_HEADER};
+pub use dead_letters::{DEAD_LETTER_HEADERS, OMITTED_HEADER, TIMESTAMP_HEADER};
+pub use history::VersionHistory;
 pub use ingest::IngestError;
 pub use logs::PluginLog;
 pub use positions::Positions;
@@ -149,7 +153,7 @@ impl Processor {
     pub(crate) async fn commit_as_leader(&self, topic: &str, epoch: i32) -> Result<(), String> {
         let (group, epoch) = ("task".to_owned(), LeaderEpoch::new(epoch));
         let key = PositionKey { group, topic: topic.into(), partition: 0, since: 1, epoch };
-        let committed = async { key.claim(&self.parts).await?.0.commit(&key, Offset::ZERO).await };
+        let committed = async { key.commit(&mut key.claim(&self.parts).await?, Offset::ZERO).await };
         committed.await.map_err(|error| error.to_string())
     }
 

@@ -13,13 +13,12 @@ use millrace_model::builder::BatchBuilder;
 use millrace_model::codec::Compression;
 use millrace_model::record::encode::{HeaderSource, RecordParts, encoded_len};
 use millrace_model::record::{RecordView, Records};
+use millrace_model::validate::DECOMPRESSED_LIMIT;
 use millrace_model::{Batch, BatchHeader, PartitionId, Timestamp, TopicId, TopicPartition, partition_of_key, rewrite};
 use std::collections::BTreeMap;
 
 /// The most bytes that a record has in addition to its key, value and headers.
 const RECORD_OVERHEAD: usize = 40;
-/// The most bytes to which the records of one batch may be decompressed.
-pub(super) const DECOMPRESSED_LIMIT: usize = 128 << 20;
 
 /// The largest output batch before compression.
 const LARGEST_BATCH: usize = 1 << 20;

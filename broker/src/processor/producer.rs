@@ -4,6 +4,7 @@
 
 use super::Parts;
 use super::error::FollowError;
+use super::history::VersionHistory;
 use super::output::{OutputBatch, Refusal};
 use crate::partition::RecordRejection;
 use millrace_metadata::{Command, Image};
@@ -47,27 +48,48 @@ pub(super) struct PositionKey {
     pub epoch: LeaderEpoch,
 }
 
+/// The position of a task that has fenced the earlier ones.
+#[derive(Debug)]
+pub(super) struct Claim {
+    pub producer: Producer,
+    /// The position as the task has found it, if there was one, with the leader epoch under which it was committed.
+    pub found: Option<(Offset, LeaderEpoch)>,
+    /// The versions that are committed with each position.
+    pub history: VersionHistory,
+}
+
 impl PositionKey {
     /// Returns the transactional id of the task.
     fn transactional_id(&self) -> String {
         format!("{}/{}", self.group, self.partition)
     }
 
-    /// Fences the earlier tasks, and returns a producer with the committed position, or `None` if there is none.
+    /// Fences the earlier tasks, and reads the committed position.
     ///
-    /// The producer epoch fences the producer before it, but a former leader could get a new one. So the position gets the leader epoch at once.
+    /// The producer epoch fences the producer before it, but a former leader could get a new one. So the caller must soon commit a position that has
+    /// another leader epoch again.
     ///
     /// # Errors
     /// Fails if the task of a later leader has committed.
-    pub async fn claim(&self, parts: &Arc<Parts>) -> Result<(Producer, Option<Offset>), FollowError> {
+    pub async fn claim(&self, parts: &Arc<Parts>) -> Result<Claim, FollowError> {
         // Without this first look, each attempt of a former leader would abort a transaction of its successor.
         self.committed(parts, Pending::Ignore).await?;
-        let mut producer = Producer::begin(Arc::clone(parts), &self.transactional_id()).await?;
-        let Some(saved) = self.committed(parts, Pending::Fail).await? else { return Ok((producer, None)) };
-        if saved.leader_epoch != self.epoch {
-            producer.commit(self, Offset::new(saved.offset)).await?;
-        }
-        Ok((producer, Some(Offset::new(saved.offset))))
+        let producer = Producer::begin(Arc::clone(parts), &self.transactional_id()).await?;
+        let saved = self.committed(parts, Pending::Fail).await?;
+        let history = saved.as_ref().map(|saved| VersionHistory::parse(&saved.metadata).1).unwrap_or_default();
+        Ok(Claim { producer, found: saved.map(|saved| (Offset::new(saved.offset), saved.leader_epoch)), history })
+    }
+
+    /// Commits the open transaction with a new position.
+    pub async fn commit(&self, claim: &mut Claim, position: Offset) -> Result<(), FollowError> {
+        let offset = GroupOffset {
+            topic: Arc::clone(&self.topic),
+            partition: self.partition,
+            offset: position.get(),
+            leader_epoch: self.epoch,
+            metadata: format!("{}{}", self.since, claim.history),
+        };
+        claim.producer.commit_with(&self.group, &[offset]).await
     }
 
     async fn committed(&self, parts: &Parts, pending: Pending) -> Result<Option<GroupOffset>, FollowError> {
@@ -75,7 +97,7 @@ impl PositionKey {
         let Some(saved) = group_offsets(parts, &self.group, Some(&wanted), pending).await?.pop() else {
             return Ok(None);
         };
-        let since = saved.metadata.parse::<u64>().ok();
+        let (since, _) = VersionHistory::parse(&saved.metadata);
         if since > Some(self.since) && parts.cluster.live_controller().is_none() {
             return Err(FollowError::new("the plugin was reset while this node had no controller"));
         }
@@ -259,22 +281,6 @@ impl Producer {
             }
         }
         Ok(outcomes)
-    }
-
-    /// Commits the transaction with a new position.
-    pub async fn commit(&mut self, key: &PositionKey, position: Offset) -> Result<(), FollowError> {
-        let (topic, metadata) = (Arc::clone(&key.topic), key.since.to_string());
-        self.commit_with(
-            &key.group,
-            &[GroupOffset {
-                topic,
-                partition: key.partition,
-                offset: position.get(),
-                leader_epoch: key.epoch,
-                metadata,
-            }],
-        )
-        .await
     }
 
     /// Commits the transaction with offsets of a group.

@@ -1,12 +1,12 @@
 //! Reads the committed records of a partition.
 
 use super::error::FollowError;
-use super::output::DECOMPRESSED_LIMIT;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::codec::Compression;
 use millrace_model::control::Marker;
 use millrace_model::record::{RecordView, Records};
-use millrace_model::{Batch, Offset, ProducerId, rewrite};
+use millrace_model::validate::DECOMPRESSED_LIMIT;
+use millrace_model::{Batch, BatchHeader, Offset, ProducerId, Timestamp, rewrite};
 use millrace_protocol::messages::fetch_response::PartitionData;
 use millrace_storage::LogReader;
 use std::collections::BTreeSet;
@@ -18,6 +18,8 @@ use std::vec::IntoIter;
 pub(super) const READ: u32 = 1 << 20;
 /// No batch is added to records that have this many bytes when they are decompressed.
 const ENOUGH: usize = 1 << 20;
+/// The most records of a chunk. A small compressed batch can have millions, and each needs an index and perhaps a dead letter.
+const MOST_RECORDS: usize = 1 << 16;
 
 /// Committed records of a partition.
 #[derive(Debug)]
@@ -78,7 +80,7 @@ pub(super) fn merge(
         }
         if aborted.admits(&batch) && !header.attributes.is_control() && header.records_count > 0 {
             codec = Compression::of(header.attributes).unwrap_or(codec);
-            let appended = append(&mut records, &mut offsets, &batch, &range, most);
+            let appended = append(&mut records, &mut offsets, &batch, &range, most.min(MOST_RECORDS));
             if let Some(rest) = appended.transpose() {
                 next = rest.clone().unwrap_or_else(|_| offsets.last().map_or(next, |last| next.max(last.next())));
                 unreadable = rest.err().map(|error| (error, header.next_offset()));
@@ -115,15 +117,24 @@ fn append(
         if offsets.len() >= most {
             return Ok(Some(offset));
         }
-        let timestamp = match header.attributes.is_log_append_time() {
-            true => header.max_timestamp,
-            false => header.base_timestamp.plus_ms(record.timestamp_delta()),
-        };
-        let appended = records.append(timestamp, record.key(), record.value(), record.headers().into());
+        let appended =
+            records.append(timestamp(header, &record), record.key(), record.value(), record.headers().into());
         appended.map_err(FollowError::new)?;
         offsets.push(offset);
     }
     Ok(None)
+}
+
+/// Returns the timestamp of a record. Of a compressed batch, only the largest timestamp in the header was validated, so no record counts as
+/// later. One far in the future would close all windows and expire all state.
+fn timestamp(header: &BatchHeader, record: &RecordView<'_>) -> Timestamp {
+    let own = header.base_timestamp.plus_ms(record.timestamp_delta());
+    match header.attributes.is_log_append_time() {
+        true => header.max_timestamp,
+        // Some old producers did not set it, and earlier releases stored their batches as they were.
+        false if header.max_timestamp < header.base_timestamp => own,
+        false => own.min(header.max_timestamp),
+    }
 }
 
 /// The producers whose transaction was aborted, at the current position in the log. Consumers find aborted records in the same way.
@@ -156,5 +167,42 @@ impl AbortedProducers {
             self.open.remove(&producer_id);
         }
         !(header.attributes.is_transactional() && self.open.contains(&header.producer_id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millrace_model::record::encode::HeaderSource;
+
+    fn batch(times: impl IntoIterator<Item = i64>, value: &[u8]) -> Batch {
+        let mut batch = BatchBuilder::new().compression(Compression::Zstd, None);
+        for time in times {
+            batch.append(Timestamp::new(time), None, Some(value), HeaderSource::None).unwrap();
+        }
+        batch.build().unwrap()
+    }
+
+    fn merged(batch: Batch) -> Chunk {
+        merge(vec![batch], AbortedProducers::new(Vec::new()), Offset::ZERO..Offset::new(i64::MAX), usize::MAX).unwrap()
+    }
+
+    #[test]
+    fn no_record_is_later_than_the_header_of_its_batch_says() {
+        let forged = rewrite::stamp_create_time(batch([10, i64::MAX / 2, 15], b""), Timestamp::new(20));
+        let mut times = Vec::new();
+        merged(forged).for_each(|record| times.push(10 + record.timestamp_delta())).unwrap();
+        assert_eq!(times, [10, 20, 15]);
+    }
+
+    #[test]
+    fn a_batch_with_very_many_records_is_read_in_parts() {
+        let chunk = merged(batch(std::iter::repeat_n(0, MOST_RECORDS + 1), b""));
+        assert_eq!((chunk.offsets.len(), chunk.next.get()), (MOST_RECORDS, MOST_RECORDS as i64));
+    }
+
+    #[test]
+    fn a_batch_that_a_compacted_topic_accepts_can_be_read() {
+        assert_eq!(merged(batch([0], &vec![0; 129 << 20])).offsets.len(), 1);
     }
 }

@@ -1,18 +1,19 @@
 //! The task of one attachment for one partition: reads committed records, runs the plugin, and commits what it returns with the new position.
 
 use super::Parts;
+use super::backoff::{Attempt, Backoff};
 use super::changelog::{self, Changelog, StateCopy};
 use super::dead_letters::{self, Origin};
 use super::error::FollowError;
 use super::leaders::{self, Boundary};
 use super::output::{self, Output, Outputs};
-use super::producer::{PositionKey, Producer};
+use super::producer::{Claim, PositionKey, Producer};
 use super::source::{self, Chunk};
 use super::table::Table;
 use crate::partition::{PartitionHandle, RecordRejection, StageContext, Waiter};
 use crate::plugins::{Processed, Stores, TopicStage};
-use millrace_metadata::{Attachment, Follow, FollowControl, StartAt};
-use millrace_model::{Batch, Compression, LogLimiter, Offset, TopicPartition};
+use millrace_metadata::{Attachment, Follow, FollowControl, Grants, MetadataVersion, StartAt};
+use millrace_model::{Batch, Compression, LeaderEpoch, LogLimiter, Offset, TopicPartition};
 use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -26,10 +27,6 @@ const LONGEST_TRANSACTION: Duration = Duration::from_millis(250);
 /// Transactions begin five times their duration after each other, within these bounds. So a node with little to do has a short latency, and a busy
 /// one has few transactions.
 const TRANSACTION_INTERVAL: (Duration, Duration) = (Duration::from_millis(4), Duration::from_millis(20));
-/// The pause after an error. It doubles with each error that follows, up to the second value.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(10));
-/// An error is reported when its pause has become this long. Shorter ones are usual while a node starts or a leader changes.
-const REPORTED: Duration = Duration::from_millis(500);
 /// The most partitions whose records an attachment processes at the same time, because each takes several megabytes.
 const AT_ONCE: usize = 16;
 /// The most records that an aggregate gets at a time, because all that it emits for them is in memory.
@@ -102,24 +99,19 @@ impl Task {
     /// Runs until it is dropped. Calls `started` when the position has been committed, so that later records are seen.
     pub async fn run(self, started: impl Fn()) {
         let _lag = super::lag::report(&self, &self.follower.stage);
-        let (mut pause, mut stopped_at) = (PAUSE.0, None);
+        let (mut backoff, mut stopped_at) = (Backoff::new(), None);
         loop {
-            let began = Instant::now();
-            let Err(error) = self.follow(&started, stopped_at).await;
+            let (began, mut attempt) = (Instant::now(), Attempt::default());
+            let Err(error) = self.follow(&started, stopped_at, &mut attempt).await;
             stopped_at = error.record.or(stopped_at);
-            if began.elapsed() > PAUSE.1 {
-                pause = PAUSE.0;
-            }
-            if pause >= REPORTED
-                && let Some(suppressed) = self.follower.reported.admit(self.parts.clock.now())
-            {
+            let (pause, is_stuck) = backoff.after(attempt, began.elapsed());
+            if is_stuck && let Some(suppressed) = self.follower.reported.admit(self.parts.clock.now()) {
                 tracing::warn!(
                     topic = &*self.position.topic, partition = self.position.partition, name = self.follower.follow.name,
                     %error, suppressed, "a plugin at the stage follow does not advance; it is tried again",
                 );
             }
             sleep(pause).await;
-            pause = (pause * 2).min(PAUSE.1);
         }
     }
 
@@ -138,19 +130,19 @@ impl Task {
     }
 
     /// Processes records until an error occurs. `stopped_at` is the last record because of which the plugin did not advance.
-    async fn follow(&self, started: &impl Fn(), stopped_at: Option<Offset>) -> Result<Infallible, FollowError> {
+    async fn follow(
+        &self,
+        started: &impl Fn(),
+        stopped_at: Option<Offset>,
+        attempt: &mut Attempt,
+    ) -> Result<Infallible, FollowError> {
         let partition = self.parts.partitions.get(self.at);
         let partition = partition.ok_or_else(|| FollowError::new("the partition is not open"))?;
-        let (mut producer, committed) = self.position.claim(&self.parts).await?;
-        if let Some(position) = committed {
-            self.committed.store(position.get(), Ordering::Relaxed);
-            // A change of the topic file does not wait until the state is restored.
-            started();
-        }
-        let changelog = if self.control.paused && committed.is_some() { None } else { self.restore(committed).await? };
-        let mut position = match committed {
-            Some(position) => position,
-            None => self.begin(&mut producer, changelog.as_ref()).await?,
+        self.check_epoch(&partition)?;
+        let mut claim = self.position.claim(&self.parts).await?;
+        let (mut position, changelog) = match claim.found {
+            Some(found) => self.resume(&partition, &mut claim, found, started, attempt).await?,
+            None => self.begin(&partition, &mut claim, attempt).await?,
         };
         started();
         self.committed.store(position.get(), Ordering::Relaxed);
@@ -160,6 +152,7 @@ impl Task {
             return std::future::pending().await;
         }
         loop {
+            attempt.has_advanced |= partition.last_stable_offset() <= position;
             wait_for_records(&partition, position).await;
             let turn = self.follower.turns.acquire().await.map_err(FollowError::new)?;
             let began = Instant::now();
@@ -173,7 +166,13 @@ impl Task {
             let (from, rate) =
                 (position.max(partition.log_start()), self.follower.follow.rate.map_or(u32::MAX, |rate| rate.max(1)));
             let end = end.min(partition.last_stable_offset()).min(from.plus(rate.div_ceil(10).into()));
-            position = self.transaction(&partition, &mut producer, changelog.as_ref(), position..end).await?;
+            self.check_epoch(&partition)?;
+            // While a plugin waits, or repeats what has failed, no transaction is open that could time out.
+            let is_single = !attempt.has_advanced || self.follower.attachment.grants != Grants::default();
+            let time = if is_single { Duration::ZERO } else { LONGEST_TRANSACTION };
+            let next = self.transaction(&partition, &mut claim, changelog.as_ref(), position..end, time).await?;
+            attempt.has_advanced |= next > position;
+            position = next;
             self.committed.store(position.get(), Ordering::Relaxed);
             drop(turn);
             let due = Duration::from_secs(position.min(end).since(from).max(0).unsigned_abs()) / rate;
@@ -182,8 +181,21 @@ impl Task {
         }
     }
 
+    /// Fails if the partition has another leader epoch than the task. The offsets that the task has seen before this call belong to its epoch.
+    fn check_epoch(&self, partition: &PartitionHandle) -> Result<(), FollowError> {
+        let is_current = partition.leader_epoch() == self.position.epoch;
+        if is_current { Ok(()) } else { Err(FollowError::new("the partition has another leader epoch")) }
+    }
+
+    /// Notes that this version of the plugin continues at a position. Older nodes could not read such a position, and would begin anew.
+    fn record_version(&self, partition: &PartitionHandle, claim: &mut Claim, position: Offset) {
+        if self.parts.cluster.image().version() >= MetadataVersion::V8 || !claim.history.is_empty() {
+            claim.history.continue_with(&self.follower.attachment.plugin, position, partition.log_start());
+        }
+    }
+
     /// Reads the state at the committed position, if the plugin has state.
-    async fn restore(&self, position: Option<Offset>) -> Result<Option<Changelog>, FollowError> {
+    async fn restore(&self, position: Option<Offset>, attempt: &mut Attempt) -> Result<Option<Changelog>, FollowError> {
         let Follower { follow, creating, turns, .. } = &*self.follower;
         if follow.state_bytes.is_none() {
             return Ok(None);
@@ -197,13 +209,55 @@ impl Task {
             topic
         };
         let _turn = turns.acquire().await.map_err(FollowError::new)?;
-        Changelog::restore(&self.parts, topic, self.at.partition, &mut *self.copy.lock().await, position)
-            .await
-            .map(Some)
+        let (mut copy, began) = (self.copy.lock().await, Instant::now());
+        let restored = Changelog::restore(&self.parts, topic, self.at.partition, &mut copy, position).await;
+        attempt.restoring = began.elapsed();
+        restored.map(Some)
     }
 
-    /// Commits and returns the first position.
-    async fn begin(&self, producer: &mut Producer, changelog: Option<&Changelog>) -> Result<Offset, FollowError> {
+    /// Continues at a position that was committed under a leader epoch. Returns the position and the state.
+    async fn resume(
+        &self,
+        partition: &PartitionHandle,
+        claim: &mut Claim,
+        (found, epoch): (Offset, LeaderEpoch),
+        started: &impl Fn(),
+        attempt: &mut Attempt,
+    ) -> Result<(Offset, Option<Changelog>), FollowError> {
+        // After an unclean election or a power loss, new records can have offsets before the position (KIP-320).
+        let (_, end) = partition.epoch_end(epoch);
+        let position = found.min(if end < Offset::ZERO { partition.reader().end_offset() } else { end });
+        self.check_epoch(partition)?;
+        self.record_version(partition, claim, position);
+        if position < found {
+            let (topic, index, name) = (&*self.position.topic, self.position.partition, &self.follower.follow.name);
+            tracing::warn!(
+                topic, partition = index, name, %found, %position,
+                "the log has lost records that a plugin at the stage follow has processed; it continues with the new ones",
+            );
+            let changelog = self.restore(Some(found), attempt).await?;
+            if let Some(changelog) = &changelog {
+                changelog.write(&self.parts, &mut claim.producer, position).await?;
+            }
+            return self.position.commit(claim, position).await.map(|()| (position, changelog));
+        }
+        if epoch != self.position.epoch {
+            self.position.commit(claim, position).await?;
+        }
+        self.committed.store(position.get(), Ordering::Relaxed);
+        // A change of the topic file does not wait until the state is restored.
+        started();
+        Ok((position, if self.control.paused { None } else { self.restore(Some(position), attempt).await? }))
+    }
+
+    /// Commits the first position. Returns it and the empty state.
+    async fn begin(
+        &self,
+        partition: &PartitionHandle,
+        claim: &mut Claim,
+        attempt: &mut Attempt,
+    ) -> Result<(Offset, Option<Changelog>), FollowError> {
+        let changelog = self.restore(None, attempt).await?;
         let from = match self.control.reset {
             None => self.follower.follow.from,
             Some((from, partitions)) if usize::try_from(self.position.partition).is_ok_and(|at| at < partitions) => {
@@ -215,31 +269,34 @@ impl Task {
         let topic = image.topic_by_id(self.at.topic).ok_or_else(|| FollowError::new("the topic was deleted"))?;
         let start = leaders::starts(&self.parts, topic, &[self.at.partition], from).await?.pop();
         let start = start.ok_or_else(|| FollowError::new("the response to ListOffsets has no partition"))?;
-        if let Some(changelog) = changelog {
+        self.check_epoch(partition)?;
+        self.record_version(partition, claim, start);
+        if let Some(changelog) = &changelog {
             // Deleting a large state takes too long for one transaction. As long as there is no position, the next task would continue it.
-            while !changelog.write_part(&self.parts, producer, start).await? {
-                producer.commit_records().await?;
+            while !changelog.write_part(&self.parts, &mut claim.producer, start).await? {
+                claim.producer.commit_records().await?;
             }
         }
-        producer.commit(&self.position, start).await?;
-        Ok(start)
+        self.position.commit(claim, start).await?;
+        Ok((start, changelog))
     }
 
-    /// Processes records with offsets in `range` in one transaction, and returns the next position.
+    /// Processes records with offsets in `range` in one transaction, and returns the next position. After `time`, it reads no further records.
     async fn transaction(
         &self,
         partition: &PartitionHandle,
-        producer: &mut Producer,
+        claim: &mut Claim,
         changelog: Option<&Changelog>,
         range: Range<Offset>,
+        time: Duration,
     ) -> Result<Offset, FollowError> {
         let mut stores = Stores { state: changelog.map(|changelog| changelog.state.clone()), table: None };
         if let Some(table) = &self.follower.table {
             stores.table = Some(table.current(&self.parts).await?);
         }
-        let began = Instant::now();
+        let (began, producer) = (Instant::now(), &mut claim.producer);
         let (mut position, mut halted) = (range.start, None);
-        while position < range.end && began.elapsed() < LONGEST_TRANSACTION {
+        while position < range.end && (position == range.start || began.elapsed() < time) {
             let Chunk { records, offsets, codec, mut next, unreadable } =
                 self.read(partition, position..range.end).await?;
             if next == position {
@@ -268,16 +325,14 @@ impl Task {
             position = next;
         }
         if position > range.start {
-            producer.commit(&self.position, position).await?;
+            self.position.commit(claim, position).await?;
         }
         halted.map_or(Ok(position), Err)
     }
 
     async fn read(&self, partition: &PartitionHandle, range: Range<Offset>) -> Result<Chunk, FollowError> {
         let (reader, last_stable) = (partition.reader().clone(), partition.last_stable_offset());
-        // Records before the log start were deleted. If the log ends before the position, an unclean election has removed records.
-        let position = range.start;
-        let from = position.clamp(reader.start_offset(), reader.end_offset().max(reader.start_offset()));
+        let (position, from) = (range.start, range.start.max(reader.start_offset()));
         if from != position {
             let (topic, partition) = (&*self.position.topic, self.position.partition);
             tracing::warn!(topic, partition, %position, %from, "the next records of a plugin at the stage follow were deleted");
@@ -324,9 +379,9 @@ impl Task {
         // Several outputs may refuse the same record.
         dead_letters.sort_by_key(|refusal| refusal.index);
         dead_letters.dedup_by_key(|refusal| refusal.index);
-        let (from, letters) = (self.origin(Arc::clone(&offsets)), dead_letters.clone());
+        let (now, from, letters) = (self.parts.clock.now(), self.origin(Arc::clone(&offsets)), dead_letters.clone());
         let refused =
-            self.send_letters(producer, codec, move || dead_letters::collect(&records, &letters, &from)).await?;
+            self.send_letters(producer, codec, move || dead_letters::collect(now, &records, &letters, &from)).await?;
         for RecordRejection { index, reason } in refused {
             let error = FollowError::new(format!("a dead letter is refused: {reason}"));
             let Some(letter) = usize::try_from(index).ok().and_then(|it| dead_letters.get(it)) else {

@@ -7,11 +7,11 @@ use crate::cli::consume::{on_one_line, record_as_json};
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};
 use crate::cli::output::Output;
-use crate::processor::{DEAD_LETTER_HEADERS, OMITTED_HEADER};
+use crate::processor::{DEAD_LETTER_HEADERS, OMITTED_HEADER, TIMESTAMP_HEADER};
 use clap::{Args, Subcommand};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
-use millrace_model::{Compression, Offset};
+use millrace_model::{Compression, Offset, Timestamp};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -178,7 +178,10 @@ pub async fn original(kafka: &mut Kafka, letter: &Record) -> Result<(String, Rec
         return Ok((topic.to_owned(), record_at(kafka, topic, at).await?));
     }
     let mut record = Record { partition: at.0, offset: at.1, ..letter.clone() };
-    record.headers.truncate(letter.headers.iter().rposition(|(name, _)| name == DEAD_LETTER_HEADERS[0]).unwrap_or(0));
+    let own = letter.headers.iter().rposition(|(name, _)| name == DEAD_LETTER_HEADERS[0]).unwrap_or(0);
+    let time = record.headers.split_off(own).into_iter().find(|(name, _)| name == TIMESTAMP_HEADER);
+    let time = time.and_then(|(_, value)| String::from_utf8(value?).ok()?.parse().ok());
+    record.timestamp = time.map_or(letter.timestamp, Timestamp::new);
     Ok((topic.to_owned(), record))
 }
 

@@ -439,6 +439,17 @@ impl Kafka {
     /// # Errors
     /// Fails with [`KafkaError::Refused`].
     pub async fn committed(&mut self, group: &str) -> Result<BTreeMap<(String, i32), Offset>, KafkaError> {
+        Ok(self.committed_with_metadata(group).await?.into_iter().map(|(at, (offset, _))| (at, offset)).collect())
+    }
+
+    /// Like [`Self::committed`], with the metadata of each offset.
+    ///
+    /// # Errors
+    /// Fails like [`Self::committed`].
+    pub async fn committed_with_metadata(
+        &mut self,
+        group: &str,
+    ) -> Result<BTreeMap<(String, i32), (Offset, String)>, KafkaError> {
         let asked = OffsetFetchRequestGroup::default().with_group_id(group_id(group)).with_topics(None);
         let request = OffsetFetchRequest::default().with_groups(vec![asked]);
         let checked = |answer: &OffsetFetchResponse| answer.groups.iter().try_for_each(|it| check(it.error_code, None));
@@ -448,7 +459,8 @@ impl Kafka {
         for topic in answer.topics {
             for part in topic.partitions.iter().filter(|part| part.committed_offset >= 0) {
                 let key = (topic.name.to_string(), part.partition_index);
-                committed.insert(key, Offset::new(part.committed_offset));
+                let metadata = part.metadata.as_deref().unwrap_or_default().to_owned();
+                committed.insert(key, (Offset::new(part.committed_offset), metadata));
             }
         }
         Ok(committed)

@@ -3,11 +3,11 @@
 //! | record | component | input |
 //! |---|---|---|
 //! | stored, stage produce | named by the log | the stored record, which is already the output |
-//! | stored, stage follow | attached now, because nothing records which one has read it | the stored record |
+//! | stored, stage follow | named by the position of the attachment | the stored record |
 //! | of a view | attached now, as for every consumer | the stored record |
 //! | dead letter | named by its headers | the original record |
 //!
-//! Neither the log nor a letter has configs. The metadata has those in force and those before the last change. The report says what was used.
+//! Neither the log, a position nor a letter has configs. The metadata has those in force and those before the last change. The report says what was used.
 
 use super::records::JsonRecord;
 use super::trial::{LocalPlugin, Trial, name};
@@ -20,7 +20,7 @@ use crate::cli::kafka::Kafka;
 use crate::cli::output::{Output, Paint, printable};
 use crate::cli::run::start_log;
 use crate::http::{AttachmentInfo, ErrorKind, GenerationInfo, StatusAnswer, TopicInfo};
-use crate::processor::DEAD_LETTER_HEADERS;
+use crate::processor::{DEAD_LETTER_HEADERS, VersionHistory};
 use clap::Args;
 use millrace_metadata::Stage;
 use millrace_model::Offset;
@@ -133,15 +133,21 @@ impl Selection {
                 _ => selection.notes.push("the log names no plugin at the stage produce for this record".to_owned()),
             }
         }
-        let others = topic.plugins.iter().filter(|it| it.stage != Stage::Produce || !has_log);
-        selection.plugins.extend(others.map(|it| Selected::new(it, IN_FORCE)));
-        for (stage, note) in [
-            (Stage::Produce, "the stored record is already the output of the stage produce, whose input is not kept"),
-            (Stage::Follow, "at the stage follow, only a dead letter says which version has read a record"),
-        ] {
-            selection
-                .notes
-                .extend(selection.plugins.iter().any(|it| it.attachment.stage == stage).then(|| note.into()));
+        for attachment in topic.plugins.iter().filter(|it| it.stage != Stage::Produce || !has_log) {
+            match &attachment.follow {
+                Some(follow) => {
+                    let mut positions = kafka.committed_with_metadata(&follow.group(&topic.name)).await?;
+                    let position =
+                        positions.remove(&(topic.name.clone(), partition)).filter(|(next, _)| offset < *next);
+                    let history = position.map(|(_, metadata)| VersionHistory::parse(&metadata).1).unwrap_or_default();
+                    selection.add_follower(topic, attachment, &follow.name, history.at(offset));
+                }
+                None => selection.plugins.push(Selected::new(attachment, IN_FORCE)),
+            }
+        }
+        if selection.plugins.iter().any(|it| it.attachment.stage == Stage::Produce) {
+            let note = "the stored record is already the output of the stage produce, whose input is not kept";
+            selection.notes.push(note.to_owned());
         }
         if selection.plugins.is_empty() {
             let error = CliError::new(format!("{} has no plugin to run: {}", topic.name, selection.notes.join("; ")));
@@ -181,16 +187,35 @@ impl Selection {
         }
     }
 
+    /// Adds the attachment with this name at the stage follow, with the version and the hash that its position names for the record.
+    fn add_follower(
+        &mut self,
+        topic: &TopicInfo,
+        current: &AttachmentInfo,
+        name: &str,
+        recorded: Option<(&str, &str)>,
+    ) {
+        let Some((plugin, hash)) = recorded else {
+            self.notes
+                .push(format!("{name} has not processed the record, or its position no longer names the version"));
+            return self.plugins.push(Selected::new(current, IN_FORCE));
+        };
+        let is_it = |it: &&AttachmentInfo| it.hash == hash && it.follow.as_ref().is_some_and(|it| it.name == name);
+        let previous = topic.previous_plugins.iter().find(is_it).filter(|_| current.hash != hash);
+        let found = previous.map_or_else(|| Selected::new(current, IN_FORCE), |it| Selected::new(it, BEFORE_CHANGE));
+        self.plugins.push(found.with_component(plugin, hash, "named by the position of the plugin for this record"));
+        if !topic.previous_plugins.is_empty() {
+            self.notes.push(format!("a position has no configs: {name} may have had another one"));
+        }
+    }
+
     /// Selects the plugin that has written a letter to the topic `letters`, and those that had the record before it.
     fn of_letter(topic: &TopicInfo, letters: &str, plugin: &str, hash: &str) -> Result<Self, CliError> {
-        let writes = |it: &AttachmentInfo| {
-            it.follow.as_ref().map_or(&it.dead_letter_topic, |it| &it.dead_letter_topic).as_deref() == Some(letters)
-        };
         let lists = [(&topic.plugins, IN_FORCE), (&topic.previous_plugins, BEFORE_CHANGE)].into_iter();
         let all = lists.flat_map(|(list, origin)| list.iter().enumerate().map(move |(at, it)| (it, at, list, origin)));
         // The attachment may have another version by now, or another file.
         let best = all
-            .filter(|(it, ..)| writes(it))
+            .filter(|(it, ..)| it.dead_letter_topic.as_deref() == Some(letters))
             .min_by_key(|(it, ..)| (it.hash != hash, name(&it.plugin) != name(plugin)));
         let (writer, at, list, origin) = best.ok_or_else(|| {
             CliError::new(format!(

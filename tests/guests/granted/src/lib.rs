@@ -1,5 +1,5 @@
 //! A transform that needs grants. It replaces `get URL`, `read FILE` and `env NAME` by what it finds there, rejects `tell NAME` with the value of the
-//! variable, and obeys `loop` and `sleep`.
+//! variable, and obeys `loop`, `sleep` and `wait MS`.
 
 use millrace::connector::http::Request;
 use millrace::{Change, Record};
@@ -19,6 +19,10 @@ fn look_up(record: &Record) -> Result<Change, Box<dyn Error>> {
         "sleep" => {
             std::thread::sleep(timeout);
             Vec::new()
+        }
+        "wait" => {
+            std::thread::sleep(Duration::from_millis(subject.parse()?));
+            text.into()
         }
         _ => loop {
             std::hint::black_box(());
