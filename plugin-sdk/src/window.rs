@@ -37,7 +37,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 /// The most hopping windows that contain the same record.
 const MOST_OVERLAPPING: i64 = 100;
-/// The most windows that close in one call of the plugin, whose memory and time are limited.
+/// The most windows that close in one call of the plugin, whose memory and time are limited. Each window that a record changes
+/// after that lets another one close.
 const MOST_CLOSED: usize = 10_000;
 /// The largest timestamp and period. Sums of a few of them do not overflow.
 const LARGEST: i64 = i64::MAX / 8;
@@ -178,6 +179,8 @@ impl Windows {
                 "the record is late: it is {behind} ms behind the stream time, and its windows are closed"
             ));
         }
+        // Otherwise the windows of small records could open faster than they close, until the state is full.
+        addition.state.closed_windows = addition.state.closed_windows.saturating_sub(addition.changed.len());
         Ok(addition.changed)
     }
 

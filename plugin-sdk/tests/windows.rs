@@ -87,6 +87,23 @@ fn windows_beyond_the_limit_of_a_call_stay_in_the_state() {
 }
 
 #[test]
+fn windows_close_as_fast_as_they_open() {
+    let windows: Windows = serde_json::from_value(json!({"hopping": "100ms", "every": "1ms"})).unwrap();
+    testing::clear_state();
+    // Each call opens 15,000 windows, and about 5,000 have not ended at any time.
+    for call in 0..3 {
+        let times = call * 150..(call + 1) * 150;
+        let batch: TestBatch =
+            times.map(|time| TestRecord::new().key(time.to_string()).timestamp(100 + time)).collect();
+        batch.aggregate(|record, state| {
+            windows.add(state, record.key().unwrap(), record.timestamp(), 1, |a, b| a + b)?;
+            windows.take_closed::<u64>(state).map(|_| None::<NewRecord>)
+        });
+    }
+    assert!(testing::state().scan(b"", None).count() < 6000);
+}
+
+#[test]
 fn invalid_configs_are_refused_with_the_reason() {
     for (config, reason) in [
         (json!({"tumbling": "0s"}), "only `grace` can be 0"),
