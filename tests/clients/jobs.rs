@@ -1,6 +1,6 @@
 //! Measures two exactly-once jobs from topic to topic: as plugins, and with `MILLRACE_REFEREE=kafka` in Kafka Streams (`java/Job.java`).
 
-use crate::aggregates::files;
+use crate::aggregates::{files, read_partition};
 use crate::cluster::create_with;
 use crate::commands::done;
 use crate::stock::cpu_seconds;
@@ -16,6 +16,7 @@ use millrace_tests::wire::ask;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use rdkafka::{Message as _, Offset, TopicPartitionList};
+use std::collections::BTreeMap;
 use std::thread::sleep;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -36,8 +37,8 @@ fn attach(broker: &Broker, topic: &str, plugin: &str) {
     done(broker, &["apply", dir.path().to_str().unwrap()], "");
 }
 
-/// Produces records of 100 bytes with 1,000 keys, one for each millisecond. The filter keeps half of them.
-fn fill(producer: &BaseProducer) {
+/// Produces records of 100 bytes with 1,000 keys, one for each millisecond. The filter keeps half of them. Returns the first timestamp.
+fn fill(producer: &BaseProducer) -> i64 {
     let first = UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 - RECORDS;
     for number in 0..RECORDS {
         let word = if number % 2 == 0 { "drop" } else { "upper" };
@@ -48,6 +49,38 @@ fn fill(producer: &BaseProducer) {
         }
     }
     producer.flush(PATIENCE).unwrap();
+    first
+}
+
+/// Compares the committed output of a job with the records of [`fill`].
+fn check_output(broker: &Broker, job: &str, first: i64) {
+    // The markers of the last transaction may follow its offsets.
+    sleep(Duration::from_secs(1));
+    let mut found = BTreeMap::<i64, Vec<String>>::new();
+    for (key, value) in (0..2).flat_map(|partition| read_partition(&broker.bootstrap(), "out", partition)) {
+        found.entry(key.parse().unwrap()).or_default().push(value);
+    }
+    for key in 0..1000 {
+        let (numbers, found) = ((key..RECORDS).step_by(1000), found.remove(&key).unwrap_or_default());
+        if job == "map" {
+            let expected = numbers.filter(|number| number % 2 == 1).map(|number| format!("UPPER {number:X<94}"));
+            assert!(found.into_iter().eq(expected), "key {key}");
+            continue;
+        }
+        let windows = Vec::from_iter(numbers.map(|number| (first + number) / 60_000 * 60_000));
+        let mut counts = windows.chunk_by(i64::eq).map(|same| (same[0], same.len()));
+        if broker.kind() == Kind::Kafka {
+            // Streams emits updates without their windows, so only the last one is known.
+            assert_eq!(found.last(), Some(&counts.next_back().unwrap().1.to_string()), "key {key}");
+            continue;
+        }
+        let closed = counts.filter(|(start, _)| start + 60_000 < first + RECORDS - 1000);
+        let expected = Vec::from_iter(
+            closed.map(|(start, count)| format!(r#"{{"start":{start},"end":{},"count":{count}}}"#, start + 60_000)),
+        );
+        // A window that ends in the last second may be closed, too.
+        assert!(found.starts_with(&expected) && found.len() <= expected.len() + 1, "key {key}: {found:?}");
+    }
 }
 
 /// Returns the sum of the committed offsets of a group.
@@ -90,7 +123,7 @@ fn the_cost_of_exactly_once_jobs_from_topic_to_topic() {
         let (mut broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
         assert_eq!(["in", "out"].map(|topic| create_with(&broker.bootstrap(), topic, 2, 1).unwrap().code()), [0, 0]);
         let producer: Closing<BaseProducer> = config(&broker.bootstrap()).create().map(Closing::new).unwrap();
-        fill(&producer);
+        let first = fill(&producer);
         // Neither the start of the JVM nor the compilation of the plugin is measured.
         let mut streams = (broker.kind() == Kind::Kafka).then(|| {
             let mut command = tools::java().expect("Kafka runs").class(&[], "Job");
@@ -117,6 +150,7 @@ fn the_cost_of_exactly_once_jobs_from_topic_to_topic() {
         }
         let (rate, cost) = (RECORDS as f64 / began.elapsed().as_secs_f64(), (cpu() - before) * 1e6 / RECORDS as f64);
         eprintln!("{job}: {rate:.0} records/s, {cost:.2} CPU seconds for a million");
+        check_output(&broker, job, first);
         if job == "map" {
             eprintln!("{job}: p50 and p99 {:.1?}", latency(&broker, &producer));
         }
