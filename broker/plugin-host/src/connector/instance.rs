@@ -45,7 +45,7 @@ pub struct ConnectorLimits {
 pub struct ConnectorOptions {
     /// The plugin as `name@version`, for the log.
     pub plugin: Arc<str>,
-    /// The name under which its log lines are stored.
+    /// The name under which its log lines are stored. Instances with the same name have one share of the memory.
     pub subject: Arc<str>,
     /// Its limits.
     pub limits: ConnectorLimits,
@@ -104,7 +104,8 @@ impl ConnectorInstance {
         let Linked::Connector(pre) = &plugin.0.linked else { return Err(Failure::fatal("the plugin is no connector")) };
         let connectors = host.connectors().map_err(Failure::retriable)?;
         let ConnectorOptions { plugin, subject, limits, grants, secrets } = options;
-        let mut base = State::named(host, plugin, subject, limits.memory, &connectors.budget);
+        let share = connectors.share(&subject);
+        let mut base = State::named(host, plugin, subject, limits.memory, &share);
         base.secrets = secrets;
         let state = ConnectorState::new(base, &grants, &connectors).map_err(Failure::retriable)?;
         let mut store = Store::new(&connectors.engine, state);
@@ -294,7 +295,10 @@ fn advice(fault: Fault) -> String {
     match fault {
         Fault::Memory(limit) => format!("the connector needs more than limits.memory ({} MiB)", limit >> 20),
         Fault::HostMemory(limit) => {
-            format!("the connectors of this broker use all of their {} MiB (`memory` in [connectors])", limit >> 20)
+            let all = limit >> 20;
+            format!(
+                "the connector needs more than its share of the {all} MiB of this broker (`memory` in [connectors])"
+            )
         }
         other => other.to_string(),
     }

@@ -6,6 +6,7 @@
 //! Invariants:
 //! - An instance reaches only what its [`Grants`] name.
 //! - Each call has a limit on its CPU time and on its duration. After a failure the instance is gone, and its files and sockets are closed.
+//! - The tasks of one connector cannot take all memory from the others.
 //! - Secrets are removed from what an instance logs, and from its errors.
 
 mod granted;
@@ -29,7 +30,8 @@ use crate::budget::Budget;
 use crate::priority::{self, Priority};
 use crate::runtime::compile_config;
 use crate::ticker::Ticker;
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use wasmtime::Engine;
@@ -44,6 +46,8 @@ const BLOCKING_THREADS: usize = 256;
 pub(crate) struct ConnectorHost {
     pub engine: Engine,
     budget: Arc<Budget>,
+    /// The share of each connector that has instances.
+    shares: Mutex<BTreeMap<Arc<str>, Weak<Budget>>>,
     pub ticker: Ticker,
     threads: Handle,
     runtime: Option<Runtime>,
@@ -66,7 +70,18 @@ impl ConnectorHost {
             .build()
             .map_err(|error| error.to_string())?;
         let (budget, threads) = (Arc::new(Budget::new(memory)), runtime.handle().clone());
-        Ok(Self { engine, budget, ticker, threads, runtime: Some(runtime) })
+        Ok(Self { engine, budget, shares: Mutex::default(), ticker, threads, runtime: Some(runtime) })
+    }
+
+    /// Returns the share of the budget for all instances of a connector.
+    fn share(&self, subject: &Arc<str>) -> Arc<Budget> {
+        let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
+        shares.get(subject).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let share = Arc::new(self.budget.share());
+            shares.retain(|_, other| other.strong_count() > 0);
+            shares.insert(Arc::clone(subject), Arc::downgrade(&share));
+            share
+        })
     }
 
     /// Returns the bytes of linear memory that all instances use.
