@@ -2,11 +2,28 @@
 
 use super::restricted::has_spare_descriptors;
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::{Mutex, PoisonError};
 use wasmtime_wasi::sockets::SocketAddrUse;
+
+/// The services of clouds for their machines that are not link-local: those of Alibaba, Azure, Oracle, AWS and Google.
+const METADATA_SERVICES: [IpAddr; 5] = [
+    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
+    IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
+    IpAddr::V4(Ipv4Addr::new(192, 0, 0, 192)),
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
+    IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
+];
+
+/// Returns true if this machine has the address, or if that cannot be found out. It sends nothing.
+fn is_own(ip: IpAddr) -> bool {
+    // With `ip_nonlocal_bind`, a socket can be bound to any address, but has a route only from one of this machine.
+    UdpSocket::bind((ip, 0))
+        .map_or_else(|it| it.kind() != ErrorKind::AddrNotAvailable, |it| it.connect((ip, 9)).is_ok())
+}
 
 /// A host and a port. The host is a name in lower case, or an IP address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -112,7 +129,10 @@ impl Gate {
             IpAddr::V4(ip) => ip.is_link_local(),
             IpAddr::V6(ip) => ip.is_unicast_link_local(),
         };
-        let is_special = is_link_local || ip.is_unspecified() || ip.is_loopback() && granted.host != "localhost";
+        let is_special = match ip.is_loopback() {
+            true => granted.host != "localhost",
+            false => is_link_local || ip.is_unspecified() || METADATA_SERVICES.contains(&ip) || is_own(ip),
+        };
         !is_special || self.may_request(&found.into())
     }
 
@@ -164,6 +184,10 @@ mod tests {
         let gate = Gate::new(&Grants { network: network.to_vec(), ..Grants::default() });
         let allowed = |granted: usize, found: &str| gate.may_resolve_to(&network[granted], found.parse().unwrap());
         assert!(allowed(0, "192.0.2.1:80") && allowed(0, "127.0.0.2:80") && allowed(1, "[::1]:80"));
+        // This has the address of the interface with the default route, if there is one.
+        let outward = UdpSocket::bind("0.0.0.0:0").and_then(|it| it.connect("192.0.2.1:9").and(it.local_addr()));
+        assert!(outward.iter().all(|own| !allowed(0, &format!("{}:80", own.ip()))) && is_own([127, 0, 0, 1].into()));
+        assert!(!allowed(0, "[fd00:ec2::254]:80") && !allowed(0, "100.100.100.200:80"));
         for found in ["127.0.0.1:80", "[::ffff:127.0.0.1]:80", "0.0.0.0:80", "[fe80::1]:80", "169.254.169.254:80"] {
             assert!(!allowed(0, found), "{found}");
         }
