@@ -6,6 +6,7 @@ use millrace::connector::{Field, Problem};
 use postgres_client::{Options, sql};
 use regex_lite::{Regex, RegexBuilder};
 use serde::Deserialize;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub const FIELDS: &[Field] = &[
@@ -17,6 +18,8 @@ pub const FIELDS: &[Field] = &[
     Field::text("database.sslmode", "disable, allow or prefer. The connection has no TLS.").default("disable"),
     Field::integer("database.query.timeout.ms", "The time after which a silent server is lost.").default("120000"),
     Field::text("topic.prefix", "The beginning of the topics, which are PREFIX.SCHEMA.TABLE.").required(),
+    Field::texts("schema.include.list", "Regular expressions for the schemas. The default is all.").default(""),
+    Field::texts("schema.exclude.list", "Regular expressions for the schemas to leave out.").default(""),
     Field::texts("table.include.list", "Regular expressions for schema.table. The default is all tables.").default(""),
     Field::texts("table.exclude.list", "Regular expressions for the tables to leave out.").default(""),
     Field::text(
@@ -31,7 +34,17 @@ pub const FIELDS: &[Field] = &[
     Field::integer("heartbeat.interval.ms", "How often the position is saved without changes.").default("10000"),
     Field::boolean("tombstones.on.delete", "Whether a record without a value follows a deletion.").default("true"),
     Field::texts("skipped.operations", "The operations to leave out: c, u, d, t, or none.").default("none"),
+    // If these keys of Debezium were ignored like other unknown ones, data that they withhold would be captured.
+    Field::text("column.", REFUSED),
+    Field::text("message.key.columns", REFUSED).default(""),
+    Field::text("snapshot.include.collection.list", REFUSED).default(""),
+    Field::text("snapshot.select.statement.overrides", REFUSED).default(""),
+    Field::text("schema.whitelist", REFUSED).default(""),
+    Field::text("schema.blacklist", REFUSED).default(""),
+    Field::text("table.whitelist", REFUSED).default(""),
+    Field::text("table.blacklist", REFUSED).default(""),
 ];
+const REFUSED: &str = "A setting of Debezium that this connector refuses.";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -49,7 +62,7 @@ pub enum SnapshotMode {
     NoData,
 }
 
-/// Regular expressions for the whole of `schema.table`.
+/// Regular expressions for whole names.
 #[derive(Debug, Deserialize)]
 #[serde(try_from = "Vec<String>")]
 struct Patterns(Vec<Regex>);
@@ -78,6 +91,8 @@ pub struct Config {
     database_sslmode: String,
     database_query_timeout_ms: u64,
     pub topic_prefix: String,
+    schema_include_list: Patterns,
+    schema_exclude_list: Patterns,
     table_include_list: Patterns,
     table_exclude_list: Patterns,
     slot_name: Option<String>,
@@ -89,6 +104,14 @@ pub struct Config {
     pub heartbeat_interval_ms: u64,
     pub tombstones_on_delete: bool,
     skipped_operations: Vec<String>,
+    column: BTreeMap<String, String>,
+    message_key_columns: String,
+    snapshot_include_collection_list: String,
+    snapshot_select_statement_overrides: String,
+    schema_whitelist: String,
+    schema_blacklist: String,
+    table_whitelist: String,
+    table_blacklist: String,
 }
 
 /// Returns true if the name of a topic may contain the character, apart from the dot.
@@ -120,7 +143,32 @@ impl Config {
             ("heartbeat.interval.ms", self.heartbeat_interval_ms > 0, "write at least 1, or an idle slot retains WAL"),
             ("skipped.operations", are_operations, "write some of c, u, d and t, or none"),
         ];
-        checks.into_iter().filter(|check| !check.1).map(|(field, _, reason)| Problem::new(field, reason)).collect()
+        let invalid = checks.into_iter().filter(|check| !check.1).map(|(field, _, reason)| Problem::new(field, reason));
+        invalid.chain(self.unsupported()).collect()
+    }
+
+    fn unsupported(&self) -> Vec<Problem> {
+        let columns = "give the table a column list in the publication, or add the transform mask-fields";
+        let rows = "give the table a column list or a row filter in the publication";
+        let others = [
+            ("message.key.columns", &self.message_key_columns, "add the transform set-key"),
+            (
+                "snapshot.include.collection.list",
+                &self.snapshot_include_collection_list,
+                "use a second connector with no_data",
+            ),
+            ("snapshot.select.statement.overrides", &self.snapshot_select_statement_overrides, rows),
+            ("schema.whitelist", &self.schema_whitelist, "write schema.include.list"),
+            ("schema.blacklist", &self.schema_blacklist, "write schema.exclude.list"),
+            ("table.whitelist", &self.table_whitelist, "write table.include.list"),
+            ("table.blacklist", &self.table_blacklist, "write table.exclude.list"),
+        ];
+        let of_columns = self.column.iter().map(|(key, text)| (format!("column.{key}"), text, columns));
+        let all = of_columns.chain(others.map(|(key, text, advice)| (key.to_owned(), text, advice)));
+        let given = all.filter(|(_, text, _)| !text.trim().is_empty());
+        given
+            .map(|(key, _, advice)| Problem::new(&key, format!("this connector does not support it; {advice}")))
+            .collect()
     }
 
     /// A default that all connectors share would let a second one take the slot and the publication of the first.
@@ -146,10 +194,12 @@ impl Config {
     }
 
     pub fn includes(&self, table: &TableName) -> bool {
-        let name = table.to_string();
-        let matches = |patterns: &Patterns| patterns.0.iter().any(|pattern| pattern.is_match(&name));
-        (self.table_include_list.0.is_empty() || matches(&self.table_include_list))
-            && !matches(&self.table_exclude_list)
+        let passes = |name: &str, included: &Patterns, excluded: &Patterns| {
+            let matches = |patterns: &Patterns| patterns.0.iter().any(|pattern| pattern.is_match(name));
+            (included.0.is_empty() || matches(included)) && !matches(excluded)
+        };
+        passes(&table.schema, &self.schema_include_list, &self.schema_exclude_list)
+            && passes(&table.to_string(), &self.table_include_list, &self.table_exclude_list)
     }
 
     pub fn skips(&self, operation: Operation) -> bool {
@@ -177,6 +227,30 @@ pub mod tests {
             names.map(|(schema, table)| config.includes(&TableName::new(schema, table))),
             [true, false, true, false]
         );
+    }
+
+    #[test]
+    fn schemas_are_included_and_excluded() {
+        let config = config(&[("schema.include.list", "s.*"), ("schema.exclude.list", "secret")]).unwrap();
+        assert_eq!(
+            ["shop", "secret", "public"].map(|it| config.includes(&TableName::new(it, "t"))),
+            [true, false, false]
+        );
+    }
+
+    #[test]
+    fn settings_of_debezium_that_withhold_data_are_not_ignored() {
+        let keys = [
+            "column.mask.with.8.chars",
+            "message.key.columns",
+            "snapshot.include.collection.list",
+            "snapshot.select.statement.overrides",
+            "schema.whitelist",
+            "schema.blacklist",
+            "table.whitelist",
+            "table.blacklist",
+        ];
+        keys.into_iter().for_each(|key| assert_eq!(config(&[(key, "x")]).unwrap().problems()[0].field, key));
     }
 
     #[test]

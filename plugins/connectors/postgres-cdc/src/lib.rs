@@ -9,12 +9,14 @@
 //! Invariants:
 //! - A poll that returns events also returns the offsets after them.
 //! - The server learns a position only after the broker has stored it.
+//! - A table returns to the publication only after the broker has stored that its topic has a gap.
 
 mod catalog;
 mod change;
 mod config;
 mod event;
 mod progress;
+mod publication;
 mod replication;
 mod scan;
 mod setup;
@@ -73,6 +75,8 @@ impl Capture {
 }
 
 enum Phase {
+    /// Waits until the broker has stored the offsets of the tables that have left the publication.
+    Invalidating,
     Planning,
     Exporting(Export),
     CatchingUp(Stream, Box<Snapshot>),
@@ -84,6 +88,7 @@ impl Phase {
     /// Does the work of one poll, and returns the phase for the next.
     fn poll(self, capture: &mut Capture, deadline: Instant, polled: &mut Polled) -> Result<Self, Error> {
         Ok(match self {
+            Self::Invalidating => Self::Invalidating,
             Self::Planning => {
                 let wants_rows = capture.config.snapshot_mode == SnapshotMode::Initial;
                 match if wants_rows { Export::begin(capture)? } else { None } {
@@ -130,11 +135,14 @@ impl Source for PostgresCdc {
         let stored = offset.position.lsn;
         let mut progress = Progress::load(&config.topic_prefix, offset, saved)?;
         progress.invalidate(|name, _| !config.includes(name));
+        let phase = if publication::invalidate_missing(&config, &mut session, &mut progress)? {
+            Phase::Invalidating
+        } else {
+            publication::align(&config, &mut session)?;
+            Phase::Planning
+        };
         let (writer, session) = (EventWriter::default(), Some((session, Instant::now())));
-        Ok(Self {
-            capture: Capture { config, progress, writer, stored, last_save: None, session },
-            phase: Phase::Planning,
-        })
+        Ok(Self { capture: Capture { config, progress, writer, stored, last_save: None, session }, phase })
     }
 
     fn poll(&mut self, wait: Duration, polled: &mut Polled) -> Result<(), Error> {
@@ -148,6 +156,11 @@ impl Source for PostgresCdc {
     fn commit(&mut self) -> Result<(), Error> {
         let Some(position) = self.capture.progress.returned() else { return Ok(()) };
         self.capture.stored = position.lsn;
+        if matches!(self.phase, Phase::Invalidating) {
+            let config = &self.capture.config;
+            publication::align(config, &mut Connection::open(&config.connection(), Protocol::Sql)?)?;
+            self.phase = Phase::Planning;
+        }
         if let Phase::Streaming(stream) | Phase::CatchingUp(stream, _) = &mut self.phase {
             stream.replication.confirm(position.lsn)?;
         }

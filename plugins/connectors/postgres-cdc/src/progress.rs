@@ -119,6 +119,11 @@ impl Progress {
         self.tables.get(name)
     }
 
+    /// Returns the tables whose topics have no gap.
+    pub fn captured(&self) -> impl Iterator<Item = (&TableName, Oid)> {
+        self.tables.iter().map(|(name, offset)| (name, offset.oid)).filter(|(_, oid)| *oid != Oid::INVALID)
+    }
+
     pub fn set_table(&mut self, name: &TableName, offset: TableOffset) {
         self.tables.insert(name.clone(), offset);
         self.changed.insert(name.clone());

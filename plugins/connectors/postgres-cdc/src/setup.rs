@@ -1,14 +1,13 @@
-//! Creates the publication and the slot, and checks that they continue the saved offset.
+//! Creates the slot, and checks that the server and the slot continue the saved offset.
 
-use crate::catalog;
-use crate::config::{Config, PublicationMode};
+use crate::config::Config;
 use crate::progress::{LogPosition, Lsn, StreamOffset};
-use crate::table::TableName;
+use crate::publication;
 use millrace::connector::Error;
-use postgres_client::{Connection, PostgresError, Protocol, sql};
+use postgres_client::{Connection, Protocol, sql};
 
 /// Returns the error for changes that cannot be had any more.
-fn gap(reason: impl std::fmt::Display) -> Error {
+pub fn gap(reason: impl std::fmt::Display) -> Error {
     Error::fatal(format!(
         "{reason}, so changes may be missing. To begin again with a snapshot, stop the connector, drop its slot, reset its \
          offsets, empty its topics and their copies, and resume it"
@@ -43,11 +42,11 @@ pub fn prepare(config: &Config, session: &mut Connection, saved: Option<StreamOf
         )));
     }
     // The server looks the publication up as of each change, so it must be older than the slot.
-    let subject = format!("the publication {}", config.publication());
-    publish(config, session, saved.is_some()).map_err(|error| error.about(subject))?;
+    publication::prepare(config, session, saved.is_some())?;
     if let Some(saved) = saved {
         return Ok(StreamOffset { timeline, ..saved });
     }
+    publication::align(config, session)?;
     let lsn = match slot_position(session, &slot)? {
         Some(lsn) => lsn,
         None => create_slot(&mut replication, &slot)?,
@@ -124,61 +123,6 @@ fn slot_position(session: &mut Connection, slot: &str) -> Result<Option<Lsn>, Er
         )));
     }
     Ok(Some(row.get(0)?))
-}
-
-fn publish(config: &Config, session: &mut Connection, has_offset: bool) -> Result<(), Error> {
-    let query = "SELECT puballtables, pubviaroot FROM pg_publication WHERE pubname = $1";
-    let existing = session.query(query, &[&config.publication()])?.rows.pop();
-    let (name, via_root) = (sql::identifier(&config.publication()), config.publish_via_partition_root);
-    let create =
-        |tables| format!("CREATE PUBLICATION {name} FOR {tables} WITH (publish_via_partition_root = {via_root})");
-    let statement = match (existing, config.publication_autocreate_mode) {
-        (None, _) if has_offset => return Err(gap("it does not exist any more")),
-        (None, PublicationMode::Disabled) => {
-            return Err(Error::fatal("it does not exist; create it, or set `publication.autocreate.mode` to filtered"));
-        }
-        (None, PublicationMode::AllTables) => create("ALL TABLES".to_owned()),
-        (None, PublicationMode::Filtered) => {
-            create(format!("TABLE {}", table_list(&included(config, session, via_root)?)?))
-        }
-        (Some(row), PublicationMode::Filtered) if !row.is_true(0) => {
-            let wanted = included(config, session, row.is_true(1))?;
-            let published = catalog::published(session, &config.publication())?;
-            if wanted.is_empty() || wanted.iter().eq(published.keys()) {
-                return Ok(());
-            }
-            format!("ALTER PUBLICATION {name} SET TABLE {}", table_list(&wanted)?)
-        }
-        (Some(_), _) => return Ok(()),
-    };
-    session.execute(&statement).map(drop).map_err(|error| match error.has_code(&["42501"]) {
-        true => {
-            Error::fatal(format!("{error}; let an owner create it, and set `publication.autocreate.mode` to disabled"))
-        }
-        false => error.into(),
-    })
-}
-
-/// Returns the tables that the config includes and that can be published, in order.
-fn included(config: &Config, session: &mut Connection, via_root: bool) -> Result<Vec<TableName>, PostgresError> {
-    let kinds = if via_root { "relkind IN ('r', 'p') AND NOT relispartition" } else { "relkind = 'r'" };
-    // The tables of the system have numbers below 16384.
-    let query = format!(
-        "SELECT nspname, relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
-        WHERE {kinds} AND relpersistence = 'p' AND c.oid >= 16384 AND nspname <> 'information_schema'"
-    );
-    let rows = session.execute(&query)?.rows;
-    let names = rows.iter().filter_map(|row| Some(TableName::new(row.text(0)?, row.text(1)?)));
-    let mut names: Vec<_> = names.filter(|name| config.includes(name)).collect();
-    names.sort();
-    Ok(names)
-}
-
-fn table_list(tables: &[TableName]) -> Result<String, Error> {
-    if tables.is_empty() {
-        return Err(Error::fatal("no table matches `table.include.list`; write names such as public.orders"));
-    }
-    Ok(sql::list(tables.iter().map(|table| format!("ONLY {}", table.quoted()))))
 }
 
 #[cfg(test)]
