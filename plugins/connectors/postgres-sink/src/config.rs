@@ -20,7 +20,17 @@ pub const FIELDS: &[Field] = &[
     Field::boolean("auto.create", "Whether missing tables are created.").default("false"),
     Field::boolean("auto.evolve", "Whether missing columns are added.").default("false"),
     Field::text("offsets.table", "The table in which the positions are stored.").default("millrace_offsets"),
+    // If these keys of the JDBC sinks were ignored like other unknown ones, withheld fields would be written, or rows would get other keys.
+    Field::text("pk.mode", MODE).default("record_value"),
+    Field::text("primary.key.mode", MODE).default("record_value"),
+    Field::text("primary.key.fields", REFUSED).default(""),
+    Field::text("fields.whitelist", REFUSED).default(""),
+    Field::text("field.include.list", REFUSED).default(""),
+    Field::text("field.exclude.list", REFUSED).default(""),
 ];
+const MODE: &str =
+    "record_key or record_value. With both, the key of a row comes from the value, or else from the record's key.";
+const REFUSED: &str = "A setting of a JDBC sink that this connector refuses.";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -82,6 +92,12 @@ pub struct Config {
     pub auto_create: bool,
     pub auto_evolve: bool,
     offsets_table: String,
+    pk_mode: String,
+    primary_key_mode: String,
+    primary_key_fields: String,
+    fields_whitelist: String,
+    field_include_list: String,
+    field_exclude_list: String,
 }
 
 /// Returns `TABLE` or `SCHEMA.TABLE` in quotes.
@@ -101,7 +117,24 @@ impl Config {
             (!is_timeout).then(|| Problem::new("connection.timeout.ms", "write a number from 1000 to 280000"));
         let are_names = self.pk_fields.iter().all(|name| sql::is_valid_name(name));
         let key = (!are_names).then(|| Problem::new("pk.fields", "write names of 1 to 63 bytes"));
-        [timeout, key, self.table("s.t").err(), self.offsets_table().err()].into_iter().flatten().collect()
+        let invalid = [timeout, key, self.table("s.t").err(), self.offsets_table().err()];
+        invalid.into_iter().flatten().chain(self.unsupported()).collect()
+    }
+
+    fn unsupported(&self) -> impl Iterator<Item = Problem> {
+        let is_mode = |mode: &str| ["record_key", "record_value"].contains(&mode);
+        let (mode, fields) =
+            ("remove it; the key is that of the table, or pk.fields", "add the transform project-fields");
+        let checks = [
+            ("pk.mode", is_mode(&self.pk_mode), mode),
+            ("primary.key.mode", is_mode(&self.primary_key_mode), mode),
+            ("primary.key.fields", self.primary_key_fields.is_empty(), "write pk.fields"),
+            ("fields.whitelist", self.fields_whitelist.is_empty(), fields),
+            ("field.include.list", self.field_include_list.is_empty(), fields),
+            ("field.exclude.list", self.field_exclude_list.is_empty(), fields),
+        ];
+        let refused = checks.into_iter().filter(|check| !check.1);
+        refused.map(|(key, _, advice)| Problem::new(key, format!("this connector does not support it; {advice}")))
     }
 
     pub fn connection(&self, connector: &str) -> Options {

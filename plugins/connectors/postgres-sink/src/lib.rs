@@ -54,15 +54,20 @@ impl Sink for PostgresSink {
 
     fn put(&mut self, records: SinkRecords<'_>, unconfirmed: &mut Unconfirmed) -> Result<(), Error> {
         let name = self.config.table(records.topic)?;
-        let mut rejected = self.write(&name, records).map_err(|error| error.about(format!("the table {name}")))?;
+        let mut rejected = Vec::new();
+        let waiting =
+            self.write(&name, records, &mut rejected).map_err(|error| error.about(format!("the table {name}")))?;
+        let end = waiting.as_ref().map_or(records.offsets.len(), |(index, _)| *index);
         rejected.sort();
-        for (index, reason) in rejected {
+        for (index, reason) in rejected.into_iter().filter(|(index, _)| *index < end) {
             unconfirmed.reject(index, format!("the table {name}: {reason}"));
         }
-        records
-            .offsets
-            .last()
-            .map_or(Ok(()), |last| self.transaction.advance(records.topic, records.partition, last + 1))
+        if let Some((_, reason)) = waiting {
+            let reason = format!("the table {name}: {reason}; a change in another partition may free the value");
+            unconfirmed.retry(end..records.offsets.len(), reason);
+        }
+        let next = records.offsets.get(end).copied().or(records.offsets.last().map(|last| last + 1));
+        next.map_or(Ok(()), |next| self.transaction.advance(records.topic, records.partition, next))
     }
 
     fn flush(&mut self, _force: bool) -> Result<Vec<Position>, Error> {
@@ -71,8 +76,13 @@ impl Sink for PostgresSink {
 }
 
 impl PostgresSink {
-    /// Returns the index of each rejected record with the reason.
-    fn write(&mut self, name: &str, records: SinkRecords<'_>) -> Result<Vec<(usize, String)>, Error> {
+    /// Adds the index of each rejected record with the reason to `rejected`. Returns the same for the record from which on the rest must wait.
+    fn write(
+        &mut self,
+        name: &str,
+        records: SinkRecords<'_>,
+        rejected: &mut Vec<(usize, String)>,
+    ) -> Result<Option<(usize, String)>, Error> {
         let Self { config, transaction, tables, data } = self;
         transaction.begin()?;
         let table = tables.entry(name.to_owned()).or_insert_with(|| Table::new(name.to_owned()));
@@ -80,17 +90,16 @@ impl PostgresSink {
         table.load(config, transaction)?;
         let (parsed, changes) = (Parsed::default(), Changes::default());
         let mut decoder = Decoder { config, transaction, table, topic: records.topic, parsed, changes };
-        let mut rejected = Vec::new();
+        let mut events = Vec::new();
         for (index, record) in records.batch.records().enumerate() {
             match decoder.add(index, record) {
-                Ok(()) => {}
-                Err(WriteError::Rejected(reason)) => rejected.push((index, reason)),
+                Ok(()) => events.extend(decoder.parsed.is_event.then_some(index)),
+                Err(WriteError::Rejected(reason) | WriteError::Duplicate(reason)) => rejected.push((index, reason)),
                 Err(WriteError::Failed(error)) => return Err(error),
             }
         }
-        let changes = decoder.changes;
-        Writer { transaction, table, all: &changes, data, rejected: &mut rejected }.write_all()?;
-        Ok(rejected)
+        let (changes, topic) = (decoder.changes, records.topic);
+        Writer { transaction, table, all: &changes, data, rejected, topic, events: &events, waiting: None }.write_all()
     }
 }
 

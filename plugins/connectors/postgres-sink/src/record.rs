@@ -118,6 +118,8 @@ pub enum Operation {
 pub struct Parsed<'a> {
     pub before: Fields<'a>,
     pub after: Fields<'a>,
+    /// Whether it is a change event.
+    pub is_event: bool,
     envelope: Fields<'a>,
     key: Option<&'a [u8]>,
 }
@@ -137,7 +139,7 @@ impl<'a> Parsed<'a> {
         value: Option<&'a [u8]>,
         format: ValueFormat,
     ) -> Result<Operation, String> {
-        self.key = key;
+        (self.key, self.is_event) = (key, false);
         [&mut self.before, &mut self.after, &mut self.envelope].into_iter().for_each(Vec::clear);
         let Some(value) = value else { return Ok(Operation::Delete) };
         let value = str::from_utf8(value).map_err(|error| format!("the value is no JSON object: {error}"))?;
@@ -149,6 +151,7 @@ impl<'a> Parsed<'a> {
             std::mem::swap(&mut self.after, &mut self.envelope);
             return Ok(Operation::Create);
         }
+        self.is_event = true;
         for (name, fields) in [("before", &mut self.before), ("after", &mut self.after)] {
             if field(name) != "null" {
                 parse_object(field(name), fields).map_err(|_| format!("the field {name} is no row"))?;

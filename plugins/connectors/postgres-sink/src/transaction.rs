@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 pub enum WriteError {
     /// The data is at fault, and the transaction can go on.
     Rejected(String),
+    /// Like `Rejected`, because another row has a unique value of the data.
+    Duplicate(String),
     /// The task cannot go on.
     Failed(Error),
 }
@@ -144,7 +146,8 @@ impl Transaction {
             Ok(_) => Ok(()),
             Err(error) if error.has_code(DATA_ERRORS) => {
                 self.connection.execute("ROLLBACK TO attempt; RELEASE attempt")?;
-                Err(WriteError::Rejected(error.to_string()))
+                let kind = if error.has_code(&["23505"]) { WriteError::Duplicate } else { WriteError::Rejected };
+                Err(kind(error.to_string()))
             }
             Err(error) => Err(error.into()),
         }

@@ -17,26 +17,42 @@ pub struct Writer<'w> {
     pub data: &'w mut Vec<u8>,
     /// The index of each rejected record with the reason.
     pub rejected: &'w mut Vec<(usize, String)>,
+    pub topic: &'w str,
+    /// The indexes of the records that are change events, in ascending order.
+    pub events: &'w [usize],
+    /// The record that waits for another partition, with the reason. No later one is written.
+    pub waiting: Option<(usize, String)>,
 }
 
 impl<'w> Writer<'w> {
-    pub fn write_all(&mut self) -> Result<(), Error> {
-        self.write(&self.all.list)
+    /// Returns the record that waits, if there is one.
+    pub fn write_all(mut self) -> Result<Option<(usize, String)>, Error> {
+        self.write(&self.all.list)?;
+        Ok(self.waiting)
+    }
+
+    /// The original table has accepted a change event. So the change that frees its unique value may be in a partition that is behind.
+    fn may_wait(&mut self, record: usize) -> Result<bool, Error> {
+        Ok(self.events.binary_search(&record).is_ok() && self.transaction.has_several_partitions(self.topic)?)
     }
 
     fn write(&mut self, mut changes: &'w [Change]) -> Result<(), Error> {
-        while let Some(run) = Run::first(self.table, self.all, changes) {
+        while let Some(run) = Run::first(self.table, self.all, changes).filter(|_| self.waiting.is_none()) {
             // The changes of a record succeed or fail together, so a run must not end between them.
             let whole = record_start(changes, run.changes.len());
             let length = if whole > 0 { whole } else { first_record(changes) };
             let (head, rest) = changes.split_at(length);
-            match self.attempt(head) {
-                Ok(()) => {}
-                Err(WriteError::Failed(error)) => return Err(error),
-                Err(WriteError::Rejected(reason)) if first_record(head) == head.len() => {
-                    self.rejected.extend(head.first().map(|change| (change.record, reason)));
+            let single = head.first().filter(|_| first_record(head) == head.len()).map(|change| change.record);
+            match (self.attempt(head), single) {
+                (Ok(()), _) => {}
+                (Err(WriteError::Failed(error)), _) => return Err(error),
+                (Err(WriteError::Duplicate(reason)), Some(record)) if self.may_wait(record)? => {
+                    self.waiting = Some((record, reason));
                 }
-                Err(WriteError::Rejected(_)) => {
+                (Err(WriteError::Rejected(reason) | WriteError::Duplicate(reason)), Some(record)) => {
+                    self.rejected.push((record, reason));
+                }
+                (Err(_), None) => {
                     let (first, second) = head.split_at(record_start(head, head.len() / 2).max(first_record(head)));
                     self.write(first)?;
                     self.write(second)?;
