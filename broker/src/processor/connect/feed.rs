@@ -29,6 +29,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 const REPORTED: Duration = Duration::from_secs(10);
 /// The metadata of a saved position begins with this, and continues with the id of its topic.
 const TOPIC_ID: &str = "topic-id=";
+/// The metadata of a tentative position begins with this instead.
+const TENTATIVE: &str = "tentative-topic-id=";
 
 /// A partition of a task.
 #[derive(Debug)]
@@ -40,6 +42,8 @@ pub(super) struct Assigned {
     pub durable: i64,
     /// The offset in the consumer group, or -1.
     pub saved: i64,
+    /// Whether the task has chosen the position itself, and no open sink has compared it with that of its target yet.
+    pub is_tentative: bool,
     /// Whether the last fetch found no further records.
     is_at_end: bool,
     /// Since when its fetches fail, and the last error.
@@ -51,8 +55,19 @@ pub(super) struct Assigned {
 pub(super) struct Fetched {
     pub at: TopicPartition,
     pub chunk: Chunk,
-    /// The reason if the chunk stands for a batch whose records cannot be read.
-    pub unreadable: Option<FollowError>,
+    /// The reason if the chunk stands for records that the sink cannot get.
+    pub missing: Option<Missing>,
+}
+
+/// The reason why a sink cannot get the records at its position.
+#[derive(Debug)]
+pub(super) enum Missing {
+    /// The records of a batch cannot be read.
+    Unreadable(FollowError),
+    /// The log begins after them.
+    Deleted,
+    /// The log ends before them, at this offset.
+    AfterEnd(Offset),
 }
 
 /// What a leader had for each partition that it was asked for.
@@ -102,8 +117,8 @@ async fn boundary(parts: &Parts, at: TopicPartition, boundary: Boundary) -> Resu
     leaders::offset(parts, image.source(topic), at.partition, boundary).await
 }
 
-fn metadata(at: TopicPartition) -> String {
-    format!("{TOPIC_ID}{}", at.topic.get())
+fn metadata(at: TopicPartition, is_tentative: bool) -> String {
+    format!("{}{}", if is_tentative { TENTATIVE } else { TOPIC_ID }, at.topic.get())
 }
 
 impl Feed {
@@ -139,18 +154,56 @@ impl Feed {
         self.ids = share.iter().map(|(at, topic)| (Arc::clone(topic), at.topic)).collect();
         for (at, topic) in share {
             // A task may have saved a position just when its topic was deleted and created anew. One that an operator has set has no id.
-            let is_of_topic = |it: &&GroupOffset| !it.metadata.starts_with(TOPIC_ID) || it.metadata == metadata(at);
-            let saved =
-                saved.get(&(Arc::clone(&topic), at.partition.get())).filter(is_of_topic).map_or(-1, |it| it.offset);
-            // If the log begins later, the first fetch finds that out.
-            let next = if saved < 0 && begins_at_end {
-                boundary(&self.parts, at, Boundary::LastStable).await?
-            } else {
-                Offset::new(saved.max(0))
+            let is_of_topic =
+                |it: &&GroupOffset| !it.metadata.contains(TOPIC_ID) || it.metadata.ends_with(&metadata(at, false));
+            let found = saved.get(&(Arc::clone(&topic), at.partition.get())).filter(is_of_topic);
+            let found = found.filter(|it| it.offset >= 0);
+            let next = match found {
+                Some(it) => Offset::new(it.offset),
+                None if begins_at_end => boundary(&self.parts, at, Boundary::LastStable).await?,
+                None => boundary(&self.parts, at, Boundary::LogStart).await?,
             };
-            self.partitions.insert(at, Assigned { topic, next, durable: saved, saved, is_at_end: false, error: None });
+            let (saved, is_tentative) = found.map_or((-1, true), |it| (it.offset, it.metadata.starts_with(TENTATIVE)));
+            let assigned = Assigned { topic, next, durable: saved, saved, is_tentative, is_at_end: false, error: None };
+            self.partitions.insert(at, assigned);
         }
         Ok(())
+    }
+
+    /// Continues at the position that the target of a sink has stored.
+    pub async fn continue_at(&mut self, stored: &Position) -> Result<(), Failure> {
+        let (parts, mut patience) = (Arc::clone(&self.parts), Patience::new());
+        let Some((at, assigned)) = self.entry(stored) else { return Ok(()) };
+        let Position { topic, partition, offset } = stored;
+        if assigned.is_tentative && *offset > 0 {
+            return Err(Failure::fatal(format!(
+                "the target has the position {offset} for {topic}-{partition}, but this connector has none; if the topic was created \
+                 anew, or is to be delivered again, delete the position in the target; otherwise set the connector's offset to {offset}"
+            )));
+        }
+        if *offset >= assigned.next.get() {
+            assigned.next = Offset::new(*offset);
+            return Ok(());
+        }
+        // A target learns nothing of transaction markers and of records that transforms drop. Their deletion is no loss.
+        let start = loop {
+            match boundary(&parts, at, Boundary::LogStart).await {
+                Ok(start) => break start,
+                Err(error) => patience.after(error).await?,
+            }
+        };
+        if *offset < start.get() {
+            tracing::warn!(topic, partition, position = offset, %start, "the position in the target of a sink is before the log");
+        }
+        assigned.next = assigned.next.min(start).max(Offset::new(*offset));
+        Ok(())
+    }
+
+    /// Marks the tentative positions as compared with the target, so that they are saved again.
+    pub fn settle(&mut self) {
+        for partition in self.partitions.values_mut().filter(|it| it.is_tentative) {
+            (partition.is_tentative, partition.saved) = (false, -1);
+        }
     }
 
     /// Returns true if the task now has other partitions.
@@ -167,8 +220,13 @@ impl Feed {
 
     /// Returns the partition that a sink names, if it is one of the task's.
     pub fn find(&mut self, position: &Position) -> Option<&mut Assigned> {
+        self.entry(position).map(|(_, assigned)| assigned)
+    }
+
+    fn entry(&mut self, position: &Position) -> Option<(TopicPartition, &mut Assigned)> {
         let topic = *self.ids.get(position.topic.as_str())?;
-        self.partitions.get_mut(&TopicPartition { topic, partition: PartitionId::new(position.partition) })
+        let at = TopicPartition { topic, partition: PartitionId::new(position.partition) };
+        Some((at, self.partitions.get_mut(&at)?))
     }
 
     /// Returns true if a partition has advanced since the last flush.
@@ -189,7 +247,7 @@ impl Feed {
                 partition: at.partition.get(),
                 offset: it.durable,
                 leader_epoch: LeaderEpoch::NONE,
-                metadata: metadata(*at),
+                metadata: metadata(*at, it.is_tentative),
             })
             .collect()
     }
@@ -254,7 +312,7 @@ async fn fetch(
         leaders::fetch_request(wanted).with_max_wait_ms(WAIT_MS).with_min_bytes(1).with_max_bytes(FETCH_BYTES);
     let answer =
         brokers.ask(leader, &request).await.and_then(|answer| check("Fetch", answer.error_code).map(|()| answer));
-    let positions: BTreeMap<_, _> = wanted.iter().map(|(topic, at, from)| (*at, (topic, *from))).collect();
+    let positions: BTreeMap<_, _> = wanted.iter().map(|(_, at, from)| (*at, *from)).collect();
     let mut answers: Answers =
         positions.keys().map(|at| (*at, answer.as_ref().map(|_| None).map_err(Clone::clone))).collect();
     for topic in answer.map(|answer| answer.responses).unwrap_or_default() {
@@ -263,8 +321,8 @@ async fn fetch(
                 topic: TopicId::new(topic.topic_id),
                 partition: PartitionId::new(data.partition_index),
             };
-            let Some((name, from)) = positions.get(&at) else { continue };
-            answers.insert(at, read(parts, (name, at), *from, data, most).await);
+            let Some(from) = positions.get(&at) else { continue };
+            answers.insert(at, read(parts, at, *from, data, most).await);
         }
     }
     if answers.values().any(Result::is_err) && !answers.values().any(|answer| matches!(answer, Ok(Some(_)))) {
@@ -275,18 +333,20 @@ async fn fetch(
 
 async fn read(
     parts: &Parts,
-    (topic, at): (&str, TopicPartition),
+    at: TopicPartition,
     from: Offset,
     data: PartitionData,
     most: usize,
 ) -> Result<Option<Fetched>, FollowError> {
     if ErrorCode::from_code(data.error_code) == Some(ErrorCode::OffsetOutOfRange) {
-        // If the log ends before the position, it is not known which of its records the sink has. So it gets all of them.
-        let next = boundary(parts, at, Boundary::LogStart).await?;
-        if from > Offset::ZERO {
-            tracing::warn!(topic, partition = %at.partition, position = %from, %next, "the position of a sink is not in the log");
+        let start = boundary(parts, at, Boundary::LogStart).await?;
+        if from < start {
+            return Ok(Some(Fetched { at, chunk: Chunk::empty(start), missing: Some(Missing::Deleted) }));
         }
-        return Ok(Some(Fetched { at, chunk: Chunk::empty(next), unreadable: None }));
+        let end = boundary(parts, at, Boundary::HighWatermark).await?;
+        if from > end {
+            return Ok(Some(Fetched { at, chunk: Chunk::empty(from), missing: Some(Missing::AfterEnd(end)) }));
+        }
     }
     check("Fetch", data.error_code)?;
     // The last batch of a response may be incomplete.
@@ -297,8 +357,8 @@ async fn read(
     let merge = move || source::merge(batches, AbortedProducers::of_response(&data), from..Offset::new(i64::MAX), most);
     Ok(Some(match parts.compute(merge).await?? {
         Chunk { unreadable: Some((error, after)), next, .. } if next == from => {
-            Fetched { at, chunk: Chunk::empty(after), unreadable: Some(error) }
+            Fetched { at, chunk: Chunk::empty(after), missing: Some(Missing::Unreadable(error)) }
         }
-        chunk => Fetched { at, chunk, unreadable: None },
+        chunk => Fetched { at, chunk, missing: None },
     }))
 }

@@ -1,6 +1,6 @@
 //! The task of a sink: passes the committed records of its partitions to the plugin, and saves the positions that the plugin has confirmed.
 
-use super::feed::{Assigned, Feed, Fetched};
+use super::feed::{Assigned, Feed, Fetched, Missing};
 use super::topics::{self, DeadLetter, Refused};
 use super::transforms::{Rows, Transforms};
 use super::worker::{Attempt, FIRST_PAUSE, Patience, Worker};
@@ -13,6 +13,7 @@ use millrace_model::{Offset, TopicPartition};
 use millrace_plugin_host::Records;
 use millrace_plugin_host::connector::{ConnectorInstance, Failure, Outcome, Position, TaskSetup, Unconfirmed};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
@@ -105,7 +106,7 @@ impl SinkTask<'_> {
         let position = |(at, it): (&TopicPartition, &Assigned)| Position {
             topic: it.topic.to_string(),
             partition: at.partition.get(),
-            offset: it.saved,
+            offset: if it.is_tentative { -1 } else { it.saved },
         };
         let assigned: Vec<_> = self.feed.partitions.iter().map(position).collect();
         // Otherwise each attempt would begin at a later end.
@@ -113,32 +114,22 @@ impl SinkTask<'_> {
             self.save(&[]).await?;
         }
         for stored in self.instance.open_sink(setup, assigned).await?.iter().filter(|it| it.offset >= 0) {
-            let Some(partition) = self.feed.find(stored) else { continue };
-            if partition.saved < 0 && stored.offset > 0 {
-                let Position { topic, partition, offset } = stored;
-                return Err(Failure::fatal(format!(
-                    "the target has the position {offset} for {topic}-{partition}, but this connector has none; if the topic was created \
-                     anew, or is to be delivered again, delete the position in the target; otherwise set the connector's offset to {offset}"
-                )));
-            }
-            partition.next = Offset::new(stored.offset);
+            self.feed.continue_at(stored).await?;
         }
+        self.feed.settle();
         self.save(&[]).await?;
         self.worker.opened().await;
         Ok(())
     }
 
     /// Runs the next records of a partition through the transforms, and delivers them.
-    async fn receive(&mut self, Fetched { at, chunk, unreadable }: Fetched) -> Result<(), Failure> {
+    async fn receive(&mut self, Fetched { at, chunk, missing }: Fetched) -> Result<(), Failure> {
         let (Chunk { records, offsets, next, .. }, began) = (chunk, Instant::now());
         let assigned =
             self.feed.partitions.get(&at).filter(|_| !self.worker.must_stop() && self.waiting.len() < MOST_WAITING);
         let Some((topic, from)) = assigned.map(|it| (Arc::clone(&it.topic), it.next)) else { return Ok(()) };
-        if let Some(reason) = unreadable {
-            self.flush(true).await?;
-            let batch = format!("the batch at offset {from} of {topic}-{}", at.partition);
-            topics::skip(self.worker, &self.settings, &batch, &format!("it cannot be read: {reason}"))?;
-            self.worker.metrics.skipped.inc_by(next.since(from).unsigned_abs());
+        if let Some(missing) = missing {
+            self.pass_over(missing, &format!("{topic}-{}", at.partition), from..next).await?;
         }
         let image = self.worker.parts.cluster.image();
         if image.connector(&self.worker.connector.name).is_some_and(|it| !it.topics.contains(&*topic)) {
@@ -157,6 +148,33 @@ impl SinkTask<'_> {
         if let Some(rate) = self.settings.rate {
             self.worker.pause_until(began + Duration::from_secs(count) / rate).await;
         }
+        Ok(())
+    }
+
+    /// Fails for offsets whose records the sink cannot get, or skips them.
+    async fn pass_over(&mut self, missing: Missing, partition: &str, offsets: Range<Offset>) -> Result<(), Failure> {
+        self.flush(true).await?;
+        let Range { start: from, end: next } = offsets;
+        let (subject, reason) = match missing {
+            Missing::Unreadable(error) => {
+                (format!("the batch at offset {from} of {partition}"), format!("it cannot be read: {error}"))
+            }
+            Missing::Deleted => (
+                format!("the gap from offset {from} to {next} of {partition}"),
+                format!(
+                    "its records were deleted before the sink got them; to go on without them, set the connector's offset to {next}"
+                ),
+            ),
+            // It is not known which records of the log the target has, so no position is right.
+            Missing::AfterEnd(end) => {
+                return Err(Failure::fatal(format!(
+                    "{partition} ends at {end}, before the position {from}; its log has lost records, or the position is of another \
+                     topic; set the connector's offset, and the position in its target if that has one"
+                )));
+            }
+        };
+        topics::skip(self.worker, &self.settings, &subject, &reason)?;
+        self.worker.metrics.skipped.inc_by(next.since(from).unsigned_abs());
         Ok(())
     }
 
