@@ -14,6 +14,7 @@ mod support;
 
 mod apply;
 mod commands;
+mod converters;
 mod cost;
 mod failover;
 mod files;
@@ -27,4 +28,5 @@ mod postgres;
 mod redis;
 mod rest;
 mod runtime;
+mod secrets;
 mod syslog;

@@ -1,7 +1,7 @@
 //! What the broker does for every connector, with the two connectors in `tests/guests` that obey their configs and records.
 
 use crate::guests::guest;
-use crate::support::{command, committed, deploy, produce, push, refusal, rest, status_when, task_in_state};
+use crate::support::{command, committed, deploy, produce, push, rest, status_when, task_in_state};
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::builder::{BatchBuilder, Section};
 use millrace_model::record::encode::HeaderSource;
@@ -20,6 +20,7 @@ use millrace_tests::record::{Record, Seen};
 use millrace_tests::wire::ask;
 use serde_json::{Value, json};
 use std::fs;
+use std::path::PathBuf;
 use tempfile::TempDir;
 
 pub fn push_scripted(http: u16) {
@@ -32,7 +33,7 @@ pub fn broker() -> Broker {
     broker
 }
 
-fn with(mut config: Value, more: Value) -> Value {
+pub fn with(mut config: Value, more: Value) -> Value {
     config.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     config
 }
@@ -51,14 +52,15 @@ impl Target {
     }
 
     pub fn config(&self, more: Value) -> Value {
-        with(
-            json!({"connector.class": "scripted-sink", "file": self.0.path().join("out"), "grants.write": self.0.path()}),
-            more,
-        )
+        with(json!({"connector.class": "scripted-sink", "file": self.file(), "grants.write": self.0.path()}), more)
+    }
+
+    pub fn file(&self) -> PathBuf {
+        self.0.path().join("out")
     }
 
     pub fn lines(&self) -> Vec<String> {
-        fs::read_to_string(self.0.path().join("out")).unwrap_or_default().lines().map(str::to_owned).collect()
+        fs::read_to_string(self.file()).unwrap_or_default().lines().map(str::to_owned).collect()
     }
 
     /// Waits until it has so many records, and returns their values.
@@ -67,12 +69,12 @@ impl Target {
         self.lines().iter().map(|line| line.splitn(4, ' ').nth(3).unwrap().to_owned()).collect()
     }
 
-    fn accept(&self) {
+    pub fn accept(&self) {
         fs::write(self.0.path().join("out.accept"), "").unwrap();
     }
 }
 
-fn write(broker: &Broker, topic: &str, values: &[&str]) {
+pub fn write(broker: &Broker, topic: &str, values: &[&str]) {
     let records: Vec<_> = values.iter().map(|value| Record::new(None, Some(value.as_bytes()), 1)).collect();
     produce(&broker.bootstrap(), topic, &records);
 }
@@ -91,7 +93,7 @@ pub fn numbers(records: &[Seen], task: u64) -> Vec<u64> {
     records.iter().map(value).filter(|value| value["task"] == task).map(|value| value["n"].as_u64().unwrap()).collect()
 }
 
-fn header(seen: &Seen, name: &str) -> String {
+pub fn header(seen: &Seen, name: &str) -> String {
     let (_, value) = seen.record.headers.iter().find(|(key, _)| *key == format!("__connect.errors.{name}")).unwrap();
     String::from_utf8(value.clone().unwrap()).unwrap()
 }
@@ -100,11 +102,11 @@ fn offsets(http: u16, name: &str) -> Value {
     rest(http, "GET", &format!("/connectors/{name}/offsets"), None).1["offsets"].take()
 }
 
-fn position(http: u16, name: &str) -> Value {
+pub fn position(http: u16, name: &str) -> Value {
     offsets(http, name)[0]["offset"]["kafka_offset"].clone()
 }
 
-fn order(http: u16, name: &str, action: &str) {
+pub fn order(http: u16, name: &str, action: &str) {
     let (status, answer) = rest(
         http,
         if action.contains("restart") { "POST" } else { "PUT" },
@@ -287,53 +289,13 @@ fn transforms_predicates_and_converters_apply_in_both_directions() {
     assert_eq!(target.values(2), [payloads[1].to_string(), payloads[2].to_string()]);
 }
 
-#[test]
-fn secrets_reach_the_connector_and_are_never_shown() {
-    let (broker, dir) = (broker(), tempfile::tempdir().unwrap());
-    let (http, file) = (broker.http(), dir.path().join("secrets"));
-    fs::write(&file, "password=from-a-file\n").unwrap();
-    for (name, password) in
-        [("direct", "in-the-config".to_owned()), ("file", format!("${{file:{}:password}}", file.display()))]
-    {
-        deploy(http, name, source(json!({"act": "tell", "password": password})));
-        assert_eq!(task_in_state(http, name, "FAILED")["trace"], "the password Some(\"(hidden)\") is wrong");
-    }
-    // A script reads the config, changes it and sends it back.
-    deploy(http, "direct", with(rest(http, "GET", "/connectors/direct/config", None).1, json!({"count": 11})));
-    assert_eq!(task_in_state(http, "direct", "FAILED")["trace"], "the password Some(\"(hidden)\") is wrong");
-    let paths = ["/connectors?expand=info&expand=status", "/connectors/direct/tasks", "/v1/metadata"];
-    let dumped = command(http, &["metadata", "dump"]);
-    assert!(dumped.0 && dumped.1.contains("scripted-source"), "{}", dumped.1);
-    for shown in
-        paths.map(|path| rest(http, "GET", path, None).1.to_string()).into_iter().chain([broker.log(), dumped.1])
-    {
-        assert!(!shown.contains("in-the-config") && !shown.contains("from-a-file"), "{shown}");
-    }
-    let echoed = refusal(
-        http,
-        "x",
-        source(json!({"topics": "t", "limits.memory": format!("${{file:{}:password}}", file.display())})),
-    );
-    let changed = rest(
-        http,
-        "PATCH",
-        "/connectors/direct/config",
-        Some(Target::new().config(json!({"topics": "t", "grants.write": null, "pasword.secret": "in-the-config"}))),
-    );
-    assert!(
-        !echoed.contains("from-a-file") && changed.0 == 200 && !changed.1.to_string().contains("in-the-config"),
-        "{echoed} {changed:?}"
-    );
-    assert!(refusal(http, "x", source(json!({"password": "${env:NO_SUCH_VARIABLE}"}))).contains("is not set"));
-}
-
-fn delete_topic(broker: &Broker, topic: &str) -> bool {
+pub fn delete_topic(broker: &Broker, topic: &str) -> bool {
     let request =
         DeleteTopicsRequest::default().with_topics(vec![DeleteTopicState::default().with_name(Some(name(topic)))]);
     ask(&broker.bootstrap(), &request.with_timeout_ms(10_000)).unwrap().responses[0].error_code == 0
 }
 
-fn name(topic: &str) -> TopicName {
+pub fn name(topic: &str) -> TopicName {
     TopicName(topic.to_owned().into())
 }
 
@@ -368,7 +330,7 @@ fn a_partition_whose_records_are_tried_again_holds_up_no_other() {
 #[test]
 fn a_sink_that_begins_at_the_end_misses_nothing_while_it_cannot_be_opened() {
     let (broker, target) = (broker(), Target::new());
-    let file = target.0.path().join("out");
+    let file = target.file();
     fs::create_dir(&file).unwrap();
     write(&broker, "in", &["old"]);
     deploy(

@@ -1,5 +1,6 @@
 //! The definitions of settings: those of all connectors, the checks of their types, and which of them are shown.
 
+use super::CLASS;
 use crate::config::secrets::{self, HIDDEN};
 use millrace_metadata::{ConnectorKind, ConnectorSpec, Settings};
 use millrace_plugin_host::connector::FieldType::{Boolean, Integer, Text, Texts};
@@ -9,7 +10,7 @@ use serde_json::Value;
 /// The name, the type, the default and the description of a setting.
 type Definition = (&'static str, FieldType, Option<&'static str>, &'static str);
 
-const COMMON: [Definition; 26] = [
+const COMMON: [Definition; 32] = [
     ("name", Text, None, "The name of the connector."),
     ("connector.class", Text, None, "The plugin, as name or name@version."),
     ("tasks.max", Integer, Some("1"), "The most tasks."),
@@ -18,10 +19,16 @@ const COMMON: [Definition; 26] = [
         "key.converter",
         Text,
         None,
-        "The format of keys in the topics: ByteArrayConverter, StringConverter or JsonConverter.",
+        "The format of keys in the topics: ByteArrayConverter, StringConverter, JsonConverter, AvroConverter or ProtobufConverter.",
     ),
+    ("key.converter.schemas", Text, None, "The schemas of Avro or Protobuf by their ids, as JSON."),
+    ("key.converter.use.schema.id", Integer, None, "The schema that a source writes. The default is the highest id."),
+    ("key.converter.message", Text, None, "The message of Protobuf that a source writes."),
     ("key.converter.schemas.enable", Boolean, Some("true"), "Whether JSON keys have the fields schema and payload."),
     ("value.converter", Text, None, "The format of values in the topics, as for key.converter."),
+    ("value.converter.schemas", Text, None, "As for key.converter."),
+    ("value.converter.use.schema.id", Integer, None, "As for key.converter."),
+    ("value.converter.message", Text, None, "As for key.converter."),
     (
         "value.converter.schemas.enable",
         Boolean,
@@ -126,11 +133,40 @@ pub fn for_plugin(fields: &[Field], settings: &Settings) -> Vec<(String, String)
     all.into_iter().collect()
 }
 
+fn is_of_step(key: &str) -> bool {
+    key.starts_with("transforms.") || key.starts_with("predicates.")
+}
+
+/// Removes the settings that refer to a secret although the broker reads them, and returns their problems. Their values become the names of
+/// topics and of other keys, or parts of errors, where they could not be hidden.
+pub fn take_misplaced_secrets(settings: &mut Settings) -> Vec<FieldProblem> {
+    let is_of_broker = |key: &str| match is_of_step(key) {
+        true => [".type", ".predicate", ".negate"].iter().any(|end| key.ends_with(end)),
+        false => {
+            let mut names = COMMON.iter().chain(OF_SOURCES).chain(OF_SINKS).map(|(name, ..)| *name);
+            ["topic", "topic.prefix"].contains(&key)
+                || names.any(|name| key == name || name.ends_with('.') && key.starts_with(name))
+        }
+    };
+    let misplaced = settings.extract_if(.., |key, text| secrets::has_references(text) && is_of_broker(key));
+    let reason = "cannot refer to a secret, because its value is shown; only the settings of a plugin can";
+    misplaced.map(|(field, _)| FieldProblem { field, reason: reason.to_owned() }).collect()
+}
+
+/// Returns true if a setting that nobody defines may have a password. Configs for Kafka Connect have some in `sasl.jaas.config`, in
+/// `basic.auth.user.info` and in URLs.
+pub fn may_have_password(key: &str, text: &str) -> bool {
+    let both = format!("{key}={text}").to_lowercase();
+    secrets::names_a_secret(key)
+        || ["jaas", "user.info", "password", "secret"].iter().any(|word| both.contains(word))
+        || text.split_once("://").is_some_and(|(_, rest)| rest.contains('@'))
+}
+
 /// Returns the config of a connector without its passwords. References to secrets are shown.
 pub fn shown(spec: &ConnectorSpec) -> Settings {
     let value = |key: &String, text: &String| {
         let is_reference = text.starts_with("${") && text.find('}') == Some(text.len() - 1);
-        let is_of_step = key.starts_with("transforms.") || key.starts_with("predicates.");
+        let is_of_step = is_of_step(key);
         if !is_reference && (spec.passwords.contains(key) || is_of_step && secrets::names_a_secret(key)) {
             return HIDDEN.to_owned();
         }
@@ -142,12 +178,17 @@ pub fn shown(spec: &ConnectorSpec) -> Settings {
     spec.settings.iter().map(|(key, text)| (key.clone(), value(key, text))).collect()
 }
 
-/// Restores the passwords of a config that was read, changed and sent back.
-pub fn keep_hidden(settings: &mut Settings, before: &ConnectorSpec) {
+/// Restores the passwords of a config that was read, changed and sent back. Returns a problem for each if the change would send it elsewhere.
+pub fn keep_hidden(settings: &mut Settings, before: &ConnectorSpec) -> Vec<FieldProblem> {
+    let changed = [CLASS, "grants.network"].into_iter().find(|key| settings.get(*key) != before.settings.get(*key));
+    let mut problems = Vec::new();
     for (key, text) in shown(before) {
-        if let (Some(given), Some(real)) = (settings.get_mut(&key).filter(|it| **it == text), before.settings.get(&key))
-        {
+        let real = before.settings.get(&key).filter(|real| **real != text);
+        if let (Some(given), Some(real)) = (settings.get_mut(&key).filter(|it| **it == text), real) {
             given.clone_from(real);
+            let reason = changed.map(|changed| format!("give the hidden value again, because {changed} changes"));
+            problems.extend(reason.map(|reason| FieldProblem { field: key, reason }));
         }
     }
+    problems
 }

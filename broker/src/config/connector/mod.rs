@@ -3,11 +3,15 @@
 //! This module reads the settings that the broker itself uses. All others belong to the plugin, which defines them.
 
 mod access;
+mod converters;
 mod fields;
 mod file;
 
 pub use access::{ConnectorPolicy, Resolved};
-pub use fields::{check_types, common_fields, for_plugin, keep_hidden, shown};
+pub use converters::{Converter, SCHEMA_PLUGIN};
+pub use fields::{
+    check_types, common_fields, for_plugin, keep_hidden, may_have_password, shown, take_misplaced_secrets,
+};
 pub use file::{ConnectorFile, describes_connector, parse_connectors};
 
 use super::{kafka_keys, plan, units};
@@ -51,22 +55,10 @@ impl Topics {
     }
 }
 
-/// The format of keys or values in the topics.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Converter {
-    /// The bytes that the connector reads or writes.
-    Bytes,
-    /// JSON, as Kafka's `JsonConverter` writes it.
-    Json {
-        /// Whether it is the field `payload` of an object that also has the field `schema`.
-        envelope: bool,
-    },
-}
-
 /// A plugin that changes or selects the records of a connector.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// The key that names the plugin, such as `transforms.mask.type`.
+    /// The key that names the plugin, such as `transforms.mask.type`, or the converter that it runs.
     pub key: String,
     /// The plugin's config as JSON.
     pub config: String,
@@ -125,7 +117,7 @@ pub struct ConnectorSettings {
     pub rate: Option<u32>,
     /// The formats of keys and of values.
     pub converters: [Converter; 2],
-    /// Its transforms, in order.
+    /// Its transforms in order, with the steps that convert Avro and Protobuf.
     pub transforms: Vec<Transform>,
 }
 
@@ -243,17 +235,6 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn converter(&mut self, key: &str) -> Converter {
-        let envelope = self.flag(&format!("{key}.schemas.enable")).unwrap_or(true);
-        let converter =
-            self.parsed(key, |class| match class.rsplit('.').next().unwrap_or(class).trim_end_matches("Converter") {
-                "ByteArray" | "String" | "bytes" | "string" => Ok(Converter::Bytes),
-                "Json" | "json" => Ok(Converter::Json { envelope }),
-                _ => Err("the converters are ByteArrayConverter, StringConverter and JsonConverter".to_owned()),
-            });
-        converter.unwrap_or(Converter::Bytes)
-    }
-
     /// Reads a transform or a predicate. Its config is the JSON of `PREFIX.config`, with each further `PREFIX.KEY` as a field.
     fn step(&mut self, prefix: &str) -> Step {
         let key = format!("{prefix}type");
@@ -297,6 +278,7 @@ impl ConnectorSettings {
         let codecs: Vec<_> = ["none", "gzip", "snappy", "lz4", "zstd"].into_iter().zip(codecs).collect();
         let retry_timeout =
             reader.integer::<i64>("errors.retry.timeout", -1, 1 << 40).and_then(|ms| ms.try_into().ok());
+        let (converters, transforms) = reader.conversions(kind);
         let read = Self {
             most_tasks: reader.integer("tasks.max", 1, MOST_TASKS.into()).unwrap_or(1),
             node: reader.integer("node", 0, i32::MAX.into()).map(NodeId::new),
@@ -314,8 +296,8 @@ impl ConnectorSettings {
             ),
             limits: reader.limits(),
             rate: reader.integer("limits.rate", 1, u32::MAX.into()),
-            converters: ["key.converter", "value.converter"].map(|key| reader.converter(key)),
-            transforms: reader.transforms(),
+            converters,
+            transforms,
         };
         if kind == ConnectorKind::Sink && read.dead_letter_topic.as_ref().is_some_and(|it| read.topics.contains(it)) {
             reader.complain(DEAD_LETTERS, "the sink reads this topic itself; choose another one");
@@ -398,7 +380,7 @@ mod tests {
             ("tasks.max", "0"),
             ("topic", "__consumer_offsets"),
             ("topic.creation.default.retention.ms", "long"),
-            ("value.converter", "io.confluent.connect.avro.AvroConverter"),
+            ("value.converter", "io.confluent.connect.json.JsonSchemaConverter"),
         ];
         let (_, mut named) = read(ConnectorKind::Source, &pairs);
         named.sort();
@@ -413,6 +395,25 @@ mod tests {
         assert_eq!(found, [true, false, true, false]);
         assert_eq!(read(ConnectorKind::Sink, &[("topics.regex", "a)|(b")]).1, ["topics.regex"]);
         assert_eq!(read(ConnectorKind::Sink, &[("topics.regex", ".*"), (DEAD_LETTERS, "lost")]).1, [DEAD_LETTERS]);
+    }
+
+    #[test]
+    fn a_converter_with_schemas_is_the_last_step_of_a_source_and_the_first_of_a_sink() {
+        let pairs = [
+            ("topics", "t"),
+            ("transforms", "m"),
+            ("transforms.m.type", "flatten"),
+            ("value.converter", "io.confluent.connect.avro.AvroConverter"),
+            ("value.converter.use.schema.id", "7"),
+            ("value.converter.schemas", r#"{"7":{}}"#),
+        ];
+        let configs = |kind| read(kind, &pairs).0.steps().map(|step| step.config.clone()).collect::<Vec<_>>();
+        assert_eq!(
+            configs(ConnectorKind::Source),
+            ["{}", r#"{"id":7,"part":"value","schemas":{"7":{}},"to":"schema"}"#]
+        );
+        assert_eq!(configs(ConnectorKind::Sink), [r#"{"part":"value","schemas":{"7":{}},"to":"json"}"#, "{}"]);
+        assert_eq!(read(ConnectorKind::Sink, &pairs[..5]).1, ["value.converter.schemas"]);
     }
 
     #[test]

@@ -124,7 +124,7 @@ pub(super) async fn patch_config(
     headers: HeaderMap,
     body: Body<Map<String, Value>>,
 ) -> Answer<Response> {
-    store(&connectors, &headers, &name, merged(connectors.get(&name)?.spec.settings.clone(), body?.0)?, None).await
+    store(&connectors, &headers, &name, merged(shown(&connectors.get(&name)?.spec), body?.0)?, None).await
 }
 
 pub(super) async fn info(connectors: Connectors, Path(name): Path<String>) -> Answer {

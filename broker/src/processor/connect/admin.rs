@@ -6,6 +6,7 @@ use super::{Checked, Connectors};
 use crate::cluster::ProposeError;
 use crate::config::connector::keep_hidden;
 use crate::processor::error::FollowError;
+use crate::processor::leaders::{self, Boundary};
 use crate::processor::output::OutputBatch;
 use crate::processor::producer::{GroupOffset, Pending, check, group_offsets, text};
 use millrace_metadata::RunId;
@@ -13,7 +14,7 @@ use millrace_metadata::{
     ApplyError, CONNECTOR_OFFSETS, Command, Connector, ConnectorChange, ConnectorKind, Image, RunState, Settings,
     TargetState,
 };
-use millrace_model::LeaderEpoch;
+use millrace_model::{LeaderEpoch, PartitionId};
 use millrace_plugin_host::connector::{Failure, FieldProblem, SourceOffset};
 use millrace_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
 use millrace_protocol::messages::{GroupId, OffsetDeleteRequest, TopicName};
@@ -102,7 +103,10 @@ impl Connectors {
         initial: Option<TargetState>,
     ) -> Result<(), ConnectError> {
         let image = self.image();
-        image.connector(name).into_iter().for_each(|before| keep_hidden(&mut settings, &before.spec));
+        let withheld = image.connector(name).map(|before| keep_hidden(&mut settings, &before.spec));
+        if let Some(problems) = withheld.filter(|problems| !problems.is_empty()) {
+            return Err(ConnectError::Config(problems));
+        }
         let Checked { spec, problems, unknown, .. } = self.check(&image, settings).await?;
         if !problems.is_empty() {
             return Err(ConnectError::Config(problems));
@@ -258,6 +262,16 @@ impl Connectors {
         let (image, group) = (self.image(), connector.group());
         let positions: Vec<_> = wanted.iter().map(|it| sink_position(&image, it)).collect::<Result<_, _>>()?;
         let (deleted, set): (Vec<_>, Vec<_>) = positions.into_iter().partition(|it| it.offset < 0);
+        for GroupOffset { topic: name, partition, offset, .. } in &set {
+            let Some(topic) = image.topic(name).map(|topic| image.source(topic)) else { continue };
+            let end =
+                leaders::offset(&self.parts, topic, PartitionId::new(*partition), Boundary::HighWatermark).await?;
+            if *offset > end.get() {
+                return Err(ConnectError::Request(format!(
+                    "{name}-{partition} ends at {end}, before the offset {offset}"
+                )));
+            }
+        }
         self.commit(connector, Vec::new(), &set).await?;
         let saved = self.positions(&group).await?;
         for it in saved
@@ -309,9 +323,7 @@ fn sink_position(image: &Image, wanted: &ConnectorOffset) -> Result<GroupOffset,
             .filter(|offset| *offset >= 0)
             .ok_or_else(|| invalid("The offset for a sink connector cannot be negative"))?,
     };
-    let exists = image
-        .topic(topic)
-        .is_some_and(|it| image.source(it).partition(millrace_model::PartitionId::new(partition)).is_some());
+    let exists = image.topic(topic).is_some_and(|it| image.source(it).partition(PartitionId::new(partition)).is_some());
     if !exists && offset >= 0 {
         return Err(invalid(&format!("there is no partition {partition} of {topic:.250}")));
     }

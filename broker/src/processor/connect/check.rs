@@ -3,10 +3,10 @@
 use super::transforms::attachment;
 use super::{ConnectError, Connectors, connector_subject};
 use crate::config::connector::{
-    CLASS, ConnectorSettings, DEFAULT_LIMITS, Resolved, check_connector_name, check_types, common_fields, find_plugin,
-    for_plugin,
+    CLASS, ConnectorSettings, DEFAULT_LIMITS, Resolved, SCHEMA_PLUGIN, check_connector_name, check_types,
+    common_fields, find_plugin, for_plugin, may_have_password, take_misplaced_secrets,
 };
-use crate::config::secrets::{names_a_secret, without};
+use crate::config::secrets::without;
 use crate::config::units::show_bytes;
 use millrace_metadata::{ConnectorKind, ConnectorSpec, Image, PluginReference, Settings};
 use millrace_plugin_host::connector::{
@@ -110,7 +110,9 @@ impl Connectors {
         if stored.iter().map(|(key, text)| key.len() + text.len() + 64).sum::<usize>() > CONFIG_BYTES {
             return Err(ConnectError::Request(format!("the config of a connector may have {CONFIG_BYTES} bytes")));
         }
-        let Resolved { settings, secrets, problems: of_node, .. } = self.parts.resolve(&stored).await?;
+        let mut resolvable = stored.clone();
+        let misplaced = take_misplaced_secrets(&mut resolvable);
+        let Resolved { settings, secrets, problems: of_node, .. } = self.parts.resolve(&resolvable).await?;
         let class = stored.get(CLASS).map_or("", String::as_str);
         let (Described { plugin, kind, fields }, mut instance) = self.start(image, class, secrets.clone()).await?;
         let (common, mut problems) = ConnectorSettings::read(kind, &settings);
@@ -142,13 +144,15 @@ impl Connectors {
         // An unknown key may be a misspelt password, and another plugin may not know the key of one.
         let is_password = |key: &&String| {
             fields.iter().any(|it| it.kind == FieldType::Password && it.defines(key))
-                || !is_known(key) && names_a_secret(key)
+                || !is_known(key) && stored.get(*key).is_some_and(|text| may_have_password(key, text))
                 || before.is_some_and(|it| it.passwords.contains(*key) && it.settings.get(*key) == stored.get(*key))
         };
         let (unknown, passwords) = (
             stored.keys().filter(|key| !is_known(key)).cloned().collect(),
             stored.keys().filter(is_password).cloned().collect(),
         );
+        problems.retain(|problem| misplaced.iter().all(|it| it.field != problem.field));
+        problems.extend(misplaced);
         problems.iter_mut().for_each(|problem| problem.reason = without(&secrets, &problem.reason));
         let spec = ConnectorSpec { kind, plugin, settings: stored, transforms, passwords, node: common.node };
         Ok(Checked { spec, fields, problems, unknown })
@@ -180,10 +184,19 @@ impl Connectors {
         for step in settings.steps() {
             let Some(class) = stored.get(&step.key) else { continue };
             let checked = async {
-                let plugin = find_plugin(image, class)?;
+                let plugin = match step.converter_stage() {
+                    Some(_) => find_plugin(image, SCHEMA_PLUGIN).map_err(|_| {
+                        format!(
+                            "this converter needs the plugin {SCHEMA_PLUGIN}, which is not built in; in plugins/optional of Millrace's \
+                             repository, run `cargo build --release --target wasm32-wasip2 -p {SCHEMA_PLUGIN}`, and then `millrace push \
+                             ../../target/optional-plugins/wasm32-wasip2/release/convert_schema.wasm --version 1.0.0`"
+                        )
+                    })?,
+                    None => find_plugin(image, class)?,
+                };
                 match self.parts.plugins.compiled(plugin.hash).await.map_err(|error| error.to_string())?.kind() {
                     Some(Kind::Filter) => {}
-                    Some(Kind::Transform) if step.key.starts_with("transforms.") => {}
+                    Some(Kind::Transform) if !step.key.starts_with("predicates.") => {}
                     _ => {
                         return Err(format!(
                             "{plugin} cannot be used here: a transform is a filter or a transform, and a predicate is a filter"

@@ -86,8 +86,8 @@ pub(super) fn attachment(plugin: &PluginReference, step: &Step) -> Attachment {
     }
 }
 
-/// A transform, and its predicate with the answer for which the transform applies.
-type Link = (Arc<TopicStage>, Option<(Arc<TopicStage>, bool)>);
+/// A transform, its predicate with the answer for which the transform applies, and its stage in dead letters if it is a converter.
+type Link = (Arc<TopicStage>, Option<(Arc<TopicStage>, bool)>, Option<&'static str>);
 
 /// The transforms and converters of a task.
 pub(super) struct Transforms {
@@ -110,7 +110,7 @@ impl Transforms {
         // A config is stored only with a plugin for each step.
         let chain = settings.transforms.iter().filter_map(|transform| {
             let predicate = transform.predicate.as_ref().and_then(&mut stage).map(|it| (it, !transform.negate));
-            Some((stage(&transform.step)?, predicate))
+            Some((stage(&transform.step)?, predicate, transform.step.converter_stage()))
         });
         let chain = chain.collect();
         Self {
@@ -136,7 +136,8 @@ impl Transforms {
             let mut of_link = Vec::new();
             let changed = self.run_link(link, rows.numbered(), &mut of_link).await?;
             let source = |at: usize| rows.sources.get(at).copied().unwrap_or_default();
-            refused.extend(of_link.into_iter().map(|it| Refused { source: source(it.source), ..it }));
+            let of_rows = |it: Refused| Refused { source: source(it.source), stage: link.2.unwrap_or(it.stage), ..it };
+            refused.extend(of_link.into_iter().map(of_rows));
             rows = Rows { sources: changed.sources.iter().copied().map(source).collect(), ..changed };
         }
         if self.kind == ConnectorKind::Source { self.convert(rows, refused).await } else { Ok(rows) }
@@ -144,7 +145,7 @@ impl Transforms {
 
     async fn run_link(
         &self,
-        (transform, predicate): &Link,
+        (transform, predicate, _): &Link,
         rows: Rows,
         refused: &mut Vec<Refused>,
     ) -> Result<Rows, FollowError> {

@@ -290,7 +290,7 @@ impl Worker {
         let (common, invalid) = ConnectorSettings::read(spec.kind, &settings);
         problems.extend(invalid);
         if let Some(problem) = problems.first() {
-            return Err(Failure::retriable(format!("{}: {}", problem.field, without(&secrets, &problem.reason))));
+            return Err(Failure::retriable(without(&secrets, &format!("{}: {}", problem.field, problem.reason))));
         }
         secrets.extend(spec.passwords.iter().filter_map(|key| settings.get(key)).cloned());
         let (plugin, subject) = (spec.plugin.to_string().into(), connector_subject(&self.connector.name).into());
