@@ -1,11 +1,14 @@
 //! Connectors that misbehave are stopped with a reason, and their neighbours continue.
 
-use crate::runtime::{Target, broker, numbers, source, stored};
-use crate::support::{committed, deploy, refusal, rest, status_when, task_in_state};
+use crate::runtime::{Target, broker, numbers, source, stored, write};
+use crate::support::{committed, deploy, metric, refusal, rest, status_when, task_in_state};
+use millrace_tests::cluster::Usage;
+use millrace_tests::patience::until;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use serde_json::json;
 use std::io::ErrorKind;
 use std::net::{TcpListener, UdpSocket};
+use std::time::Instant;
 
 #[test]
 fn a_connector_reaches_only_what_it_is_granted() {
@@ -110,6 +113,74 @@ fn connectors_that_loop_leak_or_hang_do_not_stop_their_neighbours() {
         }
     });
     assert!(broker.log().lines().count() < 1000, "the log was flooded");
+}
+
+/// Deploys a source and a sink, which must copy their records.
+fn assert_neighbours_copy(http: u16) {
+    let target = Target::new();
+    deploy(http, "in", source(json!({"count": 1000})));
+    deploy(http, "out", target.config(json!({"topics": "numbers"})));
+    assert_eq!(target.values(1000).len(), 1000);
+}
+
+#[test]
+fn sinks_that_loop_leak_or_hang_pass_no_record_and_do_not_stop_their_neighbours() {
+    let (broker, target) = (broker(), Target::new());
+    let http = broker.http();
+    let acts = [
+        ("loop", "limits.time", "50ms", "limits.time (50ms)"),
+        ("sleep", "limits.wait", "2s", "limits.wait (2s)"),
+        ("allocate", "limits.memory", "8MiB", "limits.memory (8 MiB)"),
+        ("panic", "limits.memory", "8MiB", "as ordered"),
+    ];
+    for (act, limit, value, _) in acts {
+        write(&broker, act, &[act, "after it"]);
+        deploy(http, act, target.config(json!({"topics": act, limit: value, "errors.tolerance": "all"})));
+    }
+    deploy(http, "endless", target.config(json!({"topics": "loop", "limits.time": "600s", "limits.wait": "600s"})));
+    for (act, .., reason) in acts {
+        status_when(http, act, |status| status["tasks"][0]["trace"].to_string().contains(reason));
+        assert_eq!(
+            rest(http, "GET", &format!("/connectors/{act}/offsets"), None).1["offsets"][0]["offset"]["kafka_offset"],
+            0
+        );
+    }
+    assert_neighbours_copy(http);
+    assert!(target.lines().is_empty());
+}
+
+#[test]
+fn a_flood_of_records_neither_fills_the_memory_of_the_broker_nor_stops_neighbours() {
+    let mut broker = broker();
+    let (http, pid) = (broker.http(), broker.pid().unwrap());
+    let stored =
+        |name: &str| metric(http, &format!("millrace_connector_records_total{{connector=\"{name}\"}}")).unwrap_or(0);
+    let began = Instant::now();
+    deploy(http, "limited", source(json!({"topic": "limited", "count": i64::MAX, "limits.rate": 1000})));
+    // Each poll has one large record and one small one.
+    deploy(http, "flood", source(json!({"topic": "flood", "count": i64::MAX, "per.poll": 1, "act": "large 100000"})));
+    until(|| stored("flood"), |count| *count > 200);
+    let (before, first) = (Usage::of(pid).heap_kb, stored("flood"));
+    assert_neighbours_copy(http);
+    until(|| stored("flood"), |count| *count > first + 4000);
+    let grown = Usage::of(pid).heap_kb.saturating_sub(before);
+    assert!(grown < 100_000, "after 200 MB of records, the broker has {grown} kB more");
+    assert!(u128::from(stored("limited")) <= began.elapsed().as_millis() + 200);
+}
+
+#[test]
+fn the_tasks_of_one_connector_cannot_take_all_memory_of_the_node() {
+    let broker = broker();
+    let http = broker.http();
+    let hoard = json!({"act": "hoard", "topic": "hoard", "tasks.max": 3, "limits.memory": "512MiB"});
+    deploy(http, "hoard", source(hoard));
+    let mut last = None;
+    let memory = || {
+        let now = metric(http, "millrace_connector_memory_bytes");
+        (std::mem::replace(&mut last, now), now)
+    };
+    until(memory, |(before, now)| before == now && *now > Some(700 << 20));
+    assert_neighbours_copy(http);
 }
 
 #[test]

@@ -49,6 +49,12 @@ pub fn task_in_state(http: u16, name: &str, state: &str) -> Value {
     status_when(http, name, |status| status["tasks"][0]["state"] == state)["tasks"][0].take()
 }
 
+/// Returns the value of a series in `/metrics`, such as `name{label="text"}`.
+pub fn metric(http: u16, series: &str) -> Option<u64> {
+    let (_, all) = rest(http, "GET", "/metrics", None);
+    all.as_str()?.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
+}
+
 /// Runs a command of `millrace` for a broker. Returns whether it succeeded, and all that it printed.
 pub fn command(http: u16, arguments: &[&str]) -> (bool, String) {
     rest(http, "GET", "/v1/status", None);

@@ -6,9 +6,11 @@
 //! | `retry`, `uncertain` | it and all later records have this outcome until the file `FILE.accept` exists |
 //! | `hold` | it and all later records are buffered until a flush is forced |
 //! | `fail` | the call fails with a retriable error until the file `FILE.accept` exists |
+//! | `loop`, `sleep`, `allocate`, `panic` | the call does that, and does not return |
 
 use millrace::connector::{Error, Field, Position, Sink, SinkRecords, Task, Unconfirmed};
 use std::fs::{self, File};
+use std::hint::black_box;
 use std::io::Write as _;
 
 #[derive(serde::Deserialize)]
@@ -56,6 +58,12 @@ impl Sink for Lines {
                 "retry" if refuses => unconfirmed.retry(rest, "not now"),
                 "uncertain" if refuses => unconfirmed.uncertain(rest, "no answer"),
                 "fail" if refuses => return Err(Error::retriable("the target is down")),
+                "loop" => while black_box(true) {},
+                "sleep" => std::thread::sleep(std::time::Duration::from_secs(3600)),
+                "allocate" => loop {
+                    black_box(vec![1_u8; 1 << 20].leak());
+                },
+                "panic" => panic!("as ordered"),
                 _ => self.buffered += &format!("{topic} {partition} {offset} {value}\n"),
             }
             match value {

@@ -78,6 +78,14 @@ impl Numbers {
             "allocate" => loop {
                 black_box(vec![1_u8; 1 << 20].leak());
             },
+            "hoard" => {
+                // The pages are not touched, so they count against the limits without using the memory of the machine.
+                let reserve = || Some(Vec::<u8>::new()).and_then(|mut it| it.try_reserve(1 << 16).ok().map(|()| it));
+                let spare = black_box(reserve());
+                std::iter::from_fn(reserve).for_each(|block| std::mem::forget(black_box(block)));
+                drop(spare);
+                std::thread::sleep(Duration::from_secs(3600));
+            }
             "panic" => panic!("as ordered"),
             "print" => (0..1_000_000).for_each(|line| println!("line {line}")),
             "tell" => return Err(Error::fatal(format!("the password {:?} is wrong", self.config.password))),

@@ -1,0 +1,92 @@
+//! Sinks whose position is not in the log.
+
+use crate::runtime::{Target, broker, delete_topic, name, order, position, write};
+use crate::support::{deploy, metric, rest, task_in_state};
+use millrace_protocol::messages::DeleteRecordsRequest;
+use millrace_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use millrace_tests::broker::Broker;
+use millrace_tests::patience::until;
+use millrace_tests::wire::ask;
+use serde_json::json;
+use std::fs;
+
+fn delete_records(broker: &Broker, before: i64) {
+    let partitions = vec![DeleteRecordsPartition::default().with_offset(before)];
+    let topic = DeleteRecordsTopic::default().with_name(name("in")).with_partitions(partitions);
+    let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(10_000);
+    assert_eq!(ask(&broker.bootstrap(), &request).unwrap().topics[0].partitions[0].error_code, 0);
+}
+
+fn set_offset(http: u16, sink: &str, offset: i64) -> u16 {
+    order(http, sink, "stop");
+    let one = json!({"partition": {"kafka_topic": "in", "kafka_partition": 0}, "offset": {"kafka_offset": offset}});
+    rest(http, "PATCH", &format!("/connectors/{sink}/offsets"), Some(json!({"offsets": [one]}))).0
+}
+
+#[track_caller]
+fn assert_fails(http: u16, sink: &str, words: &str) {
+    let trace = task_in_state(http, sink, "FAILED")["trace"].to_string();
+    assert!(trace.contains(words), "{trace}");
+}
+
+#[test]
+fn records_that_are_deleted_before_a_sink_gets_them_stop_it_or_are_counted() {
+    let (broker, targets) = (broker(), [Target::new(), Target::new()]);
+    let http = broker.http();
+    write(&broker, "in", &["before the sinks", "a"]);
+    delete_records(&broker, 1);
+    deploy(http, "strict", targets[0].config(json!({"topics": "in", "keeps.positions": true})));
+    deploy(http, "tolerant", targets[1].config(json!({"topics": "in", "errors.tolerance": "all"})));
+    for sink in ["strict", "tolerant"] {
+        until(|| position(http, sink), |position| *position == 2);
+        order(http, sink, "pause");
+        task_in_state(http, sink, "PAUSED");
+    }
+    write(&broker, "in", &["lost", "lost", "b"]);
+    delete_records(&broker, 4);
+    ["strict", "tolerant"].into_iter().for_each(|sink| order(http, sink, "resume"));
+    assert_fails(http, "strict", "the gap from offset 2 to 4 of in-0");
+    assert_eq!(targets[1].values(2), ["a", "b"]);
+    assert_eq!(metric(http, r#"millrace_connector_skipped_records_total{connector="tolerant"}"#), Some(2));
+    // The position in the target is still 2, as it also is before transaction markers.
+    assert_eq!(set_offset(http, "strict", 4), 200);
+    order(http, "strict", "resume");
+    assert_eq!(targets[0].values(2), ["a", "b"]);
+}
+
+#[test]
+fn a_position_after_the_end_repeats_no_record() {
+    let (broker, target) = (broker(), Target::new());
+    let http = broker.http();
+    write(&broker, "in", &["a"]);
+    deploy(http, "out", target.config(json!({"topics": "in", "keeps.positions": true, "errors.tolerance": "all"})));
+    target.values(1);
+    assert_eq!([set_offset(http, "out", 2), set_offset(http, "out", 1)], [400, 200]);
+    fs::write(target.file(), "in 0 0 a\nin 0 1 cut from the log\n").unwrap();
+    order(http, "out", "resume");
+    assert_fails(http, "out", "in-0 ends at 1, before the position 2");
+    assert_eq!(target.lines().len(), 2);
+}
+
+#[test]
+fn a_sink_that_begins_at_the_end_does_not_take_the_position_in_a_former_topic() {
+    let (broker, target) = (broker(), Target::new());
+    let http = broker.http();
+    write(&broker, "in", &["old"]);
+    let config = json!({"topics": "in", "keeps.positions": true, "consumer.override.auto.offset.reset": "latest"});
+    deploy(http, "out", target.config(config));
+    task_in_state(http, "out", "RUNNING");
+    write(&broker, "in", &["a"]);
+    target.values(1);
+    order(http, "out", "restart?includeTasks=true");
+    write(&broker, "in", &["b"]);
+    assert_eq!(target.values(2), ["a", "b"]);
+    assert!(delete_topic(&broker, "in"));
+    write(&broker, "in", &["c", "d", "e", "f"]);
+    assert_fails(http, "out", "but this connector has none");
+    let failures = || metric(http, r#"millrace_connector_failures_total{connector="out"}"#);
+    let before = failures();
+    order(http, "out", "tasks/0/restart");
+    until(failures, |now| *now > before);
+    assert_fails(http, "out", "but this connector has none");
+}
