@@ -20,12 +20,12 @@ const ROUNDS: u64 = 4;
 /// A round ends when only these lines are missing, because Kafka's connectors keep the last ones in their buffers.
 const BUFFERED: u64 = 1000;
 
-/// Starts a standalone worker, which delivers at least once.
-fn worker(broker: &Broker, dir: &Path, port: u16) -> Application {
+/// Starts a standalone worker, which delivers at least once. `more` has further lines of its properties.
+pub fn worker(broker: &Broker, dir: &Path, port: u16, more: &str) -> Application {
     let (file, converter) = (dir.join("worker.properties"), "org.apache.kafka.connect.storage.StringConverter");
     let settings = format!(
         "bootstrap.servers={}\nlisteners=http://127.0.0.1:{port}\nkey.converter={converter}\nvalue.converter={converter}\n\
-         plugin.discovery=service_load\noffset.storage.file.filename={}/offsets\n",
+         plugin.discovery=service_load\noffset.storage.file.filename={}/offsets\n{more}",
         broker.bootstrap(),
         dir.display()
     );
@@ -43,7 +43,7 @@ fn worker(broker: &Broker, dir: &Path, port: u16) -> Application {
 fn the_cost_of_copying_a_file_through_a_topic() {
     let (mut broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let port = if broker.kind() == Kind::Kafka { ports::free() } else { broker.http() };
-    let mut worker = (broker.kind() == Kind::Kafka).then(|| worker(&broker, dir.path(), port));
+    let mut worker = (broker.kind() == Kind::Kafka).then(|| worker(&broker, dir.path(), port, ""));
     let processes: Vec<_> = worker.as_mut().and_then(Application::pid).into_iter().chain(broker.pid()).collect();
     let (from, to, class) =
         (dir.path().join("from"), dir.path().join("to"), "org.apache.kafka.connect.file.FileStream");

@@ -1,7 +1,10 @@
 //! `postgres-cdc` and `postgres-sink` against Debian's PostgreSQL.
 
 mod capture;
+mod cost;
 mod pgbench;
+mod publication;
+mod redrive;
 mod server;
 mod sink;
 

@@ -79,6 +79,12 @@ pub fn spring() -> Option<&'static Java> {
     once(&CELL, "Java", prepare_spring)
 }
 
+/// Returns a directory for Kafka Connect's `plugin.path` with Debezium's connectors. Only a benchmark needs it.
+pub fn debezium() -> Option<&'static Path> {
+    static CELL: OnceLock<Option<PathBuf>> = OnceLock::new();
+    once(&CELL, "Debezium", || jars("java-debezium", "debezium")).map(PathBuf::as_path)
+}
+
 /// Returns the directory with the binaries of the Go drivers.
 pub fn go() -> Option<&'static Path> {
     static CELL: OnceLock<Option<PathBuf>> = OnceLock::new();
@@ -117,18 +123,25 @@ fn prepare_spring() -> Result<Java, String> {
     project("java-spring", &["Orders.java"])
 }
 
-/// Prepares a directory with a `pom.xml` and sources. The dependencies come from Maven Central.
+/// Returns a directory that has the dependencies of a `pom.xml` in `below`. They come from Maven Central.
+fn jars(folder: &str, below: &str) -> Result<PathBuf, String> {
+    found("mvn")?;
+    let pom = paths::root().join("tests/clients").join(folder).join("pom.xml");
+    built(&format!("{folder}-libs"), std::slice::from_ref(&pom), |dir| {
+        let mut mvn = Command::new("mvn");
+        mvn.args(["-q", "-B", "-f"]).arg(&pom).arg("dependency:copy-dependencies");
+        run(mvn.arg(format!("-DoutputDirectory={}", dir.join(below).display())))
+    })
+}
+
+/// Prepares a directory with a `pom.xml` and sources.
 fn project(folder: &str, sources: &[&str]) -> Result<Java, String> {
-    for program in ["java", "javac", "mvn"] {
+    for program in ["java", "javac"] {
         found(program)?;
     }
     let clients = paths::root().join("tests/clients");
     let pom = clients.join(folder).join("pom.xml");
-    let libs = built(&format!("{folder}-libs"), std::slice::from_ref(&pom), |dir| {
-        let mut mvn = Command::new("mvn");
-        mvn.args(["-q", "-B", "-f"]).arg(&pom).arg("dependency:copy-dependencies");
-        run(mvn.arg(format!("-DoutputDirectory={}", dir.display())))
-    })?;
+    let libs = jars(folder, "")?;
     let sources: Vec<PathBuf> = sources.iter().map(|name| clients.join(folder).join(name)).collect();
     let classes = built(&format!("{folder}-classes"), &[&sources[..], &[pom]].concat(), |dir| {
         let mut javac = Command::new("javac");

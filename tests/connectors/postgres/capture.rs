@@ -43,7 +43,7 @@ const CHANGES: &str = "
     ALTER TABLE growing ADD n int; INSERT INTO growing VALUES ('third', 3)";
 
 /// Returns the operations of events, with `-` for a tombstone.
-fn operations(events: &[(Value, Value)]) -> String {
+pub fn operations(events: &[(Value, Value)]) -> String {
     events.iter().map(|(_, event)| event["op"].as_str().unwrap_or("-")).collect()
 }
 
@@ -154,7 +154,7 @@ fn a_snapshot_and_a_large_transaction_are_continued_in_their_middle() {
 }
 
 /// Stops the source, and waits until the slot is free.
-fn stop(http: u16, server: &Postgres) {
+pub fn stop(http: u16, server: &Postgres) {
     assert!(rest(http, "PUT", "/connectors/source/stop", None).0 < 300);
     until(|| rest(http, "GET", "/connectors/source/status", None).1, |status| status["tasks"] == json!([]));
     server.wait_for("a", "SELECT count(*) FROM pg_replication_slots WHERE active", "0");

@@ -1,8 +1,9 @@
 //! Copies the tables of pgbench from one server to another while it runs, and while the brokers and the servers are killed.
 //!
-//! `MILLRACE_CONNECTOR_KILLS=20` chooses the long form: that many kills, three nodes, all accounts, and a higher rate.
+//! `MILLRACE_CONNECTOR_KILLS=20` chooses the long form: that many kills, three nodes, all accounts, and the changes of an hour at a higher rate.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
@@ -20,6 +21,18 @@ use crate::support::deploy;
 /// The tables with a key, and the column of each that a transaction changes.
 const BALANCES: [(&str, &str); 3] =
     [("pgbench_accounts", "abalance"), ("pgbench_branches", "bbalance"), ("pgbench_tellers", "tbalance")];
+
+/// The transactions of pgbench's own script in an hour, at 50 a second. Each changes four rows.
+const HOUR: u64 = 3600 * 50;
+/// One transaction in five runs this script. It deletes a row, changes a key, inserts and updates. Each client has its own rows.
+const ORDERS: &str = "\\set id 2 * random(1, 10) + :client_id
+BEGIN;
+DELETE FROM orders WHERE id = 0 - :id;
+UPDATE orders SET id = 0 - id WHERE id = :id;
+INSERT INTO orders (id, n) VALUES (:id, 0);
+UPDATE orders SET n = :id WHERE id = :id;
+END;
+";
 
 enum Brokers {
     One(Box<Broker>),
@@ -58,18 +71,24 @@ impl Brokers {
     }
 }
 
-fn load(server: &Postgres, rate: &str) -> Leashed {
+fn load(server: &Postgres, rate: &str, script: &Path) -> Leashed {
     let mut pgbench = server.client("pgbench", "a");
+    pgbench.args(["-b", "tpcb-like@4", "-f"]).arg(script);
     Leashed::spawn(
         pgbench.args(["-n", "-c", "2", "-T", "3600", "-R", rate]).stdout(Stdio::null()).stderr(Stdio::null()),
     )
 }
 
-/// Ends pgbench after some more transactions, and returns the number of all.
-fn end_load(pgbench: Leashed, server: &Postgres) -> u64 {
-    let count = || server.sql("a", "SELECT count(*) FROM pgbench_history").parse::<u64>().unwrap();
+/// Returns the number of transactions of pgbench's own script.
+fn transactions(server: &Postgres) -> u64 {
+    server.sql("a", "SELECT count(*) FROM pgbench_history").parse().unwrap()
+}
+
+/// Ends pgbench after some more transactions, and at least `least`. Returns the number of all.
+fn end_load(pgbench: Leashed, server: &Postgres, least: u64) -> u64 {
+    let count = || transactions(server);
     let so_far = count();
-    until(count, |count| *count > so_far + 50);
+    until(count, |count| *count > least.max(so_far + 100));
     drop(pgbench);
     server.wait_for("a", "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pgbench'", "0");
     count()
@@ -85,7 +104,12 @@ fn the_tables_of_pgbench_are_identical_after_kills_of_brokers_and_servers() {
     let (Some(mut original), Some(mut copy)) = (Postgres::start(), Postgres::start()) else { return };
     let mut seed = Seed::from_environment("pgbench");
     let long = std::env::var("MILLRACE_CONNECTOR_KILLS").ok().map(|kills| kills.parse::<u64>().unwrap());
-    let (kills, rate) = long.map_or((6, "200"), |kills| (kills, "1000"));
+    let (kills, rate, least) = long.map_or((6, "250", 0), |kills| (kills, "1500", HOUR));
+    let script = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&script, ORDERS).unwrap();
+    let orders = "CREATE TABLE orders (id int PRIMARY KEY, n int)";
+    original.sql("a", &format!("{orders}; INSERT INTO orders VALUES (0, 0)"));
+    copy.sql("b", orders);
     run(original.client("pgbench", "a").args(["-i", "-q"]));
     run(copy.client("pgbench", "b").args(["-i", "-I", "dtp"]));
     let mut brokers = if long.is_some() {
@@ -94,8 +118,9 @@ fn the_tables_of_pgbench_are_identical_after_kills_of_brokers_and_servers() {
         original.sql("a", "DELETE FROM pgbench_accounts WHERE aid % 4 > 0");
         Brokers::One(Broker::start().into())
     };
-    let (began, http, mut pgbench) = (Instant::now(), brokers.http(), load(&original, rate));
-    deploy(http, "sink", sink_config(&copy, &json!({"topics.regex": "a[.]public[.].*", "tasks.max": "2"})));
+    let (began, http, mut pgbench) = (Instant::now(), brokers.http(), load(&original, rate, script.path()));
+    let sink = json!({"topics.regex": "a[.]public[.].*", "tasks.max": "2", "auto.evolve": "true"});
+    deploy(http, "sink", sink_config(&copy, &sink));
     // The limit makes the snapshot last for several kills.
     let source = json!({"limits.rate": "10000", "topic.creation.default.partitions": "3"});
     deploy(http, "source", source_config(&original, &source));
@@ -103,6 +128,13 @@ fn the_tables_of_pgbench_are_identical_after_kills_of_brokers_and_servers() {
     for kill in 0..kills {
         if kill == kills / 2 {
             wait_until_read(http, "pgbench_tellers");
+            // PostgreSQL sends nothing for the default of a new column, so the rows are updated.
+            original.sql("a", "ALTER TABLE orders ADD added int DEFAULT 1; UPDATE orders SET added = 2");
+        }
+        // The kills after the snapshot are spread over the hour.
+        if kill >= kills / 2 {
+            let due = least * (kill + 1 - kills / 2) / (kills + 1 - kills / 2);
+            until(|| transactions(&original), |count| *count >= due);
         }
         seen = until(|| (progress(http), troubles(http)), |(now, _)| !now.0.is_null() && *now != seen).0;
         std::thread::sleep(Duration::from_millis(seed.between(0, if kill < 2 { 200 } else { 1000 })));
@@ -113,7 +145,7 @@ fn the_tables_of_pgbench_are_identical_after_kills_of_brokers_and_servers() {
             0 => {
                 original.kill();
                 original.restart();
-                pgbench = load(&original, rate);
+                pgbench = load(&original, rate, script.path());
             }
             2 => {
                 copy.kill();
@@ -122,14 +154,36 @@ fn the_tables_of_pgbench_are_identical_after_kills_of_brokers_and_servers() {
             _ => brokers.kill_and_restart(&mut seed),
         }
     }
-    let transactions = end_load(pgbench, &original);
-    for table in BALANCES.map(|(table, _)| table).into_iter().chain(["pgbench_history"]) {
+    let transactions = end_load(pgbench, &original, least);
+    for table in BALANCES.map(|(table, _)| table).into_iter().chain(["pgbench_history", "orders"]) {
         wait_until_identical(http, (&original, &copy), table);
     }
     let (time, checked) = (began.elapsed(), check_topics(&brokers.bootstrap()));
+    let orders = check_orders(&brokers.bootstrap());
     eprintln!(
-        "{kills} kills, {during_snapshot} during the snapshot; {transactions} transactions; {checked} events; {time:.0?}"
+        "{kills} kills, {during_snapshot} during the snapshot; {time:.0?}; {transactions} transactions with {checked} events in the tables \
+         of pgbench; events of orders: {orders:?}"
     );
+}
+
+/// Checks that each event of `orders` fits the one before it with its key. Returns the number of each kind.
+fn check_orders(bootstrap: &str) -> BTreeMap<&'static str, usize> {
+    let (mut present, mut counts) = (BTreeSet::new(), BTreeMap::new());
+    for (key, event) in events(bootstrap, "a.public.orders").into_iter().filter(|(_, event)| !event.is_null()) {
+        let id = key["id"].as_i64().unwrap();
+        let (kind, fits) = match event["op"].as_str().unwrap() {
+            "r" => ("read", present.insert(id)),
+            "c" => (if id < 0 { "new key" } else { "insert" }, present.insert(id)),
+            "d" => (if id < 0 { "delete" } else { "old key" }, present.remove(&id)),
+            _ if event["after"]["added"].is_null() => ("update", present.contains(&id)),
+            _ => ("update with the new column", present.contains(&id)),
+        };
+        assert!(fits, "lost, doubled or out of order: {event}");
+        *counts.entry(kind).or_default() += 1;
+    }
+    assert!(counts.contains_key("delete") && counts.contains_key("update with the new column"), "{counts:?}");
+    assert_eq!(counts["old key"], counts["new key"]);
+    counts
 }
 
 /// Checks that no change is lost, doubled or out of order: each update adds the amount of its transaction to the balance before it.
@@ -158,32 +212,4 @@ fn check_topics(bootstrap: &str) -> usize {
         }
     }
     count
-}
-
-#[test]
-#[ignore = "a benchmark: .ci/campaign connector-cost"]
-fn rows_and_events_per_second() {
-    const ROWS: u32 = 300_000;
-    let Some(server) = Postgres::start() else { return };
-    let broker = Broker::start();
-    let print = |what: &str, began: Instant| {
-        eprintln!("{what}: {:.0} per second", f64::from(ROWS) / began.elapsed().as_secs_f64())
-    };
-    run(server.client("pgbench", "a").args(["-i", "-q", "-s", "3"]));
-    run(server.client("pgbench", "b").args(["-i", "-I", "dtp"]));
-    deploy(broker.http(), "source", source_config(&server, &json!({"heartbeat.interval.ms": "100"})));
-    until(|| source_offset(broker.http(), None), |offset| !offset.is_null());
-    let began = Instant::now();
-    wait_until_read(broker.http(), "pgbench_accounts");
-    print("rows of the snapshot", began);
-    wait_until_read(broker.http(), "pgbench_tellers");
-    server.sql("a", "UPDATE pgbench_accounts SET abalance = 1");
-    let (began, end) = (Instant::now(), server.sql("a", "SELECT pg_current_wal_flush_lsn() - '0/0'").parse().unwrap());
-    until(|| source_offset(broker.http(), None), |offset| offset["lsn"].as_u64() >= Some(end));
-    print("streamed events", began);
-    deploy(broker.http(), "sink", sink_config(&server, &json!({"topics": "a.public.pgbench_accounts"})));
-    server.wait_for("b", "SELECT count(*) FROM millrace_offsets", "1");
-    let began = Instant::now();
-    server.wait_for("b", &format!("SELECT next_offset >= {} FROM millrace_offsets", 2 * ROWS), "t");
-    print("pairs of an insert and an update in the sink", began);
 }

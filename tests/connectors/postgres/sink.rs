@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::server::Postgres;
 use super::sink_config;
-use crate::support::{committed, deploy, produce, rest, task_in_state};
+use crate::support::{command, committed, deploy, produce, rest, status_when, task_in_state};
 
 fn record(key: Option<&str>, value: Option<&str>) -> Record {
     Record::new(key.map(str::as_bytes), value.map(str::as_bytes), 0)
@@ -84,6 +84,27 @@ fn exactly_the_bad_records_are_rejected_and_none_is_passed_without_tolerance() {
     assert_eq!(server.sql("b", wrong), "100|0=301 1=300");
     let dead = until(|| committed(&broker.bootstrap(), "dead"), |dead| dead.len() >= bad.len());
     assert_eq!(dead.into_iter().map(|seen| seen.record.value).collect::<Vec<_>>(), bad.map(|(_, record)| record.value));
+}
+
+#[test]
+fn a_change_waits_for_the_one_in_another_partition_that_frees_its_unique_value() {
+    let Some(server) = Postgres::start() else { return };
+    let broker = Broker::start();
+    let (http, event) = (broker.http(), |op, side: &str, values| row(&json!({"op": op, "source": {}, side: values})));
+    server.sql("b", "CREATE TABLE t (id int PRIMARY KEY, email text UNIQUE); INSERT INTO t VALUES (1, 'a')");
+    assert!(command(http, &["topic", "create", "t", "--partitions", "2"]).0);
+    let created = |id, email| event("c", "after", json!({"id": id, "email": email}));
+    let plain = row(&json!({"id": 9, "email": "a"}));
+    produce(&broker.bootstrap(), "t", &[created(3, "c"), plain, created(2, "a"), row(&json!(0)), created(3, "d")]);
+    let settings = json!({"topics": "t", "errors.tolerance": "all", "errors.deadletterqueue.topic.name": "dead"});
+    deploy(http, "sink", sink_config(&server, &settings));
+    status_when(http, "sink", |status| status["tasks"][0]["trace"].to_string().contains("another partition"));
+    server.wait_for("b", "SELECT next_offset FROM millrace_offsets WHERE partition = 0", "2");
+    assert_eq!(server.sql("b", "SELECT * FROM t ORDER BY id"), "1|a\n3|c");
+    produce(&broker.bootstrap(), "t", &[event("d", "before", json!({"id": 1})).on(1)]);
+    server.wait_for("b", "SELECT sum(next_offset) FROM millrace_offsets", "6");
+    assert_eq!(server.sql("b", "SELECT * FROM t ORDER BY id"), "2|a\n3|d");
+    assert_eq!(until(|| committed(&broker.bootstrap(), "dead").len(), |count| *count >= 2), 2);
 }
 
 #[test]
