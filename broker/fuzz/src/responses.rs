@@ -9,7 +9,7 @@ use millrace_protocol::{ApiKey, Request, Versions, decode_response};
 /// An API key, its versions, and a function that returns true if it can decode a frame.
 type Decoder = (ApiKey, Versions, fn(Bytes, i16) -> bool);
 
-fn decoders() -> [Decoder; 8] {
+fn decoders() -> [Decoder; 17] {
     fn of<T: Request>() -> Decoder {
         let decode = |frame, version| decode_response::<T>(frame, version, 0).is_ok();
         (ApiKey::from_code(T::KEY).unwrap(), common_versions::<T>().unwrap(), decode)
@@ -23,6 +23,15 @@ fn decoders() -> [Decoder; 8] {
         of::<WriteTxnMarkersRequest>(),
         of::<TxnOffsetCommitRequest>(),
         of::<DescribeQuorumRequest>(),
+        of::<ApiVersionsRequest>(),
+        of::<MetadataRequest>(),
+        of::<FindCoordinatorRequest>(),
+        of::<ListGroupsRequest>(),
+        of::<OffsetCommitRequest>(),
+        of::<DescribeConfigsRequest>(),
+        of::<IncrementalAlterConfigsRequest>(),
+        of::<CreateTopicsRequest>(),
+        of::<CreatePartitionsRequest>(),
     ]
 }
 
@@ -42,7 +51,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let (mut all, mut turn) = (Vec::new(), 0_u64);
     for (at, (key, versions, _)) in (0..).zip(decoders()) {
         for version in versions.min..=versions.max {
-            let header = vec![0; 4 + usize::from(key.is_flexible(version))];
+            let header = vec![0; 4 + usize::from(key.response_header_version(version) >= 1)];
             let body = response_shape_of(key).unwrap().example(version, &mut |n| {
                 turn += 1;
                 // Arrays are not empty, and tagged fields are sometimes there.

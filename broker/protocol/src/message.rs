@@ -79,7 +79,7 @@ fn encode_error<T>(version: i16, error: &impl ToString) -> EncodeError {
     EncodeError { message: std::any::type_name::<T>(), version, reason: error.to_string() }
 }
 
-/// Decodes a response without its size field on an outbound connection. In the responses that nodes read from each other, the
+/// Decodes a response without its size field on an outbound connection. In the responses that a broker reads, the
 /// lengths of arrays are checked before memory is reserved for them.
 ///
 /// # Errors

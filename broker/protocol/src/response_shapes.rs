@@ -1,9 +1,9 @@
-//! The layouts of the responses that nodes read from each other, in all versions. Responses without arrays need none.
+//! The layouts of the responses that nodes read from each other and from other clusters, in all versions. Responses without arrays need none.
 //!
 //! Source: Kafka 4.3's message definitions.
 
 use crate::ApiKey;
-use crate::shape::Kind::{self, Blob, Fixed, One, Structs, Text};
+use crate::shape::Kind::{self, Blob, Fixed, List, One, Structs, Text};
 use crate::shape::{Field, Fields, Shape, all, between, fields, from, tagged, upto};
 use crate::shapes::{I16, I32, I64, TEXT, shape_of};
 
@@ -18,6 +18,15 @@ pub fn response_shape_of(key: ApiKey) -> Option<Shape> {
         ApiKey::WriteTxnMarkers => WRITE_TXN_MARKERS,
         ApiKey::TxnOffsetCommit => TXN_OFFSET_COMMIT,
         ApiKey::DescribeQuorum => DESCRIBE_QUORUM,
+        ApiKey::ApiVersions => API_VERSIONS,
+        ApiKey::Metadata => METADATA,
+        ApiKey::FindCoordinator => FIND_COORDINATOR,
+        ApiKey::ListGroups => LIST_GROUPS,
+        ApiKey::OffsetCommit => OFFSET_COMMIT,
+        ApiKey::DescribeConfigs => DESCRIBE_CONFIGS,
+        ApiKey::IncrementalAlterConfigs => INCREMENTAL_ALTER_CONFIGS,
+        ApiKey::CreateTopics => CREATE_TOPICS,
+        ApiKey::CreatePartitions => CREATE_PARTITIONS,
         _ => return None,
     };
     Some(Shape { body, ..shape_of(key)? })
@@ -70,3 +79,54 @@ const QUORUM: Fields = fields(&[I32, I16, from(2, Text), I32, I32, I64, REPLICAS
 const NODE: Fields = fields(&[I32, all(Structs(&fields(&[TEXT, TEXT, I16])))]);
 const DESCRIBE_QUORUM: Fields =
     fields(&[I16, from(2, Text), all(Structs(&fields(&[TEXT, all(Structs(&QUORUM))]))), from(2, Structs(&NODE))]);
+
+const FEATURES: Field = all(Structs(&fields(&[TEXT, I16, I16])));
+const API_VERSIONS: Fields = tagged(
+    &[I16, all(Structs(&fields(&[I16, I16, I16]))), from(1, Fixed(4))],
+    &[(0, FEATURES), (1, I64), (2, FEATURES), (3, all(Fixed(1)))],
+);
+
+const NODES: Kind = List(&Fixed(4));
+const PARTITION: Fields = fields(&[I16, I32, I32, from(7, Fixed(4)), all(NODES), all(NODES), from(5, NODES)]);
+const TOPIC: Fields =
+    fields(&[I16, TEXT, from(10, Fixed(16)), from(1, Fixed(1)), all(Structs(&PARTITION)), from(8, Fixed(4))]);
+const METADATA: Fields = fields(&[
+    from(3, Fixed(4)),
+    all(Structs(&fields(&[I32, TEXT, I32, from(1, Text)]))),
+    from(2, Text),
+    from(1, Fixed(4)),
+    all(Structs(&TOPIC)),
+    between(8, 10, Fixed(4)),
+    from(13, Fixed(2)),
+]);
+
+const FIND_COORDINATOR: Fields = fields(&[
+    from(1, Fixed(4)),
+    upto(3, Fixed(2)),
+    between(1, 3, Text),
+    upto(3, Fixed(4)),
+    upto(3, Text),
+    upto(3, Fixed(4)),
+    from(4, Structs(&fields(&[TEXT, I32, TEXT, I32, I16, TEXT]))),
+]);
+
+const LIST_GROUPS: Fields =
+    fields(&[from(1, Fixed(4)), I16, all(Structs(&fields(&[TEXT, TEXT, from(4, Text), from(5, Text)])))]);
+
+const COMMITS: Fields = fields(&[upto(9, Text), from(10, Fixed(16)), all(Structs(&fields(&[I32, I16])))]);
+const OFFSET_COMMIT: Fields = fields(&[from(3, Fixed(4)), all(Structs(&COMMITS))]);
+
+const SYNONYMS: Field = all(Structs(&fields(&[TEXT, TEXT, all(Fixed(1))])));
+const CONFIG: Fields = fields(&[TEXT, TEXT, all(Fixed(3)), SYNONYMS, from(3, Fixed(1)), from(3, Text)]);
+const DESCRIBE_CONFIGS: Fields =
+    fields(&[I32, all(Structs(&fields(&[I16, TEXT, all(Fixed(1)), TEXT, all(Structs(&CONFIG))])))]);
+
+const INCREMENTAL_ALTER_CONFIGS: Fields = fields(&[I32, all(Structs(&fields(&[I16, TEXT, all(Fixed(1)), TEXT])))]);
+
+const CREATED: Fields = tagged(
+    &[TEXT, from(7, Fixed(16)), I16, TEXT, from(5, Fixed(6)), from(5, Structs(&fields(&[TEXT, TEXT, all(Fixed(3))])))],
+    &[(0, I16)],
+);
+const CREATE_TOPICS: Fields = fields(&[I32, all(Structs(&CREATED))]);
+
+const CREATE_PARTITIONS: Fields = fields(&[I32, all(Structs(&fields(&[TEXT, I16, TEXT])))]);

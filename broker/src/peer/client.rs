@@ -3,7 +3,7 @@
 //! The broker uses it for its own requests, for example those of the quickstart and of a replica that fetches.
 
 use super::error::PeerError;
-use super::frames::Frames;
+use super::frames::{Frames, LARGEST_RESPONSE};
 use super::introduction::Welcome;
 use bytes::{Bytes, BytesMut};
 use millrace_protocol::message::{common_versions, decode_response, encode_request};
@@ -50,7 +50,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     /// # Errors
     /// Fails if the connection fails or the other side is not a broker.
     pub async fn over(stream: S, client_id: &str) -> Result<Self, PeerError> {
+        Self::with_limit(stream, client_id, LARGEST_RESPONSE).await
+    }
+
+    /// Like [`Peer::over`], for a broker whose responses may have only this many bytes.
+    ///
+    /// # Errors
+    /// Fails like [`Peer::over`].
+    pub async fn with_limit(stream: S, client_id: &str, limit: usize) -> Result<Self, PeerError> {
         let mut peer = Self::new(stream, client_id.to_owned(), BTreeMap::new());
+        peer.input = Frames::with_limit(limit);
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("millrace"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));

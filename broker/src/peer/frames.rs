@@ -20,9 +20,15 @@ pub(super) struct Frames {
     /// The largest frame that the buffer has had.
     largest: usize,
     small_frames: u8,
+    /// The largest frame that is accepted, if it is not [`LARGEST_RESPONSE`].
+    limit: Option<usize>,
 }
 
 impl Frames {
+    pub(super) fn with_limit(limit: usize) -> Self {
+        Self { limit: Some(limit), ..Self::default() }
+    }
+
     /// Returns the next frame without its size field.
     pub(super) async fn next<S: AsyncRead + Unpin>(&mut self, stream: &mut S) -> Result<Bytes, PeerError> {
         let end = self.fill(stream).await?;
@@ -30,7 +36,7 @@ impl Frames {
         self.largest = self.largest.max(end);
         self.small_frames = if end < self.largest / 8 { self.small_frames + 1 } else { 0 };
         if self.small_frames == SMALL_FRAMES {
-            *self = Self { input: BytesMut::from(&self.input[..]), ..Self::default() };
+            *self = Self { input: BytesMut::from(&self.input[..]), limit: self.limit, ..Self::default() };
         }
         Ok(frame)
     }
@@ -41,7 +47,8 @@ impl Frames {
             let mut missing = SIZE_LEN;
             if let Some(size) = self.input.first_chunk() {
                 let size = i32::from_be_bytes(*size);
-                let length = usize::try_from(size).ok().filter(|length| *length <= LARGEST_RESPONSE);
+                let length =
+                    usize::try_from(size).ok().filter(|length| *length <= self.limit.unwrap_or(LARGEST_RESPONSE));
                 let end = SIZE_LEN + length.ok_or(PeerError::Size { size })?;
                 if self.input.len() >= end {
                     return Ok(end);
