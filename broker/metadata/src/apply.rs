@@ -42,6 +42,7 @@ impl Image {
             Command::SetTopicConfig { topic, set, replace } => self.set_topic_config(*topic, set, *replace),
             Command::SetAttachments { topic, attachments } => self.set_attachments(*topic, attachments),
             Command::Connector { name, change } => self.change_connector(name, change),
+            Command::SetMirror { topic, source } => self.set_mirror(*topic, source),
             Command::SetClusterConfig { set, replace } => self.set_cluster_config(set, *replace),
             Command::SetBrokerConfig { broker, set, replace } => {
                 set_keys_of(Arc::make_mut(&mut self.broker_configs), *broker, set, *replace)
@@ -205,6 +206,7 @@ impl Image {
     fn set_attachments(&mut self, id: TopicId, attachments: &[Attachment]) -> Result<Response, ApplyError> {
         self.check_attachments(attachments)?;
         let topic = self.topic_by_id(id).ok_or(ApplyError::UnknownTopicId { id })?;
+        topic.check_mirror_attachments(attachments)?;
         // The same plugins in the same order keep their generation, so that pipelines are not replaced.
         if topic.attachments != attachments {
             let mut topic = Topic::clone(topic);

@@ -71,6 +71,13 @@ pub enum Command {
         /// What happens to it.
         change: ConnectorChange,
     },
+    /// Makes a topic a mirror topic, in the same [`Command::All`] that creates it, or promotes it. Needs metadata version 8.
+    SetMirror {
+        /// The topic.
+        topic: TopicId,
+        /// Its original.
+        source: crate::MirrorSource,
+    },
     /// Changes the cluster-wide default configs of brokers.
     SetClusterConfig {
         /// The new values. `None` removes the config.

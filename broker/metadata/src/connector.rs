@@ -85,9 +85,9 @@ pub struct ConnectorSpec {
 }
 
 impl ConnectorSpec {
-    /// Returns all plugins that it runs.
+    /// Returns all plugins of the registry that it runs.
     pub fn plugins(&self) -> impl Iterator<Item = &PluginReference> {
-        std::iter::once(&self.plugin).chain(self.transforms.values())
+        std::iter::once(&self.plugin).filter(|plugin| !plugin.is_mirror()).chain(self.transforms.values())
     }
 }
 
@@ -343,6 +343,9 @@ impl Image {
         }
         if let ConnectorChange::Create(spec, _) | ConnectorChange::Put(spec) = change {
             spec.plugins().try_for_each(|plugin| self.check_registered(plugin))?;
+            if spec.plugin.is_mirror() {
+                self.check_mirror_version()?;
+            }
         }
         let new = |spec: &ConnectorSpec, target| Connector {
             name: name.to_owned(),

@@ -66,6 +66,7 @@ impl Image {
                 Placement::View { of } => Some(of),
                 _ => None,
             },
+            mirror_of: None,
             config: wanted.config.clone(),
             attachments: Vec::new(),
             generation: 0,

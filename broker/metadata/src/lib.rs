@@ -35,6 +35,7 @@ mod goal;
 mod group_configs;
 mod image;
 mod leadership;
+mod mirror;
 mod names;
 mod reassign;
 mod recover;
@@ -69,6 +70,7 @@ pub use group_configs::GroupConfigs;
 pub use image::Image;
 pub use leadership::{FollowerFetch, Leadership, Progress};
 pub use millrace_model::{ContentHash, ContentHashError};
+pub use mirror::{MIRROR, MirrorSource};
 pub use names::{
     CONNECTOR_OFFSETS, CONSUMER_OFFSETS, MAX_TOPIC_NAME, NameFault, PLUGIN_LOGS, SHARE_GROUP_STATE, TRANSACTION_STATE,
     check_topic_name, is_changelog, is_internal_topic, is_plugin_topic, is_plugin_transaction,

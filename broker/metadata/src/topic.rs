@@ -1,6 +1,6 @@
 //! Topics and their partitions.
 
-use crate::{Attachment, Follow, FollowControl, LogEnd};
+use crate::{Attachment, Follow, FollowControl, LogEnd, MirrorSource};
 use millrace_model::{LeaderEpoch, NodeId, PartitionId, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,6 +58,9 @@ pub struct Topic {
     /// The topic whose records consumers of this one get, if it is a view.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub view_of: Option<TopicId>,
+    /// Its original in another cluster, if it is or was a mirror topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirror_of: Option<MirrorSource>,
     /// The configs that were set on the topic, without defaults.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub config: BTreeMap<String, String>,

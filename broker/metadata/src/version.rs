@@ -32,7 +32,8 @@ pub enum MetadataVersion {
     /// Plugins at the stage produce can have a dead-letter topic. Plugins need grants for the clock and for random numbers, and their configs can
     /// refer to secrets. Changelogs move with their topics.
     V7 = 7,
-    /// The position of a plugin at the stage follow names the versions that have processed its records.
+    /// The position of a plugin at the stage follow names the versions that have processed its records. The cluster has the connector `mirror`
+    /// and mirror topics.
     V8 = 8,
 }
 

@@ -5,13 +5,13 @@
 //! - Base offset, last offset delta, leader epoch, producer id, producer epoch and base
 //!   sequence never change, even if records are removed. So duplicates
 //!   of the batch are still recognized, as after Kafka's log compaction. Only a producer
-//!   sets its id, epoch and sequence, with [`stamp_producer`]. A batch that gets more records keeps its last sequence: [`widened`].
+//!   sets its id, epoch and sequence, with [`stamp_producer`], and only a mirror removes them. A batch that gets more records keeps its last sequence: [`widened`].
 //! - The checksum is that of the new bytes.
 
-use crate::batch::{Batch, BatchHeader, HEADER_LEN};
+use crate::batch::{Attributes, Batch, BatchHeader, HEADER_LEN};
 use crate::builder::{self, BuildError, Section, write_header};
 use crate::codec::{self, CodecError, Compression};
-use crate::{ProducerEpoch, ProducerId, Timestamp};
+use crate::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use bytes::{Bytes, BytesMut};
 
 /// Returns the uncompressed records of a batch. If the batch is not compressed, they share its
@@ -107,6 +107,44 @@ pub fn stamp_create_time(batch: Batch, max: Timestamp) -> Batch {
 pub fn stamp_producer(batch: Batch, id: ProducerId, epoch: ProducerEpoch, sequence: i32) -> Batch {
     let header = *batch.header();
     restamp(batch, BatchHeader { producer_id: id, producer_epoch: epoch, base_sequence: sequence, ..header })
+}
+
+/// Appends a batch to `out`, as one that has no producer and is in no transaction. The producer ids of one cluster mean nothing in another.
+pub fn copy_without_producer(batch: &Batch, out: &mut Vec<u8>) {
+    let mut header = BatchHeader {
+        attributes: batch.header().attributes.with_transactional(false),
+        producer_id: ProducerId::NONE,
+        producer_epoch: ProducerEpoch::NONE,
+        base_sequence: -1,
+        ..*batch.header()
+    };
+    let start = out.len();
+    out.extend_from_slice(batch.bytes());
+    if header != *batch.header() {
+        write_header(out.get_mut(start..).unwrap_or_default(), &mut header);
+    }
+}
+
+/// Returns a batch without records that takes one offset.
+///
+/// # Errors
+/// None in practice: see [`Section::seal`].
+pub fn placeholder(offset: Offset) -> Result<Batch, BuildError> {
+    let header = BatchHeader {
+        base_offset: offset,
+        batch_length: 0,
+        leader_epoch: LeaderEpoch::NONE,
+        crc: 0,
+        attributes: Attributes::new(0),
+        last_offset_delta: 0,
+        base_timestamp: Timestamp::NONE,
+        max_timestamp: Timestamp::NONE,
+        producer_id: ProducerId::NONE,
+        producer_epoch: ProducerEpoch::NONE,
+        base_sequence: -1,
+        records_count: 0,
+    };
+    Section::default().seal(header, Compression::None, None)
 }
 
 /// Only the header changes, but the checksum covers the whole batch, so it is computed again.

@@ -16,6 +16,10 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 /// The version of all requests and responses. The text can get new fields and new requests without a new version.
 pub const VERSION: i16 = 0;
 
+/// The tag of a field that nodes add to a partition of a Produce request for a mirror topic. Its value is the offset, an `i64`, at which the log must
+/// end. The records are any number of batches, which keep their offsets.
+pub const MIRROR_END_TAG: i32 = 10_000;
+
 /// The length of the header of a request, with the size field and without a client id.
 const REQUEST_HEADER: usize = 14;
 

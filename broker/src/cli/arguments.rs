@@ -218,6 +218,16 @@ pub enum TopicCommand {
     Describe(TopicOptions),
     /// Delete topics with all their records.
     Delete(DeleteTopicOptions),
+    /// Make mirror topics writable. They get no more records from the other cluster, and this cannot be undone.
+    #[command(after_help = "Example:\n  millrace topic promote orders payments")]
+    Promote {
+        /// The topics' names
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+        /// How to reach the broker.
+        #[command(flatten)]
+        connection: Connection,
+    },
 }
 
 /// `millrace group …`
@@ -310,7 +320,7 @@ impl Command {
             Self::Topics(connection)
             | Self::Plugins(connection)
             | Self::Status(connection)
-            | Self::Topic(TopicCommand::List(connection)) => connection,
+            | Self::Topic(TopicCommand::List(connection) | TopicCommand::Promote { connection, .. }) => connection,
             Self::Topic(TopicCommand::Create(options)) => &options.connection.http,
             Self::Topic(TopicCommand::Describe(options)) => &options.connection.http,
             Self::Topic(TopicCommand::Delete(options)) => &options.connection.http,

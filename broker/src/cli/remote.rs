@@ -180,9 +180,10 @@ pub fn topics(connection: &Connection, output: &mut Output) -> Result<(), CliErr
             plugins.push(format!("(generation {newest})"));
         }
         plugins.extend(topic.paused.iter().map(|name| format!("({name} is paused)")));
+        let mirror = topic.mirror_of.iter().map(|source| format!("(mirror of {})", source.topic));
         let config: Vec<String> = match &topic.view_of {
             Some(source) => vec![format!("(view of {source})")],
-            None => topic.config.iter().map(|(key, value)| format!("{key}={value}")).collect(),
+            None => mirror.chain(topic.config.iter().map(|(key, value)| format!("{key}={value}"))).collect(),
         };
         vec![
             topic.name,

@@ -1,12 +1,14 @@
-//! `millrace topic`: creates, describes and deletes topics.
+//! `millrace topic`: creates, describes, promotes and deletes topics.
 
-use super::arguments::{CreateTopicOptions, DeleteTopicOptions, KafkaConnection, TopicCommand, TopicOptions};
+use super::arguments::{
+    Connection, CreateTopicOptions, DeleteTopicOptions, KafkaConnection, TopicCommand, TopicOptions,
+};
 use super::client::Client;
 use super::error::CliError;
 use super::kafka::{EARLIEST, LATEST, TIMEOUT_MS, check, name};
-use super::output::{Output, Paint};
+use super::output::{Output, Paint, printable};
 use super::remote;
-use crate::http::TopicInfo;
+use crate::http::{TopicInfo, path_segment};
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use millrace_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest};
 use millrace_protocol::{ErrorCode, StrBytes};
@@ -27,6 +29,7 @@ pub fn run(command: &TopicCommand, output: &mut Output) -> Result<ExitCode, CliE
         TopicCommand::Create(options) => create(options, output),
         TopicCommand::Describe(options) => describe(options, output),
         TopicCommand::Delete(options) => return delete(options, output),
+        TopicCommand::Promote { names, connection } => promote(names, connection, output),
     }
     .map(|()| ExitCode::SUCCESS)
 }
@@ -55,6 +58,17 @@ fn create(options: &CreateTopicOptions, output: &mut Output) -> Result<(), CliEr
         }
         Ok(())
     })
+}
+
+fn promote(names: &[String], connection: &Connection, output: &mut Output) -> Result<(), CliError> {
+    let client = Client::new(connection)?;
+    for name in names {
+        client.order("POST", &format!("/v1/topics/{}/promote", path_segment(name)), Some(&json!({})))?;
+        if !connection.json {
+            output.line(format!("promoted {name}; producers can now write to it"));
+        }
+    }
+    if connection.json { output.json(&json!({"promoted": names})) } else { Ok(()) }
 }
 
 /// Deletes topics. Some can fail while others are deleted, so each result is reported.
@@ -158,6 +172,9 @@ fn head(topic: &TopicInfo, output: &mut Output) {
     output.line(format!("{name}  {}", topic.id));
     if let Some(source) = &topic.view_of {
         output.line(format!("  view of {source}, which has these records and configs"));
+    }
+    if let Some(source) = &topic.mirror_of {
+        output.line(printable(&format!("  read-only mirror of {} in the cluster {}", source.topic, source.cluster)));
     }
     for (key, value) in &topic.config {
         output.line(format!("  {key} = {value}"));

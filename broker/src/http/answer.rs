@@ -131,6 +131,9 @@ pub struct TopicInfo {
     /// The topic whose records this one shows, if it is a view.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub view_of: Option<String>,
+    /// Its original in another cluster, while it is a mirror topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirror_of: Option<millrace_metadata::MirrorSource>,
     /// The configs that the topic itself sets.
     pub config: BTreeMap<String, String>,
     /// The plugins in the order in which they run.
@@ -172,6 +175,7 @@ impl TopicInfo {
             replication_factor: source.replication_factor(),
             internal: topic.internal,
             view_of: topic.view_of.map(|_| source.name.clone()),
+            mirror_of: topic.mirror_of.clone().filter(|_| topic.is_mirror()),
             config: source.config.clone(),
             plugins: topic.attachments.iter().map(AttachmentInfo::from).collect(),
             generation: topic.generation,

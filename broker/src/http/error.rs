@@ -57,6 +57,12 @@ pub enum ControlError {
         /// `name@version`.
         plugin: String,
     },
+    /// Only mirror topics can be promoted.
+    #[error("{topic} is not a mirror topic")]
+    NoMirror {
+        /// Its name.
+        topic: String,
+    },
     /// The cluster has no such topic.
     #[error("there is no topic {topic}")]
     UnknownTopic {
@@ -184,7 +190,7 @@ impl From<ControlError> for ErrorAnswer {
             ControlError::NotInForce(_) => ErrorKind::NotInForce,
             ControlError::ConnectorsDoNotRun(_) => ErrorKind::ConnectorsDoNotRun,
             ControlError::Unconfirmed(_) => ErrorKind::NotInForce,
-            ControlError::Rollback { .. } => ErrorKind::Conflict,
+            ControlError::Rollback { .. } | ControlError::NoMirror { .. } => ErrorKind::Conflict,
             ControlError::PluginName(_) => ErrorKind::InvalidPluginName,
             ControlError::ReservedName { .. } | ControlError::PartOfMillrace { .. } => ErrorKind::Conflict,
             ControlError::UnknownTopic { .. } | ControlError::UnknownPlugin { .. } => ErrorKind::NotFound,

@@ -56,6 +56,7 @@ pub(super) fn router(context: HttpContext) -> Router {
         .route("/v1/topics/{name}/plugins/{plugin}/state", get(state::read))
         .route("/v1/topics/{name}/rollback", post(roll_back))
         .route("/v1/topics/{name}/shadow", post(shadow))
+        .route("/v1/topics/{name}/promote", post(promote))
         .route("/v1/topics/{name}/records", post(ingest::store))
         .merge(connect::router())
         .route("/v1/usage", get(usage))
@@ -266,6 +267,17 @@ async fn shadow(
     request: JsonBody<ShadowRequest>,
 ) -> Answer<ShadowReport> {
     Ok(Json(within_limit(context.applier.shadow(&topic, &request?.0)).await?))
+}
+
+async fn promote(
+    State(context): State<HttpContext>,
+    Path(topic): Path<String>,
+    body: JsonBody<Value>,
+) -> Answer<Value> {
+    drop(body?);
+    within_limit(context.applier.promote(&topic)).await?;
+    tracing::info!(topic, "mirror topic promoted");
+    Ok(Json(serde_json::json!({"promoted": topic})))
 }
 
 async fn push(

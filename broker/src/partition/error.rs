@@ -2,7 +2,7 @@
 
 use super::stage::RecordRejection;
 use millrace_model::codec::CodecError;
-use millrace_model::{BatchError, ProducerEpoch, ProducerId};
+use millrace_model::{BatchError, Offset, ProducerEpoch, ProducerId};
 use millrace_storage::{ProducerError, StorageError};
 use thiserror::Error;
 
@@ -69,6 +69,14 @@ pub enum AppendError {
         id: ProducerId,
         /// Its epoch.
         epoch: ProducerEpoch,
+    },
+    /// The log of a mirror topic does not end where the batches continue it.
+    #[error("the log ends at offset {end}, not at {expected}")]
+    OtherEnd {
+        /// The end that the sender expects.
+        expected: Offset,
+        /// The end of the log.
+        end: Offset,
     },
     /// The topic's plugins cannot run on this node. The producer may retry.
     #[error("{message}")]
@@ -147,6 +155,7 @@ impl RefusalReason {
             }
             AppendError::NotLeader
             | AppendError::Overtaking { .. }
+            | AppendError::OtherEnd { .. }
             | AppendError::StageUnavailable { .. }
             | AppendError::Storage(_) => None,
         }

@@ -264,7 +264,7 @@ impl PartitionHandle {
     }
 
     /// Completes the append of a written batch, after a flush if that is required.
-    fn written(&self, written: Written) -> Append {
+    pub(super) fn written(&self, written: Written) -> Append {
         if written.rolled {
             self.0.flush_behind();
         }
@@ -462,7 +462,7 @@ impl fmt::Debug for Append {
 }
 
 impl Append {
-    fn failed(error: AppendError) -> Self {
+    pub(super) fn failed(error: AppendError) -> Self {
         Self::Done(future::ready(Err(error)))
     }
 

@@ -16,6 +16,7 @@ mod handle;
 mod heavy;
 mod housekeeping;
 mod leadership;
+mod mirror;
 mod opening;
 mod options;
 mod parallel;

@@ -356,8 +356,8 @@ impl Registry {
         // the configs of this broker must not lower the value.
         let least = u32::try_from(image.min_insync_replicas(topic)).unwrap_or(u32::MAX);
         settings.min_insync_replicas = settings.min_insync_replicas.max(least);
-        let version = image.index();
-        TopicRules { version, settings, stage: self.stages.batch_stage(topic), generation: generation(topic) }
+        let (version, stage) = (image.index(), self.stages.batch_stage(topic));
+        TopicRules { version, settings, stage, generation: generation(topic), is_mirror: topic.is_mirror() }
     }
 
     /// Returns the partitions of a topic that have a replica on this node.
@@ -385,7 +385,10 @@ impl Registry {
         // A change of replicas does not change the rules, so that batches need not be checked again.
         let has_same_rules = !has_new_keys
             && before.topic_by_id(topic.id).is_some_and(|old| {
-                old.config == topic.config && old.attachments == topic.attachments && old.generation == topic.generation
+                old.config == topic.config
+                    && old.attachments == topic.attachments
+                    && old.generation == topic.generation
+                    && old.mirror_of == topic.mirror_of
             });
         let current = known.and_then(|known| known.rules.clone()).filter(|_| has_same_rules);
         let rules = current.unwrap_or_else(|| Arc::new(self.rules(topic, image)));

@@ -70,6 +70,8 @@ pub(super) struct TopicRules {
     pub(super) stage: Option<Arc<dyn BatchStage>>,
     /// Identifies the plugins of the stage.
     pub(super) generation: Generation,
+    /// Whether it is a mirror topic.
+    pub(super) is_mirror: bool,
 }
 
 /// The current settings of a topic. Later changes do not affect this value.

@@ -112,6 +112,7 @@ fn topic(attachments: Vec<Attachment>) -> Topic {
         name: "orders".to_owned(),
         partitions: Vec::new(),
         view_of: None,
+        mirror_of: None,
         config: BTreeMap::new(),
         attachments,
         generation: 1,

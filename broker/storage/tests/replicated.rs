@@ -193,3 +193,28 @@ fn removed_batches_do_not_return_after_a_power_loss() {
         }
     });
 }
+
+#[test]
+fn a_mirror_can_begin_billions_of_offsets_after_its_end_and_be_followed() {
+    let (leader_dir, follower_dir) = (Bench::new(), Bench::new());
+    let (mut leader, mut follower) = (open(&leader_dir), open(&follower_dir));
+    let offsets = [5_000_000_000, 5_000_000_007, 9_000_000_000];
+    let at = |offset: i64| {
+        let mut bytes = batch(3, 20).build().bytes().to_vec();
+        bytes[..8].copy_from_slice(&offset.to_be_bytes());
+        Batch::split_from(&mut bytes.into()).unwrap()
+    };
+    leader.append_mirrored(&offsets.map(at), LeaderEpoch::new(4)).unwrap();
+    while follower.end_offset() < leader.end_offset() {
+        let read = leader.reader().read(follower.end_offset(), leader.end_offset(), 1, true).unwrap();
+        let next: Vec<_> = Batch::all(read.to_bytes().unwrap()).map(Result::unwrap).collect();
+        assert!(!next.is_empty());
+        follower.append_replicated(&next).unwrap();
+    }
+    drop((leader, follower));
+    for log in [open(&leader_dir), open(&follower_dir)] {
+        let stored = batches(&log).into_iter().map(|it| *it.header()).filter(|it| it.records_count > 0);
+        let stored: Vec<_> = stored.map(|it| (it.base_offset.get(), it.leader_epoch.get())).collect();
+        assert_eq!(stored, offsets.map(|offset| (offset, 4)));
+    }
+}

@@ -128,6 +128,10 @@ impl MarkerWriter {
             });
         }
         let (partition, epoch) = self.node.led_partition(&image, at).await.ok_or(MarkerError::NotLeader)?;
+        // The transaction has no records here, and its marker would take the offset of the next record of the original.
+        if partition.is_mirror() {
+            return Ok(());
+        }
         if !partition.has_enough_in_sync() {
             return Err(MarkerError::NotAvailable);
         }

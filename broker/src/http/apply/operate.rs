@@ -1,4 +1,4 @@
-//! Changes of attached plugins without topic files: pause, resume, reset and rollback. Each returns when it is in force. A shadow
+//! Changes of topics without topic files: pause, resume, reset and rollback of plugins, and promotion. Each returns when it is in force. A shadow
 //! changes nothing.
 
 use super::Applier;
@@ -8,7 +8,7 @@ use crate::config::topic::parse_all;
 use crate::http::ShadowRequest;
 use crate::http::error::ControlError;
 use crate::plugins::ShadowReport;
-use millrace_metadata::{Command, FollowAction, Stage, Topic};
+use millrace_metadata::{Command, FollowAction, MirrorSource, Stage, Topic};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,6 +65,18 @@ impl Applier {
         self.share(attachments.iter().map(|attachment| attachment.plugin.hash).collect()).await?;
         let report = self.store.shadow(&topic, &attachments, Duration::from_millis(*time_ms)).await;
         report.map_err(|error| ControlError::DoesNotStart { topic: name.to_owned(), error })
+    }
+
+    /// Makes a mirror topic an ordinary topic. It does no harm to repeat this.
+    ///
+    /// # Errors
+    /// Fails if the topic never was a mirror topic. With [`ControlError::Unconfirmed`], the change was made.
+    pub async fn promote(&self, name: &str) -> Result<(), ControlError> {
+        let topic = self.topic(name)?;
+        let source = topic.mirror_of.clone().ok_or_else(|| ControlError::NoMirror { topic: name.to_owned() })?;
+        let source = MirrorSource { promoted: true, ..source };
+        self.metadata.propose(Command::SetMirror { topic: topic.id, source }).await?;
+        self.confirm(&topic).await
     }
 
     fn topic(&self, name: &str) -> Result<Arc<Topic>, ControlError> {

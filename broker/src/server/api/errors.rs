@@ -35,6 +35,7 @@ pub(super) fn append(error: &AppendError) -> ErrorCode {
             ErrorCode::InvalidTxnState
         }
         AppendError::Producer(ProducerError::CoordinatorFenced { .. }) => ErrorCode::TransactionCoordinatorFenced,
+        AppendError::OtherEnd { .. } => ErrorCode::OffsetOutOfRange,
         AppendError::Storage(error) => storage(error),
     }
 }

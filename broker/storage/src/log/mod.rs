@@ -335,9 +335,34 @@ impl Log {
         {
             self.restart_at(first.base_offset)?;
         }
+        self.append_with_offsets(batches, |header| header.leader_epoch)
+    }
+
+    /// Appends batches of another cluster like [`Self::append_replicated`], but with the leader epoch of this one.
+    ///
+    /// # Errors
+    /// Like [`Self::append_replicated`].
+    pub fn append_mirrored(&mut self, batches: &[Batch], epoch: LeaderEpoch) -> Result<bool, StorageError> {
+        // A gap of this size needs another segment. An empty one would be replaced, but followers fetch from its end.
+        let is_far =
+            |first: &BatchHeader| first.base_offset > self.end && first.last_offset().since(self.end) > i32::MAX.into();
+        if self.active.size == 0
+            && batches.first().map(Batch::header).is_some_and(is_far)
+            && let Ok(placeholder) = millrace_model::rewrite::placeholder(self.end)
+        {
+            self.append(&[placeholder], epoch)?;
+        }
+        self.append_with_offsets(batches, |_| epoch)
+    }
+
+    fn append_with_offsets(
+        &mut self,
+        batches: &[Batch],
+        epoch_of: impl Fn(&BatchHeader) -> LeaderEpoch,
+    ) -> Result<bool, StorageError> {
         let (mut rest, mut rolled) = (batches, false);
         while let Some(first) = rest.first().map(Batch::header) {
-            let (base, epoch) = (first.base_offset, first.leader_epoch);
+            let (base, epoch) = (first.base_offset, epoch_of(first));
             if base < self.end || epoch < self.epochs.latest() {
                 return Err(StorageError::NotNext { offset: base, epoch, end: self.end, latest: self.epochs.latest() });
             }
@@ -345,7 +370,7 @@ impl Log {
             let (mut next, mut bytes) = (base, 0);
             let follows = |batch: &&Batch| {
                 let header = batch.header();
-                let is_next = header.base_offset == next && header.leader_epoch == epoch;
+                let is_next = header.base_offset == next && epoch_of(header) == epoch;
                 next = header.next_offset();
                 bytes += batch.bytes().len() as u64;
                 let fits = bytes <= self.config.segment_bytes.into() && next.since(base) <= i32::MAX.into();

@@ -6,6 +6,7 @@
 //!   leader (KIP-951). From version 12 on the request adds partitions to the producer's transaction (KIP-890), and version
 //!   13 identifies topics by id.
 //! * Only Kafka's admin client may write to internal topics. It is recognised by its client id.
+//! * Only nodes may write to mirror topics, with a tagged field of their own ([`millrace_protocol::node::MIRROR_END_TAG`]).
 //!
 //! ```text
 //! request       decodes; each batch becomes Ready, Unverified or Done (refused)

@@ -1,14 +1,15 @@
 //! From the request to batches that can be appended, and the checks that need no log.
 
 use super::{ADDS_PARTITIONS, ALL, BatchState, Failure, Production, TopicBatches, Unverified};
-use crate::partition::{Admission, RefusalReason, TopicPartitions};
+use crate::partition::{Admission, PartitionHandle, RefusalReason, TopicPartitions};
 use crate::server::api::{Context, errors, refuse};
 use crate::server::service::{Answer, Call};
 use bytes::Bytes;
 use millrace_metadata::{is_internal_topic, is_plugin_topic};
-use millrace_model::{Batch, PartitionId, TopicId};
+use millrace_model::{Batch, Offset, PartitionId, TopicId};
 use millrace_protocol::messages::produce_request::TopicProduceData;
 use millrace_protocol::messages::{ProduceRequest, TransactionalId};
+use millrace_protocol::node::MIRROR_END_TAG;
 use millrace_protocol::{ErrorCode, decode};
 use std::sync::Arc;
 use std::time::Duration;
@@ -119,6 +120,10 @@ fn read_topic(
         let index = PartitionId::new(partition.index);
         let batch = if topic.is_some() && !matches!(terms.acks, -1..=1) {
             BatchState::refused(ErrorCode::InvalidRequiredAcks)
+        } else if let Some(end) = partition.unknown_tagged_fields.get(&MIRROR_END_TAG).filter(|_| terms.is_node) {
+            let handle = topic.and_then(|topic| topic.get(index));
+            handle
+                .map_or(BatchState::refused(ErrorCode::NotLeaderOrFollower), |it| mirrored(it, end, partition.records))
         } else {
             read_partition(context, terms, id, topic, index, partition.records)
         };
@@ -151,6 +156,12 @@ fn read_partition(
             return BatchState::refused(error);
         }
     };
+    if handle.is_mirror() {
+        let topic = handle.topic();
+        let reason = format!("{topic} is a read-only mirror topic; `millrace topic promote {topic}` makes it writable");
+        // Not retriable for any client.
+        return BatchState::Done(Err(Failure::new(ErrorCode::InvalidRequest, Some(&reason))));
+    }
     let is_closed =
         !terms.is_admin && is_internal_topic(handle.topic()) || !terms.is_node && is_plugin_topic(handle.topic());
     if !is_closed && terms.acks == ALL && !handle.has_enough_in_sync() {
@@ -173,6 +184,18 @@ fn read_partition(
         return BatchState::refused(ErrorCode::InvalidTopicException);
     }
     BatchState::Ready(batch, handle.clone())
+}
+
+/// Appends the batches of the connector `mirror` at once. They have their place in the order by their offsets.
+fn mirrored(handle: &PartitionHandle, end: &[u8], records: Option<Bytes>) -> BatchState {
+    let batches: Result<Vec<_>, _> = Batch::all(records.unwrap_or_default()).collect();
+    let (Ok(end), Ok(batches)) = (end.try_into().map(i64::from_be_bytes), batches) else {
+        return BatchState::refused(ErrorCode::CorruptMessage);
+    };
+    if !handle.has_enough_in_sync() {
+        return BatchState::refused(ErrorCode::NotEnoughReplicas);
+    }
+    BatchState::appending(handle.append_mirrored(Offset::new(end), &batches), handle.clone())
 }
 
 /// Returns the error for a partition that this node does not lead.

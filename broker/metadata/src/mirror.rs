@@ -1,0 +1,73 @@
+//! Mirror topics: copies of topics of another cluster, in which each record has the offset of its original (compare KIP-1279).
+//!
+//! Only the connector `mirror` appends to such a topic, because any other batch would take the offsets of a record that is still to come.
+
+use crate::{ApplyError, Attachment, Image, MetadataVersion, PluginReference, Response, Stage, Topic};
+use millrace_model::{ContentHash, TopicId};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The name of the connector that copies topics between clusters. It is part of the broker, and has no component.
+pub const MIRROR: &str = "mirror";
+/// No component has this hash.
+const NO_COMPONENT: ContentHash = ContentHash::new([0; 32]);
+
+/// The original of a mirror topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorSource {
+    /// The id of its cluster.
+    pub cluster: String,
+    /// Its name.
+    pub topic: String,
+    /// Its id.
+    pub id: TopicId,
+    /// Whether the copy has become an ordinary topic.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub promoted: bool,
+}
+
+impl PluginReference {
+    /// Returns the plugin of the connector [`MIRROR`].
+    pub fn mirror() -> Self {
+        Self { name: MIRROR.to_owned(), version: "1.0.0".to_owned(), hash: NO_COMPONENT }
+    }
+
+    /// Returns true if this is the plugin of the connector [`MIRROR`].
+    pub fn is_mirror(&self) -> bool {
+        self.hash == NO_COMPONENT && self.name == MIRROR
+    }
+}
+
+impl Topic {
+    /// Returns true if it is a mirror topic that was not promoted.
+    pub fn is_mirror(&self) -> bool {
+        self.mirror_of.as_ref().is_some_and(|source| !source.promoted)
+    }
+
+    /// Refuses plugins that would never see the records of a mirror topic.
+    pub(crate) fn check_mirror_attachments(&self, attachments: &[Attachment]) -> Result<(), ApplyError> {
+        if self.is_mirror() && attachments.iter().any(|attachment| attachment.stage == Stage::Produce) {
+            let advice = "use a view or the stage follow, or promote the topic";
+            let reason = format!("{} is a mirror topic, which has no stage produce; {advice}", self.name);
+            return Err(ApplyError::Request { reason });
+        }
+        Ok(())
+    }
+}
+
+impl Image {
+    pub(crate) fn check_mirror_version(&self) -> Result<(), ApplyError> {
+        match self.version < MetadataVersion::V8 {
+            true => Err(ApplyError::Request { reason: "a mirror needs metadata version 8".to_owned() }),
+            false => Ok(()),
+        }
+    }
+
+    pub(crate) fn set_mirror(&mut self, id: TopicId, source: &MirrorSource) -> Result<Response, ApplyError> {
+        self.check_mirror_version()?;
+        let topic = self.topic_by_id(id).ok_or(ApplyError::UnknownTopicId { id })?;
+        self.check_not_a_view(topic)?;
+        self.put_topic(Arc::new(Topic { mirror_of: Some(source.clone()), ..Topic::clone(topic) }));
+        Ok(Response::Done)
+    }
+}

@@ -1,0 +1,68 @@
+//! Appends to mirror topics, whose batches keep the offsets that they have in another cluster.
+//!
+//! Invariant: an append names the offset at which the log must end. So one that is repeated, or comes from a task that was replaced, appends
+//! nothing, and no record is left out after the log has lost its end.
+
+use super::error::AppendError;
+use super::handle::{Append, PartitionHandle};
+use super::options::Incident;
+use super::state::Appended;
+use super::writer::{Written, must_flush};
+use millrace_model::{Batch, Offset};
+
+/// Offsets stay far below the end of their type.
+const LARGEST_OFFSET: Offset = Offset::new(1 << 62);
+
+impl PartitionHandle {
+    /// Returns true if only [`Self::append_mirrored`] may append. This is so from the creation of the topic until it is promoted.
+    pub fn is_mirror(&self) -> bool {
+        self.inner().rules().is_mirror
+    }
+
+    /// Appends batches without producers at their own offsets, if the log ends at `end`. After an error, some of them may be appended.
+    pub fn append_mirrored(&self, end: Offset, batches: &[Batch]) -> Append {
+        match self.write_mirrored(end, batches) {
+            Ok(written) => self.written(written),
+            Err(error) => Append::failed(error),
+        }
+    }
+
+    fn write_mirrored(&self, expected: Offset, batches: &[Batch]) -> Result<Written, AppendError> {
+        let malformed = |message: &str| AppendError::Malformed { message: message.to_owned() };
+        for batch in batches {
+            batch.check_crc()?;
+            let (header, attributes) = (batch.header(), batch.header().attributes);
+            if header.producer_id.is_some() || attributes.is_transactional() || attributes.is_control() {
+                return Err(malformed("a batch for a mirror topic has a producer, or is a control batch"));
+            }
+            if header.last_offset() >= LARGEST_OFFSET {
+                return Err(malformed("a batch for a mirror topic has too large an offset"));
+            }
+        }
+        let base_offset = batches.first().ok_or_else(|| malformed("there is no batch"))?.header().base_offset;
+        let partition = self.inner();
+        let mut writer = partition.lock();
+        let (log, leader_epoch) = (writer.log()?, self.leader_epoch());
+        if !self.is_leader() {
+            return Err(AppendError::NotLeader);
+        }
+        if !self.is_mirror() {
+            return Err(malformed("the topic is not a mirror topic"));
+        }
+        if log.end_offset() != expected {
+            return Err(AppendError::OtherEnd { expected, end: log.end_offset() });
+        }
+        let rolled = log.append_mirrored(batches, leader_epoch);
+        let end = log.end_offset();
+        partition.appended(log);
+        let rolled =
+            rolled.inspect_err(|it| partition.report(Incident::DiskFailure, it, partition.options.clock.now()))?;
+        let records = batches.iter().map(|batch| u64::from(batch.header().records_count.unsigned_abs())).sum();
+        let bytes = batches.iter().map(|batch| batch.bytes().len() as u64).sum();
+        partition.options.counts.appended(batches.len() as u64, records, bytes);
+        let (last_offset, log_start) = (end.plus(-1), partition.log_start());
+        let appended =
+            Appended { base_offset, last_offset, log_append_time: None, log_start, leader_epoch, duplicate: false };
+        Ok(Written { appended, flush_upto: must_flush(partition, &partition.settings(), end).then_some(end), rolled })
+    }
+}
