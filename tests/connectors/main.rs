@@ -23,6 +23,7 @@ mod hostile;
 mod http;
 mod ingest;
 mod metrics;
+mod mirror;
 mod mqtt;
 mod object;
 mod positions;

@@ -85,6 +85,12 @@ pub fn debezium() -> Option<&'static Path> {
     once(&CELL, "Debezium", || jars("java-debezium", "debezium")).map(PathBuf::as_path)
 }
 
+/// Does the same for the connectors of MirrorMaker 2.
+pub fn mirror_maker() -> Option<&'static Path> {
+    static CELL: OnceLock<Option<PathBuf>> = OnceLock::new();
+    once(&CELL, "MirrorMaker 2", || jars("java-mirror", "mirror")).map(PathBuf::as_path)
+}
+
 /// Returns the directory with the binaries of the Go drivers.
 pub fn go() -> Option<&'static Path> {
     static CELL: OnceLock<Option<PathBuf>> = OnceLock::new();

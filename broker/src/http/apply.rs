@@ -411,7 +411,7 @@ impl Applier {
             return Err(ControlError::PluginName(format!("{version:?} is not a complete version: write 1.2.3")));
         }
         // Topic files that name a first-party plugin without a version must continue to get that plugin.
-        if builtins().iter().any(|builtin| builtin.name == name) {
+        if name == millrace_metadata::MIRROR || builtins().iter().any(|builtin| builtin.name == name) {
             return Err(ControlError::ReservedName { name: name.to_owned() });
         }
         let hash = ContentHash::of(&component);

@@ -7,10 +7,30 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetri
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 use std::fmt;
 use std::sync::Arc;
+
+/// One task's part of the lag of a mirror. It is subtracted when this is dropped.
+#[derive(Debug)]
+pub struct MirrorLag {
+    all: Gauge,
+    own: i64,
+}
+
+impl MirrorLag {
+    /// Sets the lag of this task.
+    pub fn set(&mut self, lag: i64) {
+        self.all.inc_by(lag - std::mem::replace(&mut self.own, lag));
+    }
+}
+
+impl Drop for MirrorLag {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
 
 /// The counters of one connector, which its tasks on this node share.
 #[derive(Clone, Debug)]
@@ -47,13 +67,19 @@ const COUNTERS: [(&str, &str); 5] = [
     ("millrace_connector_failures", "Failures of a connector and its tasks"),
 ];
 
-/// The series of all connectors, in the order of [`COUNTERS`].
+/// The series of all connectors, in the order of [`COUNTERS`], and the lags of mirrors.
 #[derive(Debug, Default)]
-pub(super) struct ConnectorFamilies([Family<Label, Counter>; 5]);
+pub(super) struct ConnectorFamilies([Family<Label, Counter>; 5], Family<Label, Gauge>);
 
 impl ConnectorFamilies {
     pub(super) fn register(&self, registry: &mut Registry) {
         COUNTERS.iter().zip(&self.0).for_each(|((name, help), family)| registry.register(*name, *help, family.clone()));
+        let help = "Offsets that the tasks of a mirror on this node have not copied yet, as of their last fetches";
+        registry.register("millrace_mirror_lag", help, self.1.clone());
+    }
+
+    pub(super) fn mirror_lag(&self, name: &str) -> MirrorLag {
+        MirrorLag { all: self.1.get_or_create_owned(&Label::of(name)), own: 0 }
     }
 
     pub(super) fn of(&self, name: &str) -> ConnectorMetrics {
@@ -66,6 +92,7 @@ impl ConnectorFamilies {
         for family in &self.0 {
             family.remove(&Label::of(name));
         }
+        self.1.remove(&Label::of(name));
     }
 }
 

@@ -13,7 +13,7 @@ mod process;
 mod snapshot;
 mod usage;
 
-pub use connectors::ConnectorMetrics;
+pub use connectors::{ConnectorMetrics, MirrorLag};
 pub use durations::Durations;
 pub use plugins::{PartitionLag, PipelineMetrics, PluginMetrics};
 pub use snapshot::{CommittedOffset, MOST_SERIES, PartitionSample, ReplicationSample, Snapshot};
@@ -171,6 +171,11 @@ impl Metrics {
     /// Returns the counters of a connector.
     pub fn connector(&self, name: &str) -> ConnectorMetrics {
         self.connectors.of(name)
+    }
+
+    /// Returns the lag of a task of a mirror.
+    pub fn mirror_lag(&self, name: &str) -> MirrorLag {
+        self.connectors.mirror_lag(name)
     }
 
     /// Removes the series of a connector that no longer runs on this node.

@@ -2,11 +2,12 @@
 
 use super::restricted::has_spare_descriptors;
 use std::fmt;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::{Mutex, PoisonError};
+use tokio::net::TcpStream;
 use wasmtime_wasi::sockets::SocketAddrUse;
 
 /// The services of clouds for their machines that are not link-local: those of Alibaba, Azure, Oracle, AWS and Google.
@@ -83,6 +84,28 @@ pub struct Grants {
     pub write: Vec<PathBuf>,
     /// Its environment.
     pub env: Vec<(String, String)>,
+}
+
+impl Grants {
+    /// Connects to a granted address, for a connector that is part of the broker.
+    ///
+    /// # Errors
+    /// Fails if the address, or all to which its name leads, are not granted, or if there is no connection.
+    pub async fn connect(&self, address: &Address) -> io::Result<TcpStream> {
+        let (gate, mut allowed) = (Gate::new(self), Vec::new());
+        if gate.may_request(address) {
+            let found = tokio::net::lookup_host((address.host.as_str(), address.port)).await?;
+            allowed.extend(found.filter(|found| gate.may_resolve_to(address, *found)));
+        }
+        if let Some(denied) = gate.take_denied().filter(|_| allowed.is_empty()) {
+            return Err(io::Error::new(ErrorKind::PermissionDenied, denied));
+        }
+        if !has_spare_descriptors() {
+            return Err(io::Error::other("the broker has too few file descriptors left"));
+        }
+        let stream = TcpStream::connect(&allowed[..]).await?;
+        stream.set_nodelay(true).map(|()| stream)
+    }
 }
 
 /// Decides about the network requests of one instance.

@@ -8,7 +8,7 @@ use millrace_plugin_host::connector::{Field, FieldProblem, FieldType};
 use serde_json::Value;
 
 /// The name, the type, the default and the description of a setting.
-type Definition = (&'static str, FieldType, Option<&'static str>, &'static str);
+pub(super) type Definition = (&'static str, FieldType, Option<&'static str>, &'static str);
 
 const COMMON: [Definition; 32] = [
     ("name", Text, None, "The name of the connector."),
@@ -84,15 +84,18 @@ const OF_SINKS: &[Definition] = &[
     ),
 ];
 
-/// Returns the definitions of the settings that the broker reads.
-pub fn common_fields(kind: ConnectorKind) -> Vec<Field> {
-    let field = |&(name, kind, default, documentation): &Definition| Field {
+pub(super) fn field(&(name, kind, default, documentation): &Definition) -> Field {
+    Field {
         name: name.to_owned(),
         kind,
         required: matches!(name, "name" | "connector.class"),
         default: default.map(str::to_owned),
         documentation: documentation.to_owned(),
-    };
+    }
+}
+
+/// Returns the definitions of the settings that the broker reads.
+pub fn common_fields(kind: ConnectorKind) -> Vec<Field> {
     COMMON.iter().chain(if kind == ConnectorKind::Source { OF_SOURCES } else { OF_SINKS }).map(field).collect()
 }
 

@@ -6,6 +6,7 @@ mod access;
 mod converters;
 mod fields;
 mod file;
+mod mirror;
 
 pub use access::{ConnectorPolicy, Resolved};
 pub use converters::{Converter, SCHEMA_PLUGIN};
@@ -13,9 +14,10 @@ pub use fields::{
     check_types, common_fields, for_plugin, keep_hidden, may_have_password, shown, take_misplaced_secrets,
 };
 pub use file::{ConnectorFile, describes_connector, parse_connectors};
+pub use mirror::{MirrorSettings, mirror_fields};
 
 use super::{kafka_keys, plan, units};
-use millrace_metadata::{ConnectorKind, Image, PluginReference, Settings, check_topic_name};
+use millrace_metadata::{ConnectorKind, Image, MIRROR, PluginReference, Settings, check_topic_name};
 use millrace_model::{Compression, NodeId};
 use millrace_plugin_host::Limits;
 use millrace_plugin_host::connector::{ConnectorLimits, FieldProblem};
@@ -130,6 +132,12 @@ fn items(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
+/// Compiles a pattern that must match whole names.
+fn whole_names(text: &str) -> Result<Regex, String> {
+    let whole = Regex::new(text).and_then(|_| RegexBuilder::new(&format!("^(?:{text})$")).size_limit(1 << 20).build());
+    whole.map_err(|error| error.to_string())
+}
+
 /// Reads settings and collects their problems.
 struct Reader<'a> {
     settings: &'a Settings,
@@ -195,10 +203,7 @@ impl<'a> Reader<'a> {
                 self.complain(key, "a sink needs exactly one of topics and topics.regex");
             }
         }
-        let whole = |text: &str| {
-            Regex::new(text).and_then(|_| RegexBuilder::new(&format!("^(?:{text})$")).size_limit(1 << 20).build())
-        };
-        if let Some(pattern) = self.parsed("topics.regex", |text| whole(text).map_err(|error| error.to_string())) {
+        if let Some(pattern) = self.parsed("topics.regex", whole_names) {
             return Topics::Matching(pattern);
         }
         let name = |name: &str| check_topic_name(name).map(|()| name.to_owned()).map_err(|error| error.to_string());
@@ -311,7 +316,7 @@ impl ConnectorSettings {
     }
 }
 
-/// Finds the plugin that a config names as `name` or `name@version`. The classes of Kafka's two file connectors name ours.
+/// Finds the plugin that a config names as `name` or `name@version`. The classes of Kafka's file connectors and of MirrorMaker 2 name ours.
 ///
 /// # Errors
 /// Fails with the reason if the registry has no such plugin.
@@ -320,11 +325,15 @@ pub fn find_plugin(image: &Image, class: &str) -> Result<PluginReference, String
     let (name, version) = match simple {
         "FileStreamSource" => ("file-source", None),
         "FileStreamSink" => ("file-sink", None),
+        _ if simple.ends_with("MirrorSource") => (MIRROR, None),
         _ if is_java_class(class) => return Err(instead_of(class.trim())),
         _ => class.trim().split_once('@').map_or((class.trim(), None), |(name, version)| (name, Some(version))),
     };
     match version.and_then(|version| image.plugin(name, version)) {
         Some(exact) => Ok(plan::reference(exact)),
+        None if name == MIRROR && version.is_none_or(|it| it == PluginReference::mirror().version) => {
+            Ok(PluginReference::mirror())
+        }
         None => plan::newest(image, name, version).map(plan::reference),
     }
 }
@@ -341,6 +350,7 @@ fn instead_of(class: &str) -> String {
         ("JdbcSinkConnector", "postgres-sink"),
         ("ExtractNewRecordState", "unwrap-debezium"),
         ("MaskField", "mask-fields"),
+        ("MirrorCheckpoint", MIRROR),
     ];
     let advice = match similar.iter().find(|(java, _)| class.contains(java)) {
         Some((_, plugin)) => format!("the plugin {plugin} is similar"),

@@ -4,9 +4,10 @@ use super::Applier;
 use crate::config::connector::{CLASS, ConnectorFile, common_fields, parse_connectors, shown};
 use crate::config::plan::{self, Action, Difference, Plan};
 use crate::config::suggest::did_you_mean;
+use crate::config::topic::Component;
 use crate::config::{ApplyRequest, Problem, Problems};
 use crate::processor::{Checked, Connectors};
-use millrace_metadata::{Command, ConnectorChange, ConnectorSpec, Image, Settings};
+use millrace_metadata::{Command, ConnectorChange, ConnectorSpec, Image, MIRROR, PluginReference, Settings};
 use std::collections::BTreeSet;
 
 impl Applier {
@@ -49,8 +50,10 @@ async fn plan_file(
     let mut settings: Settings = file.settings.iter().map(|(key, text)| (key.clone(), text.value.clone())).collect();
     settings.insert("name".to_owned(), name.clone());
     for (key, component) in &file.components {
-        let (plugin, register) =
-            plan::component(component, image, &request.components).map_err(|problem| vec![problem])?;
+        let (plugin, register) = match &component.value {
+            Component::Registered { name, version: None } if name == MIRROR => (PluginReference::mirror(), None),
+            _ => plan::component(component, image, &request.components).map_err(|problem| vec![problem])?,
+        };
         settings.insert(key.clone(), plugin.to_string());
         commands.extend(register.map(Command::RegisterPlugin));
     }

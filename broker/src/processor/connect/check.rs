@@ -3,8 +3,8 @@
 use super::transforms::attachment;
 use super::{ConnectError, Connectors, connector_subject};
 use crate::config::connector::{
-    CLASS, ConnectorSettings, DEFAULT_LIMITS, Resolved, SCHEMA_PLUGIN, check_connector_name, check_types,
-    common_fields, find_plugin, for_plugin, may_have_password, take_misplaced_secrets,
+    CLASS, ConnectorSettings, DEFAULT_LIMITS, MirrorSettings, Resolved, SCHEMA_PLUGIN, check_connector_name,
+    check_types, common_fields, find_plugin, for_plugin, may_have_password, mirror_fields, take_misplaced_secrets,
 };
 use crate::config::secrets::without;
 use crate::config::units::show_bytes;
@@ -68,7 +68,7 @@ impl Connectors {
                 let direction = Interfaces::of(&plugins.component(plugin.hash).ok()?).direction();
                 Some((crate::config::plan::reference(plugin), direction.map(kind)))
             };
-            image.plugins().filter_map(one).collect()
+            image.plugins().filter_map(one).chain([(PluginReference::mirror(), Some(ConnectorKind::Source))]).collect()
         };
         self.parts.compute(list).await.unwrap_or_default()
     }
@@ -81,13 +81,17 @@ impl Connectors {
         self.start(image, class, Vec::new()).await.map(|(described, _)| described)
     }
 
+    /// A mirror has no instance.
     async fn start(
         &self,
         image: &Image,
         class: &str,
         secrets: Vec<String>,
-    ) -> Result<(Described, ConnectorInstance), ConnectError> {
+    ) -> Result<(Described, Option<ConnectorInstance>), ConnectError> {
         let plugin = find_plugin(image, class).map_err(ConnectError::Class)?;
+        if plugin.is_mirror() {
+            return Ok((Described { plugin, kind: ConnectorKind::Source, fields: mirror_fields() }, None));
+        }
         let refused = |reason: &dyn std::fmt::Display| ConnectError::Class(format!("{plugin}: {reason}"));
         let compiled = self.parts.plugins.compiled(plugin.hash).await.map_err(|error| refused(&error))?;
         let kind =
@@ -99,7 +103,7 @@ impl Connectors {
         if fields.len() > MOST_FIELDS {
             return Err(refused(&format!("it defines more than {MOST_FIELDS} settings")));
         }
-        Ok((Described { plugin, kind, fields }, instance))
+        Ok((Described { plugin, kind, fields }, Some(instance)))
     }
 
     /// Checks a config. The image must have the plugins that it names.
@@ -114,7 +118,7 @@ impl Connectors {
         let misplaced = take_misplaced_secrets(&mut resolvable);
         let Resolved { settings, secrets, problems: of_node, .. } = self.parts.resolve(&resolvable).await?;
         let class = stored.get(CLASS).map_or("", String::as_str);
-        let (Described { plugin, kind, fields }, mut instance) = self.start(image, class, secrets.clone()).await?;
+        let (Described { plugin, kind, fields }, instance) = self.start(image, class, secrets.clone()).await?;
         let (common, mut problems) = ConnectorSettings::read(kind, &settings);
         let name = stored.get("name").map_or("", String::as_str);
         problems.extend(check_connector_name(name).err().map(|reason| problem("name", reason)));
@@ -125,11 +129,15 @@ impl Connectors {
         problems.extend(of_node.into_iter().filter(|_| is_here));
         let of_types = if is_resolved { check_types(&fields, &settings) } else { Vec::new() };
         if is_resolved && of_types.is_empty() {
-            let found = instance.validate(for_plugin(&fields, &settings)).await;
+            let found = match instance {
+                Some(mut instance) => instance.validate(for_plugin(&fields, &settings)).await,
+                None => Ok(MirrorSettings::read(&stored, &common).1),
+            };
             problems.extend(found.unwrap_or_else(|failure| vec![problem(CLASS, failure)]));
         }
         problems.extend(of_types);
         if kind == ConnectorKind::Source
+            && !plugin.is_mirror()
             && problems.is_empty()
             && !["topic", "topic.prefix"].iter().any(|key| stored.contains_key(*key))
         {

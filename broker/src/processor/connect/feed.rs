@@ -94,17 +94,21 @@ pub(super) struct Feed {
     turn: usize,
 }
 
-/// Returns the partitions of a task. The task of a partition does not depend on other topics, so new ones move no partition.
-fn share_of(image: &Image, topics: &Topics, (task, tasks): (u32, u32)) -> BTreeMap<TopicPartition, Arc<str>> {
+/// Returns true if a partition belongs to a task, of so many. That does not depend on other topics, so new ones move no partition.
+pub(super) fn is_of_task(topic: &str, partition: PartitionId, (task, tasks): (u32, u32)) -> bool {
+    partition_of_key(topic.as_bytes(), 1 << 20).wrapping_add(partition.get()).unsigned_abs() % tasks.max(1) == task
+}
+
+/// Returns the partitions of a task.
+fn share_of(image: &Image, topics: &Topics, task: (u32, u32)) -> BTreeMap<TopicPartition, Arc<str>> {
     let wanted: Vec<_> = match topics {
         Topics::Named(names) => names.iter().filter_map(|name| image.topic(name)).collect(),
         _ => image.topics().filter(|topic| topics.contains(&topic.name)).collect(),
     };
     let mut share = BTreeMap::new();
     for topic in wanted {
-        let (name, first) = (Arc::<str>::from(topic.name.as_str()), partition_of_key(topic.name.as_bytes(), 1 << 20));
-        let own =
-            image.source(topic).numbered().filter(|(at, _)| (first + at.get()).unsigned_abs() % tasks.max(1) == task);
+        let name = Arc::<str>::from(topic.name.as_str());
+        let own = image.source(topic).numbered().filter(|(at, _)| is_of_task(&name, *at, task));
         share.extend(own.map(|(partition, _)| (topic.at(partition), Arc::clone(&name))));
     }
     share

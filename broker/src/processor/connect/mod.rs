@@ -16,6 +16,7 @@ mod admin;
 mod check;
 mod convert;
 mod feed;
+mod mirror;
 mod offsets;
 mod sink;
 mod source;

@@ -30,21 +30,14 @@ pub(super) async fn output(parts: &Parts, name: &str, creation: &TopicCreation) 
     if image.topic(name).is_some() {
         return Ok(Output::find(name, &image, &keys)?);
     }
-    let defaults = BrokerSettings::resolve(&keys).map_err(Failure::retriable)?;
     if image.is_guarded(name) {
         return Err(Failure::retriable(format!("the topic {name} had plugins and was deleted; apply its topic file")));
     }
-    if !creation.is_set && !defaults.auto_create_topics {
+    if !creation.is_set && !defaults(parts)?.auto_create_topics {
         let advice = "create it, or set topic.creation.default.partitions";
         return Err(Failure::retriable(format!("the topic {name} does not exist; {advice}")));
     }
-    let placement = Placement::Spread {
-        partitions: creation.partitions.unwrap_or(defaults.default_partitions.try_into().unwrap_or(i32::MAX)),
-        factor: creation.factor.unwrap_or(defaults.default_replication_factor.try_into().unwrap_or(i16::MAX)),
-        seed: parts.random.u64(),
-    };
-    let (id, config) = (topic_id(&*parts.random), creation.config.clone());
-    let topics = vec![NewTopic { id, name: name.to_owned(), placement, config, attachments: Vec::new() }];
+    let topics = vec![new_topic(parts, name, creation)?];
     let created = match parts.cluster.propose(Command::CreateTopics { topics }).await {
         Ok(Response::Created(mut topics)) => topics.pop().transpose().map(drop).map_err(ProposeError::Refused),
         other => other.map(drop),
@@ -60,6 +53,24 @@ pub(super) async fn output(parts: &Parts, name: &str, creation: &TopicCreation) 
         }
         Err(error) => Err(Failure::retriable(format!("the topic {name} cannot be created: {error}"))),
     }
+}
+
+fn defaults(parts: &Parts) -> Result<BrokerSettings, FollowError> {
+    let image = parts.cluster.image();
+    let keys = parts.keys.with_dynamic(image.cluster_config(), image.broker_config(parts.cluster.node_id()));
+    BrokerSettings::resolve(&keys).map_err(FollowError::new)
+}
+
+/// Returns a topic that is to be created, with the broker's defaults for what is not set.
+pub(super) fn new_topic(parts: &Parts, name: &str, creation: &TopicCreation) -> Result<NewTopic, FollowError> {
+    let defaults = defaults(parts)?;
+    let placement = Placement::Spread {
+        partitions: creation.partitions.unwrap_or(defaults.default_partitions.try_into().unwrap_or(i32::MAX)),
+        factor: creation.factor.unwrap_or(defaults.default_replication_factor.try_into().unwrap_or(i16::MAX)),
+        seed: parts.random.u64(),
+    };
+    let (id, config) = (topic_id(&*parts.random), creation.config.clone());
+    Ok(NewTopic { id, name: name.to_owned(), placement, config, attachments: Vec::new() })
 }
 
 /// Fails unless the leaders of all partitions of a topic answer.

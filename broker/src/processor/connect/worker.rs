@@ -1,7 +1,7 @@
 //! One run of a connector or of a task: its attempts, its reports to the controller, and its end.
 
 use super::transforms::Transforms;
-use super::{Connectors, connector_subject, sink, source};
+use super::{Connectors, connector_subject, mirror, sink, source};
 use crate::cluster::ProposeError;
 use crate::config::connector::{ConnectorSettings, Resolved, for_plugin};
 use crate::config::secrets::without;
@@ -283,15 +283,21 @@ impl Worker {
         again
     }
 
+    /// Returns the config with its grants and secrets, and the settings that the broker uses.
+    pub async fn config(&self) -> Result<(Resolved, ConnectorSettings), Failure> {
+        let spec = &self.connector.spec;
+        let resolved = self.parts.resolve(&spec.settings).await?;
+        let (common, invalid) = ConnectorSettings::read(spec.kind, &resolved.settings);
+        match resolved.problems.iter().chain(&invalid).next() {
+            Some(it) => Err(Failure::retriable(without(&resolved.secrets, &format!("{}: {}", it.field, it.reason)))),
+            None => Ok((resolved, common)),
+        }
+    }
+
     /// Starts an instance with the grants and the secrets of the config. Also returns the settings for the plugin and for the broker.
     async fn instance(&self) -> Result<(ConnectorInstance, Vec<(String, String)>, ConnectorSettings), Failure> {
         let spec = &self.connector.spec;
-        let Resolved { settings, mut secrets, grants, mut problems } = self.parts.resolve(&spec.settings).await?;
-        let (common, invalid) = ConnectorSettings::read(spec.kind, &settings);
-        problems.extend(invalid);
-        if let Some(problem) = problems.first() {
-            return Err(Failure::retriable(without(&secrets, &format!("{}: {}", problem.field, problem.reason))));
-        }
+        let (Resolved { settings, mut secrets, grants, .. }, common) = self.config().await?;
         secrets.extend(spec.passwords.iter().filter_map(|key| settings.get(key)).cloned());
         let (plugin, subject) = (spec.plugin.to_string().into(), connector_subject(&self.connector.name).into());
         let options = ConnectorOptions { plugin, subject, limits: common.limits, grants, secrets };
@@ -301,6 +307,9 @@ impl Worker {
     }
 
     async fn attempt(&mut self, index: u32) -> Result<(), Failure> {
+        if self.connector.spec.plugin.is_mirror() {
+            return Box::pin(mirror::run(self, index)).await;
+        }
         let (instance, mut config, settings) = self.instance().await?;
         let Connector { name, spec, tasks, .. } = &*self.connector;
         config.extend(tasks.get(index as usize).into_iter().flat_map(|task| task.settings.clone()));
@@ -330,6 +339,9 @@ impl Worker {
     }
 
     async fn split(&self) -> Result<Vec<Settings>, Failure> {
+        if self.connector.spec.plugin.is_mirror() {
+            return Ok(vec![Settings::new(); self.config().await?.1.most_tasks as usize]);
+        }
         let (mut instance, config, ConnectorSettings { most_tasks, .. }) = self.instance().await?;
         let tasks = instance.split(config, most_tasks).await?;
         if !(1..=most_tasks as usize).contains(&tasks.len()) {
