@@ -42,6 +42,8 @@ const MOST_OVERLAPPING: i64 = 100;
 const MOST_CLOSED: usize = 10_000;
 /// The largest timestamp and period. Sums of a few of them do not overflow.
 const LARGEST: i64 = i64::MAX / 8;
+/// The most bytes of a key. An entry of the state may have 512 KiB, including times and the value.
+const LONGEST_KEY: usize = 500 << 10;
 /// The digits of a time in a key.
 const DIGITS: usize = 19;
 
@@ -154,7 +156,7 @@ impl Windows {
     /// With sliding windows, this takes time in proportion to the number of the key's timestamps in a window.
     ///
     /// # Errors
-    /// Fails if the time is negative, if the record is late and `late` is `"reject"`, or if the state has values of another type.
+    /// Fails if the time is negative, if the key has more than 500 KiB, if the record is late and `late` is `"reject"`, or if the state has values of another type.
     pub fn add<T: Clone + Serialize + DeserializeOwned>(
         &self,
         state: &mut State,
@@ -165,6 +167,9 @@ impl Windows {
     ) -> Result<Vec<Window<T>>, String> {
         if !(0..=LARGEST).contains(&time) {
             return Err(format!("the timestamp {time} is in no window"));
+        }
+        if key.len() > LONGEST_KEY {
+            return Err(format!("the key has {} bytes; that of a window may have {LONGEST_KEY}", key.len()));
         }
         let closed = state.time() - self.grace;
         let mut addition = Addition { state, key, time, value, merge, closed, grace: self.grace, changed: Vec::new() };

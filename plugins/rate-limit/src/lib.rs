@@ -3,8 +3,12 @@
 use millrace::window::Period;
 use millrace::{NewRecord, Record, State};
 use serde::Deserialize;
+use sha2::{Digest, Sha256};
 use std::num::NonZeroU64;
 use std::time::Duration;
+
+/// The most bytes of an id in the state. An entry may have 512 KiB, including its count.
+const LONGEST_ID: usize = 511 << 10;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -44,7 +48,8 @@ fn limit(record: &Record, state: &mut State, config: &Config) -> Result<Option<N
         Scope::Partition => None,
         Scope::Header(name) => record.header(name).and_then(|header| header.value),
     };
-    let id = id.unwrap_or_default();
+    let hash = id.filter(|id| id.len() > LONGEST_ID).map(Sha256::digest);
+    let id = hash.as_deref().or(id).unwrap_or_default();
     let count = state.get(id).and_then(|text| String::from_utf8(text).ok()?.parse().ok()).unwrap_or(0);
     if count >= config.records.get() {
         return match config.excess {
