@@ -25,7 +25,7 @@ impl TryFrom<Table> for Config {
     type Error = String;
 
     fn try_from(mut table: Table) -> Result<Self, String> {
-        table.allow(&["fields", "keys", "mode", "invalid", "tombstones"])?;
+        table.allow(&["fields", "keys", "mode", "missing", "invalid", "tombstones"])?;
         let mut keys: Vec<(String, _)> = Vec::new();
         for entry in table.require("keys")?.list()? {
             let mut entry = entry.table()?;
@@ -50,7 +50,7 @@ impl TryFrom<Table> for Config {
 
 #[millrace::transform]
 fn process(record: &Record, config: &Config) -> Change {
-    config.fallbacks.with_object(record, &|reader| {
+    config.fallbacks.with_fields(record, &config.fields, &|reader| {
         let replaced = config.fields.replace(reader, &|at, value, out| {
             let path = config.fields.list[at].names.join(".");
             if config.decrypts { config.decrypt(&path, value, out) } else { config.encrypt(&path, value, out) }

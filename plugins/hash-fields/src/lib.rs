@@ -19,7 +19,7 @@ impl TryFrom<Table> for Config {
     type Error = String;
 
     fn try_from(mut table: Table) -> Result<Self, String> {
-        table.allow(&["fields", "record-key", "algorithm", "secret", "invalid", "tombstones"])?;
+        table.allow(&["fields", "record-key", "algorithm", "secret", "missing", "invalid", "tombstones"])?;
         let fields = table.take("fields").map(|fields| fields.paths()).transpose()?;
         let record_key = table.take("record-key").map_or(Ok(false), |flag| flag.flag())?;
         if fields.is_none() && !record_key {
@@ -42,7 +42,7 @@ impl TryFrom<Table> for Config {
 #[millrace::transform]
 fn hash(record: &Record, config: &Config) -> Change {
     let change = match &config.fields {
-        Some(fields) => config.fallbacks.with_object(record, &|reader| {
+        Some(fields) => config.fallbacks.with_fields(record, fields, &|reader| {
             let hashed = fields.replace(reader, &|_, value, out| {
                 push_string(out, &config.hash(value.content().as_bytes()));
                 Ok(())

@@ -8,7 +8,7 @@
 //! Every other character needs a backslash, and so does a name of digits only. So a path of another language, such as
 //! `$.items[*].sku` or `items.0.sku`, is an error instead of the name of a field that no value has.
 
-use super::MAX_DEPTH;
+use super::{Kind, MAX_DEPTH, Scanner, SyntaxError};
 
 /// Parses a path into its names.
 ///
@@ -90,6 +90,48 @@ impl<T: Default> Fields<T> {
     pub fn is_leaf(&self) -> bool {
         self.children.is_empty()
     }
+
+    /// Returns the reason for a rejection if a JSON text lacks a field of this tree. A null and an empty array lack nothing, because
+    /// they contain no data. The reason has only names of the tree.
+    ///
+    /// # Errors
+    /// Fails if the text is not JSON.
+    pub fn missing_in(&self, text: &[u8]) -> Result<Option<String>, SyntaxError> {
+        Ok(self.first_missing(&mut Scanner::new(text)?, 0)?.map(|path| format!("the field {path} is missing")))
+    }
+
+    fn first_missing(&self, scanner: &mut Scanner<'_>, depth: u32) -> Result<Option<String>, SyntaxError> {
+        let kind = scanner.kind()?;
+        if self.is_leaf() || kind == Kind::Null {
+            return scanner.skip(depth).map(|_| None);
+        }
+        scanner.check_depth(depth)?;
+        if kind == Kind::Array {
+            let mut more = scanner.enter()?;
+            while more {
+                if let Some(path) = self.first_missing(scanner, depth + 1)? {
+                    return Ok(Some(path));
+                }
+                more = scanner.more(b']')?;
+            }
+            return Ok(None);
+        }
+        let mut unseen: Vec<&[u8]> = self.children.iter().map(|(name, _)| name.as_slice()).collect();
+        let mut more = kind == Kind::Object && scanner.enter()?;
+        while more {
+            let name = scanner.key()?;
+            unseen.retain(|other| **other != *name);
+            let below = match self.child(&name) {
+                Some(child) => child.first_missing(scanner, depth + 1)?,
+                None => scanner.skip(depth + 1).map(|_| None)?,
+            };
+            if let Some(path) = below {
+                return Ok(Some(format!("{}.{path}", String::from_utf8_lossy(&name))));
+            }
+            more = scanner.more(b'}')?;
+        }
+        Ok(unseen.first().map(|name| String::from_utf8_lossy(name).into_owned()))
+    }
 }
 
 #[cfg(test)]
@@ -105,6 +147,27 @@ mod tests {
         assert_eq!(names("a.b-1._c.größe"), ["a", "b-1", "_c", "größe"]);
         assert_eq!(names(r"a\.b\ c.\$d\\.\*"), ["a.b c", r"$d\", "*"]);
         assert_eq!(names(r"\0.2fa.a\.1"), ["0", "2fa", "a.1"]);
+    }
+
+    #[test]
+    fn a_field_is_missing_if_any_data_on_its_path_lacks_it() {
+        let mut fields = Fields::<()>::default();
+        for path in ["id", "user.email"] {
+            fields.entry_at(&parse(path).unwrap());
+        }
+        for (text, missing) in [
+            (r#"{"x":[1],"\u0069d":null,"user":{"email":{}}}"#, None),
+            (r#"{"id":1,"user":null}"#, None),
+            (r#"{"id":1,"user":[[],{"email":1}]}"#, None),
+            (r#"{"schema":{},"payload":{"id":1,"user":{"email":1}}}"#, Some("id")),
+            (r#"{"id":1,"user.email":1}"#, Some("user")),
+            (r#"{"id":1,"user":"{\"email\":1}"}"#, Some("user.email")),
+            (r#"{"id":1,"user":[{"email":1},{"Email":1}]}"#, Some("user.email")),
+            (r#"{"id":1,"user":{"email":1},"user":{}}"#, Some("user.email")),
+        ] {
+            let reason = missing.map(|path| format!("the field {path} is missing"));
+            assert_eq!(fields.missing_in(text.as_bytes()), Ok(reason), "{text}");
+        }
     }
 
     #[test]

@@ -21,6 +21,9 @@ pub struct Config {
     /// The answer for a record without a value.
     #[serde(default = "action::keep")]
     pub tombstones: Action,
+    /// The answer for a value that lacks one of the fields.
+    #[serde(default = "action::keep")]
+    pub missing: Action,
 }
 
 /// A field: a path, or a table of `path` and `with`.

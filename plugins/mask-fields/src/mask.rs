@@ -22,6 +22,8 @@ pub struct Masker {
     pub invalid: Action,
     /// The answer for a record without a value.
     pub tombstones: Action,
+    /// The answer for a value that lacks one of the fields.
+    pub missing: Action,
 }
 
 /// A mask in the form that the walk needs.
@@ -58,7 +60,7 @@ impl TryFrom<Config> for Masker {
             *fields.entry_at(&path) = Some(mask.unwrap_or_else(|| default.clone()));
             seen.push((field.path, path));
         }
-        Ok(Self { fields, invalid: config.invalid, tombstones: config.tombstones })
+        Ok(Self { fields, invalid: config.invalid, tombstones: config.tombstones, missing: config.missing })
     }
 }
 
@@ -103,6 +105,11 @@ impl Masker {
             walk.out.extend_from_slice(&text[walk.copied..]);
         }
         Ok(masked)
+    }
+
+    /// Returns the reason for a rejection if the config needs all fields, and a JSON text lacks one.
+    pub fn missing_in(&self, text: &[u8]) -> Option<String> {
+        if self.missing == Action::Keep { None } else { self.fields.missing_in(text).ok().flatten() }
     }
 }
 

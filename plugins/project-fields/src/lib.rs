@@ -16,7 +16,7 @@ impl TryFrom<Table> for Config {
     type Error = String;
 
     fn try_from(mut table: Table) -> Result<Self, String> {
-        table.allow(&["keep", "remove", "invalid", "tombstones"])?;
+        table.allow(&["keep", "remove", "missing", "invalid", "tombstones"])?;
         let (fields, keeps) = match (table.take("keep"), table.take("remove")) {
             (Some(fields), None) => (fields, true),
             (None, Some(fields)) => (fields, false),
@@ -28,7 +28,7 @@ impl TryFrom<Table> for Config {
 
 #[millrace::transform]
 fn project(record: &Record, config: &Config) -> Change {
-    config.fallbacks.with_object(record, &|reader| {
+    config.fallbacks.with_fields(record, &config.fields, &|reader| {
         let mut out = Vec::with_capacity(reader.text().len());
         config.write(reader, Some(&config.fields.root), &mut out)?;
         Ok(Change::Value(out))

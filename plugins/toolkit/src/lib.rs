@@ -33,19 +33,25 @@ impl From<SyntaxError> for ValueError {
     }
 }
 
-/// The keys `invalid` and `tombstones` of a config: the answers for records that have no JSON object as their value.
+/// The keys `invalid`, `tombstones` and `missing` of a config: the answers for records that have no JSON object as their value, or one that
+/// lacks a field.
 #[derive(Clone, Copy, Debug)]
 pub struct Fallbacks {
     invalid: Action,
     tombstones: Action,
+    missing: Action,
 }
 
 impl Fallbacks {
-    /// Takes the two keys from a config.
+    /// Takes these keys from a config.
     pub fn take(table: &mut Table) -> Result<Self, String> {
         let actions = [("keep", Action::Keep), ("drop", Action::Drop), ("reject", Action::Reject)];
         let mut take = |key, default| table.take(key).map_or(Ok(default), |setting| setting.one_of(&actions));
-        Ok(Self { invalid: take("invalid", Action::Reject)?, tombstones: take("tombstones", Action::Keep)? })
+        Ok(Self {
+            invalid: take("invalid", Action::Reject)?,
+            tombstones: take("tombstones", Action::Keep)?,
+            missing: take("missing", Action::Keep)?,
+        })
     }
 
     /// Returns the answer of `process` for the value of a record, or the configured one if the value is null or invalid.
@@ -78,6 +84,26 @@ impl Fallbacks {
             reader.end()?;
             // The broker does not encode a batch again if all its records are kept.
             Ok(if matches!(&change, Change::Value(new) if new == value) { Change::Keep } else { change })
+        })
+    }
+
+    /// Like [`Self::with_object`], but `missing` decides about an object that lacks one of these fields.
+    pub fn with_fields(
+        self,
+        record: &Record,
+        fields: &Paths,
+        process: &dyn Fn(&mut Reader) -> Result<Change, ValueError>,
+    ) -> Change {
+        self.with_object(record, &|reader| {
+            let change = process(reader)?;
+            if self.missing == Action::Keep {
+                return Ok(change);
+            }
+            match fields.root.missing_in(reader.text())? {
+                None => Ok(change),
+                Some(_) if self.missing == Action::Drop => Ok(Change::Drop),
+                Some(reason) => Err(ValueError::Rejected(reason)),
+            }
         })
     }
 }

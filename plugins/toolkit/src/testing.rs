@@ -39,6 +39,7 @@ impl<C: DeserializeOwned> Tested<C> {
         assert!(!files.is_empty(), "the README shows no topic file");
         for file in files {
             let mut config = toml::from_str::<Value>(file).unwrap()["plugin"][0]["config"].take();
+            resolve_secrets(&mut config);
             let result = self.result(config.clone(), None);
             assert!(!result.starts_with("refused"), "{file}: {result}");
             config["misspelled"] = true.into();
@@ -85,6 +86,23 @@ impl<C: DeserializeOwned> Tested<C> {
         assert_eq!(run(None, None), "unchanged");
         assert_eq!(run(Some(("tombstones", "drop")), None), "dropped");
         assert!(run(Some(("tombstones", "reject")), None).starts_with("rejected: "));
+    }
+}
+
+/// Replaces references to secrets, as a broker does. Panics if a secret is written out, because readers copy the example.
+fn resolve_secrets(config: &mut Value) {
+    match config {
+        Value::Array(elements) => elements.iter_mut().for_each(resolve_secrets),
+        Value::Object(entries) => {
+            for (key, value) in entries {
+                if key == "secret" || key == "key" {
+                    assert!(value.as_str().unwrap().starts_with("${file:"), "the example has a usable `{key}`");
+                    *value = format!("{}=", "A".repeat(43)).into();
+                }
+                resolve_secrets(value);
+            }
+        }
+        _ => {}
     }
 }
 
