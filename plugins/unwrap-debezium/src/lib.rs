@@ -3,12 +3,20 @@
 use millrace::{Change, NewRecord, Record};
 use toolkit::{Fallbacks, Json, Kind, Path, Reader, Table, ValueError};
 
+/// What Debezium writes for a column whose value the database has not logged: in a text, in an array, and as bytes in Base64.
+const UNAVAILABLE: [&str; 3] = [
+    r#""__debezium_unavailable_value""#,
+    r#"["__debezium_unavailable_value"]"#,
+    r#""X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==""#,
+];
+
 #[derive(serde::Deserialize)]
 #[serde(try_from = "Table")]
 struct Config {
     deletes: Deletes,
     /// The fields of the event that are added to the row, with their names there.
     added: Vec<(String, Path)>,
+    rejects_unavailable: bool,
     fallbacks: Fallbacks,
 }
 
@@ -24,7 +32,7 @@ impl TryFrom<Table> for Config {
 
     fn try_from(mut table: Table) -> Result<Self, String> {
         const EVENT: [&str; 8] = ["op", "ts_ms", "ts_us", "ts_ns", "source", "transaction", "before", "after"];
-        table.allow(&["deletes", "add-fields", "invalid", "tombstones"])?;
+        table.allow(&["deletes", "add-fields", "unavailable", "invalid", "tombstones"])?;
         let modes = [("tombstone", Deletes::Tombstone), ("drop", Deletes::Drop), ("rewrite", Deletes::Rewrite)];
         let deletes = table.take("deletes").map_or(Ok(Deletes::Tombstone), |mode| mode.one_of(&modes))?;
         let mut added = Vec::new();
@@ -36,7 +44,9 @@ impl TryFrom<Table> for Config {
                 added.push((format!("__{}", path.names.join("_")), path));
             }
         }
-        Ok(Self { deletes, added, fallbacks: Fallbacks::take(&mut table)? })
+        let choices = [("keep", false), ("reject", true)];
+        let rejects_unavailable = table.take("unavailable").map_or(Ok(false), |choice| choice.one_of(&choices))?;
+        Ok(Self { deletes, added, rejects_unavailable, fallbacks: Fallbacks::take(&mut table)? })
     }
 }
 
@@ -61,6 +71,9 @@ impl Config {
         let field = if is_deleted { "before" } else { "after" };
         let row = event.field(field).filter(|row| row.kind == Kind::Object);
         let row = row.ok_or_else(|| ValueError::Rejected(format!("the field {field} is not an object")))?;
+        if self.rejects_unavailable && !is_deleted {
+            check_available(row)?;
+        }
         let mut added: Vec<(&str, &[u8])> = Vec::new();
         for (name, path) in &self.added {
             added.push((name, path.find(event).map_or(b"null", |value| value.text)));
@@ -74,6 +87,16 @@ impl Config {
             Reader::new(row.text)?.with_fields(&added)?
         }))
     }
+}
+
+fn check_available(row: Json) -> Result<(), ValueError> {
+    Reader::new(row.text)?.fields(&mut |reader, _| {
+        let value = reader.value()?;
+        if UNAVAILABLE.iter().any(|placeholder| placeholder.as_bytes() == value.text) {
+            return Err(ValueError::Rejected("the event lacks the value of an unchanged column".to_owned()));
+        }
+        Ok(())
+    })
 }
 
 #[cfg(test)]
