@@ -64,7 +64,7 @@ fn validate(record: &Record, schema: &Schema) -> Result<bool, String> {
         Ok(value) => value,
         Err(error) => return schema.invalid.apply(format!("invalid JSON: {error}")),
     };
-    schema.validator.validate(&value).map(|()| true).map_err(|error| violation(&error))
+    schema.validator.validate(&value).map(|()| true).map_err(|error| violation(&error, &value))
 }
 
 #[cfg(test)]
@@ -124,6 +124,10 @@ mod tests {
             (r#""prefixItems":[true],"unevaluatedItems":false"#, r#"[1, "4111 1234"]"#),
             (r#""required":["b"]"#, r#"{"a":"4111 1234"}"#),
             (r#""additionalProperties":false"#, r#"{"a":"4111 1234"}"#),
+            (r#""properties":{"b":true},"additionalProperties":false"#, r#"{"4111 1234":1}"#),
+            (r#""unevaluatedProperties":false"#, r#"{"4111 1234":1}"#),
+            (r#""additionalProperties":{"type":"null"}"#, r#"{"41111234":1}"#),
+            (r#""patternProperties":{"4":{"items":{"type":"null"}}}"#, r#"{"4111/1234":[1]}"#),
             (r#""maxProperties":0"#, r#"{"a":"4111 1234"}"#),
             (r#""propertyNames":{"maxLength":3}"#, r#"{"4111 1234":1}"#),
         ] {
@@ -138,7 +142,8 @@ mod tests {
     #[test]
     fn a_long_path_does_not_hide_the_rule() {
         let names = |length: usize| "ä".repeat(length);
-        let schema = schema(r#"{"schema":{"additionalProperties":{"type":"integer"}}}"#).unwrap();
+        let schema =
+            schema(&format!(r#"{{"schema":{{"properties":{{"{}x":{{"type":"integer"}}}}}}}}"#, names(500))).unwrap();
         let reason = check(format!(r#"{{"{}x":"a"}}"#, names(500)).as_bytes(), &schema).unwrap_err();
         assert_eq!(reason, format!("at …{}x: the value is not of type \"integer\"", names(99)));
     }

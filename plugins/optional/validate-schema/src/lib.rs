@@ -84,7 +84,7 @@ impl Schema {
             Self::Protobuf(schema) => schema.check(value, has_prefix),
             Self::Json(schema) => {
                 let value = serde_json::from_slice(value).map_err(|error| format!("invalid JSON: {error}"))?;
-                schema.validate(&value).map_err(|error| reason::violation(&error))
+                schema.validate(&value).map_err(|error| reason::violation(&error, &value))
             }
         }
     }
