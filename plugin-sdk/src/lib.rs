@@ -19,7 +19,8 @@
 //! # fn main() {}
 //! ```
 //!
-//! In a crate with `crate-type = ["cdylib"]`, `cargo build --release --target wasm32-wasip2` builds the component.
+//! In a crate with `crate-type = ["cdylib"]`, `cargo build --release --target wasm32-wasip2` builds the component. The [`examples`]
+//! show each kind of plugin with its test.
 //!
 //! # Filters, transforms and routers
 //!
@@ -84,6 +85,7 @@ mod answer;
 #[allow(missing_docs, reason = "generated")]
 pub mod bindings;
 pub mod connector;
+pub mod examples;
 mod host;
 #[cfg(not(target_arch = "wasm32"))]
 mod native_state;
