@@ -55,6 +55,22 @@ fn push_and_apply(cluster: &Cluster, dir: &Path, [pushed, applied]: [usize; 2], 
     run(cluster, applied, &["apply", file.to_str().expect("UTF-8")]);
 }
 
+#[test]
+fn all_brokers_begin_to_compile_a_component_when_it_is_uploaded() {
+    if skipped_on_kafka("Kafka has no plugins") {
+        return;
+    }
+    let (cluster, dir) = (Cluster::start(), tempfile::tempdir().expect("a directory"));
+    let file = dir.path().join("loud.toml");
+    std::fs::write(dir.path().join("dynamic.wasm"), guest("dynamic")).expect("the component can be written");
+    std::fs::write(&file, TOPIC_FILE.replace("use = \"dynamic@1\"", "path = \"dynamic.wasm\"")).expect("a file");
+    // A plan uploads the component, and asks no other node for anything.
+    run(&cluster, 1, &["plan", file.to_str().expect("UTF-8")]);
+    for node in [2, 3] {
+        until(|| cluster.log(node), |log| log.contains("fetched the component of a plugin"));
+    }
+}
+
 /// Produces one record to each partition, and checks that the plugin has changed it.
 fn produce_to_all(client: &mut dyn Client, word: &str) {
     let value = format!("upper {word}");

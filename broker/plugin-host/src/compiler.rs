@@ -163,7 +163,6 @@ struct RunningChild(Child);
 impl RunningChild {
     fn wait(&mut self, cancel: &CancelToken) -> Result<ExitStatus, LoadError> {
         let began = Instant::now();
-        let mut pause = Duration::from_millis(1);
         loop {
             match self.0.try_wait() {
                 Ok(Some(status)) => return Ok(status),
@@ -176,8 +175,8 @@ impl RunningChild {
             if began.elapsed() >= TIME {
                 return Err(CompileLimit::Time.into());
             }
-            thread::sleep(pause);
-            pause = (2 * pause).min(Duration::from_millis(20));
+            // The last pause adds at most two percent to the time of a deployment.
+            thread::sleep((began.elapsed() / 50).clamp(Duration::from_millis(1), Duration::from_millis(20)));
         }
     }
 }

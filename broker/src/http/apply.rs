@@ -416,8 +416,9 @@ impl Applier {
         }
         let hash = ContentHash::of(&component);
         let size = component.len() as u64;
-        // Compiling can take minutes. Other changes do not wait for it.
-        self.store(hash, component).await?;
+        // Compiling can take minutes. Other changes do not wait for it. Even a component that is here may not compile: nodes fetch uploads before
+        // that is known.
+        self.store.store(hash, component).await?;
         self.share([hash].into()).await?;
         let _one = self.one_at_a_time.lock().await;
         let plugin = Plugin { name: name.to_owned(), version: version.to_owned(), hash, size };

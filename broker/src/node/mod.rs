@@ -229,6 +229,7 @@ impl Node {
             partitions: partitions.clone(),
             positions,
             offload: Arc::clone(&seams.offload),
+            uploads: Arc::default(),
         });
         let served: Arc<dyn NodePlugins> = Arc::<SharedPlugins>::clone(&plugins);
         cluster.serve_plugins(&served);

@@ -8,11 +8,12 @@ use crate::plugins::{AttachmentError, ComponentError, Plugins, ShadowReport};
 use crate::processor::Positions;
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::{BoxFuture, join, join_all, try_join};
+use futures::future::{BoxFuture, join, join_all, pending, try_join};
 use millrace_metadata::{Attachment, ContentHash, Topic};
 use millrace_model::{Offload, TopicId};
+use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The plugins of this node. The two traits also need the cluster and the partitions.
@@ -23,6 +24,37 @@ pub(super) struct SharedPlugins {
     pub(super) partitions: Partitions,
     pub(super) positions: Positions,
     pub(super) offload: Arc<dyn Offload>,
+    pub(super) uploads: Arc<Uploads>,
+}
+
+/// The uploaded components that this node is compiling. They are no files yet, but other nodes can fetch them.
+#[derive(Debug, Default)]
+pub(super) struct Uploads(Mutex<BTreeMap<ContentHash, Bytes>>);
+
+/// Removes a component from the [`Uploads`] when it is dropped.
+struct Upload<'a>(&'a Uploads, ContentHash);
+
+impl Uploads {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ContentHash, Bytes>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn add(&self, hash: ContentHash, component: Bytes) -> Upload<'_> {
+        self.lock().insert(hash, component);
+        Upload(self, hash)
+    }
+
+    fn part(&self, hash: ContentHash, offset: u64, most: usize) -> Option<(u64, Bytes)> {
+        let component = self.lock().get(&hash)?.clone();
+        let rest = component.slice(usize::try_from(offset).unwrap_or(usize::MAX).min(component.len())..);
+        Some((component.len() as u64, rest.slice(..most.min(rest.len()))))
+    }
+}
+
+impl Drop for Upload<'_> {
+    fn drop(&mut self) {
+        self.0.lock().remove(&self.1);
+    }
 }
 
 impl SharedPlugins {
@@ -43,7 +75,18 @@ impl SharedPlugins {
 
 impl PluginStore for SharedPlugins {
     fn store(&self, hash: ContentHash, component: Bytes) -> BoxFuture<'_, Result<(), ComponentError>> {
-        self.plugins.store(hash, component)
+        async move {
+            let _upload = self.uploads.add(hash, component.clone());
+            // The other brokers begin now, so that a deployment takes the time of one compilation and not of two. They continue without
+            // this request. `share` waits for them, and reports their errors.
+            let elsewhere = self.cluster.share_component(hash).then(|_| pending());
+            tokio::select! {
+                biased;
+                stored = self.plugins.store(hash, component) => stored,
+                never = elsewhere => never,
+            }
+        }
+        .boxed()
     }
 
     fn has(&self, hash: ContentHash) -> bool {
@@ -109,6 +152,9 @@ impl PluginStore for SharedPlugins {
 
 impl NodePlugins for SharedPlugins {
     fn part(&self, hash: ContentHash, offset: u64, most: usize) -> BoxFuture<'_, io::Result<Option<(u64, Bytes)>>> {
+        if let Some(part) = self.uploads.part(hash, offset, most) {
+            return std::future::ready(Ok(Some(part))).boxed();
+        }
         let plugins = self.plugins.clone();
         let part = self.offload.call(move || plugins.part(hash, offset, most));
         part.map(|part| part.unwrap_or_else(|| Err(io::Error::other("the node shuts down")))).boxed()

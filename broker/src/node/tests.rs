@@ -71,7 +71,14 @@ async fn a_change_is_in_force_when_the_logs_of_new_partitions_are_open_and_their
     let metadata = AppliedMetadata { cluster: cluster.clone(), partitions: partitions.clone() };
     let (offload, (for_cluster, for_partitions)) = (seams.offload, (cluster.clone(), partitions.clone()));
     let positions = Positions::default();
-    let shared = SharedPlugins { plugins, cluster: for_cluster, partitions: for_partitions, positions, offload };
+    let shared = SharedPlugins {
+        plugins,
+        cluster: for_cluster,
+        partitions: for_partitions,
+        positions,
+        offload,
+        uploads: Arc::default(),
+    };
 
     gate.open.send_replace(false);
     let id = TopicId::new(uuid::Uuid::from_u128(5));
