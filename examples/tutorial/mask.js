@@ -1,6 +1,6 @@
 // Masks each run of 13 or more digits, except for the last `keep` digits.
 
-import { plugin } from "./millrace.js";
+import { Reject, plugin } from "./millrace.js";
 
 export const { lifecycle, transform } = plugin({
   configure({ keep }) {
@@ -13,7 +13,7 @@ export const { lifecycle, transform } = plugin({
     if (record.value === null) return;
     const { text } = record;
     // Regular expressions need a text. A value that cannot be searched must not be stored.
-    if (text === null) throw new Error("the value is not UTF-8");
+    if (text === null) throw new Reject("the value is not UTF-8");
     const masked = text.replace(/\d{13,}/g, (digits) => digits.substring(digits.length - keep).padStart(digits.length, "*"));
     if (masked !== text) record.value = masked;
   },

@@ -3,7 +3,16 @@
 /** Bytes, a text that is stored as UTF-8, or null. */
 export type Content = Uint8Array | string | null;
 
-/** A record. What a transform assigns to `key`, `value`, `headers` or `timestamp` is stored. */
+/**
+ * Rejects a record with this reason. The producer gets it, and it is logged, so it should not contain the value. Any other exception rejects the
+ * record, too, but its reason is only its type and its line, because its message may quote the record.
+ */
+export class Reject extends Error {}
+
+/**
+ * A record. What a transform assigns to `key`, `value`, `headers` or `timestamp` is stored. **Changes in place, such as `record.value.fill(0)`, are
+ * not**, unless the array is assigned afterwards. The object is valid until the plugin's function returns: it then stands for the next record.
+ */
 export class Record {
   private constructor();
   /** The key, or null. */
@@ -15,7 +24,7 @@ export class Record {
   /** The value as text, or null if the value is null or not UTF-8. Each access decodes it again. */
   get text(): string | null;
   /** The headers. To change them, assign a new array. A name that is not UTF-8 is empty. */
-  get headers(): readonly { name: string; value: Uint8Array | null }[];
+  get headers(): readonly { readonly name: string; readonly value: Uint8Array | null }[];
   set headers(headers: readonly { name: string; value: Content }[]);
   /** The timestamp in milliseconds since 1970, or -1 if there is none. */
   timestamp: number;
@@ -36,18 +45,18 @@ export class Output {
   samePartition(): Output;
 }
 
-/** The functions of a plugin. An exception for a record rejects it, and its message is the reason. */
+/** The functions of a plugin. None may be async. An exception for a record rejects it: see `Reject`. */
 export interface Functions<Config> {
   /** Checks the `config` of the topic file, and returns what the other function gets. An exception refuses the topic file. */
   configure?(config: { [key: string]: any }): Config;
   /** Returns true if the record is kept. */
   filter?(record: Record, config: Config): boolean;
-  /** Changes the record, or drops it with `record.drop()`. */
-  transform?(record: Record, config: Config): void;
+  /** Changes the record, or drops it with `record.drop()`. If it returns a new value instead of assigning it, the record is rejected. */
+  transform?(record: Record, config: Config): void | Record;
   /** Returns the outputs to which the record is written. An empty array drops it. */
   route?(record: Record, config: Config): Output | Output[];
   /** Updates the `state` of state.js. For each result, it changes the record and calls `record.emit()`. An exception undoes all of that. */
-  aggregate?(record: Record, config: Config): void;
+  aggregate?(record: Record, config: Config): void | Record;
 }
 
 /** Makes the exports of a plugin from its functions. A plugin exports `lifecycle`, and the one that wit/world.wit demands. */

@@ -4,6 +4,10 @@
 //
 //     import logging from "millrace:plugin/logging@0.1.0";
 //     logging.log("info", "a text");
+//
+// A call or a new object takes QuickJS 50 to 300 ns, so the code for each record avoids both.
+
+import random from "millrace:plugin/random@0.1.0";
 
 // The numbers of types.wit, transform.wit and route.wit.
 const WORDS = 8;
@@ -12,6 +16,7 @@ const UNCHANGED = 0xfffffffe;
 const KEEP = 0;
 const DROP = 1;
 const REJECT = 2;
+const VALUE = 3;
 const CHANGE = 4;
 const SEVERAL = 5;
 const BY_KEY = 0xffffffff;
@@ -20,26 +25,41 @@ const SAME_PARTITION = 0xfffffffe;
 /** The topics in the `outputs` of the attachment. */
 let topics = [];
 
+// The batch of the current call, and the position in its index of the record that the plugin is processing.
+let buffer, start, index, at;
+// What the plugin has done with that record: its changed parts, the last thing that it has assigned, and the parts of each copy.
+let changes, assigned, emitted, isDropped;
+
 /** For state.js, which only aggregates can import. It replaces `process`. */
 export const internal = { bytes, text, process: (record, call) => call(record) };
+
+export class Reject extends Error {
+  name = "Reject";
+}
+
+// The build stores the generator of QuickJS in the component, so every instance would repeat its numbers. The build cannot call the broker.
+let nextRandom = Math.random;
+Math.random = () => nextRandom();
 
 export function plugin({ configure = (config) => config, filter, transform, route, aggregate }) {
   let config;
   return {
     lifecycle: {
       configure(setup) {
+        nextRandom = () => (random.next() / 2 ** 64) % 1;
         topics = new Map(setup.context).get("outputs")?.split(",") ?? [];
         try {
           config = configure(JSON.parse(setup.config));
         } catch (error) {
-          throw reason(error);
+          throw error instanceof Reject || error?.name === "Error" ? String(error.message) : String(error);
         }
+        if (config instanceof Promise) throw "configure must not be async";
       },
     },
-    filter: { filter: (batch) => filterBatch(batch, (record) => filter(record, config)) },
-    transform: { transform: (batch) => transformBatch(batch, (record) => transform(record, config)) },
-    route: { route: (batch) => routeBatch(batch, (record) => route(record, config)) },
-    aggregate: { aggregate: (batch) => aggregateBatch(batch, (record) => aggregate(record, config)) },
+    filter: { filter: (batch) => filterBatch(open(batch), filter, config) },
+    transform: { transform: (batch) => transformBatch(open(batch), transform, config) },
+    route: { route: (batch) => routeBatch(open(batch), route, config) },
+    aggregate: { aggregate: (batch) => aggregateBatch(open(batch), aggregate, config) },
   };
 }
 
@@ -65,39 +85,30 @@ export class Output {
     return new Output(this.#topic, SAME_PARTITION);
   }
 
-  /** Returns the words for a copy of the record with this index. */
-  static answer(output, index) {
-    if (!(output instanceof Output)) throw new TypeError("the router returned neither an Output nor an array of them");
-    return [index, output.#topic, output.#partition | 0];
+  /** Appends the words for a copy of the record with this index. */
+  static write(output, index, copies) {
+    if (!(output instanceof Output)) throw new Reject("the router returned neither an Output nor an array of them");
+    copies.push(index, output.#topic, output.#partition);
   }
 }
 
 export class Record {
-  #data;
-  #words;
-  #changes = {};
-  #isDropped = false;
-  #emitted;
-
-  constructor(data, words) {
-    this.#data = data;
-    this.#words = words;
-  }
-
   get key() {
-    return this.#part("key", 0);
+    return part("key", 0);
   }
 
   set key(key) {
-    this.#changes.key = bytes(key);
+    (changes ??= {}).key = bytes((assigned = key));
   }
 
   get value() {
-    return this.#part("value", 2);
+    if (changes !== undefined) return part("value", 2);
+    const length = index[at + 3];
+    return (length | 0) === -1 ? null : new Uint8Array(buffer, start + index[at + 2], length);
   }
 
   set value(value) {
-    this.#changes.value = bytes(value);
+    (changes ??= {}).value = bytes((assigned = value));
   }
 
   get text() {
@@ -105,148 +116,181 @@ export class Record {
   }
 
   get headers() {
-    return readHeaders(this.#part("headers", 4));
+    return readHeaders(part("headers", 4));
   }
 
   set headers(headers) {
-    this.#changes.headers = writeHeaders(headers);
+    (changes ??= {}).headers = writeHeaders((assigned = headers));
   }
 
   get timestamp() {
-    return this.#changes.timestamp ?? (this.#words[7] | 0) * 2 ** 32 + (this.#words[6] >>> 0);
+    return changes?.timestamp ?? (index[at + 7] | 0) * 2 ** 32 + (index[at + 6] >>> 0);
   }
 
   set timestamp(timestamp) {
-    if (!Number.isInteger(timestamp)) throw new TypeError("a timestamp must be an integer");
-    this.#changes.timestamp = timestamp;
+    if (!Number.isInteger(timestamp)) throw new Reject("a timestamp must be an integer");
+    (changes ??= {}).timestamp = assigned = timestamp;
   }
 
   drop() {
-    this.#isDropped = true;
+    isDropped = true;
   }
 
   emit() {
-    const copy = { ...this.#changes };
+    const copy = { ...changes };
     for (const part of ["key", "value"]) copy[part] &&= copy[part].slice();
-    (this.#emitted ??= []).push(copy);
+    (emitted ??= []).push(copy);
   }
+}
 
-  #part(name, word) {
-    if (name in this.#changes) return this.#changes[name];
-    // QuickJS receives the words as signed integers.
-    const offset = this.#words[word] >>> 0;
-    const length = this.#words[word + 1] >>> 0;
-    return length === NULL ? null : this.#data.subarray(offset, offset + length);
-  }
+/** One object stands for each record in turn. */
+const record = Object.freeze(new Record());
 
-  /** Returns the verdict for a record, and appends its changes to the answer for the batch. */
-  static answer(record, data, spans) {
-    if (record.#emitted) {
-      spans.push(record.#emitted.length);
-      for (const changes of record.#emitted) writeChanges(changes, data, spans);
-      return SEVERAL;
+function part(name, word) {
+  if (changes?.[name] !== undefined) return changes[name];
+  const length = index[at + word + 1];
+  return (length | 0) === -1 ? null : new Uint8Array(buffer, start + index[at + word], length);
+}
+
+/** Begins a call. Returns the number of its records. */
+function open(batch) {
+  ({ buffer, byteOffset: start } = batch.data);
+  index = batch.index;
+  return index.length / WORDS;
+}
+
+function filterBatch(count, filter, config) {
+  const [keep, rejected] = [new Uint8Array((count + 7) >> 3).fill(0xff), []];
+  for (let i = 0; i < count; i++) {
+    at = i * WORDS;
+    changes = emitted = undefined;
+    try {
+      const isKept = filter(record, config);
+      if (isKept === true) continue;
+      if (isKept !== false) throw new Reject("the filter returned neither true nor false");
+      keep[i >> 3] ^= 1 << (i & 7);
+    } catch (error) {
+      rejected.push(rejection(i, error));
     }
-    if (record.#isDropped) return DROP;
-    if (Object.keys(record.#changes).length === 0) return KEEP;
-    writeChanges(record.#changes, data, spans);
-    return CHANGE;
   }
-
-  /** Returns the changes of each copy that a record has emitted. */
-  static emitted(record) {
-    return record.#emitted ?? [];
-  }
-}
-
-function writeChanges(changes, data, spans) {
-  for (const part of ["key", "value", "headers"]) {
-    if (!(part in changes)) spans.push(0, UNCHANGED);
-    else if (changes[part] === null) spans.push(0, NULL);
-    else spans.push(data.append(changes[part]), changes[part].length);
-  }
-  const { timestamp = -(2 ** 63) } = changes;
-  spans.push(timestamp, Math.floor(timestamp / 2 ** 32));
-}
-
-function filterBatch({ data, index }, filter) {
-  const keep = new Uint8Array(Math.ceil(index.length / WORDS / 8));
-  const rejected = forEachRecord(data, index, (record, i) => {
-    const isKept = filter(record);
-    if (typeof isKept !== "boolean") throw new TypeError("the filter returned neither true nor false");
-    if (isKept) keep[i >> 3] |= 1 << (i & 7);
-  });
   return { keep, rejected };
 }
 
-function transformBatch({ data, index }, transform) {
-  const [changed, spans] = [new Writer(), []];
-  const verdicts = new Uint8Array(index.length / WORDS).fill(REJECT);
-  const rejected = forEachRecord(data, index, (record, i) => {
-    transform(record);
-    verdicts[i] = Record.answer(record, changed, spans);
-  });
-  // QuickJS passes the words as signed integers.
-  return { verdicts, data: changed.bytes(), spans: spans.map((word) => word | 0), rejected };
-}
-
-function routeBatch({ data, index }, route) {
-  const copies = [];
-  const rejected = forEachRecord(data, index, (record, i) => {
-    copies.push(...[route(record)].flat().flatMap((output) => Output.answer(output, i)));
-  });
-  return { copies, rejected };
-}
-
-function aggregateBatch({ data, index }, aggregate) {
-  const [changed, spans] = [new Writer(), []];
-  const rejected = forEachRecord(data, index, (record, i) => {
-    internal.process(record, aggregate);
-    for (const changes of Record.emitted(record)) {
-      spans.push(i);
-      writeChanges(changes, changed, spans);
-    }
-  });
-  return { data: changed.bytes(), spans: spans.map((word) => word | 0), rejected };
-}
-
-/** Calls a function for each record. Returns the records for which it threw an exception, with the reasons. */
-function forEachRecord(data, index, call) {
-  const rejected = [];
-  for (let i = 0; i * WORDS < index.length; i++) {
+function transformBatch(count, transform, config) {
+  const [verdicts, changed, spans, rejected] = [new Uint8Array(count), new Writer(), [], []];
+  for (let i = 0; i < count; i++) {
+    at = i * WORDS;
+    changes = assigned = emitted = isDropped = undefined;
     try {
-      call(new Record(data, index.slice(i * WORDS, (i + 1) * WORDS)), i);
+      const result = transform(record, config);
+      if (result !== undefined) checkResult(result);
+      verdicts[i] = verdict(changed, spans);
     } catch (error) {
-      rejected.push({ index: i, reason: reason(error) });
+      verdicts[i] = REJECT;
+      rejected.push(rejection(i, error));
     }
   }
-  return rejected;
+  return { verdicts, data: changed.bytes(), spans: new Uint32Array(spans), rejected };
+}
+
+function routeBatch(count, route, config) {
+  const [copies, rejected] = [[], []];
+  for (let i = 0; i < count; i++) {
+    at = i * WORDS;
+    changes = emitted = undefined;
+    const before = copies.length;
+    try {
+      const chosen = route(record, config);
+      if (!Array.isArray(chosen)) Output.write(chosen, i, copies);
+      else for (const output of chosen) Output.write(output, i, copies);
+    } catch (error) {
+      copies.length = before;
+      rejected.push(rejection(i, error));
+    }
+  }
+  return { copies: new Uint32Array(copies), rejected };
+}
+
+function aggregateBatch(count, aggregate, config) {
+  const [changed, spans, rejected] = [new Writer(), [], []];
+  const call = (record) => checkResult(aggregate(record, config));
+  for (let i = 0; i < count; i++) {
+    at = i * WORDS;
+    changes = assigned = emitted = undefined;
+    try {
+      internal.process(record, call);
+      for (const copy of emitted ?? []) {
+        spans.push(i);
+        writeChanges(copy, changed, spans);
+      }
+    } catch (error) {
+      rejected.push(rejection(i, error));
+    }
+  }
+  return { data: changed.bytes(), spans: new Uint32Array(spans), rejected };
+}
+
+/** A result would be lost, and the record stored as it was. An arrow function returns what it has assigned. */
+function checkResult(result) {
+  if (result === undefined || result === assigned || result === record) return;
+  throw new Reject("the plugin returned a result: it must assign to the record, and be neither async nor a generator");
+}
+
+/** Returns the verdict for the current record, and appends its changes to the answer for the batch. */
+function verdict(data, spans) {
+  if (emitted) {
+    spans.push(emitted.length);
+    for (const copy of emitted) writeChanges(copy, data, spans);
+    return SEVERAL;
+  }
+  if (isDropped) return DROP;
+  if (changes === undefined) return KEEP;
+  const { key, value, headers, timestamp } = changes;
+  if (key === undefined && headers === undefined && timestamp === undefined && value) {
+    spans.push(data.append(value), value.length);
+    return VALUE;
+  }
+  writeChanges(changes, data, spans);
+  return CHANGE;
+}
+
+function writeChanges({ key, value, headers, timestamp = -(2 ** 63) }, data, spans) {
+  for (const part of [key, value, headers]) {
+    if (part === undefined) spans.push(0, UNCHANGED);
+    else if (part === null) spans.push(0, NULL);
+    else spans.push(data.append(part), part.length);
+  }
+  spans.push(timestamp, Math.floor(timestamp / 2 ** 32));
 }
 
 /** Bytes that are written one after the other. */
 class Writer {
-  #chunks = [];
+  #bytes = new Uint8Array(256);
   #length = 0;
 
-  /** Appends bytes and returns their offset. */
+  /** Appends bytes and returns their offset. They are copied at once, because a plugin may reuse its array. */
   append(chunk) {
-    this.#chunks.push(chunk);
+    const offset = this.#length;
     this.#length += chunk.length;
-    return this.#length - chunk.length;
+    if (this.#length > this.#bytes.length) {
+      this.#bytes = new Uint8Array(this.#bytes.buffer.transfer(Math.max(this.#length, 2 * offset)));
+    }
+    this.#bytes.set(chunk, offset);
+    return offset;
   }
 
   bytes() {
-    const all = new Uint8Array(this.#length);
-    let end = 0;
-    for (const chunk of this.#chunks) {
-      all.set(chunk, end);
-      end += chunk.length;
-    }
-    return all;
+    return this.#bytes.subarray(0, this.#length);
   }
 }
 
-function reason(error) {
-  return error instanceof Error && error.name === "Error" ? error.message : String(error);
+/** The reason is logged, and the message of any exception but a Reject may quote the record. So it only says where that was thrown. */
+function rejection(index, error) {
+  if (error instanceof Reject) return { index, reason: error.message };
+  if (!(error instanceof Error)) return { index, reason: "an exception that is not an Error" };
+  const places = String(error.stack).match(/[\w.-]+\.m?js:\d+/g) ?? [];
+  const place = places.find((place) => !/^(millrace|state)\.js/.test(place));
+  return { index, reason: place ? `${error.name} at ${place}` : error.name };
 }
 
 const NOT_ASCII = /[^\0-\x7f]/;
@@ -255,7 +299,7 @@ const NOT_ASCII = /[^\0-\x7f]/;
 // functions go through Base64 and a string with one character for each byte. For ASCII, that string is the text.
 function bytes(content) {
   if (content === null || content instanceof Uint8Array) return content;
-  if (typeof content !== "string") throw new TypeError("expected a Uint8Array, a text or null");
+  if (typeof content !== "string") throw new Reject("expected a Uint8Array, a text or null");
   return Uint8Array.fromBase64(btoa(NOT_ASCII.test(content) ? unescape(encodeURIComponent(content)) : content));
 }
 
@@ -273,20 +317,21 @@ function text(content) {
 /** Each header has the length of its name, the name, the length of its value (-1 for null), and the value. */
 function readHeaders(data) {
   const headers = [];
-  let at = 0;
+  let end = 0;
   const next = () => {
     let [number, shift, byte] = [0, 0, 0x80];
     for (; byte & 0x80; shift += 7) {
-      byte = data[at++];
+      byte = data[end++];
       number |= (byte & 0x7f) << shift;
     }
     if (number & 1) return null;
-    const start = at;
-    at += number >>> 1;
-    return data.subarray(start, at);
+    const start = end;
+    end += number >>> 1;
+    return data.subarray(start, end);
   };
-  while (at < data.length) headers.push({ name: text(next()) ?? "", value: next() });
-  return headers;
+  while (end < data.length) headers.push(Object.freeze({ name: text(next()) ?? "", value: next() }));
+  // A change of the array would be lost, so it throws.
+  return Object.freeze(headers);
 }
 
 function writeHeaders(headers) {

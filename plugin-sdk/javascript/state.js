@@ -1,10 +1,10 @@
 // The state of an aggregate. state.d.ts documents it.
 
 import host from "millrace:plugin/state@0.1.0";
-import { internal } from "./millrace.js";
+import { Reject, internal } from "./millrace.js";
 
 function bytes(content) {
-  if (content === null) throw new TypeError("keys and values of the state cannot be null");
+  if (content === null) throw new Reject("keys and values of the state cannot be null");
   return internal.bytes(content);
 }
 
@@ -12,8 +12,8 @@ export const state = {
   time: 0,
   get: (key) => host.get(bytes(key)) ?? null,
   text: (key) => internal.text(state.get(key)),
-  put: (key, value, expires = null) => host.put(bytes(key), bytes(value), expires),
-  delete: (key) => host.delete(bytes(key)),
+  put: (key, value, expires = null) => void host.put(bytes(key), bytes(value), expires),
+  delete: (key) => void host.delete(bytes(key)),
   *scan(start = "", end = null) {
     for (let entries; (entries = host.scan(bytes(start), internal.bytes(end), 100)).length; ) {
       start = Uint8Array.from([...entries.at(-1)[0], 0]);

@@ -4,6 +4,8 @@ A plugin can also write to the broker's log:
 
     from wit_world.imports import logging
     logging.log(logging.Level.INFO, "a text")
+
+The component contains only the modules that are imported when it is built. So import all of them at the top of a file, not in a function.
 """
 
 import json
@@ -17,8 +19,11 @@ from wit_world.imports.types import Batch, Rejection
 _WORDS = 8
 _NULL = 0xFFFFFFFF
 _UNCHANGED = 0xFFFFFFFE
-_KEEP, _DROP, _REJECT, _CHANGE, _SEVERAL = 0, 1, 2, 4, 5
+_KEEP, _DROP, _REJECT, _VALUE, _CHANGE, _SEVERAL = 0, 1, 2, 3, 4, 5
 _BY_KEY, _SAME_PARTITION = 0xFFFFFFFF, 0xFFFFFFFE
+
+# A result would be lost, and the record stored as it was.
+_RETURNED = "the plugin returned a result: it must assign to the record, and be neither async nor a generator"
 
 Headers = list[tuple[str, Optional[bytes]]]
 Configure = Callable[[dict], Any]
@@ -27,6 +32,13 @@ Configure = Callable[[dict], Any]
 _config: Any = None
 #: The topics in the `outputs` of the attachment.
 _topics: list[str] = []
+
+
+class Reject(Exception):
+    """Rejects a record with this reason. The producer gets it, and it is logged, so it should not contain the value.
+
+    Any other exception rejects the record, too, but its reason is only its type and its line, because its text may quote the record.
+    """
 
 
 @dataclass(frozen=True)
@@ -53,77 +65,125 @@ class Output:
 
 
 class Record:
-    """A record. What a transform assigns to `key`, `value`, `headers` or `timestamp` is stored."""
+    """A record. What a transform assigns to `key`, `value`, `headers` or `timestamp` is stored.
 
-    __slots__ = ("key", "value", "timestamp", "_headers", "_is_dropped", "_emitted")
+    The object is valid until the plugin's function returns: it then stands for the next record.
+    """
 
-    def __init__(self, data: bytes, words: tuple[int, ...]):
-        key, key_length, value, value_length, headers, headers_length, low, high = words
-        self.key: Optional[bytes] = None if key_length == _NULL else data[key : key + key_length]
-        #: None if the record is a tombstone.
-        self.value: Optional[bytes] = None if value_length == _NULL else data[value : value + value_length]
-        #: In milliseconds since 1970, or -1 if there is none.
-        self.timestamp: int = low | high << 32
-        if high >> 31:
-            self.timestamp -= 1 << 64
-        self._headers = data[headers : headers + headers_length] if headers_length else b""
-        self._is_dropped = False
-        self._emitted: Optional[list[tuple]] = None
+    __slots__ = ("key", "value", "_data", "_index", "_at", "_changes")
+
+    key: Optional[bytes]
+    #: None if the record is a tombstone.
+    value: Optional[bytes]
+    #: The position of the record in the index.
+    _at: int
+    #: None until the plugin does more than to assign the key and the value.
+    _changes: Optional["_Changes"]
+
+    def __init__(self, batch: Batch) -> None:
+        self._data: bytes = batch.data
+        self._index: list[int] = batch.index
+
+    @property
+    def timestamp(self) -> int:
+        """In milliseconds since 1970, or -1 if there is none."""
+        if self._changes and self._changes.timestamp is not None:
+            return self._changes.timestamp
+        low, high = self._index[self._at + 6 : self._at + 8]
+        return (low | high << 32) - (high >> 31 << 64)
+
+    @timestamp.setter
+    def timestamp(self, timestamp: int) -> None:
+        if not isinstance(timestamp, int):
+            raise Reject("a timestamp must be an integer")
+        self._change().timestamp = timestamp
 
     @property
     def headers(self) -> Headers:
-        """The headers. To change them, assign a new list."""
-        return list(_read_headers(self._headers))
+        """A copy of the headers. To change them, assign a new list."""
+        if self._changes and self._changes.headers is not None:
+            return list(_read_headers(self._changes.headers))
+        start, length = self._index[self._at + 4 : self._at + 6]
+        return list(_read_headers(self._data[start : start + length]))
 
     @headers.setter
     def headers(self, headers: Headers) -> None:
-        self._headers = b"".join(_with_length(part) for name, value in headers for part in (name.encode(), value))
+        encoded = b"".join(_with_length(part) for name, value in headers for part in (name.encode(), value))
+        self._change().headers = encoded
 
     def drop(self) -> None:
         """Does not store the record."""
-        self._is_dropped = True
+        self._change().is_dropped = True
 
     def emit(self) -> None:
         """Stores a copy of the record as it is now. If a transform does this, only the copies are stored."""
-        if self._emitted is None:
-            self._emitted = []
-        self._emitted.append(tuple(bytes(part) if isinstance(part, bytearray) else part for part in self._parts()))
+        self._change().emitted.append(tuple(bytes(it) if isinstance(it, bytearray) else it for it in self._parts()))
+
+    def _change(self) -> "_Changes":
+        self._changes = self._changes or _Changes()
+        return self._changes
 
     def _parts(self) -> tuple:
-        return self.key, self.value, self._headers, self.timestamp
+        changes = self._change()
+        return self.key, self.value, changes.headers, changes.timestamp
 
-    def _answer(self, originals: tuple, data: bytearray, spans: list[int]) -> int:
-        """Returns the verdict for the record, and appends its changes to the answer for the batch."""
-        if self._emitted:
-            spans += [len(self._emitted), *(word for parts in self._emitted for word in _words(parts, originals, data))]
+    def _answer(self, key: Optional[bytes], value: Optional[bytes], data: bytearray, spans: list[int]) -> int:
+        """Returns the verdict for the record, which had this key and value, and appends its changes to the answer for the batch."""
+        changes = self._change()
+        if changes.emitted:
+            spans += [len(changes.emitted), *(word for it in changes.emitted for word in _words(it, key, value, data))]
             return _SEVERAL
-        if self._is_dropped:
+        if changes.is_dropped:
             return _DROP
-        parts = self._parts()
-        if parts == originals:
-            return _KEEP
-        spans += _words(parts, originals, data)
+        spans += _words(self._parts(), key, value, data)
         return _CHANGE
 
 
-def _words(parts: tuple, originals: tuple, data: bytearray) -> list[int]:
+class _Changes:
+    """The headers and the timestamp are None unless the plugin has assigned them."""
+
+    def __init__(self) -> None:
+        self.headers: Optional[bytes] = None
+        self.timestamp: Optional[int] = None
+        self.is_dropped = False
+        self.emitted: list[tuple] = []
+
+
+def _records(batch: Batch) -> Iterator[Record]:
+    """Yields one object for all records. Creating one, or decoding headers and timestamp, takes longer than a simple filter."""
+    record = Record(batch)
+    data, index = batch.data, batch.index
+    for at in range(0, len(index), _WORDS):
+        length = index[at + 1]
+        record.key = None if length == _NULL else data[index[at] : index[at] + length]
+        start, length = index[at + 2], index[at + 3]
+        record.value = None if length == _NULL else data[start : start + length]
+        record._at = at
+        record._changes = None
+        yield record
+
+
+def _words(parts: tuple, key: Optional[bytes], value: Optional[bytes], data: bytearray) -> list[int]:
     """Appends the changed parts to `data`, and returns the words that describe them. A part of a wrong type raises an exception."""
     words: list[int] = []
-    for part, original in zip(parts[:3], originals):
+    for part, original in zip(parts, (key, value, None)):
         if part == original:
             words += (0, _UNCHANGED)
         elif part is None:
             words += (0, _NULL)
-        else:
+        elif isinstance(part, (bytes, bytearray, memoryview)):
             words += (len(data), len(part))
             data += part
-    return [*words, parts[3] & 0xFFFFFFFF, parts[3] >> 32 & 0xFFFFFFFF]
+        else:
+            raise Reject(f"a key or a value must be bytes or None, not {type(part).__name__}")
+    timestamp = -(1 << 63) if parts[3] is None else parts[3]
+    return [*words, timestamp & 0xFFFFFFFF, timestamp >> 32 & 0xFFFFFFFF]
 
 
 class State:
     """The keys and values of an aggregate for one partition. They are committed together with the emitted records."""
 
-    def __init__(self, host: Any):
+    def __init__(self, host: Any) -> None:
         self._host = host
         #: The stream time: the largest timestamp of the partition's records so far.
         self.time: int = 0
@@ -156,46 +216,61 @@ def filter_plugin(keep: Callable[[Record, Any], bool], configure: Configure = la
     """Makes the exports `Lifecycle, Filter` of a plugin.
 
     `configure` checks the `config` of the topic file and returns what `keep` gets. An exception refuses the topic file.
-    `keep` returns True if the record is kept. An exception rejects the record, and is the reason that the producer gets.
+    `keep` returns True if the record is kept. An exception rejects the record: see `Reject`.
     """
     from wit_world.exports.filter import Selection
 
     class Filter:
         def filter(self, batch: Batch) -> Selection:
-            bits = bytearray((len(batch.index) // _WORDS + 7) // 8)
-
-            def call(index: int, record: Record) -> None:
-                is_kept = keep(record, _config)
-                if not isinstance(is_kept, bool):
-                    raise TypeError("the filter returned neither True nor False")
-                bits[index // 8] |= is_kept << index % 8
-
-            rejected = _for_each_record(batch, call)
+            bits, rejected = bytearray(b"\xff" * ((len(batch.index) // _WORDS + 7) // 8)), []
+            for record in _records(batch):
+                try:
+                    is_kept = keep(record, _config)
+                    if is_kept is False:
+                        index = record._at // _WORDS
+                        bits[index // 8] ^= 1 << index % 8
+                    elif is_kept is not True:
+                        raise Reject("the filter returned neither True nor False")
+                except Exception as error:
+                    rejected.append(_rejection(record, error))
             return Selection(bytes(bits), rejected)
 
     return _lifecycle(configure), Filter
 
 
-def transform_plugin(change: Callable[[Record, Any], None], configure: Configure = lambda config: config) -> tuple:
+def transform_plugin(
+    change: Callable[[Record, Any], Optional[Record]], configure: Configure = lambda config: config
+) -> tuple:
     """Makes the exports `Lifecycle, Transform` of a plugin.
 
     `configure` checks the `config` of the topic file and returns what `change` gets. An exception refuses the topic file.
-    `change` changes the record, or drops it with `record.drop()`. An exception rejects the record, and is the reason that
-    the producer gets.
+    `change` changes the record, or drops it with `record.drop()`. If it returns a new value instead of assigning it, the record
+    is rejected. So it is after an exception: see `Reject`.
     """
     from wit_world.exports.transform import Changes
 
     class Transform:
         def transform(self, batch: Batch) -> Changes:
-            verdicts = bytearray([_REJECT] * (len(batch.index) // _WORDS))
-            data, spans = bytearray(), []
-
-            def call(index: int, record: Record) -> None:
-                originals = record._parts()
-                change(record, _config)
-                verdicts[index] = record._answer(originals, data, spans)
-
-            rejected = _for_each_record(batch, call)
+            verdicts, data, rejected = bytearray(), bytearray(), []
+            spans: list[int] = []
+            for record in _records(batch):
+                key, value = record.key, record.value
+                try:
+                    result = change(record, _config)
+                    if result is not None and result is not record:
+                        raise Reject(_RETURNED)
+                    new, is_rest_unchanged = record.value, record._changes is None and record.key == key
+                    if is_rest_unchanged and new == value:
+                        verdicts.append(_KEEP)
+                    elif is_rest_unchanged and type(new) is bytes:
+                        spans += (len(data), len(new))
+                        data += new
+                        verdicts.append(_VALUE)
+                    else:
+                        verdicts.append(record._answer(key, value, data, spans))
+                except Exception as error:
+                    verdicts.append(_REJECT)
+                    rejected.append(_rejection(record, error))
             return Changes(bytes(verdicts), bytes(data), spans, rejected)
 
     return _lifecycle(configure), Transform
@@ -214,22 +289,26 @@ def router_plugin(
     class Route:
         def route(self, batch: Batch) -> Routes:
             copies: list[int] = []
-
-            def call(index: int, record: Record) -> None:
-                chosen = choose(record, _config)
-                outputs = chosen if isinstance(chosen, list) else [chosen]
-                if not all(isinstance(output, Output) for output in outputs):
-                    raise TypeError("the router returned neither an Output nor a list of them")
-                for output in outputs:
-                    copies.extend((index, output._topic, output._partition))
-
-            rejected = _for_each_record(batch, call)
+            rejected = []
+            for record in _records(batch):
+                try:
+                    chosen = choose(record, _config)
+                    if type(chosen) is Output:
+                        copies += (record._at // _WORDS, chosen._topic, chosen._partition)
+                    elif isinstance(chosen, list) and all(type(output) is Output for output in chosen):
+                        copies += [word for it in chosen for word in (record._at // _WORDS, it._topic, it._partition)]
+                    else:
+                        raise Reject("the router returned neither an Output nor a list of them")
+                except Exception as error:
+                    rejected.append(_rejection(record, error))
             return Routes(copies, rejected)
 
     return _lifecycle(configure), Route
 
 
-def aggregate_plugin(add: Callable[[Record, State, Any], None], configure: Configure = lambda config: config) -> tuple:
+def aggregate_plugin(
+    add: Callable[[Record, State, Any], Optional[Record]], configure: Configure = lambda config: config
+) -> tuple:
     """Makes the exports `Lifecycle, Aggregate` of a plugin.
 
     `configure` checks the `config` of the topic file and returns what `add` gets. An exception refuses the topic file.
@@ -241,18 +320,19 @@ def aggregate_plugin(add: Callable[[Record, State, Any], None], configure: Confi
 
     class Aggregate:
         def aggregate(self, batch: Batch) -> Emitted:
-            data, spans, state = bytearray(), [], State(host)
-
-            def call(index: int, record: Record) -> None:
-                originals, state.time = record._parts(), host.begin_record(record.timestamp)
+            data, state, rejected = bytearray(), State(host), []
+            spans: list[int] = []
+            for record in _records(batch):
+                key, value, state.time = record.key, record.value, host.begin_record(record.timestamp)
                 try:
-                    add(record, state, _config)
-                    spans.extend([word for it in record._emitted or () for word in (index, *_words(it, originals, data))])
-                except Exception:
+                    result = add(record, state, _config)
+                    if result is not None and result is not record:
+                        raise Reject(_RETURNED)
+                    index, copies = record._at // _WORDS, record._change().emitted
+                    spans += [word for it in copies for word in (index, *_words(it, key, value, data))]
+                except Exception as error:
                     host.undo_record()
-                    raise
-
-            rejected = _for_each_record(batch, call)
+                    rejected.append(_rejection(record, error))
             return Emitted(bytes(data), spans, rejected)
 
     return _lifecycle(configure), Aggregate
@@ -266,24 +346,21 @@ def _lifecycle(configure: Configure) -> type:
             try:
                 _config = configure(json.loads(setup.config))
             except Exception as error:
-                raise Err(_reason(error))
+                raise Err(str(error) if isinstance(error, (Reject, ValueError)) else f"{type(error).__name__}: {error}")
 
     return Lifecycle
 
 
-def _for_each_record(batch: Batch, call: Callable[[int, Record], None]) -> list[Rejection]:
-    """Calls a function for each record. Returns the records for which it raised an exception, with the reasons."""
-    rejected = []
-    for index, words in enumerate(zip(*[iter(batch.index)] * _WORDS)):
-        try:
-            call(index, Record(batch.data, words))
-        except Exception as error:
-            rejected.append(Rejection(index, _reason(error)))
-    return rejected
-
-
-def _reason(error: Exception) -> str:
-    return str(error) if isinstance(error, ValueError) else f"{type(error).__name__}: {error}"
+def _rejection(record: Record, error: Exception) -> Rejection:
+    reason = str(error) if isinstance(error, Reject) else type(error).__name__
+    # The first frame is that of this file, and the second that of the plugin's function. Its last line in that file is the most useful one.
+    frame = error.__traceback__.tb_next if error.__traceback__ else None
+    if frame and not isinstance(error, Reject):
+        file, line = frame.tb_frame.f_code.co_filename, frame.tb_lineno
+        while frame := frame.tb_next:
+            line = frame.tb_lineno if frame.tb_frame.f_code.co_filename == file else line
+        reason += f" at {file.rpartition('/')[2]}:{line}"
+    return Rejection(record._at // _WORDS, reason)
 
 
 def _read_headers(data: bytes) -> Iterator[tuple[str, Optional[bytes]]]:

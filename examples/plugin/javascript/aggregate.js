@@ -1,6 +1,6 @@
 // Counts the records of each key in windows of `seconds`, and emits each new count. Records of earlier windows are left out.
 
-import { plugin } from "./millrace.js";
+import { Reject, plugin } from "./millrace.js";
 import { state } from "./state.js";
 
 export const { lifecycle, aggregate } = plugin({
@@ -12,7 +12,7 @@ export const { lifecycle, aggregate } = plugin({
 
   // Runs for each record.
   aggregate(record, size) {
-    if (record.key === null) throw new Error("the record has no key");
+    if (record.key === null) throw new Reject("the record has no key");
     const start = state.time - (state.time % size);
     if (record.timestamp < start) return;
     const count = String(Number(state.text(record.key)) + 1);

@@ -1,6 +1,6 @@
 // Appends the text `suffix` of the config to every value, and rejects values that already have it.
 
-import { plugin } from "./millrace.js";
+import { Reject, plugin } from "./millrace.js";
 
 export const { lifecycle, transform } = plugin({
   // Runs when a topic file is applied. An exception refuses the file.
@@ -15,8 +15,8 @@ export const { lifecycle, transform } = plugin({
     if (record.value === null) return;
     const { text } = record;
     // The producer gets the reason.
-    if (text === null) throw new Error("the value is not UTF-8");
-    if (text.endsWith(suffix)) throw new Error("the value already has the suffix");
+    if (text === null) throw new Reject("the value is not UTF-8");
+    if (text.endsWith(suffix)) throw new Reject("the value already has the suffix");
     record.value = text + suffix;
   },
 });

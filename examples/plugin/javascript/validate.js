@@ -1,6 +1,6 @@
 // Rejects the records whose value is longer than `limit` of the config.
 
-import { plugin } from "./millrace.js";
+import { Reject, plugin } from "./millrace.js";
 
 export const { lifecycle, filter } = plugin({
   // Runs when a topic file is applied. An exception refuses the file.
@@ -13,7 +13,7 @@ export const { lifecycle, filter } = plugin({
   filter(record, limit) {
     const length = record.value?.length ?? 0;
     // The producer gets the reason. It is also logged, so it should not contain the value.
-    if (length > limit) throw new Error(`the value has ${length} bytes, and the limit is ${limit}`);
+    if (length > limit) throw new Reject(`the value has ${length} bytes, and the limit is ${limit}`);
     return true;
   },
 });

@@ -13,7 +13,7 @@ def configure(config: dict) -> int:
 def count(record: millrace.Record, state: millrace.State, size: int) -> None:
     """Runs for each record."""
     if record.key is None:
-        raise ValueError("the record has no key")
+        raise millrace.Reject("the record has no key")
     start = state.time // size * size
     if record.timestamp >= start:
         record.value = b"%d" % (int(state.get(record.key) or 0) + 1)

@@ -4,7 +4,7 @@ import millrace
 
 
 class Config:
-    def __init__(self, config: dict):
+    def __init__(self, config: dict) -> None:
         """Runs when a topic file is applied. An exception refuses the file."""
         self.contains: bytes = config["contains"].encode()
         self.then = millrace.Output.named(config["then"])

@@ -15,7 +15,7 @@ def append(record: millrace.Record, suffix: bytes) -> None:
         return
     if record.value.endswith(suffix):
         # The producer gets the reason.
-        raise ValueError("the value already has the suffix")
+        raise millrace.Reject("the value already has the suffix")
     record.value += suffix
 
 

@@ -13,7 +13,7 @@ def validate(record: millrace.Record, limit: int) -> bool:
     length = len(record.value or b"")
     if length > limit:
         # The producer gets the reason. It is also logged, so it should not contain the value.
-        raise ValueError(f"the value has {length} bytes, and the limit is {limit}")
+        raise millrace.Reject(f"the value has {length} bytes, and the limit is {limit}")
     return True
 
 
