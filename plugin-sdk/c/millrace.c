@@ -5,6 +5,7 @@
 
 #include <stdlib.h>
 #include <string.h>
+#include <wasm_simd128.h>
 
 #define EXPORT(interface, function) __attribute__((export_name("millrace:plugin/" interface "@0.1.0#" function)))
 
@@ -316,6 +317,30 @@ bool millrace_next_header(millrace_bytes *rest, millrace_bytes *name, millrace_b
     *name = read_header_part(rest);
     *value = read_header_part(rest);
     return true;
+}
+
+// Compares the first and the last byte of the text with 16 places at once, and the rest only where both match.
+bool millrace_contains(millrace_bytes bytes, const char *text, size_t length) {
+    if (!bytes.data || length > bytes.length) return false;
+    if (!length) return true;
+    size_t places = bytes.length - length + 1;
+    if (places < 16) {
+        while (places--) {
+            if (!memcmp(bytes.data + places, text, length)) return true;
+        }
+        return false;
+    }
+    v128_t first = wasm_i8x16_splat(text[0]), last = wasm_i8x16_splat(text[length - 1]);
+    for (size_t at = 0; at < places; at += 16) {
+        // The last step overlaps the one before it.
+        const char *start = bytes.data + (at + 16 > places ? places - 16 : at);
+        v128_t ends = wasm_i8x16_eq(last, wasm_v128_load(start + length - 1));
+        uint32_t matches = wasm_i8x16_bitmask(wasm_v128_and(wasm_i8x16_eq(first, wasm_v128_load(start)), ends));
+        for (; matches; matches &= matches - 1) {
+            if (!memcmp(start + __builtin_ctz(matches), text, length)) return true;
+        }
+    }
+    return false;
 }
 
 int millrace_output(const char *topic) {

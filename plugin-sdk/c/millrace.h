@@ -42,6 +42,9 @@ char *millrace_config_text(const char *config, const char *key);
 // Reads a number at the top level of the config. Returns false if there is no such number.
 bool millrace_config_number(const char *config, const char *key, double *number);
 
+// Returns true if the bytes contain a text. Null contains nothing. This is several times as fast as memmem, unless the bytes repeat much of the text.
+bool millrace_contains(millrace_bytes bytes, const char *text, size_t length);
+
 // Reads the first header in `rest`, which begins as a copy of a record's `headers`, and removes it. Returns false if none is left.
 bool millrace_next_header(millrace_bytes *rest, millrace_bytes *name, millrace_bytes *value);
 

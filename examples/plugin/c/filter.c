@@ -1,6 +1,5 @@
 // Keeps the records whose value contains the text `contains` of the config.
 
-#define _GNU_SOURCE
 #include <string.h>
 
 #include "millrace.h"
@@ -15,5 +14,5 @@ const char *plugin_configure(const char *config) {
 
 // Runs for each record.
 bool plugin_filter(const millrace_record *record) {
-    return record->value.data && memmem(record->value.data, record->value.length, contains, strlen(contains));
+    return millrace_contains(record->value, contains, strlen(contains));
 }

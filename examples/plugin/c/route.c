@@ -1,6 +1,5 @@
 // Writes the records whose value contains the text `contains` of the config to the topic `then`, and the others to `otherwise`.
 
-#define _GNU_SOURCE
 #include <string.h>
 
 #include "millrace.h"
@@ -19,6 +18,6 @@ const char *plugin_configure(const char *config) {
 
 // Runs for each record.
 void plugin_route(const millrace_record *record) {
-    bool is_found = record->value.data && memmem(record->value.data, record->value.length, contains, strlen(contains));
+    bool is_found = millrace_contains(record->value, contains, strlen(contains));
     millrace_write(is_found ? then : otherwise, MILLRACE_BY_KEY);
 }

@@ -1,12 +1,26 @@
 // Swaps key and value, reverses the headers and adds one, and increments the timestamp. The timestamps 1 to 5 ask for other answers.
 
+#define _GNU_SOURCE
+#include <stdlib.h>
 #include <string.h>
 
 #include "millrace.h"
 
 static const char *suffix;
 
+static bool contains_is_memmem(void) {
+    for (int round = 0; round < 5000; round++) {
+        char bytes[64];
+        for (size_t at = 0; at < sizeof bytes; at++) bytes[at] = "ab\xff"[rand() % 3];
+        size_t length = rand() % 60, text = rand() % 5;
+        bool is_found = memmem(bytes, length, bytes + 60, text);
+        if (millrace_contains((millrace_bytes){bytes, length}, bytes + 60, text) != is_found) return false;
+    }
+    return true;
+}
+
 const char *plugin_configure(const char *config) {
+    if (!contains_is_memmem()) return "millrace_contains differs from memmem";
     suffix = millrace_config_text(config, "suffix");
     return NULL;
 }

@@ -1,5 +1,6 @@
 //! Keeps the records whose value contains the text `contains` of the config.
 
+use memchr::memmem;
 use millrace::Record;
 
 #[derive(serde::Deserialize)]
@@ -9,7 +10,7 @@ struct Config {
 
 #[millrace::filter]
 fn keep(record: &Record, config: &Config) -> bool {
-    record.text().is_some_and(|value| value.contains(&config.contains))
+    record.value().is_some_and(|value| memmem::find(value, config.contains.as_bytes()).is_some())
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Writes the records whose value contains the text `contains` of the config to the topic `then`, and the others to `otherwise`.
 
+use memchr::memmem;
 use millrace::{Output, Record};
 
 #[derive(serde::Deserialize)]
@@ -11,7 +12,8 @@ struct Config {
 
 #[millrace::route]
 fn choose(record: &Record, config: &Config) -> Output {
-    if record.text().is_some_and(|value| value.contains(&config.contains)) { config.then } else { config.otherwise }
+    let found = record.value().and_then(|value| memmem::find(value, config.contains.as_bytes()));
+    if found.is_some() { config.then } else { config.otherwise }
 }
 
 #[cfg(test)]
