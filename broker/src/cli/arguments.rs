@@ -71,15 +71,13 @@ Examples:
   millrace apply topics
   millrace apply topics --broker 10.0.0.5:8092 --token-file secret")]
     Apply(ApplyOptions),
-    /// Add a plugin to the registry, so that topic files or connector files can use it.
-    #[command(after_help = "\
-Examples:
-  millrace push target/wasm32-wasip2/release/mask_cards.wasm --version 1.0.0
-  millrace push plugin.wasm --name mask-cards --version 1.0.1")]
+    /// The same as `plugin push`.
+    #[command(hide = true)]
     Push(PushOptions),
-    /// List the plugins in the registry, with the topics that use them.
+    /// The same as `plugin list`.
+    #[command(hide = true)]
     Plugins(Connection),
-    /// Write, build and test a plugin, delete one from the registry, or operate those that are attached to topics.
+    /// Write, build and test a plugin, manage the registry of plugins, or operate those that are attached to topics.
     #[command(subcommand)]
     Plugin(PluginCommand),
     /// Deploy and operate connectors, which copy records between topics and other systems.
@@ -154,15 +152,23 @@ Examples:
     #[command(after_help = "\
 The result is the component that topic.toml or connector.toml names.
 Rust needs cargo with the target wasm32-wasip2, JavaScript needs npx, and Python needs python3 with venv.
-Go needs go and npx. C needs npx, and either the WASI SDK in WASI_SDK_PATH, or clang with lld and wasi-libc.")]
+Go needs go. C needs either the WASI SDK in WASI_SDK_PATH, or clang with lld and wasi-libc.")]
     Build(ProjectOptions),
     /// Run a plugin without a broker, and compare its results with the expected ones.
     #[command(after_help = "\
 test/input.jsonl has a record in each line, in the form that `millrace consume --json` prints. The same line of test/expected.jsonl
 has the result: the record that is stored, {\"dropped\": true}, or {\"rejected\": \"REASON\"}. Config and limits are those of topic.toml.
 
+With --topic, no results are expected. The plugin must not fail on any stored record, and must give the same results in a new instance and with
+one record in each call. The topic is only read.
+
+--cost counts the CPU time of one thread, so other work on the machine changes it little. It covers what a broker does for an uncompressed
+batch: it indexes the records, calls the plugin, and encodes the result.
+
 Examples:
   millrace plugin test
+  millrace plugin test --topic orders --last 5000
+  millrace plugin test --cost
   millrace consume orders --from -10 --json > test/input.jsonl; millrace plugin test --update")]
     Test(TestPluginOptions),
     /// Build a plugin and apply its topic file after each change, and show records before and after the plugin.
@@ -177,6 +183,14 @@ Examples:
     Dev(DevPluginOptions),
     /// Show the world, the imports, the size and the hash of a component, the grants that it needs, and why a broker refuses it.
     Inspect(InspectPluginOptions),
+    /// Add a plugin to the registry, so that topic files or connector files can use it.
+    #[command(after_help = "\
+Examples:
+  millrace plugin push target/wasm32-wasip2/release/mask_cards.wasm --version 1.0.0
+  millrace plugin push plugin.wasm --name mask-cards --version 1.0.1")]
+    Push(PushOptions),
+    /// List the plugins in the registry, with the topics that use them.
+    List(Connection),
     /// Delete a plugin from the registry. No topic may use it.
     #[command(after_help = "Example:\n  millrace plugin delete mask-cards@1.0.0")]
     Delete(DeletePluginOptions),
@@ -314,11 +328,12 @@ impl Command {
             Self::Plugin(PluginCommand::Dev(options)) => &options.connection.http,
             Self::Plan(options) => &options.connection,
             Self::Apply(options) => &options.connection,
-            Self::Push(options) => &options.connection,
+            Self::Push(options) | Self::Plugin(PluginCommand::Push(options)) => &options.connection,
             Self::Plugin(PluginCommand::Delete(options)) => &options.connection,
             Self::Plugin(PluginCommand::Refusals(options)) => &options.connection,
             Self::Topics(connection)
             | Self::Plugins(connection)
+            | Self::Plugin(PluginCommand::List(connection))
             | Self::Status(connection)
             | Self::Topic(TopicCommand::List(connection) | TopicCommand::Promote { connection, .. }) => connection,
             Self::Topic(TopicCommand::Create(options)) => &options.connection.http,
@@ -474,7 +489,7 @@ pub struct ApplyOptions {
     pub connection: Connection,
 }
 
-/// `millrace push`
+/// `millrace plugin push`
 #[derive(Clone, Debug, Args)]
 pub struct PushOptions {
     /// The component
@@ -566,8 +581,26 @@ pub struct TestPluginOptions {
     #[command(flatten)]
     pub project: ProjectOptions,
     /// Write the results to test/expected.jsonl
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["topic", "cost"])]
     pub update: bool,
+    /// Check the plugin with the last records of this topic instead
+    #[arg(long, conflicts_with = "cost")]
+    pub topic: Option<String>,
+    /// The number of records from the end of each partition
+    #[arg(long, value_name = "N", default_value_t = 1000, requires = "topic", value_parser = clap::value_parser!(i64).range(1..=1_000_000))]
+    pub last: i64,
+    /// Do not compare results, because the plugin uses the clock or random numbers
+    #[arg(long, requires = "topic")]
+    pub faults_only: bool,
+    /// Measure the CPU time for a record instead, with batches of the records in test/input.jsonl
+    #[arg(long)]
+    pub cost: bool,
+    /// The numbers of records in these batches
+    #[arg(long, value_name = "N,…", value_delimiter = ',', default_value = "1,10,100", requires = "cost", value_parser = clap::value_parser!(u16).range(1..))]
+    pub batches: Vec<u16>,
+    /// How to reach the broker of --topic.
+    #[command(flatten)]
+    pub connection: KafkaConnection,
 }
 
 /// `millrace plugin inspect`

@@ -73,7 +73,7 @@ fn notes(answer: &PlanAnswer, from: &[PathBuf], output: &mut Output) {
     }
 }
 
-/// `millrace push FILE`
+/// `millrace plugin push FILE`
 pub fn push(options: &PushOptions, output: &mut Output) -> Result<(), CliError> {
     let name = match &options.name {
         Some(name) => name.clone(),
@@ -81,9 +81,8 @@ pub fn push(options: &PushOptions, output: &mut Output) -> Result<(), CliError> 
     };
     crate::config::topic::check_plugin_name(&name)
         .map_err(|reason| CliError::new(reason).next("give one with --name NAME"))?;
-    let bytes = read_component(&options.file).map_err(|reason| {
-        CliError::new(reason).next("build the plugin with: cargo build --release --target wasm32-wasip2")
-    })?;
+    let bytes = read_component(&options.file)
+        .map_err(|reason| CliError::new(reason).next("build the plugin with `millrace plugin build`"))?;
     let client = Client::new(&options.connection)?;
     let purpose = match Interfaces::of(&bytes).direction() {
         Some(_) => "deploy it in a connector file",
@@ -105,7 +104,7 @@ pub fn push(options: &PushOptions, output: &mut Output) -> Result<(), CliError> 
 pub fn delete_plugin(options: &DeletePluginOptions, output: &mut Output) -> Result<(), CliError> {
     let plugin = &options.plugin;
     let (name, version) = plugin.split_once('@').ok_or_else(|| {
-        CliError::new(format!("{plugin} has no version")).next("write NAME@VERSION, as `millrace plugins` lists it")
+        CliError::new(format!("{plugin} has no version")).next("write NAME@VERSION, as `millrace plugin list` lists it")
     })?;
     crate::config::topic::check_plugin_name(name).map_err(CliError::new)?;
     let client = Client::new(&options.connection)?;
@@ -197,7 +196,7 @@ pub fn topics(connection: &Connection, output: &mut Output) -> Result<(), CliErr
     Ok(())
 }
 
-/// `millrace plugins`
+/// `millrace plugin list`
 pub fn plugins(connection: &Connection, output: &mut Output) -> Result<(), CliError> {
     let plugins: Vec<PluginInfo> = Client::new(connection)?.get("/v1/plugins")?;
     if connection.json {

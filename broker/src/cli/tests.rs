@@ -163,14 +163,15 @@ async fn a_component_is_pushed_under_the_name_of_its_file() {
     write(dir.path(), "mask_cards.wasm", "\0asm component");
     write(dir.path(), "text.wasm", "text");
     let file = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
-    let (said, done) = millrace(&port, &["push", &file("mask_cards.wasm"), "--version", "1.0.0"]).await;
+    let (said, done) = millrace(&port, &["plugin", "push", &file("mask_cards.wasm"), "--version", "1.0.0"]).await;
     let expected = "compiling mask-cards on the broker\npushed mask-cards@1.0.0 (14B, ";
     assert!(done && said.starts_with(expected), "{said}");
     let (said, done) = millrace(&port, &["push", &file("text.wasm")]).await;
     assert!(!done && said.contains("is not a WebAssembly component"), "{said}");
     let (said, done) = millrace(&port, &["push", &file("mask_cards.wasm"), "--name", "a/../b"]).await;
     assert!(!done && said.contains("\"a/../b\" is not a plugin name"), "{said}");
-    let (said, _) = millrace(&port, &["plugins"]).await;
+    let (said, _) = millrace(&port, &["plugin", "list"]).await;
+    assert_eq!(millrace(&port, &["plugins"]).await.0, said);
     assert!(said.lines().nth(1).unwrap().starts_with("mask-cards  1.0.0    14B"), "{said}");
 }
 

@@ -215,7 +215,7 @@ pub(super) fn newest<'i>(image: &'i Image, name: &str, wanted: Option<&str>) -> 
                 let names: BTreeSet<&str> = image.plugins().map(|plugin| plugin.name.as_str()).collect();
                 let hint = match nearest(name, names.iter().copied()) {
                     Some(near) => format!("did you mean {near}?"),
-                    None => format!("push it with: millrace push FILE.wasm --name {name}"),
+                    None => format!("push it with: millrace plugin push FILE.wasm --name {name}"),
                 };
                 let names = names.into_iter().collect::<Vec<_>>().join(", ");
                 let names = if names.is_empty() { "none" } else { &names };

@@ -9,11 +9,14 @@ use serde_json::Value;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use wasi_preview1_component_adapter_provider::{
+    WASI_SNAPSHOT_PREVIEW1_ADAPTER_NAME as ADAPTER_NAME, WASI_SNAPSHOT_PREVIEW1_REACTOR_ADAPTER as ADAPTER,
+};
+use wit_component::{ComponentEncoder, StringEncoding, embed_component_metadata};
+use wit_parser::Resolve;
 
 const COMPONENTIZE_QJS: &str = "componentize-qjs@0.4.5";
 const COMPONENTIZE_PY: &str = "componentize-py==0.25.1";
-/// `jco embed` of version 1.35 fails on Node.js 20.
-const JCO: &str = "@bytecodealliance/jco@1.17.0";
 const INSTALL_NODE: &str = "install Node.js 18 or later with npm: https://nodejs.org";
 const INSTALL_C: &str = "run `apt install clang lld wasi-libc libclang-rt-dev-wasm32`, or set WASI_SDK_PATH to the directory of \
                          https://github.com/WebAssembly/wasi-sdk";
@@ -23,6 +26,7 @@ const INSTALL_PYTHON: &str =
 /// `millrace plugin build`
 pub fn build(options: &ProjectOptions, output: &mut Output) -> Result<(), CliError> {
     let sources = Sources::open(&options.dir)?;
+    sources.check_component_path()?;
     match sources.language()? {
         Language::Rust => rust(&sources),
         Language::Js => javascript(&sources),
@@ -39,7 +43,8 @@ pub fn build(options: &ProjectOptions, output: &mut Output) -> Result<(), CliErr
 
 fn rust(sources: &Sources) -> Result<(), CliError> {
     const TARGET: &str = "wasm32-wasip2";
-    let install = "install Rust: https://rustup.rs";
+    let install = "install Rust 1.95 or later: https://rustup.rs, or `rustup update`";
+    check_version(sources.command("rustc").arg("--version"), [1, 95], install)?;
     let libraries = run(sources.command("rustc").args(["--print", "target-libdir", "--target", TARGET]), install)?;
     if !Path::new(libraries.trim()).is_dir() {
         let missing = format!("the Rust toolchain of this directory cannot compile for {TARGET}");
@@ -55,11 +60,12 @@ fn rust(sources: &Sources) -> Result<(), CliError> {
     let built = built.ok_or_else(|| {
         CliError::new("cargo has built no component").next("Cargo.toml needs `crate-type = [\"cdylib\"]` in [lib]")
     })?;
-    let copied = std::fs::copy(built, sources.component_path());
-    copied.map(drop).map_err(|error| CliError::new(format!("{built}: {error}")))
+    // `fs::copy` would empty the file if the topic file names cargo's own.
+    sources.write_component(&std::fs::read(built).map_err(|error| CliError::new(format!("{built}: {error}")))?)
 }
 
 fn javascript(sources: &Sources) -> Result<(), CliError> {
+    check_version(sources.command("node").arg("--version"), [18, 0], INSTALL_NODE)?;
     let mut npx = sources.command("npx");
     // The broker calls plugins synchronously.
     npx.args([
@@ -84,12 +90,14 @@ fn python(sources: &Sources) -> Result<(), CliError> {
 }
 
 fn go(sources: &Sources) -> Result<(), CliError> {
-    let mut go = sources.command("go");
+    let install = "install Go 1.24 or later: https://go.dev/dl";
+    check_version(sources.command("go").arg("version"), [1, 24], install)?;
+    let (mut go, module) = (sources.command("go"), module_path()?);
     go.env("GOOS", "wasip1").env("GOARCH", "wasm");
     // The SDK calls a function of Go's runtime by its link name.
     go.args(["build", "-buildmode=c-shared", "-buildvcs=false", "-trimpath", "-ldflags=-checklinkname=0 -s -w"]);
-    run(go.args(["-o", &sources.module()]), "install Go 1.24 or later: https://go.dev/dl")?;
-    componentize(sources)
+    run(go.arg("-o").arg(&module), install)?;
+    componentize(sources, &module)
 }
 
 fn c(sources: &Sources) -> Result<(), CliError> {
@@ -102,28 +110,43 @@ fn c(sources: &Sources) -> Result<(), CliError> {
     let mut files: Vec<_> = files.flatten().map(|file| Path::new(".").join(file.file_name())).collect();
     files.retain(|file| file.extension().is_some_and(|extension| extension == "c"));
     files.sort();
-    let mut clang = sources.command(program);
+    let (mut clang, module) = (sources.command(&program), module_path()?);
     clang.args([target, "-O2", "-Wall", "-msimd128", "-mbulk-memory", "-mexec-model=reactor"]);
     // With the stack at the lowest addresses, its overflow traps instead of overwriting data.
-    clang.args(["-Wl,--strip-all,--stack-first", "-o", &sources.module()]).args(files);
-    run(&mut clang, INSTALL_C).map_err(|error| match error.next {
-        Some(_) => error,
-        None => error.next(format!("if the linker or the C library is missing, {INSTALL_C}")),
+    clang.args(["-Wl,--strip-all,--stack-first", "-o"]).arg(&module).args(files);
+    run(&mut clang, INSTALL_C).map_err(|error| {
+        // If even an empty file cannot be linked, the mistake is not in the plugin.
+        let mut empty = sources.command(&program);
+        empty.args([target, "-mexec-model=reactor", "-xc", "/dev/null", "-o"]).arg(&module);
+        let is_incomplete = empty.output().is_ok_and(|output| !output.status.success());
+        drop(std::fs::remove_file(&module));
+        if is_incomplete { CliError::new("clang cannot link for WebAssembly").next(INSTALL_C) } else { error }
     })?;
-    componentize(sources)
+    componentize(sources, &module)
 }
 
-/// Makes the component from a core module for WASI 0.1, and removes the module.
-fn componentize(sources: &Sources) -> Result<(), CliError> {
-    let jco = |arguments: &[&str]| {
-        let mut npx = sources.command("npx");
-        npx.args(["--yes", "--ignore-scripts", "--prefer-offline", JCO]).args(arguments);
-        run(npx.stdout(io::stderr()), INSTALL_NODE)
-    };
-    let module = sources.module();
-    jco(&["embed", &module, "--wit", "wit", "--output", &module])?;
-    jco(&["new", &module, "--wasi-reactor", "--output", &sources.component])?;
-    std::fs::remove_file(sources.path(&module)).map_err(|error| CliError::new(format!("{module}: {error}")))
+/// Returns the path to which a compiler writes its core module.
+fn module_path() -> Result<PathBuf, CliError> {
+    let dir = cache()?;
+    let absolute = std::fs::create_dir_all(&dir).and_then(|()| dir.canonicalize());
+    let absolute = absolute.map_err(|error| CliError::new(format!("{}: {error}", dir.display())))?;
+    Ok(absolute.join(format!("module-{}.wasm", std::process::id())))
+}
+
+/// Makes the component from a core module for WASI 0.1 and the world in `wit/`, and removes the module.
+fn componentize(sources: &Sources, module: &Path) -> Result<(), CliError> {
+    let read = std::fs::read(module).and_then(|bytes| std::fs::remove_file(module).map(|()| bytes));
+    let mut module = read.map_err(|error| CliError::new(format!("{}: {error}", module.display())))?;
+    let mut wit = Resolve::default();
+    let component = wit.push_dir(sources.path("wit")).and_then(|(package, _)| {
+        embed_component_metadata(&mut module, &wit, wit.select_world(&[package], None)?, StringEncoding::UTF8)?;
+        // A broker validates the component when it compiles it.
+        ComponentEncoder::default().module(&module)?.adapter(ADAPTER_NAME, ADAPTER)?.encode()
+    });
+    sources.write_component(&component.map_err(|error| {
+        CliError::new(format!("the compiled module cannot become a component: {error:#}"))
+            .next("wit/world.wit must name the kind of the plugin, and all interfaces that it imports")
+    })?)
 }
 
 /// Returns the path of componentize-py. The first call installs it in a virtual environment, which all projects share.
@@ -131,8 +154,14 @@ fn componentize_py() -> Result<PathBuf, CliError> {
     let dir = cache()?.join(COMPONENTIZE_PY.replace("==", "-"));
     let tool = dir.join("bin/componentize-py");
     if !tool.exists() {
+        check_version(Command::new("python3").arg("--version"), [3, 10], INSTALL_PYTHON)?;
+        // Without -I, Python would prefer modules in the current directory, such as a venv.py of the project.
+        let mut modules = Command::new("python3");
+        if !modules.args(["-I", "-c", "import ensurepip, venv"]).output().is_ok_and(|output| output.status.success()) {
+            return Err(CliError::new("python3 lacks the module venv or ensurepip").next(INSTALL_PYTHON));
+        }
         let mut venv = Command::new("python3");
-        run(venv.args(["-m", "venv", "--clear"]).arg(&dir).stdout(io::stderr()), INSTALL_PYTHON)?;
+        run(venv.args(["-I", "-m", "venv", "--clear"]).arg(&dir).stdout(io::stderr()), INSTALL_PYTHON)?;
         let mut pip = Command::new(dir.join("bin/pip"));
         pip.args(["install", "--quiet", "--disable-pip-version-check", COMPONENTIZE_PY]);
         run(pip.stdout(io::stderr()), INSTALL_PYTHON)?;
@@ -141,9 +170,9 @@ fn componentize_py() -> Result<PathBuf, CliError> {
 }
 
 impl Sources {
-    /// Returns the path, from the directory, of the core module from which the component is made.
-    fn module(&self) -> String {
-        format!("{}.core.wasm", self.component)
+    fn write_component(&self, component: &[u8]) -> Result<(), CliError> {
+        let path = self.component_path();
+        std::fs::write(&path, component).map_err(|error| CliError::new(format!("{}: {error}", path.display())))
     }
 
     /// Returns a command that runs in the directory of the project.
@@ -151,6 +180,22 @@ impl Sources {
         let mut command = Command::new(program);
         command.current_dir(&self.dir);
         command
+    }
+}
+
+/// Fails if the first version that a command prints is below `least`. A tool whose answer has no version is given a try.
+fn check_version(command: &mut Command, least: [u32; 2], install: &str) -> Result<(), CliError> {
+    let printed = run(command, install)?;
+    let version = printed.split(|character: char| !character.is_ascii_digit() && character != '.').find_map(|word| {
+        let mut numbers = word.split('.').map(str::parse::<u32>);
+        Some([numbers.next()?.ok()?, numbers.next()?.ok()?])
+    });
+    match version {
+        Some(found @ [major, minor]) if found < least => {
+            let program = command.get_program().to_string_lossy();
+            Err(CliError::new(format!("{program} {major}.{minor} is too old")).next(install))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -1,10 +1,12 @@
 //! The commands for authors of plugins: `millrace plugin new`, `build`, `test`, `inspect`, `dev`, `replay` and `shadow`. The last three need a broker.
 
 mod build;
+mod cost;
 mod dev;
 mod inspect;
 mod new;
 mod project;
+mod properties;
 mod records;
 pub mod replay;
 pub mod shadow;
@@ -37,6 +39,17 @@ impl Language {
             Self::Python => "plugin.py",
             Self::Go => "plugin.go",
             Self::C => "plugin.c",
+        }
+    }
+
+    /// Returns the file of a project that documents the SDK.
+    const fn reference(self) -> &'static str {
+        match self {
+            Self::Rust => "sdk/src/examples.rs",
+            Self::Js => "millrace.d.ts",
+            Self::Python => "millrace.py",
+            Self::Go => "millrace/millrace.go",
+            Self::C => "millrace.h",
         }
     }
 

@@ -51,6 +51,7 @@ fn files(language: Language, kind: Kind, name: &str) -> BTreeMap<PathBuf, String
         let text = if source.starts_with("examples/") {
             text.replace(NAME, name)
                 .replace("`SOURCE`", &format!("`{}`", language.source()))
+                .replace("`REFERENCE`", &format!("`{}`", language.reference()))
                 .replace("../../../plugin-sdk", "sdk")
         } else {
             (*text).to_owned()

@@ -5,7 +5,7 @@ use crate::cli::error::CliError;
 use crate::config::connector::{CLASS, parse_connectors};
 use crate::config::topic::{Component, PluginUse, read_files};
 use crate::config::{Problems, TopicFile};
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 
 /// The sources of a plugin of any kind.
 #[derive(Debug)]
@@ -89,6 +89,22 @@ impl Sources {
     /// Returns the path of the component.
     pub fn component_path(&self) -> PathBuf {
         self.path(&self.component)
+    }
+
+    /// Checks that a build may replace the component. The file that names it may come from somebody else.
+    ///
+    /// # Errors
+    /// Fails unless the path ends in `.wasm` and stays in the directory.
+    pub fn check_component_path(&self) -> Result<(), CliError> {
+        let path = Path::new(&self.component);
+        let is_plain =
+            path.components().all(|part| matches!(part, path::Component::Normal(_) | path::Component::CurDir));
+        let has_link = path.ancestors().any(|part| part.file_name().is_some() && self.dir.join(part).is_symlink());
+        if is_plain && !has_link && path.extension() == Some("wasm".as_ref()) {
+            return Ok(());
+        }
+        Err(CliError::new(format!("the component is not written to {:?}", self.component))
+            .next("`path` must name a file *.wasm in the directory of the plugin, without `..` and symbolic links"))
     }
 
     /// Returns the language of the sources.

@@ -227,7 +227,7 @@ async fn arriving_records(
 }
 
 /// Returns the last records of each partition.
-async fn last_records(
+pub(super) async fn last_records(
     kafka: &mut Kafka,
     topic: &str,
     count: i64,

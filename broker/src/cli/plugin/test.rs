@@ -6,7 +6,7 @@
 //! `test/table.jsonl` has the records of a plugin's table.
 
 use super::records::JsonRecord;
-use super::{Project, load};
+use super::{Project, cost, load, properties};
 use crate::cli::arguments::TestPluginOptions;
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, Paint};
@@ -29,20 +29,33 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// The most differences that are printed.
-const SHOWN: usize = 20;
+pub(super) const SHOWN: usize = 20;
 
 /// `millrace plugin test`
 pub fn test(options: &TestPluginOptions, output: &mut Output) -> Result<(), CliError> {
+    if options.connection.http.json {
+        return Err(CliError::new("plugin test prints no JSON").next("leave out --json"));
+    }
     start_log("info");
     let project = Project::open(&options.project.dir)?;
+    if let Some(topic) = &options.topic {
+        return properties::check(&project, topic, options, output);
+    }
     let (input, expected) = (project.sources.path("test/input.jsonl"), project.sources.path("test/expected.jsonl"));
     let records = read(&input, |line| serde_json::from_str::<JsonRecord>(line))?;
+    if options.cost {
+        return cost::measure(&project, &records, &options.batches, output);
+    }
     let attached = attach(&project)?;
     let (results, time) = run(&attached, &stores(&project)?, &records)?;
     if options.update {
         let lines: String = results.iter().map(|result| format!("{result}\n")).collect();
         fs::write(&expected, lines).map_err(|error| CliError::new(format!("{}: {error}", expected.display())))?;
         output.line(format!("wrote {} results to {}", results.len(), expected.display()));
+        let faults = results.iter().filter(|result| result.get("fault").is_some()).count();
+        if faults > 0 {
+            output.note(format!("note: {faults} of them are faults, which the test now expects"));
+        }
         return Ok(());
     }
     let wanted = read(&expected, result).map_err(|error| error.next("--update writes the file with the results"))?;
@@ -56,13 +69,13 @@ pub fn test(options: &TestPluginOptions, output: &mut Output) -> Result<(), CliE
         output.line(output.paint(Paint::Red, format!("- {wanted}")));
         output.line(output.paint(Paint::Green, format!("+ {result}")));
     }
-    let count = results.len();
+    let (count, used) = (results.len(), format!("{time:.1?}, {} of memory", show_bytes(attached.idle_memory())));
     if !differences.is_empty() {
-        let differ = format!("{} of {count} results are not those of {}", differences.len(), expected.display());
+        let differ =
+            format!("{} of {count} results are not those of {} ({used})", differences.len(), expected.display());
         return Err(CliError::new(differ).next("correct the plugin, or accept its results with --update"));
     }
-    let memory = show_bytes(attached.idle_memory());
-    output.line(format!("{count} results are as expected ({time:.1?}, {memory} of memory)"));
+    output.line(format!("{count} results are as expected ({used})"));
     Ok(())
 }
 
@@ -137,6 +150,16 @@ pub(super) fn run(
     stores: &Stores,
     input: &[JsonRecord],
 ) -> Result<(Vec<Value>, Duration), CliError> {
+    run_in_calls(attached, stores, input, attached.call_bytes())
+}
+
+/// Like [`run`], with at most `call_bytes` in a call that has several records.
+pub(super) fn run_in_calls(
+    attached: &Attachment,
+    stores: &Stores,
+    input: &[JsonRecord],
+    call_bytes: usize,
+) -> Result<(Vec<Value>, Duration), CliError> {
     let (records, outputs) = (encode(input)?, &attached.options().outputs);
     let mut results = vec![json!({"dropped": true}); input.len()];
     let mut set = |at: usize, result: Value| {
@@ -145,7 +168,7 @@ pub(super) fn run(
         }
     };
     let mut time = Duration::ZERO;
-    let mut ranges: Vec<_> = records.chunks(attached.call_bytes()).collect();
+    let mut ranges: Vec<_> = records.chunks(call_bytes).collect();
     ranges.reverse();
     while let Some(range) = ranges.pop() {
         let mut applied = Applied::with_capacity(0);
@@ -193,7 +216,7 @@ pub(super) fn run(
     Ok((results, time))
 }
 
-fn encode(input: &[JsonRecord]) -> Result<Records, CliError> {
+pub(super) fn encode(input: &[JsonRecord]) -> Result<Records, CliError> {
     let mut section = Vec::new();
     for (offset_delta, record) in (0..).zip(input) {
         let headers = record.headers.iter();

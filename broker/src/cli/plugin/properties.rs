@@ -1,0 +1,99 @@
+//! `millrace plugin test --topic`: checks what should hold for every record, with the stored records of a topic.
+//!
+//! A broker replaces instances and divides batches as it needs. So the results of a plugin must depend on neither.
+
+use super::Project;
+use super::records::JsonRecord;
+use super::shadow::last_records;
+use super::test::{SHOWN, attach, run_in_calls, stores};
+use crate::cli::arguments::TestPluginOptions;
+use crate::cli::error::CliError;
+use crate::cli::kafka::Record;
+use crate::cli::output::{Output, Paint, printable};
+use crate::config::units::show_bytes;
+use serde_json::Value;
+use std::time::Duration;
+
+/// The most characters of a result that are shown.
+const WIDTH: usize = 500;
+
+/// The results of a new instance for the records of all partitions.
+struct Pass {
+    results: Vec<Value>,
+    time: Duration,
+    memory: u64,
+}
+
+/// Fails if the plugin has a fault on one of the topic's last records, or if its results vary.
+pub(super) fn check(
+    project: &Project,
+    topic: &str,
+    options: &TestPluginOptions,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    let mut partitions = Vec::new();
+    options.connection.run(async |mut kafka| {
+        kafka.read_committed();
+        partitions = last_records(&mut kafka, topic, options.last, output).await?;
+        Ok(())
+    })?;
+    let places: Vec<_> =
+        partitions.iter().flatten().map(|it| format!("{topic}/{}@{}", it.partition, it.offset)).collect();
+    if places.is_empty() {
+        return Err(CliError::new(format!("{topic} has no records")));
+    }
+    let Pass { results, time, memory } = pass(project, &partitions, None)?;
+    let [dropped, rejected] =
+        ["dropped", "rejected"].map(|name| results.iter().filter(|result| result.get(name).is_some()).count());
+    let (count, memory) = (places.len(), show_bytes(memory));
+    output.line(format!("records: {count}, dropped: {dropped}, rejected: {rejected} ({time:.1?}, {memory} of memory)"));
+
+    let faults = places.iter().zip(&results).filter(|(_, result)| result.get("fault").is_some());
+    let faults: Vec<_> = faults.map(|(place, fault)| format!("{place}: {}", shown(fault))).collect();
+    report("no faults", &faults, output)?;
+    if options.faults_only {
+        return Ok(());
+    }
+    for (property, call_bytes) in
+        [("the same results in a new instance", None), ("the same results with one record in each call", Some(0))]
+    {
+        let others = pass(project, &partitions, call_bytes)?.results;
+        let differences = places.iter().zip(&results).zip(&others).filter(|((_, first), other)| first != other);
+        let differences: Vec<_> = differences
+            .map(|((place, first), other)| format!("{place}:\n- {}\n+ {}", shown(first), shown(other)))
+            .collect();
+        report(property, &differences, output).map_err(|error| {
+            error.next("if the plugin is meant to use the clock or random numbers, add --faults-only")
+        })?;
+    }
+    Ok(())
+}
+
+/// Runs all records through a new instance. Each partition begins with an empty state.
+fn pass(project: &Project, partitions: &[Vec<Record>], call_bytes: Option<usize>) -> Result<Pass, CliError> {
+    let attached = attach(project)?;
+    let mut pass = Pass { results: Vec::new(), time: Duration::ZERO, memory: attached.idle_memory() };
+    for records in partitions {
+        let input: Vec<_> = records.iter().cloned().map(JsonRecord::from).collect();
+        let call_bytes = call_bytes.unwrap_or_else(|| attached.call_bytes());
+        let (results, time) = run_in_calls(&attached, &stores(project)?, &input, call_bytes)?;
+        pass.results.extend(results);
+        pass.time += time;
+        pass.memory = pass.memory.max(attached.idle_memory());
+    }
+    Ok(pass)
+}
+
+/// Prints that a property holds, or prints the first records that violate it and fails.
+fn report(property: &str, violations: &[String], output: &mut Output) -> Result<(), CliError> {
+    if violations.is_empty() {
+        output.line(format!("{}: {property}", output.paint(Paint::Green, "ok")));
+        return Ok(());
+    }
+    violations.iter().take(SHOWN).for_each(|violation| output.line(violation));
+    Err(CliError::new(format!("expected {property}, but this does not hold for {} of the records", violations.len())))
+}
+
+fn shown(result: &Value) -> String {
+    format!("{:.WIDTH$}", printable(&result.to_string()))
+}
