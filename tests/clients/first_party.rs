@@ -1,15 +1,16 @@
-//! The components of the first-party plugins in the runtime of the broker: with awkward values, and beside the transforms of Kafka Connect.
+//! The components of the first-party plugins in the runtime of the broker, with awkward values.
 
 #[path = "../../plugins/awkward.rs"]
-mod awkward;
+pub mod awkward;
 
+use crate::connect_transforms::compare_with_connect;
 use crate::guests::plugin;
 use crate::new_plugin::{Author, results};
 use millrace_tests::{paths, tools};
 use serde_json::{Value, json};
 
 /// Returns the results of a plugin with the limit on memory that its page asks for.
-fn run(name: &str, config: &str, records: &[Value]) -> Vec<Value> {
+pub fn run(name: &str, config: &str, records: &[Value]) -> Vec<Value> {
     let keys = match name {
         "route-by-field" => "stage = 'follow'\noutputs = ['o']",
         "enrich" => "stage = 'follow'\noutputs = ['o']\ntable.topic = 'table'",
@@ -30,13 +31,18 @@ fn run(name: &str, config: &str, records: &[Value]) -> Vec<Value> {
     results(&component, &format!("{keys}\nconfig = {config}\nlimits.time = '20s'"), records)
 }
 
+/// Returns bytes as `millrace plugin test` reads them.
+pub fn text_or_hex(bytes: &[u8]) -> Value {
+    let hex = || json!({"hex": bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()});
+    str::from_utf8(bytes).map_or_else(|_| hex(), Value::from)
+}
+
 /// Runs the awkward values and a tombstone through a plugin, and checks that none is a fault. Returns the descriptions with the results.
 fn with_awkward_values(name: &str, run: impl Fn(&[Value]) -> Vec<Value>) -> Vec<(&'static str, Value)> {
     let (mut values, mut records) = (vec!["a tombstone"], vec![json!({"key": "k"})]);
     for (description, value) in [awkward::invalid(), awkward::objects()].concat() {
-        let hex = || json!({"hex": value.iter().map(|byte| format!("{byte:02x}")).collect::<String>()});
         values.push(description);
-        records.push(json!({"key": "k", "value": str::from_utf8(&value).map_or_else(|_| hex(), Value::from)}));
+        records.push(json!({"key": "k", "value": text_or_hex(&value)}));
     }
     let results = Vec::from_iter(values.into_iter().zip(run(&records)));
     for (value, result) in &results {
@@ -103,84 +109,20 @@ fn aggregates_that_do_not_parse_values_count_every_awkward_one() {
 }
 
 #[test]
-fn plugins_give_the_results_of_the_transforms_of_connect() {
-    let time = "yyyy-MM-dd'T'HH:mm:ss.SSSX";
-    let pairs = [
-        (
-            json!({"type": "Cast$Value", "spec": "id:string,n:int64,x:float64,ok:boolean"}),
-            "cast-fields",
-            r#"{ fields = { id = "string", n = "integer", x = "float", ok = "boolean" } }"#,
-        ),
-        (json!({"type": "DropHeaders", "headers": "source"}), "add-headers", r#"{ remove = ["source"] }"#),
-        (
-            json!({"type": "InsertHeader", "header": "source", "value.literal": "shop"}),
-            "add-headers",
-            r#"{ texts.source = "shop" }"#,
-        ),
-        (
-            json!({"type": "HeaderFrom$Value", "fields": "id,name", "headers": "a,b", "operation": "copy"}),
-            "add-headers",
-            r#"{ fields = { a = "id", b = "name" } }"#,
-        ),
-        (json!({"type": "Flatten$Value"}), "flatten", "{}"),
-        (
-            json!({"type": "MaskField$Value", "fields": "name", "replacement": "***"}),
-            "mask-fields",
-            r#"{ fields = ["name"] }"#,
-        ),
-        (
-            json!({"type": "ReplaceField$Value", "include": "name,user"}),
-            "project-fields",
-            r#"{ keep = ["name", "user"] }"#,
-        ),
-        (
-            json!({"type": "ReplaceField$Value", "exclude": "id,name"}),
-            "project-fields",
-            r#"{ remove = ["id", "name"] }"#,
-        ),
-        (
-            json!({"type": "ReplaceField$Value", "renames": "id:name,name:id"}),
-            "rename-fields",
-            r#"{ fields = { id = "name", name = "id" } }"#,
-        ),
-        (
-            json!({"type": "InsertField$Value", "timestamp.field": "t"}),
-            "timestamp",
-            r#"{ field = "t", from = "record", to = "unix-ms" }"#,
-        ),
-        (
-            json!({"type": "TimestampConverter$Value", "field": "t", "target.type": "string", "format": time}),
-            "timestamp",
-            r#"{ field = "t", from = "unix-ms", to = "rfc3339" }"#,
-        ),
-        (json!({"type": "ValueToKey", "fields": "id,name"}), "set-key", r#"{ fields = ["id", "name"] }"#),
-    ];
-    compare_with_connect(&pairs);
-}
-
-/// Runs the same records through each transform, and through a plugin with a config.
-fn compare_with_connect(pairs: &[(Value, &str, &str)]) {
-    let Some(java) = tools::java() else { return };
-    let values = [
-        r#"{"id":7,"name":"Ada","n":"12","x":2,"ok":"TRUE","t":1709208000123,"user":{"address":{"city":"Ulm"},"tags":[{"a":1}]}}"#,
-        r#"{"id":1,"id":9007199254740993,"n\u0061me":"\"\ud83d\ude00\n","n":-2.9,"x":"1e3","ok":0,"t":-1,"user":{"empty":{}}}"#,
-        r#"{ "id" : true, "name" : "", "n" : null, "x" : false, "ok" : true, "t" : null, "user" : null }"#,
-    ];
-    let mut connect = java.tool("Transform");
-    connect.arg(json!(values).to_string()).args(pairs.iter().map(|(transform, ..)| transform.to_string()));
-    let printed = tools::stdout(&mut connect);
-    let parse = |text: Option<&str>| serde_json::from_str::<Value>(text.unwrap_or("null")).expect("JSON");
-    let mut expected = printed.lines();
-    let headers = json!([{"key": "source", "value": "web"}, {"key": "trace", "value": "x"}]);
-    let records = values.map(|value| json!({"value": value, "headers": headers, "timestamp": 1_700_000_000_000_i64}));
-    for (transform, name, config) in pairs {
-        for result in run(name, config, &records) {
-            let (key, value) = (parse(result["key"].as_str()), parse(result["value"].as_str()));
-            let found = json!({"key": key, "value": value, "headers": result["headers"]});
-            assert_eq!(found, parse(expected.next()), "{transform}: {result}");
-        }
+fn a_key_that_is_too_long_for_the_state_is_no_fault() {
+    let records = ["a", "a", "b"].map(|letter| json!({"key": letter.repeat(600_000), "value": "v"}));
+    for (name, config) in [("rate-limit", r#"{ records = 1, per = "1h" }"#), ("dedupe", r#"{ within = "1h" }"#)] {
+        let results = run(name, config, &records);
+        let copied = results.iter().map(|result| (result["emitted"].is_array(), result["dropped"] == true));
+        assert_eq!(Vec::from_iter(copied), [(true, false), (false, true), (true, false)], "{name}");
     }
-    assert_eq!(expected.next(), None);
+    let longest = json!({"key": "a".repeat(500 << 10)});
+    for shape in ["tumbling", "sliding", "session"] {
+        let config = format!(r#"{{ window.{shape} = "1h", updates = true }}"#);
+        let results = run("count-by-window", &config, &[records[0].clone(), longest.clone()]);
+        assert_eq!(results[0], json!({"rejected": "the key has 600000 bytes; that of a window may have 512000"}));
+        assert!(results[1]["emitted"].is_array(), "{shape}: {:.200}", results[1].to_string());
+    }
 }
 
 #[test]

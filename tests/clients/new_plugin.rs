@@ -20,11 +20,16 @@ fn commands(text: &str) -> impl Iterator<Item = &str> {
 /// The languages with the programs that they need.
 pub const LANGUAGES: [(&str, &[&str]); 5] = [
     ("rust", &["cargo"]),
-    ("c", &["clang", "wasm-ld", "npx"]),
-    ("go", &["go", "npx"]),
-    ("js", &["npx"]),
+    ("c", &["clang", "wasm-ld"]),
+    ("go", &["go"]),
+    ("js", &["node", "npx"]),
     ("python", &["python3"]),
 ];
+
+/// Checks the type hints of a project. Only componentize-py has the modules of the bindings.
+const MYPY: &str = r#"venv=$XDG_CACHE_HOME/mypy
+    test -e "$venv/bin/mypy" || { python3 -m venv "$venv" && "$venv/bin/pip" install -q mypy==2.4.1; } &&
+    "$venv/bin/mypy" --cache-dir "$venv/cache" --ignore-missing-imports --disallow-untyped-defs plugin.py"#;
 
 /// Returns true if the tools of a language are installed. Otherwise its tests are skipped.
 pub fn has_tools(language: &str) -> bool {
@@ -93,6 +98,8 @@ impl Author {
         let (name, began) = (format!("{kind}-in-{language}"), Instant::now());
         let project = self.creates(&name, language, kind);
         let readme = std::fs::read_to_string(project.join("README.md")).expect("a README");
+        let mut files = readme.split('`').skip(1).step_by(2).take(2);
+        assert!(files.all(|file| project.join(file).is_file()), "{readme}");
         let mut shown = String::new();
         for line in commands(&readme) {
             shown = self.types(line, &project);
@@ -114,7 +121,6 @@ fn a_new_plugin_processes_records_after_the_commands_of_its_readme_in_every_lang
     let readme = std::fs::read_to_string(paths::root().join("README.md")).expect("README.md");
     let new = "millrace plugin new my-plugin --lang rust --kind transform";
     assert!(commands(&readme).any(|line| line == new), "README.md shows another command than this test types");
-    // Two processes of npx must not install jco at the same time, so C and Go follow each other.
     at_once(
         &[
             &[("rust", "filter"), ("js", "aggregate")][..],
@@ -139,11 +145,17 @@ fn every_kind_of_new_plugin_works_in_every_language() {
             let project = author.follows_the_readme(language, kind);
             match language {
                 "js" => author.types("npx --yes --package typescript@5.9.3 tsc", &project),
+                "python" => author.types(MYPY, &project),
                 "go" => author.types("go vet ./...", &project),
                 _ => continue,
             };
         }
     }
+}
+
+#[test]
+#[ignore = "takes a minute: .ci/campaign languages"]
+fn the_sdk_for_python_changes_all_parts_of_a_record_and_rejects_mistakes() {
     check_sdk("python");
 }
 
@@ -208,19 +220,45 @@ fn check_sdk(language: &str) {
         let text = format!("{at:05}").repeat(length / 5);
         pairs.push((json!({"value": text}), json!({"key": text, "headers": [added], "timestamp": 1})));
     }
+    if ["js", "python"].contains(&language) {
+        pairs.extend(mistakes(language));
+    }
     let (records, expected): (Vec<_>, Vec<_>) = pairs.into_iter().unzip();
     let attachment = format!(
         "stage = 'produce'\nconfig = {{ nested.suffix = '}}', suffix = {suffix} }}\nlimits = {{ memory = '64MiB', time = '5s' }}"
     );
-    for (at, (result, expected)) in
-        results(&component, &with_grants(&attachment, language), &records).iter().zip(&expected).enumerate()
-    {
+    let dir = project_of(&component, &with_grants(&attachment, language));
+    for (at, (result, expected)) in results_in(dir.path(), &records).iter().zip(&expected).enumerate() {
         assert!(result == expected, "{language}, record {at}: {:.600}", result.to_string());
+    }
+    // These runtimes begin as a snapshot that was taken by the build.
+    if ["js", "python"].contains(&language) {
+        let random = || results_in(dir.path(), &[json!({"timestamp": 20})]);
+        assert_ne!(random(), random(), "{language}: each instance has other random numbers");
     }
 }
 
+/// Returns records for which the plugin makes a mistake that its language does not prevent, with the results.
+fn mistakes(language: &str) -> Vec<(Value, Value)> {
+    let returned = "the plugin returned a result: it must assign to the record, and be neither async nor a generator";
+    let (unexpected, frozen) = match language {
+        "js" => ("SyntaxError at plugin.js:11", json!({"rejected": "TypeError at plugin.js:13"})),
+        _ => ("ValueError at plugin.py:24", json!({"value": "4111-1111", "timestamp": 15})),
+    };
+    let mut pairs = [(10, returned), (11, returned), (12, returned), (13, unexpected)]
+        .map(|(timestamp, reason)| (json!({"value": "4111-1111", "timestamp": timestamp}), json!({"rejected": reason})))
+        .to_vec();
+    // The plugin reuses one buffer for these values.
+    pairs
+        .extend([("aaaa", "AAAA"), ("bbbb", "BBBB")].map(|(value, upper)| {
+            (json!({"value": value, "timestamp": 14}), json!({"value": upper, "timestamp": 14}))
+        }));
+    pairs.push((json!({"value": "4111-1111", "timestamp": 15}), frozen));
+    pairs
+}
+
 /// Runs a command that needs no broker. Returns its exit code and everything that it prints.
-fn run(arguments: &[&str], dir: &Path) -> (Option<i32>, String) {
+pub fn run(arguments: &[&str], dir: &Path) -> (Option<i32>, String) {
     let mut command = Command::new(millrace());
     let output = command.args(arguments).current_dir(dir).env("XDG_CACHE_HOME", dir).output();
     let output = output.expect("millrace starts");
@@ -229,6 +267,11 @@ fn run(arguments: &[&str], dir: &Path) -> (Option<i32>, String) {
 
 /// Returns what `millrace plugin test` makes of each record. `attachment` has the other keys of `[[plugin]]`.
 pub fn results(component: &[u8], attachment: &str, records: &[Value]) -> Vec<Value> {
+    results_in(project_of(component, attachment).path(), records)
+}
+
+/// Returns a project without sources.
+pub fn project_of(component: &[u8], attachment: &str) -> TempDir {
     let dir = tempfile::tempdir().expect("a directory");
     let write = |name: &str, bytes: &[u8]| std::fs::write(dir.path().join(name), bytes).expect("a file");
     std::fs::create_dir(dir.path().join("test")).expect("a directory");
@@ -238,10 +281,15 @@ pub fn results(component: &[u8], attachment: &str, records: &[Value]) -> Vec<Val
         "topic.toml",
         format!("[topic]\nname = \"t\"\n[[plugin]]\npath = \"plugin.wasm\"\n{attachment}\n").as_bytes(),
     );
-    write("test/input.jsonl", records.iter().map(|record| format!("{record}\n")).collect::<String>().as_bytes());
-    let (code, said) = run(&["plugin", "test", "--update"], dir.path());
+    dir
+}
+
+fn results_in(dir: &Path, records: &[Value]) -> Vec<Value> {
+    let input: String = records.iter().map(|record| format!("{record}\n")).collect();
+    std::fs::write(dir.join("test/input.jsonl"), input).expect("a file");
+    let (code, said) = run(&["plugin", "test", "--update"], dir);
     assert_eq!(code, Some(0), "{said}");
-    let results = std::fs::read_to_string(dir.path().join("test/expected.jsonl")).expect("the results");
+    let results = std::fs::read_to_string(dir.join("test/expected.jsonl")).expect("the results");
     assert_eq!(results.lines().count(), records.len());
     results.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
 }
@@ -265,7 +313,7 @@ fn a_plugin_is_tested_without_a_broker_and_differences_are_shown_line_by_line() 
     let (code, said) = run(&["plugin", "test"], dir.path());
     assert!(code == Some(1) && said.contains("expected.jsonl: No such file") && said.contains("--update"), "{said}");
     let (code, said) = run(&["plugin", "test", "--update"], dir.path());
-    assert!(code == Some(0), "{said}");
+    assert!(code == Some(0) && said.contains("1 of them are faults"), "{said}");
     let expected = std::fs::read_to_string(dir.path().join("test/expected.jsonl")).expect("the results");
     let results: Vec<Value> = expected.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
     let first = json!({"key": "k", "value": "append x!", "timestamp": 5, "headers": [{"key": "h", "value": null}]});
@@ -279,6 +327,7 @@ fn a_plugin_is_tested_without_a_broker_and_differences_are_shown_line_by_line() 
     let (code, said) = run(&["plugin", "test"], dir.path());
     let shown = "test/input.jsonl:3:\n- {\"rejected\":\"no name\"}\n+ {\"rejected\":\"no card\"}\n";
     assert!(code == Some(1) && said.contains(shown) && said.contains("1 of 5 results"), "{said}");
+    assert!(said.contains("of memory"), "{said}");
     write("test/input.jsonl", "{\"value\": {\"id\": 1}}");
     let (code, said) = run(&["plugin", "test"], dir.path());
     assert!(code == Some(1) && said.contains("input.jsonl:1: expected a text"), "{said}");

@@ -1,69 +1,112 @@
-//! Measures the table in plugin-sdk/README.md: the CPU time of the whole broker for each record that it stores through a new plugin.
+//! Measures the table in plugin-sdk/README.md with `millrace plugin test --cost`: the CPU time for each record in each language.
 
-use crate::new_plugin::{Author, LANGUAGES};
-use crate::probe::topics::name;
-use crate::stock::cpu_seconds;
+use crate::new_plugin::{Author, LANGUAGES, has_tools};
 use crate::tutorial::masking_project;
-use kafka_protocol::messages::ProduceRequest;
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use millrace::peer::Peer;
-use millrace_model::Timestamp;
-use millrace_model::builder::BatchBuilder;
-use millrace_model::record::encode::HeaderSource;
+use millrace_tests::shared::at_once;
+use millrace_tests::{paths, tools};
+use serde_json::json;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 
-/// The name of all projects, which is that of the tutorial's.
-const NAME: &str = "mask-cards";
-/// The bytes of a value and the records of a batch.
-const LOADS: [(usize, u32); 6] = [(100, 1), (100, 10), (100, 100), (1000, 1), (1000, 10), (1000, 100)];
+/// The name of each plugin in the table, the kind of its template, and for Rust the SDK's loop and the plugin's function.
+const PLUGINS: [(&str, &str, &str); 5] = [
+    ("empty", "filter", ""),
+    ("filter", "validate", "filter_each, validate"),
+    ("search", "filter", "filter_each, keep"),
+    ("mask", "transform", "transform_each, mask"),
+    ("route", "route", "route_each, choose"),
+];
+/// The bytes of a value.
+const SIZES: [usize; 2] = [100, 1000];
+
+/// Returns the nanoseconds in each row that `millrace plugin test --cost` has printed: all of them, and those for index and encoding.
+pub fn costs(printed: &str) -> Vec<[f64; 2]> {
+    let row = |line: &str| Vec::from_iter(line.split_whitespace().skip(1).flat_map(str::parse::<f64>)).try_into().ok();
+    printed.lines().filter_map(row).collect()
+}
 
 #[test]
 #[ignore = "a measurement: .ci/campaign plugin-cost"]
 fn the_cost_of_a_record_in_each_language() {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let plugins = ["filter", "transform", "mask"].map(|kind| LANGUAGES.map(|(language, _)| Some((kind, language))));
-    eprintln!("CPU microseconds for each record, by bytes of a value and records of a batch: {LOADS:?}");
-    for plugin in [&None].into_iter().chain(plugins.as_flattened()) {
-        let Some(mut author) = Author::new() else { return };
-        let row = if let Some((kind, language)) = plugin {
-            let project = match *kind {
-                "mask" => masking_project(&author, language),
-                _ => author.creates(NAME, language, kind),
+    let built = Mutex::new(Vec::new());
+    at_once(&[&LANGUAGES[..4], &LANGUAGES[4..]], |languages| {
+        for (language, _) in languages.iter().filter(|(language, _)| has_tools(language)) {
+            // Only these two languages have bindings that cost much.
+            let has_empty = ["js", "python"].contains(language);
+            for (name, kind, _) in PLUGINS.into_iter().filter(|(name, ..)| has_empty || *name != "empty") {
+                let Some(author) = Author::new() else { return };
+                let project = build(&author, language, name, kind);
+                built.lock().expect("no panic").push((name, *language, author, project));
+            }
+        }
+    });
+    let built = built.into_inner().expect("no panic");
+    eprintln!("| plugin | component | 100 B × 1 | 100 B × 10 | 100 B × 100 | 1 KB × 1 | 1 KB × 10 | 1 KB × 100 |");
+    for (name, _, function) in PLUGINS {
+        for (language, _) in LANGUAGES {
+            let Some((.., author, project)) = built.iter().find(|it| (it.0, it.1) == (name, language)) else {
+                continue;
             };
-            author.types("millrace plugin build && millrace apply topic.toml", &project);
-            format!(
-                "{kind}, `{language}` | {} KB",
-                project.join(NAME).with_extension("wasm").metadata().expect("a component").len() / 1000
-            )
-        } else {
-            author.types(&format!("millrace topic create try-{NAME}"), ".".as_ref());
-            "none |".to_owned()
-        };
-        let (address, pid) = (author.broker.bootstrap(), author.broker.pid().expect("the broker runs"));
-        let costs = LOADS.map(|load| format!("{:.2}", runtime.block_on(seconds_per_record(&address, pid, load)) * 1e6));
-        eprintln!("| {row} | {} |", costs.join(" | "));
+            let measured = SIZES.map(|bytes| measure(author, project, bytes)).concat();
+            let row = |times: Vec<f64>| Vec::from_iter(times.iter().map(|time| format!("{time:.0}"))).join(" | ");
+            if language == "rust" {
+                // A function that is compiled into a broker needs the same index and the same encoding.
+                let times = native(author, project, function).into_iter().zip(&measured);
+                let times = times.map(|(native, [_, around])| native + around);
+                eprintln!("| {name}, native | | {} |", row(times.collect()));
+            }
+            let size = project.join("mask-cards.wasm").metadata().expect("a component").len() / 1000;
+            eprintln!("| {name}, `{language}` | {size} KB | {} |", row(measured.iter().map(|it| it[0]).collect()));
+        }
     }
 }
 
-async fn seconds_per_record(address: &str, pid: u32, (bytes, count): (usize, u32)) -> f64 {
-    // The filter has to search the whole value, and keeps it. The mask finds one number.
+/// Creates a project, builds it, and lets the runtime compile it.
+fn build(author: &Author, language: &str, name: &str, kind: &str) -> PathBuf {
+    let project = match name {
+        "mask" => masking_project(author, language),
+        _ => author.creates("mask-cards", language, kind),
+    };
+    if name == "empty" {
+        let extension = language.replace("python", "py");
+        let source = paths::root().join(format!("tests/guests/languages/empty.{extension}"));
+        fs::copy(source, project.join(format!("plugin.{extension}"))).expect("the source");
+    }
+    let topic = fs::read_to_string(project.join("topic.toml")).expect("a topic file");
+    fs::write(project.join("topic.toml"), topic.replace("limit = 10", "limit = 1000")).expect("a file");
+    author.types("millrace plugin build", &project);
+    with_own_cache(author, "millrace plugin inspect mask-cards.wasm", &project);
+    project
+}
+
+/// A cache keeps the code of only one component.
+fn with_own_cache(author: &Author, line: &str, project: &Path) -> String {
+    tools::stdout(author.shell(line, project).env("XDG_CACHE_HOME", project.join(".cache")))
+}
+
+/// Returns a value that all plugins keep. The text for which they search is at its end, and so is one number to mask.
+fn value(bytes: usize) -> String {
     let end = " 4111111111111111 error";
-    let value = "all is well. ".repeat(bytes)[..bytes - end.len()].to_owned() + end;
-    let mut batch = BatchBuilder::new();
-    for _ in 0..count {
-        batch.append(Timestamp::new(-1), None, Some(value.as_bytes()), HeaderSource::Pairs(&[])).expect("a record");
-    }
-    let data = PartitionProduceData::default().with_records(Some(batch.build().expect("a batch").into_bytes()));
-    let topic = TopicProduceData::default().with_name(name(&format!("try-{NAME}"))).with_partition_data(vec![data]);
-    let request = ProduceRequest::default().with_acks(1).with_timeout_ms(30_000).with_topic_data(vec![topic]);
-    let mut peer = Peer::connect(address, "cost").await.expect("a connection");
-    let (began, mut records) = (cpu_seconds(pid), 0);
-    while cpu_seconds(pid) - began < 0.5 {
-        for _ in 0..20 {
-            let sent = peer.send_version(9, &request).await.expect("a request");
-            let response = peer.receive(sent).await.expect("a response");
-            assert_eq!(response.responses[0].partition_responses[0].error_code, 0, "{response:?}");
-            records += count;
-        }
-    }
-    (cpu_seconds(pid) - began) / f64::from(records)
+    "all is well. ".repeat(bytes)[..bytes - end.len()].to_owned() + end
+}
+
+fn measure(author: &Author, project: &Path, bytes: usize) -> Vec<[f64; 2]> {
+    fs::write(project.join("test/input.jsonl"), json!({"value": value(bytes)}).to_string()).expect("a file");
+    costs(&with_own_cache(author, "millrace plugin test --cost", project))
+}
+
+/// Compiles the source of a project in Rust for this machine, with the project's profile. Returns the times of the calls.
+fn native(author: &Author, project: &Path, function: &str) -> Vec<f64> {
+    let read = |path: PathBuf| fs::read_to_string(path).expect("a file");
+    let main = read(paths::root().join("tests/guests/languages/native.rs"));
+    let source = format!("{}\n{main}\nmeasure!({function});\n", read(project.join("src/lib.rs")));
+    fs::write(project.join("src/main.rs"), source).expect("a file");
+    let config = match function.split_once(", ").map(|(_, name)| name) {
+        Some("validate") => json!({"limit": 1000}),
+        Some("mask") => json!({"keep": 4}),
+        _ => json!({"contains": "error", "then": "a", "otherwise": "b"}),
+    };
+    let line = format!("cargo run -q --release -- '{config}' '{}' '{}'", value(SIZES[0]), value(SIZES[1]));
+    author.types(&line, project).lines().map(|time| time.parse().expect("nanoseconds")).collect()
 }

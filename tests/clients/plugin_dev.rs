@@ -35,7 +35,11 @@ fn each_change_goes_live_and_a_mistake_leaves_the_last_build_attached() {
     author.types("millrace produce try-edited two", &project);
     printed(&mut dev, "\"twotwo!\"", 1);
     assert_eq!(dev.log().matches("built edited.wasm").count(), 2, "a build does not cause the next one");
-    assert_eq!(author.types("millrace plugins", &project).matches("0.0.0+").count(), 1, "the first build is deleted");
+    assert_eq!(
+        author.types("millrace plugin list", &project).matches("0.0.0+").count(),
+        1,
+        "the first build is deleted"
+    );
 
     dev.kill();
     author.types("millrace topic create orders --partitions 2", &project);

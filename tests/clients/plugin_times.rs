@@ -15,7 +15,9 @@ fn the_time_from_new_to_live_with_empty_caches_and_the_tools_of_one_language() {
         let Some(mut author) = Author::new() else { return };
         let others = LANGUAGES.iter().flat_map(|(_, programs)| *programs).filter(|other| !programs.contains(other));
         author.begins_anew(others.copied());
+        let began = Instant::now();
         author.follows_the_readme(language, "transform");
+        assert!(began.elapsed().as_secs() < 300, "{language}: the goal is five minutes");
     }
 }
 

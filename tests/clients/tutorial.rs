@@ -103,7 +103,7 @@ fn the_plugin_of_the_tutorial_masks_the_same_digits_in_every_language() {
 }
 
 #[test]
-#[ignore = "installs jco, as a test of the gate does at the same time: .ci/campaign languages"]
+#[ignore = "installs jco: .ci/campaign languages"]
 fn the_page_of_the_interface_builds_a_filter_without_an_sdk() {
     let Some(author) = Author::new() else { return };
     assert!(follow(&author, &read("wit/README.md")) > 4);

@@ -91,6 +91,12 @@ pub fn mirror_maker() -> Option<&'static Path> {
     once(&CELL, "MirrorMaker 2", || jars("java-mirror", "mirror")).map(PathBuf::as_path)
 }
 
+/// Returns Java with the transforms of Debezium and of Connect.
+pub fn transforms() -> Option<&'static Java> {
+    static CELL: OnceLock<Option<Java>> = OnceLock::new();
+    once(&CELL, "Java", || project("java-transforms", &["../java/Transform.java"]))
+}
+
 /// Returns the directory with the binaries of the Go drivers.
 pub fn go() -> Option<&'static Path> {
     static CELL: OnceLock<Option<PathBuf>> = OnceLock::new();

@@ -1,44 +1,93 @@
+import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
+import com.fasterxml.jackson.databind.SerializationFeature;
+import java.io.IOException;
 import java.nio.charset.StandardCharsets;
-import java.util.ArrayList;
-import java.util.HashMap;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.HexFormat;
 import java.util.Map;
+import java.util.function.UnaryOperator;
+import org.apache.kafka.connect.data.Schema;
+import org.apache.kafka.connect.data.SchemaAndValue;
+import org.apache.kafka.connect.errors.DataException;
 import org.apache.kafka.connect.json.JsonConverter;
 import org.apache.kafka.connect.source.SourceRecord;
 import org.apache.kafka.connect.storage.SimpleHeaderConverter;
 import org.apache.kafka.connect.transforms.Transformation;
+import org.apache.kafka.connect.transforms.predicates.Predicate;
 
 /**
- * Runs values through transforms of Kafka Connect. The first argument is a JSON list of values, each further one the config of a transform
- * with its "type". Prints a line for each transform and value.
+ * Runs records through transforms of Kafka Connect. Each line of the file in the argument has "records" in the form of `millrace plugin test`, and the
+ * config of a "transform" with its "type". Without a transform, the records are the results of a plugin, and are only described in the same way.
+ * Prints a line for each record: "failed", "dropped", or its parts.
  */
 public class Transform {
-    @SuppressWarnings("unchecked")
+    static final String PACKAGE = "org.apache.kafka.connect.transforms.";
+    static final ObjectMapper JSON = new ObjectMapper().enable(SerializationFeature.ORDER_MAP_ENTRIES_BY_KEYS);
+    static final JsonConverter PLAIN = converter(false), WITH_SCHEMAS = converter(true);
+
     public static void main(String[] arguments) throws Exception {
-        var json = new ObjectMapper();
-        var converter = new JsonConverter();
-        converter.configure(Map.of("schemas.enable", "false"), false);
-        for (int i = 1; i < arguments.length; i++) {
-            Map<String, String> config = json.readValue(arguments[i], Map.class);
-            var type = Class.forName("org.apache.kafka.connect.transforms." + config.remove("type"));
-            var transform = (Transformation<SourceRecord>) type.getConstructor().newInstance();
-            transform.configure(config);
-            for (String text : json.readValue(arguments[0], String[].class)) {
-                Object value = converter.toConnectData("t", text.getBytes(StandardCharsets.UTF_8)).value();
-                var record = new SourceRecord(null, null, "t", 0, null, null, null, value, 1700000000000L);
-                record.headers().addString("source", "web").addString("trace", "x");
-                record = transform.apply(record);
-                var headers = new ArrayList<Map<String, String>>();
-                for (var header : record.headers()) {
-                    byte[] bytes = new SimpleHeaderConverter().fromConnectHeader("t", header.key(), header.schema(), header.value());
-                    headers.add(Map.of("key", header.key(), "value", new String(bytes, StandardCharsets.UTF_8)));
-                }
-                var result = new HashMap<String, Object>(Map.of("headers", headers));
-                result.put("value", record.value());
-                result.put("key", record.key());
-                System.out.write(json.writeValueAsBytes(result));
-                System.out.println();
+        for (String line : Files.readAllLines(Path.of(arguments[0]))) {
+            JsonNode task = JSON.readTree(line), config = task.path("transform");
+            var transform = config.isMissingNode() ? null : transform(config);
+            var converter = config.path("type").asText().startsWith("io.debezium") ? WITH_SCHEMAS : PLAIN;
+            for (JsonNode record : task.get("records")) {
+                String result = record.has("rejected") ? "failed" : record.has("dropped") ? "dropped" : run(transform, converter, record);
+                System.out.write((result + "\n").getBytes(StandardCharsets.UTF_8));
             }
         }
+        System.out.flush();
+    }
+
+    static JsonConverter converter(boolean hasSchemas) {
+        var converter = new JsonConverter();
+        converter.configure(Map.of("schemas.enable", hasSchemas), false);
+        return converter;
+    }
+
+    @SuppressWarnings("unchecked")
+    static UnaryOperator<SourceRecord> transform(JsonNode node) throws Exception {
+        Map<String, String> config = JSON.convertValue(node, Map.class);
+        config.values().removeIf(String::isEmpty);
+        String type = config.remove("type"), condition = config.remove("predicate");
+        var transform = (Transformation<SourceRecord>) Class.forName(type.contains(".") ? type : PACKAGE + type).getConstructor().newInstance();
+        transform.configure(config);
+        if (condition == null) return transform::apply;
+        var predicate = (Predicate<SourceRecord>) Class.forName(PACKAGE + "predicates." + condition).getConstructor().newInstance();
+        predicate.configure(config);
+        return record -> predicate.test(record) ? transform.apply(record) : record;
+    }
+
+    static String run(UnaryOperator<SourceRecord> transform, JsonConverter converter, JsonNode input) throws IOException {
+        if (input.has("fault")) throw new IllegalStateException(input.toString());
+        SourceRecord record;
+        try {
+            SchemaAndValue key = PLAIN.toConnectData("t", bytes(input.path("key"))), value = converter.toConnectData("t", bytes(input.path("value")));
+            record = new SourceRecord(null, null, "t", 0, key.schema(), key.value(), value.schema(), value.value(), input.get("timestamp").asLong());
+            for (JsonNode header : input.path("headers")) record.headers().addString(header.get("key").asText(), header.get("value").asText());
+            if (transform != null) record = transform.apply(record);
+        } catch (DataException error) {
+            return transform != null ? "failed" : "stored, but not JSON";
+        }
+        if (record == null) return "dropped";
+        var parts = new StringBuilder("key " + describe(record.keySchema(), record.key()) + ", value " + describe(record.valueSchema(), record.value()));
+        for (var header : record.headers()) {
+            byte[] bytes = new SimpleHeaderConverter().fromConnectHeader("t", header.key(), header.schema(), header.value());
+            parts.append(", " + header.key() + " " + JSON.writeValueAsString(bytes == null ? null : new String(bytes, StandardCharsets.UTF_8)));
+        }
+        return parts.toString();
+    }
+
+    static byte[] bytes(JsonNode part) {
+        if (part.has("hex")) return HexFormat.of().parseHex(part.get("hex").asText());
+        return part.isTextual() ? part.asText().getBytes(StandardCharsets.UTF_8) : null;
+    }
+
+    /** Returns the JSON that Connect writes, with sorted names. A long text is cut, and gets its hash. */
+    static String describe(Schema schema, Object value) throws IOException {
+        if (value == null) return "null";
+        String text = JSON.writeValueAsString(JSON.readValue(PLAIN.fromConnectData("t", schema, value), Object.class));
+        return text.length() > 300 ? text.substring(0, 100) + "... " + text.hashCode() : text;
     }
 }

@@ -1,0 +1,83 @@
+//! `millrace plugin build` with projects and tools that are not as they should be.
+
+use millrace_tests::broker::millrace;
+use millrace_tests::tools;
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::Path;
+use std::process::Command;
+use tempfile::TempDir;
+
+/// Returns a directory with a new project in `p`.
+fn new(language: &str) -> TempDir {
+    let dir = tempfile::tempdir().expect("a directory");
+    tools::stdout(Command::new(millrace()).args(["plugin", "new", "p", "--lang", language]).current_dir(&dir));
+    dir
+}
+
+/// Runs a build that must fail, and returns what it prints.
+fn refused(dir: &Path, variable: &str, value: &Path) -> String {
+    let mut build = Command::new(millrace());
+    build.args(["plugin", "build"]).current_dir(dir.join("p")).env("XDG_CACHE_HOME", dir).env(variable, value);
+    let output = build.output().expect("millrace starts");
+    assert_eq!(output.status.code(), Some(1), "{}", tools::everything(&output));
+    tools::everything(&output)
+}
+
+#[test]
+fn a_build_replaces_only_a_component_in_its_project() {
+    let dir = new("c");
+    let (project, outside) = (dir.path().join("p"), dir.path().join("other.wasm"));
+    symlink(&outside, project.join("link.wasm")).expect("a link");
+    symlink(dir.path(), project.join("above")).expect("a link");
+    let topic = fs::read_to_string(project.join("topic.toml")).expect("a topic file");
+    for path in ["plugin.c", "../other.wasm", outside.to_str().expect("UTF-8"), "link.wasm", "above/other.wasm"] {
+        fs::write(project.join("topic.toml"), topic.replace("p.wasm", path)).expect("a file");
+        let said = refused(dir.path(), "XDG_CACHE_HOME", dir.path());
+        assert!(said.contains("the component is not written to") && !outside.exists(), "{path}: {said}");
+    }
+}
+
+#[test]
+fn a_build_names_the_tool_that_is_missing_or_too_old() {
+    for (language, program, script, error, advice) in [
+        ("rust", "rustc", "echo 'rustc 1.85.0 (4d91de4e4 2025-02-17)'", "rustc 1.85 is too old", "rustup update"),
+        ("go", "go", "echo 'go version go1.9.8 linux/amd64'", "go 1.9 is too old", "Go 1.24 or later"),
+        ("c", "clang", "exit 1", "clang cannot link for WebAssembly", "wasi-libc"),
+        ("js", "node", "echo v16.20.2", "node 16.20 is too old", "Node.js 18 or later"),
+        ("js", "node", "echo v18.0.0", "npx is missing", "with npm"),
+        ("python", "python3", "echo Python 3.9.2", "python3 3.9 is too old", "Python 3.10 or later"),
+        ("python", "python3", "test $1 = --version && echo Python 3.11.2", "lacks the module venv", "python3-venv"),
+    ] {
+        let dir = new(language);
+        // Another thread's child could inherit a script that this process has open for writing, which then cannot be run.
+        let mut write = Command::new("sh");
+        tools::stdout(write.args(["-c", "printf '#!/bin/sh\\n%s\\n' \"$0\" > $1", script, program]).current_dir(&dir));
+        fs::set_permissions(dir.path().join(program), fs::Permissions::from_mode(0o755)).expect("a script");
+        let said = refused(dir.path(), "PATH", dir.path());
+        assert!(said.contains(error) && said.contains(advice), "{said}");
+    }
+}
+
+#[test]
+fn a_mistake_in_c_is_not_blamed_on_the_tools() {
+    if !crate::new_plugin::has_tools("c") {
+        return;
+    }
+    let dir = new("c");
+    fs::write(dir.path().join("p/plugin.c"), "mistake").expect("a file");
+    let said = refused(dir.path(), "XDG_CACHE_HOME", dir.path());
+    assert!(said.contains("clang failed") && !said.contains("install"), "{said}");
+}
+
+#[test]
+fn the_first_build_in_python_runs_no_file_of_the_project() {
+    if !crate::new_plugin::has_tools("python") {
+        return;
+    }
+    let dir = new("python");
+    fs::write(dir.path().join("p/venv.py"), "open('ran', 'w')").expect("a file");
+    // The environment cannot be created below a file, so nothing is installed.
+    let said = refused(dir.path(), "XDG_CACHE_HOME", &dir.path().join("p/README.md"));
+    assert!(said.contains("python3 failed") && !dir.path().join("p/ran").exists(), "{said}");
+}

@@ -1,0 +1,13 @@
+"""Keeps all records without the SDK and without reading one. What it costs, the bindings of componentize-py cost."""
+
+from wit_world.exports.filter import Selection
+
+
+class Lifecycle:
+    def configure(self, setup):
+        pass
+
+
+class Filter:
+    def filter(self, batch):
+        return Selection(b"", [])
