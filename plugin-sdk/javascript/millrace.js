@@ -7,6 +7,7 @@
 //
 // A call or a new object takes QuickJS 50 to 300 ns, so the code for each record avoids both.
 
+import packed from "millrace:plugin/packed@0.1.0";
 import random from "millrace:plugin/random@0.1.0";
 
 // The numbers of types.wit, transform.wit and route.wit.
@@ -46,6 +47,7 @@ export function plugin({ configure = (config) => config, filter, transform, rout
   return {
     lifecycle: {
       configure(setup) {
+        packed.declare();
         nextRandom = () => (random.next() / 2 ** 64) % 1;
         topics = new Map(setup.context).get("outputs")?.split(",") ?? [];
         try {
@@ -104,7 +106,7 @@ export class Record {
   get value() {
     if (changes !== undefined) return part("value", 2);
     const length = index[at + 3];
-    return (length | 0) === -1 ? null : new Uint8Array(buffer, start + index[at + 2], length);
+    return length === -1 ? null : new Uint8Array(buffer, start + index[at + 2], length);
   }
 
   set value(value) {
@@ -124,7 +126,7 @@ export class Record {
   }
 
   get timestamp() {
-    return changes?.timestamp ?? (index[at + 7] | 0) * 2 ** 32 + (index[at + 6] >>> 0);
+    return changes?.timestamp ?? index[at + 7] * 2 ** 32 + (index[at + 6] >>> 0);
   }
 
   set timestamp(timestamp) {
@@ -149,13 +151,14 @@ const record = Object.freeze(new Record());
 function part(name, word) {
   if (changes?.[name] !== undefined) return changes[name];
   const length = index[at + word + 1];
-  return (length | 0) === -1 ? null : new Uint8Array(buffer, start + index[at + word], length);
+  return length === -1 ? null : new Uint8Array(buffer, start + index[at + word], length);
 }
 
 /** Begins a call. Returns the number of its records. */
 function open(batch) {
   ({ buffer, byteOffset: start } = batch.data);
-  index = batch.index;
+  const offset = batch.index[0];
+  index = new Int32Array(batch.data.slice(offset).buffer);
   return index.length / WORDS;
 }
 

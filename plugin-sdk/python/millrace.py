@@ -10,13 +10,16 @@ The component contains only the modules that are imported when it is built. So i
 
 import json
 from dataclasses import dataclass
+from struct import Struct
 from typing import Any, Callable, Iterator, Optional, Union
 
 from componentize_py_types import Err
+from wit_world.imports import packed
 from wit_world.imports.types import Batch, Rejection
 
 # The numbers of types.wit, transform.wit and route.wit.
-_WORDS = 8
+_KEY_AND_VALUE, _HEADERS, _TIMESTAMP = Struct("<IiIi16x"), Struct("<16xII8x"), Struct("<24xq")
+_ENTRY = 32
 _NULL = 0xFFFFFFFF
 _UNCHANGED = 0xFFFFFFFE
 _KEEP, _DROP, _REJECT, _VALUE, _CHANGE, _SEVERAL = 0, 1, 2, 3, 4, 5
@@ -75,22 +78,22 @@ class Record:
     key: Optional[bytes]
     #: None if the record is a tombstone.
     value: Optional[bytes]
-    #: The position of the record in the index.
+    #: The position of the record in the batch.
     _at: int
     #: None until the plugin does more than to assign the key and the value.
     _changes: Optional["_Changes"]
 
     def __init__(self, batch: Batch) -> None:
         self._data: bytes = batch.data
-        self._index: list[int] = batch.index
+        #: Where the index begins in the data.
+        self._index: int = batch.index[0]
 
     @property
     def timestamp(self) -> int:
         """In milliseconds since 1970, or -1 if there is none."""
         if self._changes and self._changes.timestamp is not None:
             return self._changes.timestamp
-        low, high = self._index[self._at + 6 : self._at + 8]
-        return (low | high << 32) - (high >> 31 << 64)
+        return _TIMESTAMP.unpack_from(self._data, self._index + _ENTRY * self._at)[0]
 
     @timestamp.setter
     def timestamp(self, timestamp: int) -> None:
@@ -103,7 +106,7 @@ class Record:
         """A copy of the headers. To change them, assign a new list."""
         if self._changes and self._changes.headers is not None:
             return list(_read_headers(self._changes.headers))
-        start, length = self._index[self._at + 4 : self._at + 6]
+        start, length = _HEADERS.unpack_from(self._data, self._index + _ENTRY * self._at)
         return list(_read_headers(self._data[start : start + length]))
 
     @headers.setter
@@ -152,12 +155,10 @@ class _Changes:
 def _records(batch: Batch) -> Iterator[Record]:
     """Yields one object for all records. Creating one, or decoding headers and timestamp, takes longer than a simple filter."""
     record = Record(batch)
-    data, index = batch.data, batch.index
-    for at in range(0, len(index), _WORDS):
-        length = index[at + 1]
-        record.key = None if length == _NULL else data[index[at] : index[at] + length]
-        start, length = index[at + 2], index[at + 3]
-        record.value = None if length == _NULL else data[start : start + length]
+    data = batch.data
+    for at, (key, key_length, value, value_length) in enumerate(_KEY_AND_VALUE.iter_unpack(data[record._index :])):
+        record.key = None if key_length < 0 else data[key : key + key_length]
+        record.value = None if value_length < 0 else data[value : value + value_length]
         record._at = at
         record._changes = None
         yield record
@@ -222,12 +223,12 @@ def filter_plugin(keep: Callable[[Record, Any], bool], configure: Configure = la
 
     class Filter:
         def filter(self, batch: Batch) -> Selection:
-            bits, rejected = bytearray(b"\xff" * ((len(batch.index) // _WORDS + 7) // 8)), []
+            bits, rejected = bytearray(b"\xff" * (((len(batch.data) - batch.index[0]) // _ENTRY + 7) // 8)), []
             for record in _records(batch):
                 try:
                     is_kept = keep(record, _config)
                     if is_kept is False:
-                        index = record._at // _WORDS
+                        index = record._at
                         bits[index // 8] ^= 1 << index % 8
                     elif is_kept is not True:
                         raise Reject("the filter returned neither True nor False")
@@ -294,9 +295,9 @@ def router_plugin(
                 try:
                     chosen = choose(record, _config)
                     if type(chosen) is Output:
-                        copies += (record._at // _WORDS, chosen._topic, chosen._partition)
+                        copies += (record._at, chosen._topic, chosen._partition)
                     elif isinstance(chosen, list) and all(type(output) is Output for output in chosen):
-                        copies += [word for it in chosen for word in (record._at // _WORDS, it._topic, it._partition)]
+                        copies += [word for it in chosen for word in (record._at, it._topic, it._partition)]
                     else:
                         raise Reject("the router returned neither an Output nor a list of them")
                 except Exception as error:
@@ -328,7 +329,7 @@ def aggregate_plugin(
                     result = add(record, state, _config)
                     if result is not None and result is not record:
                         raise Reject(_RETURNED)
-                    index, copies = record._at // _WORDS, record._change().emitted
+                    index, copies = record._at, record._change().emitted
                     spans += [word for it in copies for word in (index, *_words(it, key, value, data))]
                 except Exception as error:
                     host.undo_record()
@@ -342,6 +343,7 @@ def _lifecycle(configure: Configure) -> type:
     class Lifecycle:
         def configure(self, setup: Any) -> None:
             global _config, _topics
+            packed.declare()
             _topics = dict(setup.context).get("outputs", "").replace(",", " ").split()
             try:
                 _config = configure(json.loads(setup.config))
@@ -360,7 +362,7 @@ def _rejection(record: Record, error: Exception) -> Rejection:
         while frame := frame.tb_next:
             line = frame.tb_lineno if frame.tb_frame.f_code.co_filename == file else line
         reason += f" at {file.rpartition('/')[2]}:{line}"
-    return Rejection(record._at // _WORDS, reason)
+    return Rejection(record._at, reason)
 
 
 def _read_headers(data: bytes) -> Iterator[tuple[str, Optional[bytes]]]:

@@ -42,8 +42,8 @@ fn define(linker: &mut Linker<State>, name: &str) -> Result<(), LoadError> {
 }
 
 /// The interfaces of `millrace:plugin` that a plugin can import.
-pub(crate) const OURS: [&str; 8] =
-    ["types", "connector-types", "logging", "clock", "random", "reads", "state", "table"];
+pub(crate) const OURS: [&str; 9] =
+    ["types", "connector-types", "logging", "clock", "random", "reads", "packed", "state", "table"];
 
 /// Defines the functions of one of [`OURS`].
 pub(crate) fn define_ours<T: AsMut<State> + 'static>(name: &str, instance: &mut LinkerInstance<'_, T>) -> Result<()> {
@@ -56,6 +56,10 @@ pub(crate) fn define_ours<T: AsMut<State> + 'static>(name: &str, instance: &mut 
         "random" => define_function(instance, "next", |host, ()| Ok((host.random()?.u64(),))),
         "reads" => define_function(instance, "declare", |host, parts: (bool, bool, bool)| {
             host.reads = parts.into();
+            Ok(())
+        }),
+        "packed" => define_function(instance, "declare", |host, ()| {
+            host.is_packed = true;
             Ok(())
         }),
         "state" => define_state(instance),

@@ -127,11 +127,10 @@ impl Instance {
         if let Some(keyed) = &stores.state {
             keyed.lock().undo_call();
         }
-        let (function, argument, setting) = (
-            (self.kind, self.func, self.interrupt),
-            BatchArgument { data, index },
-            (time, cancel.clone(), stores.clone()),
-        );
+        let packed = self.state().is_packed.then(|| pack(data, index));
+        let argument =
+            packed.as_ref().map_or(BatchArgument { data, index }, |(data, index)| BatchArgument { data, index });
+        let (function, setting) = ((self.kind, self.func, self.interrupt), (time, cancel.clone(), stores.clone()));
         match &mut self.store {
             AnyStore::Inline(store) => call(store, function, argument, setting),
             AnyStore::Granted(store) => call(store, function, argument, setting),
@@ -159,6 +158,16 @@ impl Instance {
     pub(crate) fn is_bloated(&self) -> bool {
         self.memory() > 2 * self.baseline + (4 << 20)
     }
+}
+
+/// Returns the data with the index at its end, and the offset of that (`wit/packed.wit`).
+fn pack(data: &[u8], index: &[u32]) -> (Vec<u8>, [u32; 1]) {
+    let offset = data.len().next_multiple_of(4);
+    let mut packed = Vec::with_capacity(offset + 4 * index.len());
+    packed.extend_from_slice(data);
+    packed.resize(offset, 0);
+    packed.extend(index.iter().flat_map(|word| word.to_le_bytes()));
+    (packed, [u32::try_from(offset).unwrap_or(u32::MAX)])
 }
 
 /// Starts and configures an instance of a plugin of this kind, which exports `lifecycle` and `interface`. Returns the function for its records.

@@ -44,6 +44,8 @@ pub(crate) struct State {
     pub(crate) stores: Stores,
     /// Whether the guest reads keys, values and headers.
     pub(crate) reads: [bool; 3],
+    /// Whether the guest gets the index as a part of the data.
+    pub(crate) is_packed: bool,
     /// Whether a call may wait, so that its duration says nothing about its work.
     pub(crate) waits: bool,
     /// Texts that must not be shown.
@@ -126,6 +128,7 @@ impl State {
             memory: Memory { used: 0, limit: memory, budget: Arc::clone(budget), refused: None },
             stores: Stores::default(),
             reads: [true; 3],
+            is_packed: false,
             logs: Arc::clone(&host.logs),
             log_rate: Arc::default(),
             written: Default::default(),

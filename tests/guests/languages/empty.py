@@ -1,11 +1,12 @@
 """Keeps all records without the SDK and without reading one. What it costs, the bindings of componentize-py cost."""
 
 from wit_world.exports.filter import Selection
+from wit_world.imports import packed
 
 
 class Lifecycle:
     def configure(self, setup):
-        pass
+        packed.declare()
 
 
 class Filter:
