@@ -354,7 +354,7 @@ fn instead_of(class: &str) -> String {
     ];
     let advice = match similar.iter().find(|(java, _)| class.contains(java)) {
         Some((_, plugin)) => format!("the plugin {plugin} is similar"),
-        None => "`millrace connector plugins` and `millrace plugins` show what there is".to_owned(),
+        None => "`millrace connector plugins` and `millrace plugin list` show what there is".to_owned(),
     };
     format!("{class} is not the name of a plugin, and Java classes cannot run here; {advice}")
 }

@@ -196,7 +196,7 @@ impl Connectors {
                     Some(_) => find_plugin(image, SCHEMA_PLUGIN).map_err(|_| {
                         format!(
                             "this converter needs the plugin {SCHEMA_PLUGIN}, which is not built in; in plugins/optional of Millrace's \
-                             repository, run `cargo build --release --target wasm32-wasip2 -p {SCHEMA_PLUGIN}`, and then `millrace push \
+                             repository, run `cargo build --release --target wasm32-wasip2 -p {SCHEMA_PLUGIN}`, and then `millrace plugin push \
                              ../../target/optional-plugins/wasm32-wasip2/release/convert_schema.wasm --version 1.0.0`"
                         )
                     })?,
