@@ -283,3 +283,11 @@ fn the_level_of_a_logger_decides_what_the_broker_logs() {
     assert_eq!(rest(broker.http(), "GET", "/admin/loggers/openraft", None).1["level"], "OFF");
     assert_eq!(set("a=trace,b", "INFO").0, 400);
 }
+
+#[test]
+fn the_server_has_the_version_of_the_api_that_tools_compare_with_their_needs() {
+    let broker = Broker::of(Kind::Millrace, Options::default());
+    let (_, server) = rest(broker.http(), "GET", "/", None);
+    assert_eq!(server["version"], "4.3.1");
+    assert!(server["commit"].as_str().unwrap().starts_with("millrace-"), "{server}");
+}

@@ -82,8 +82,8 @@ impl FromRequestParts<HttpContext> for Connectors {
     }
 }
 
+/// The version is that of the API, because tools such as `kcctl` refuse the commands that it is too old for.
 async fn server(connectors: Connectors) -> Json<Value> {
-    Json(
-        json!({"version": env!("CARGO_PKG_VERSION"), "commit": "unknown", "kafka_cluster_id": connectors.image().cluster_id()}),
-    )
+    let commit = concat!("millrace-", env!("CARGO_PKG_VERSION"));
+    Json(json!({"version": "4.3.1", "commit": commit, "kafka_cluster_id": connectors.image().cluster_id()}))
 }
