@@ -114,6 +114,8 @@ fn records_that_replace_lost_ones_are_processed() {
     done(&broker, &["plugin", "pause", "in", "--name", "tally"], "");
     broker.kill();
     std::fs::File::options().write(true).open(segment).unwrap().set_len(length).unwrap();
+    // Only a power loss removes records, and after one the partition gets a new leader epoch.
+    std::fs::write(broker.data_dir().join("boot-id"), "another").unwrap();
     broker.restart();
     done(&broker, &["produce", "in"], "d\ne\nf\n");
     done(&broker, &["plugin", "resume", "in", "--name", "tally"], "");
