@@ -8,10 +8,10 @@
 //!   sets its id, epoch and sequence, with [`stamp_producer`], and only a mirror removes them. A batch that gets more records keeps its last sequence: [`widened`].
 //! - The checksum is that of the new bytes.
 
-use crate::batch::{Attributes, Batch, BatchHeader, HEADER_LEN};
-use crate::builder::{self, BuildError, Section, write_header};
+use crate::batch::{Batch, BatchHeader, HEADER_LEN};
+use crate::builder::{self, BatchBuilder, BuildError, Section, write_header};
 use crate::codec::{self, CodecError, Compression};
-use crate::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
+use crate::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use bytes::{Bytes, BytesMut};
 
 /// Returns the uncompressed records of a batch. If the batch is not compressed, they share its
@@ -128,23 +128,9 @@ pub fn copy_without_producer(batch: &Batch, out: &mut Vec<u8>) {
 /// Returns a batch without records that takes one offset.
 ///
 /// # Errors
-/// None in practice: see [`Section::seal`].
+/// None in practice: see [`BatchBuilder::build`].
 pub fn placeholder(offset: Offset) -> Result<Batch, BuildError> {
-    let header = BatchHeader {
-        base_offset: offset,
-        batch_length: 0,
-        leader_epoch: LeaderEpoch::NONE,
-        crc: 0,
-        attributes: Attributes::new(0),
-        last_offset_delta: 0,
-        base_timestamp: Timestamp::NONE,
-        max_timestamp: Timestamp::NONE,
-        producer_id: ProducerId::NONE,
-        producer_epoch: ProducerEpoch::NONE,
-        base_sequence: -1,
-        records_count: 0,
-    };
-    Section::default().seal(header, Compression::None, None)
+    BatchBuilder::new().base_offset(offset).build()
 }
 
 /// Only the header changes, but the checksum covers the whole batch, so it is computed again.
