@@ -63,7 +63,7 @@ fn main() {
         }
     };
     let wanted = std::env::args().skip(1).find(|argument| !argument.starts_with('-')).unwrap_or_default();
-    println!("| function | value | batch | plugin ns/record | native ns/record | difference |");
+    println!("| function | value | batch | plugin ns/record | native ns/record | ratio |");
     println!("|---|--:|--:|--:|--:|--:|");
     for (name, attachment, native) in [
         ("filter", &filter, &native_filter as Native<'_>),
@@ -82,7 +82,7 @@ fn main() {
 fn row(name: &str, attachment: &Attachment, native: Native<'_>, size: usize, batch: usize) {
     let section = section(size, batch);
     let mut records = Records::default();
-    let plugin = best(batch, || {
+    let mut plugin = || {
         records.parse(section.clone(), batch as i32, 0).unwrap();
         let mut out = Applied::with_capacity(section.len());
         for range in records.chunks(attachment.call_bytes()) {
@@ -90,27 +90,30 @@ fn row(name: &str, attachment: &Attachment, native: Native<'_>, size: usize, bat
             records.apply(range, &answer, OnRejection::Drop, &mut out).unwrap();
         }
         black_box(out.count);
-    });
-    let native = best(batch, || {
+    };
+    let mut native = || {
         let mut out = Section::with_capacity(section.len());
         for view in Views::new(&section, batch as i32) {
             native(&view.unwrap(), &mut out);
         }
         black_box(out.count());
-    });
-    println!("| {name} | {size} B | {batch} | {plugin:.1} | {native:.1} | {:.1} |", plugin - native);
+    };
+    // The speed of a virtual machine changes within seconds, so both sides take turns.
+    let pairs = Vec::from_iter((0..201).map(|_| [time(batch, &mut plugin), time(batch, &mut native)]));
+    let median = |of: fn(&[f64; 2]) -> f64| {
+        let mut all = Vec::from_iter(pairs.iter().map(of));
+        all.sort_by(f64::total_cmp);
+        all[all.len() / 2]
+    };
+    let (plugin, native, ratio) = (median(|it| it[0]), median(|it| it[1]), median(|it| it[0] / it[1]));
+    println!("| {name} | {size} B | {batch} | {plugin:.1} | {native:.1} | {ratio:.2} |");
 }
 
-/// Nanoseconds per record: the best of several runs, each long enough to measure.
-fn best(batch: usize, mut run: impl FnMut()) -> f64 {
-    let rounds = (50_000 / batch).max(50);
-    (0..25)
-        .map(|_| {
-            let started = Instant::now();
-            (0..rounds).for_each(|_| run());
-            started.elapsed().as_nanos() as f64 / (rounds * batch) as f64
-        })
-        .fold(f64::INFINITY, f64::min)
+/// Returns the nanoseconds per record of a run that is long enough to measure.
+fn time(batch: usize, mut run: impl FnMut()) -> f64 {
+    let (rounds, started) = (20_000 / batch, Instant::now());
+    (0..rounds).for_each(|_| run());
+    started.elapsed().as_nanos() as f64 / (rounds * batch) as f64
 }
 
 fn push(view: &RecordView<'_>, value: Option<&[u8]>, out: &mut Section) {

@@ -48,35 +48,28 @@ pub struct Keep {
 impl Keep {
     /// Creates the answer for a batch of `count` records.
     pub fn new(count: usize) -> Self {
-        Self { bits: Vec::new(), count, next: 0, rejected: Vec::new() }
+        Self { bits: vec![u8::MAX; count.div_ceil(8)], count, next: 0, rejected: Vec::new() }
     }
 
     /// Keeps, drops or rejects the next record.
     #[inline]
     pub fn push(&mut self, keep: impl IntoKeep) {
         match keep.into_keep() {
-            Ok(true) => self.next += 1,
-            Ok(false) => self.drop_next(),
-            Err(reason) => self.reject_next(reason),
+            // Without a branch, because the processor cannot predict which records a filter keeps.
+            Ok(keep) => {
+                if let Some(byte) = self.bits.get_mut(self.next / 8) {
+                    *byte &= !(u8::from(!keep) << (self.next % 8));
+                }
+            }
+            Err(reason) => self.rejected.push(Rejection { index: self.next as u32, reason }),
         }
-    }
-
-    fn drop_next(&mut self) {
-        if self.bits.is_empty() {
-            self.bits.resize(self.count.div_ceil(8), 0xff);
-        }
-        self.bits[self.next / 8] &= !(1 << (self.next % 8));
-        self.next += 1;
-    }
-
-    fn reject_next(&mut self, reason: String) {
-        self.rejected.push(Rejection { index: self.next as u32, reason });
         self.next += 1;
     }
 
     pub(crate) fn into_answer(self) -> filter::Selection {
         assert!(self.next <= self.count, "{} answers for {} records", self.next, self.count);
-        filter::Selection { keep: self.bits, rejected: self.rejected }
+        let keeps_all = self.bits.iter().all(|byte| *byte == u8::MAX);
+        filter::Selection { keep: if keeps_all { Vec::new() } else { self.bits }, rejected: self.rejected }
     }
 }
 

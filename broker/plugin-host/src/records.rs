@@ -30,11 +30,11 @@ pub enum RecordsError {
         bytes: usize,
     },
     /// A record is malformed.
-    #[error("record {index} is malformed at byte {at}")]
+    #[error("record {index}, which begins at byte {at}, is malformed")]
     Record {
         /// The position of the record, from 0.
         index: u32,
-        /// The position of the error in the section.
+        /// Its position in the section.
         at: usize,
     },
     /// There are bytes after the last record.
@@ -43,7 +43,7 @@ pub enum RecordsError {
 }
 
 /// The positions of a record's parts in the section.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Place {
     /// The length field of the record.
     pub start: u32,
@@ -82,16 +82,13 @@ impl Records {
         let bound = data.len() / LEAST;
         let wanted = usize::try_from(count).ok().filter(|&n| n <= bound);
         let wanted = wanted.ok_or(RecordsError::Count { count, bytes: data.len() })?;
-        self.words.reserve(wanted);
-        self.places.reserve(wanted);
+        self.words.resize(wanted, [0; WORDS]);
+        self.places.resize(wanted, Place::default());
+        let bytes = &data[..];
         let mut at = 0;
-        for index in 0..wanted {
-            let mut cursor = Cursor::new(&data, at);
-            let (words, place) = record(&data, &mut cursor, base_timestamp)
-                .ok_or_else(|| RecordsError::Record { index: index as u32, at: cursor.at() })?;
-            at = place.end as usize;
-            self.words.push(words);
-            self.places.push(place);
+        for (index, (words, place)) in self.words.iter_mut().zip(&mut self.places).enumerate() {
+            let next = record(bytes, at, base_timestamp, words, place);
+            at = next.ok_or(RecordsError::Record { index: index as u32, at })?;
         }
         if at != data.len() {
             return Err(RecordsError::Trailing(data.len() - at));
@@ -162,47 +159,31 @@ impl Records {
     }
 }
 
-/// Parses the record at the cursor. On failure the cursor remains at the position of the error.
-#[inline]
-fn record<'a>(data: &'a [u8], cursor: &mut Cursor<'a>, base_timestamp: i64) -> Option<([u32; WORDS], Place)> {
-    let start = cursor.at();
-    let len = usize::try_from(cursor.int()?).ok()?;
-    let body = cursor.at();
-    let end = body.checked_add(len).filter(|&end| end <= data.len())?;
-    // The cursor now ends at the end of the record.
-    *cursor = Cursor::new(data.get(..end)?, body);
-    cursor.byte()?;
+/// Parses the record at a position, and returns its end. Each field is stored at once, because there are not enough registers for all of them.
+#[inline(always)]
+fn record(
+    data: &[u8],
+    start: usize,
+    base_timestamp: i64,
+    words: &mut [u32; WORDS],
+    place: &mut Place,
+) -> Option<usize> {
+    let mut cursor = Cursor::new(data, start);
+    let (body, _) = cursor.span()??;
+    let end = cursor.at();
+    (place.start, place.body, place.end) = (start as u32, body, end as u32);
+    let mut cursor = Cursor::new(data.get(..end)?, body as usize + 1);
     let timestamp = base_timestamp.wrapping_add(cursor.long()?).cast_unsigned();
-    let offset_delta = cursor.int()?;
-    let key = cursor.span()?.unwrap_or((0, NULL));
-    let value_at = cursor.at();
-    let value = cursor.span()?.unwrap_or((0, NULL));
-    let headers_at = cursor.at();
+    (words[6], words[7]) = (timestamp as u32, (timestamp >> 32) as u32);
+    place.offset_delta = cursor.int()?;
+    (words[0], words[1]) = cursor.span()?.unwrap_or((0, NULL));
+    place.value = cursor.at() as u32;
+    (words[2], words[3]) = cursor.span()?.unwrap_or((0, NULL));
+    place.headers = cursor.at() as u32;
     let headers = u32::try_from(cursor.int()?).ok()?;
-    let headers_from = cursor.at();
-    skip_headers(cursor, headers)?;
-    if cursor.at() != end {
-        return None;
-    }
-    let words = [
-        key.0,
-        key.1,
-        value.0,
-        value.1,
-        headers_from as u32,
-        (end - headers_from) as u32,
-        timestamp as u32,
-        (timestamp >> 32) as u32,
-    ];
-    let place = Place {
-        start: start as u32,
-        body: body as u32,
-        value: value_at as u32,
-        headers: headers_at as u32,
-        end: end as u32,
-        offset_delta,
-    };
-    Some((words, place))
+    (words[4], words[5]) = (cursor.at() as u32, (end - cursor.at()) as u32);
+    skip_headers(&mut cursor, headers)?;
+    (cursor.at() == end).then_some(end)
 }
 
 /// Skips `count` headers. Each has a name, which is never null, and a value.

@@ -26,55 +26,61 @@ impl<'a> Cursor<'a> {
     /// Reads a varint of at most five bytes and 32 bits.
     #[inline(always)]
     pub(crate) fn int(&mut self) -> Option<i32> {
-        // Fast path: most lengths are below 64 and take one byte.
-        let first = self.byte()?;
-        if first & 0x80 == 0 {
-            return Some((i32::from(first) >> 1) ^ -(i32::from(first) & 1));
-        }
-        let mut raw = u32::from(first & 0x7f);
-        for shift in [7, 14, 21, 28] {
-            let byte = self.byte()?;
-            raw |= u32::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                // Only four bits of the fifth byte are used.
-                if shift == 28 && byte > 0x0f {
-                    return None;
-                }
-                return Some((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed());
-            }
-        }
-        None
+        let raw = self.raw(u32::BITS)? as u32;
+        Some((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
     }
 
     /// Reads a varint of at most ten bytes and 64 bits.
     #[inline(always)]
     pub(crate) fn long(&mut self) -> Option<i64> {
-        let mut raw = 0_u64;
-        let mut shift = 0;
-        while shift < 64 {
-            let byte = self.byte()?;
-            raw |= u64::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                if shift == 63 && byte > 1 {
-                    return None;
-                }
-                return Some((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed());
-            }
-            shift += 7;
+        let raw = self.raw(u64::BITS)?;
+        Some((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
+    }
+
+    /// Reads a varint of at most this many bits, with its sign in the lowest one. Nearly all have one or two bytes.
+    #[inline(always)]
+    fn raw(&mut self, bits: u32) -> Option<u64> {
+        let first = u64::from(self.byte()?);
+        if first < 0x80 {
+            return Some(first);
         }
-        None
+        let second = u64::from(self.byte()?);
+        if second < 0x80 {
+            return Some(first - 0x80 + (second << 7));
+        }
+        let (raw, at) = longer(self.bytes, self.at - 2, bits)?;
+        self.at = at;
+        Some(raw)
     }
 
     /// Reads a length and skips as many bytes. Returns their position and number, or `Some(None)` for null (any negative length).
     #[inline(always)]
     #[expect(clippy::option_option, reason = "the outer None is an invalid encoding, the inner None is null")]
     pub(crate) fn span(&mut self) -> Option<Option<(u32, u32)>> {
-        let Ok(len) = usize::try_from(self.int()?) else { return Some(None) };
-        let from = self.at;
-        let end = from.checked_add(len).filter(|&end| end <= self.bytes.len())?;
-        self.at = end;
-        Some(Some((u32::try_from(from).ok()?, u32::try_from(len).ok()?)))
+        let raw = self.raw(u32::BITS)?;
+        if raw & 1 == 1 {
+            return Some(None);
+        }
+        let (from, len) = (self.at, (raw >> 1) as usize);
+        self.at = Some(from + len).filter(|&end| end <= self.bytes.len())?;
+        Some(Some((from as u32, len as u32)))
     }
+}
+
+/// Reads a varint of any length. Returns it and the position after it. It gets no cursor, which would then have to be in memory.
+#[cold]
+fn longer(bytes: &[u8], mut at: usize, bits: u32) -> Option<(u64, usize)> {
+    let (mut raw, mut shift) = (0, 0);
+    while shift < bits {
+        let byte = u64::from(*bytes.get(at)?);
+        (raw, at) = (raw | (byte & 0x7f) << shift, at + 1);
+        if byte < 0x80 {
+            // Not all bits of the last possible byte are used.
+            return (byte >> (bits - shift).min(7) == 0).then_some((raw, at));
+        }
+        shift += 7;
+    }
+    None
 }
 
 /// Appends a varint.
