@@ -2,8 +2,10 @@
 
 use crate::answer::{Answer, AnswerContent, Changes, Emitted, Fault, Routes, Selection};
 use crate::records::{NULL, Place, Records, WORDS, skip_headers};
+use crate::threads::let_others_run;
 use crate::varint::{Cursor, long_len, put_long};
 use millrace_model::batch::HEADER_LEN;
+use std::borrow::Cow;
 use std::ops::Range;
 
 /// The length word of a key, value or headers that do not change.
@@ -17,6 +19,9 @@ const SAME_PARTITION: u32 = u32::MAX - 1;
 const LARGEST_RESULT: usize = 64 << 20;
 /// The most records in those answers. The index of a small record takes several times its size.
 pub(crate) const MOST_RESULTS: i32 = 1 << 20;
+
+/// The bytes of a large result after which other threads may run.
+const AT_ONCE: usize = 512 << 10;
 
 const KEEP: u8 = 0;
 const DROP: u8 = 1;
@@ -129,6 +134,10 @@ impl Records {
         out: &mut Applied,
     ) -> Result<(), Fault> {
         check_rejections(&range, answer)?;
+        // Copying up to the limit would take tens of milliseconds.
+        if out.bytes.len().saturating_add(self.least_size(&range, &answer.0).unwrap_or(0)) > self.largest_result() {
+            return Err(Fault::ResultSize(self.largest_result()));
+        }
         let before = (out.bytes.len(), out.count, out.max_timestamp, out.replaced, out.changed);
         let routes = out.routes.len();
         let done = match &answer.0 {
@@ -189,26 +198,36 @@ impl Records {
         on_rejection: OnRejection,
         out: &mut Applied,
     ) -> Result<(), Fault> {
-        let all = selection.keep.is_empty();
-        if !all && selection.keep.len() != range.len().div_ceil(8) {
-            return Err(fault(format!("{} bytes of bits for {} records", selection.keep.len(), range.len())));
+        let mut bits = Cow::from(&selection.keep[..]);
+        if bits.is_empty() {
+            bits = vec![u8::MAX; range.len().div_ceil(8)].into();
+        } else if bits.len() != range.len().div_ceil(8) {
+            return Err(fault(format!("{} bytes of bits for {} records", bits.len(), range.len())));
         }
-        let mut rejected = selection.rejected.iter().map(|rejection| rejection.index as usize).peekable();
-        // Consecutive records that are kept are copied together.
-        let mut run = range.start..range.start;
-        for i in 0..range.len() {
-            let is_rejected = rejected.next_if_eq(&i).is_some();
-            let bit = all || selection.keep.get(i / 8).is_some_and(|byte| byte >> (i % 8) & 1 == 1);
-            let kept = if is_rejected { on_rejection == OnRejection::Pass } else { bit };
-            let here = range.start + i;
-            if kept {
-                run.end = here + 1;
-            } else {
-                out.changed = true;
-                self.keep(std::mem::replace(&mut run, here + 1..here + 1), out);
+        for index in selection.rejected.iter().map(|rejection| rejection.index as usize) {
+            if let Some(byte) = bits.to_mut().get_mut(index / 8) {
+                *byte = *byte & !(1 << (index % 8)) | u8::from(on_rejection == OnRejection::Pass) << (index % 8);
             }
         }
-        self.keep(run, out);
+        let (words, places) = (self.words.get(range.clone()), self.places.get(range.clone()));
+        let (Some(words), Some(places)) = (words, places) else { return Err(fault("no such records".into())) };
+        // Consecutive records that are kept are copied together.
+        let (Range { start: mut run, end }, mut kept, mut latest) = (self.span(&range), 0, out.max_timestamp);
+        for ((words, places), byte) in words.chunks(8).zip(places.chunks(8)).zip(&*bits) {
+            for (bit, (words, place)) in words.iter().zip(places).enumerate() {
+                if byte >> bit & 1 == 1 {
+                    (kept, latest) = (kept + 1, latest.max(timestamp(words)));
+                    continue;
+                }
+                if let Some(bytes @ [_, ..]) = self.data.get(run..place.start as usize) {
+                    out.bytes.extend_from_slice(bytes);
+                }
+                run = place.end as usize;
+            }
+        }
+        out.bytes.extend_from_slice(self.data.get(run..end).unwrap_or_default());
+        (out.count, out.max_timestamp) = (out.count + kept, latest);
+        out.changed |= usize::try_from(kept) != Ok(range.len());
         Ok(())
     }
 
@@ -351,11 +370,54 @@ impl Records {
         Ok(())
     }
 
+    fn largest_result(&self) -> usize {
+        LARGEST_RESULT.max(self.data.len().saturating_mul(2))
+    }
+
+    /// Returns the bytes of the keys, values and headers of the records that an answer creates. Returns `None` if its spans are malformed.
+    fn least_size(&self, range: &Range<usize>, answer: &AnswerContent) -> Option<usize> {
+        let sources = self.words.get(range.clone())?;
+        let of_field = |len: u32, data: &[u8]| Some(len as usize).filter(|len| *len <= data.len()).unwrap_or(0);
+        let of_record = |new: &[u32; WORDS], old: &[u32; WORDS], data: &[u8]| {
+            let lengths = new.iter().zip(old).skip(1).step_by(2).take(3);
+            lengths
+                .map(|(new, old)| if *new == AS_IT_WAS { of_field(*old, &self.data) } else { of_field(*new, data) })
+                .sum::<usize>()
+        };
+        match answer {
+            AnswerContent::Emitted(Emitted { data, spans, .. }) => {
+                let records = spans.as_chunks::<{ WORDS + 1 }>().0.iter();
+                records.map(|[index, new @ ..]| Some(of_record(new, sources.get(*index as usize)?, data))).sum()
+            }
+            AnswerContent::Changes(Changes { verdicts, data, spans, .. }) => {
+                let (mut spans, mut size) = (spans.as_slice(), 0);
+                for (verdict, old) in verdicts.iter().zip(sources) {
+                    let [count] =
+                        if *verdict == RECORDS { take(&mut spans, 0).ok()? } else { [u32::from(*verdict == RECORD)] };
+                    for _ in 0..count {
+                        size += of_record(&take(&mut spans, 0).ok()?, old, data);
+                    }
+                    if *verdict == VALUE {
+                        let [_, len] = take(&mut spans, 0).ok()?;
+                        size += of_field(len, data);
+                    }
+                }
+                Some(size)
+            }
+            _ => None,
+        }
+    }
+
     /// Checks that the result remains within its limit with another record of this size.
     #[inline]
     fn check_size(&self, len: usize, out: &Applied) -> Result<(), Fault> {
-        let limit = LARGEST_RESULT.max(self.data.len().saturating_mul(2));
-        if out.bytes.len().saturating_add(len) <= limit && out.count < MOST_RESULTS {
+        let limit = self.largest_result();
+        let size = out.bytes.len().saturating_add(len);
+        if size <= limit && out.count < MOST_RESULTS {
+            // No ticks interrupt the host, and a small answer can take it many milliseconds.
+            if size > self.data.len().max(AT_ONCE) * 2 && size / AT_ONCE != out.bytes.len() / AT_ONCE {
+                let_others_run();
+            }
             return Ok(());
         }
         Err(Fault::ResultSize(limit))
@@ -572,11 +634,12 @@ mod tests {
             let records = empty_records(6000);
             let mut out = Applied::with_capacity(0);
             records.apply(0..40, &answer(40), OnRejection::Drop, &mut out).unwrap();
-            let stored = out.section().len();
+            out.bytes.shrink_to_fit();
+            let (stored, capacity) = (out.section().len(), out.bytes.capacity());
             let refused = records.apply(40..6000, &answer(5960), OnRejection::Drop, &mut out).unwrap_err();
             assert_eq!(refused, Fault::ResultSize(LARGEST_RESULT));
             assert_eq!((out.section().len(), out.count), (stored, 40), "a refused answer leaves nothing");
-            assert!(out.bytes.capacity() <= 2 * LARGEST_RESULT);
+            assert_eq!(out.bytes.capacity(), capacity);
         }
     }
 }

@@ -12,6 +12,7 @@ use crate::limits::{AttachmentOptions, LimitError};
 use crate::logs::LogRate;
 use crate::plugin::{Kind, Plugin};
 use crate::records::{NULL, Records, WORDS};
+use crate::threads::let_others_run;
 use crate::ticker::RunningGuard;
 use std::ops::Range;
 use std::sync::Arc;
@@ -176,7 +177,8 @@ impl Attachment {
             reads => (select(records, range, reads, &mut parts, &mut checked_out.index), &parts[..]),
         };
         let (_running, _call) = (self.running(), self.runtime.calls.begin());
-        let answer = checked_out.instance.call(data, index, stores, time, cancel)?;
+        // No ticks interrupt the host while it replaces the instance.
+        let answer = checked_out.instance.call(data, index, stores, time, cancel).inspect_err(|_| let_others_run())?;
         if !checked_out.instance.is_bloated() {
             self.put_back(checked_out);
         }
@@ -192,6 +194,7 @@ impl Attachment {
     /// memory or all places, waits until there is enough, or until this attachment has an idle instance.
     fn start(&self, cancel: &CancelToken, waited: &mut Duration) -> Result<IdleInstance, AttachError> {
         loop {
+            let_others_run();
             let _running = self.running();
             match Instance::new(
                 &self.runtime,

@@ -26,7 +26,7 @@ use wasmtime::{Config, Enabled, Engine, InstanceAllocationStrategy, OptLevel, Po
 pub enum Interruption {
     /// By an epoch that a separate thread increments: cheap, and as precise as the tick.
     Epochs {
-        /// The time between two ticks.
+        /// The time between two ticks. While a guest runs, it is a quarter of this.
         tick: Duration,
     },
     /// By counting instructions (fuel): slower, but deterministic. For simulations.
@@ -67,7 +67,7 @@ impl Default for RuntimeOptions {
         Self {
             cache: None,
             compiler: Compiler::InProcess,
-            interruption: Interruption::Epochs { tick: Duration::from_millis(5) },
+            interruption: Interruption::Epochs { tick: Duration::from_millis(1) },
             instances: 1000,
             memory: 1 << 30,
             connector_memory: 1 << 30,
@@ -107,7 +107,7 @@ impl Runtime {
         };
         let (interrupt, ticker) = match options.interruption {
             Interruption::Epochs { tick } => {
-                (Interrupt::Epochs, Some(Ticker::start(&engine, tick).map_err(RuntimeError::Ticker)?))
+                (Interrupt::Epochs, Some(Ticker::start(&engine, [tick, tick / 4]).map_err(RuntimeError::Ticker)?))
             }
             Interruption::Fuel { per_millisecond } => (Interrupt::Fuel { per_millisecond }, None),
         };

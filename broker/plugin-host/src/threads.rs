@@ -10,6 +10,9 @@
 //! with the job, and another thread takes the slot. After [`LONG`] it gets only CPU time that no other thread wants. So neither other
 //! topics nor the threads that serve sockets wait for guests that compute for long, even if `limits.time` is large.
 //!
+//! A priority alone does not bound how long other threads wait: Linux gives even the lowest one its turn, and does not interrupt that for several
+//! milliseconds. So a job also yields the processor at each tick but its first one, and after a fault.
+//!
 //! The control plane (compiling, checking an attachment, starting a pipeline) has its own slots. It keeps its priority, because users wait
 //! for it.
 
@@ -218,6 +221,7 @@ impl Pool {
             share_began: Cell::new(Instant::now()),
             longest_share: Cell::default(),
             decided: Cell::default(),
+            next_yield: Cell::new(Instant::now()),
             has_slot: Cell::new(true),
             priority: Cell::new(Priority::Normal),
         };
@@ -272,6 +276,8 @@ struct Worker {
     longest_share: Cell<Duration>,
     /// The time of the last decision about the lowest priority.
     decided: Cell<ThreadTime>,
+    /// The time before which the thread does not yield.
+    next_yield: Cell<Instant>,
     has_slot: Cell<bool>,
     priority: Cell<Priority>,
 }
@@ -297,19 +303,24 @@ fn with_worker<T>(act: impl FnOnce(&Worker) -> T) -> Option<T> {
     CURRENT.with(|current| current.get().map(act))
 }
 
-/// Takes the slot from the job of this thread if it has run for too long, and lowers its priority. Called at each tick.
+/// Lets other threads run. Takes the slot from the job of this thread if it has run for too long, and lowers its priority. Called at each tick.
 pub(crate) fn computing(now: ThreadTime) {
     with_worker(|worker| {
-        let began = worker.began.get().unwrap_or_else(|| {
-            worker.decided.set(now);
-            now
-        });
-        worker.began.set(Some(began));
+        let Some(began) = worker.began.get() else {
+            worker.began.set(Some(now));
+            return worker.decided.set(now);
+        };
         if Duration::from_nanos(now.since(began).cpu) >= SLICE {
             worker.step_back();
-            worker.yield_to_others(now);
+            worker.lower_further(now);
         }
+        worker.let_others_run();
     });
+}
+
+/// Yields the processor during work without ticks.
+pub(crate) fn let_others_run() {
+    with_worker(Worker::let_others_run);
 }
 
 /// Gives up the slot of this thread before work without ticks that takes long, such as compiling.
@@ -323,6 +334,16 @@ impl Worker {
         let now = Instant::now();
         self.longest_share.set(self.longest_share.get().max(now - self.share_began.replace(now)));
         self.longest_share.get()
+    }
+
+    /// Yields the processor. On a busy machine that costs a whole turn, so the job then computes for as long as it has waited.
+    fn let_others_run(&self) {
+        let began = Instant::now();
+        if !self.pool.is_control && began >= self.next_yield.get() {
+            std::thread::yield_now();
+            let now = Instant::now();
+            self.next_yield.set(now + (now - began).min(SLICE));
+        }
     }
 
     /// Continues without a slot and with a lower priority.
@@ -339,7 +360,7 @@ impl Worker {
     /// With [`Priority::Idle`] it would hardly continue on a machine whose processors are busy with other work, and even a plugin that is
     /// only slow would exceed the time limit. So a job gets this priority only if it had at least half of the CPU time that it would have
     /// had if only such jobs were running.
-    fn yield_to_others(&self, now: ThreadTime) {
+    fn lower_further(&self, now: ThreadTime) {
         let since = now.since(self.decided.get());
         if self.has_slot.get() || self.priority.get() == Priority::Idle || Duration::from_nanos(since.cpu) < LONG {
             return;

@@ -9,7 +9,7 @@ use wasmtime::Engine;
 
 /// The number of ticks without a guest after which the thread sleeps. Waking it costs a system call, which should not be necessary for
 /// every batch.
-const IDLE_TICKS: u32 = 20;
+const IDLE_TICKS: u32 = 5;
 
 /// The thread that increments the epoch.
 #[derive(Debug)]
@@ -29,11 +29,12 @@ struct Shared {
 pub(crate) struct RunningGuard<'a>(&'a Shared);
 
 impl Ticker {
-    pub(crate) fn start(engine: &Engine, tick: Duration) -> std::io::Result<Self> {
+    /// Starts the thread. `ticks` are the time until the next tick if no guest runs at one, and if one does.
+    pub(crate) fn start(engine: &Engine, ticks: [Duration; 2]) -> std::io::Result<Self> {
         let shared = Arc::new(Shared::default());
         let (weak, engine) = (Arc::downgrade(&shared), engine.weak());
         let thread = std::thread::Builder::new().name("epoch-tick".into()).stack_size(64 << 10).spawn(move || {
-            run(&weak, tick, || engine.upgrade().map(|engine| engine.increment_epoch()).is_some());
+            run(&weak, ticks, || engine.upgrade().map(|engine| engine.increment_epoch()).is_some());
         })?;
         Ok(Self { shared, thread: thread.thread().clone() })
     }
@@ -61,7 +62,7 @@ impl Drop for RunningGuard<'_> {
     }
 }
 
-fn run(shared: &Weak<Shared>, tick: Duration, mut advance: impl FnMut() -> bool) {
+fn run(shared: &Weak<Shared>, [tick, short]: [Duration; 2], mut advance: impl FnMut() -> bool) {
     let mut idle = 0;
     while let Some(state) = shared.upgrade() {
         if state.running.load(Ordering::SeqCst) > 0 {
@@ -71,7 +72,7 @@ fn run(shared: &Weak<Shared>, tick: Duration, mut advance: impl FnMut() -> bool)
         }
         if idle <= IDLE_TICKS {
             drop(state);
-            std::thread::sleep(tick);
+            std::thread::sleep(if idle == 0 { short } else { tick });
             if !advance() {
                 return;
             }

@@ -4,7 +4,7 @@ use crate::cluster::StartProgress;
 use crate::peer::{Dial, TcpDial};
 use millrace_model::{Clock, Offload, Random, SystemClock, SystemRandom};
 use millrace_plugin_host::allocator::trim_heap_if_due;
-use millrace_plugin_host::{Compiler, GuestThreads, Interruption, OsThreads};
+use millrace_plugin_host::{Compiler, GuestThreads, Interruption, OsThreads, RuntimeOptions};
 use millrace_storage::io::{Disk, OsDisk};
 use std::io;
 use std::path::PathBuf;
@@ -51,7 +51,7 @@ impl Seams {
             offload: Arc::new(BlockingThreads(Handle::current())),
             dial: Arc::new(TcpDial),
             guests: Arc::new(guest_threads.map_or_else(OsThreads::for_this_machine, OsThreads::new)),
-            interruption: Interruption::Epochs { tick: Duration::from_millis(5) },
+            interruption: RuntimeOptions::default().interruption,
             compiler: Compiler::of_this_binary(),
             compiled_plugins: None,
             progress: StartProgress::default(),

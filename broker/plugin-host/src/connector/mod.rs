@@ -58,7 +58,7 @@ impl ConnectorHost {
     pub(crate) fn start(memory: u64) -> Result<Self, String> {
         // Instances live long, so a pool would save nothing and only limit their number.
         let engine = Engine::new(compile_config().epoch_interruption(true)).map_err(|error| format!("{error:#}"))?;
-        let ticker = Ticker::start(&engine, TICK).map_err(|error| error.to_string())?;
+        let ticker = Ticker::start(&engine, [TICK; 2]).map_err(|error| error.to_string())?;
         let runtime = Builder::new_multi_thread()
             .enable_all()
             .thread_name("connector")
