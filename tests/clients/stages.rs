@@ -10,6 +10,7 @@ use millrace_tests::librdkafka::config;
 use millrace_tests::patience::{Closing, until};
 use millrace_tests::{session, tools};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
+use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -105,7 +106,8 @@ fn three_clients_read_a_cached_view_and_a_plain_topic() {
         RECORDS as f64 / 1e3 / began.elapsed().as_secs_f64()
     };
     eprintln!("| | Java, MB/s | kcat | franz-go | CPU of the broker, ms |\n|---|--:|--:|--:|--:|");
-    for topic in ["plain", "view"].repeat(3) {
+    let mut rounds = BTreeMap::<_, Vec<_>>::new();
+    for topic in ["plain", "view", "view", "plain"].repeat(5) {
         let by_go = || drop(session::open(Library::Go, &bootstrap).unwrap().consume(topic, 0, 0, RECORDS));
         let (before, rates) = (
             cpu_seconds(pid),
@@ -115,10 +117,18 @@ fn three_clients_read_a_cached_view_and_a_plain_topic() {
                     scope.spawn(|| rate(&|| by_kcat(&bootstrap, topic))),
                     scope.spawn(|| rate(&by_go)),
                 ];
-                readers.map(|reader| format!("{:.0}", reader.join().unwrap()))
+                readers.map(|reader| reader.join().unwrap())
             }),
         );
-        eprintln!("| {topic} | {} | {:.0} |", rates.join(" | "), (cpu_seconds(pid) - before) * 1e3);
+        rounds.entry(topic).or_default().push([&rates[..], &[(cpu_seconds(pid) - before) * 1e3]].concat());
+    }
+    for (topic, rounds) in rounds {
+        let column = |at: usize| {
+            let mut all = Vec::from_iter(rounds.iter().map(|round| round[at]));
+            all.sort_by(f64::total_cmp);
+            format!("{:.0} ({:.0}-{:.0})", all[all.len() / 2], all[0], all[all.len() - 1])
+        };
+        eprintln!("| {topic} | {} |", [0, 1, 2, 3].map(column).join(" | "));
     }
 }
 

@@ -74,7 +74,7 @@ pub enum FetchedRecords<'a, F> {
     None,
     /// These bytes are copied into the response.
     Inline(&'a [u8]),
-    /// A file region with its length.
+    /// A region of a file or of memory, with its length.
     Region(F, u64),
 }
 

@@ -215,8 +215,8 @@ impl<S: Stream, V: Service> Connection<S, V> {
         }
         work += self.collect()?;
         // Requests that have arrived are read before responses are sent, so that the responses of pipelined requests are
-        // sent together: each send wakes the client. Responses with file regions are sent at once.
-        let ahead = !self.ending && self.read_ahead < READ_AHEAD && !self.output.has_files();
+        // sent together: each send wakes the client. Responses with regions are sent at once.
+        let ahead = !self.ending && self.read_ahead < READ_AHEAD && !self.output.has_regions();
         if ahead {
             match self.read(cx) {
                 Ok(0) => {}

@@ -1,7 +1,7 @@
 //! Requests of this node to itself, without a connection.
 
 use super::api::KafkaApi;
-use super::service::{Answer, Call, ConnectionInfo, Outcome, Reply, Service};
+use super::service::{Answer, Call, ConnectionInfo, Outcome, Region, Reply, Service};
 use crate::processor::LocalBroker;
 use bytes::{Buf, Bytes, BytesMut};
 use futures::future::BoxFuture;
@@ -38,12 +38,15 @@ impl LocalBroker for KafkaApi {
     }
 }
 
-/// Returns a response with the records that it has in files, without its size field. Blocks.
+/// Returns a response with the records of its regions, without its size field. Blocks.
 fn with_regions(reply: &Reply) -> Result<Bytes, String> {
     let (mut whole, mut copied) = (Vec::new(), SIZE_LEN);
     for (position, region) in &reply.regions {
         whole.extend_from_slice(reply.bytes.get(copied..*position).unwrap_or_default());
-        whole.extend_from_slice(&region.to_bytes().map_err(|error| error.to_string())?);
+        match region {
+            Region::File(slice) => whole.extend_from_slice(&slice.to_bytes().map_err(|error| error.to_string())?),
+            Region::Memory(parts) => parts.iter().for_each(|part| whole.extend_from_slice(part)),
+        }
         copied = *position;
     }
     whole.extend_from_slice(reply.bytes.get(copied..).unwrap_or_default());

@@ -1,7 +1,7 @@
 //! Responses that wait to be sent. Small responses are sent with one write; file regions are sent with sendfile(2).
 
 use super::net::Stream;
-use super::service::Reply;
+use super::service::{Region, Reply};
 use bytes::{Buf, Bytes, BytesMut};
 use millrace_storage::FileSlice;
 use std::collections::VecDeque;
@@ -44,8 +44,8 @@ impl Output {
         self.tail.len() + self.pieces.iter().map(of).sum::<usize>()
     }
 
-    /// Returns true if there are unsent file regions.
-    pub(super) fn has_files(&self) -> bool {
+    /// Returns true if there are unsent regions.
+    pub(super) fn has_regions(&self) -> bool {
         !self.pieces.is_empty()
     }
 
@@ -58,12 +58,20 @@ impl Output {
             return;
         }
         let mut cut = 0;
-        for (at, slice) in regions {
+        for (at, region) in regions {
             self.push_bytes(bytes.split_to(at.saturating_sub(cut).min(bytes.len())));
             cut = at;
             self.seal_tail();
-            self.backlog += u64::from(slice.len());
-            self.pieces.push_back(Piece::File { slice, sent: 0 });
+            match region {
+                Region::File(slice) => {
+                    self.backlog += u64::from(slice.len());
+                    self.pieces.push_back(Piece::File { slice, sent: 0 });
+                }
+                Region::Memory(parts) => {
+                    self.backlog += parts.iter().map(|part| part.len() as u64).sum::<u64>();
+                    self.pieces.extend(parts.into_iter().map(Piece::Bytes));
+                }
+            }
         }
         self.push_bytes(bytes);
     }

@@ -77,13 +77,22 @@ pub struct Call {
     pub connection: Arc<ConnectionInfo>,
 }
 
-/// An encoded response: its bytes, including size and header, and the file regions to send between them.
+/// Records that are sent without a copy into the response.
+#[derive(Debug)]
+pub enum Region {
+    /// They are in a file.
+    File(FileSlice),
+    /// They are in memory, in these parts.
+    Memory(Vec<Bytes>),
+}
+
+/// An encoded response: its bytes, including size and header, and the regions to send between them.
 #[derive(Debug, Default)]
 pub struct Reply {
     /// The bytes.
     pub bytes: BytesMut,
-    /// The file regions in order, each with the position in `bytes` before which it is sent.
-    pub regions: Vec<(usize, FileSlice)>,
+    /// The regions in order, each with the position in `bytes` before which it is sent.
+    pub regions: Vec<(usize, Region)>,
 }
 
 impl From<BytesMut> for Reply {

@@ -66,7 +66,15 @@ impl Cache {
         self.size
     }
 
-    /// Returns the run of a batch with this many bytes. Begins one if there is none, or if the last one had no result a while ago.
+    /// Returns the run of a batch, unless there is none, or the last one had no result a while ago.
+    pub(super) fn get(&mut self, key: &Key, now: u64) -> Option<Run> {
+        let entry = self.entries.get_mut(key)?;
+        let has_failed = entry.run.peek().is_some_and(|outcome| result(outcome).is_none());
+        let is_due = has_failed && now.saturating_sub(*entry.failed.get_or_insert(now)) >= AGAIN;
+        (!is_due).then(|| entry.run.clone())
+    }
+
+    /// Like [`Self::get`], but begins a run for a batch with this many bytes if that is necessary.
     pub(super) fn run(
         &mut self,
         key: Key,
@@ -74,25 +82,17 @@ impl Cache {
         len: usize,
         begin: impl FnOnce() -> BoxFuture<'static, StageOutcome>,
     ) -> Run {
-        let failed = |entry: &Entry| entry.run.peek().is_some_and(|outcome| result(outcome).is_none());
-        match self.entries.get_mut(&key) {
-            Some(entry) if failed(entry) => {
-                let since = *entry.failed.get_or_insert(now);
-                if now.saturating_sub(since) >= AGAIN {
-                    (entry.run, entry.failed) = (begin().shared(), None);
-                }
-                entry.run.clone()
-            }
-            Some(entry) => entry.run.clone(),
-            None => {
-                let (run, size) = (begin().shared(), len + OVERHEAD);
-                self.entries.insert(key, Entry { run: run.clone(), failed: None, size });
-                self.order.push_back(key);
-                self.size += size;
-                self.shrink();
-                run
-            }
+        if let Some(run) = self.get(&key, now) {
+            return run;
         }
+        let (run, size) = (begin().shared(), len + OVERHEAD);
+        match self.entries.insert(key, Entry { run: run.clone(), failed: None, size }) {
+            Some(failed) => self.size -= failed.size,
+            None => self.order.push_back(key),
+        }
+        self.size += size;
+        self.shrink();
+        run
     }
 
     /// Counts the memory of a run that has ended.

@@ -9,9 +9,10 @@
 //! - Plugins get neither control batches nor batches without records.
 //! - Consumers of one view that read the same batch at about the same time cause one run of its pipeline.
 //!
-//! This module does not know requests and how the source is read.
+//! This module does not know requests.
 
 mod cache;
+mod stored;
 #[cfg(test)]
 mod tests;
 
@@ -24,10 +25,14 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::time::{Instant, timeout_at};
 
+pub use stored::StoredBatch;
+
 /// The memory for results on this node.
 const CACHE_BYTES: usize = 64 << 20;
 /// The number of batches of a partition that a request has in the pipeline at once.
 const AHEAD: usize = 8;
+/// Results up to this size are copied together, because that costs less than a system call for each.
+const JOINED: usize = 8 << 10;
 
 /// The reason why consumers get no records.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,8 +48,8 @@ pub enum ViewError {
 /// Batches as the consumers of a view get them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShownBatches {
-    /// The batches, at least one.
-    pub bytes: Bytes,
+    /// The batches, at least one. Large ones share their memory with the cache.
+    pub parts: Vec<Bytes>,
     /// The offset after the last batch.
     pub end: Offset,
     /// The base offset of the last batch, if no batch has records.
@@ -78,12 +83,10 @@ impl Views {
         &self,
         view: &View,
         partition: PartitionId,
-        batches: Bytes,
+        batches: impl Iterator<Item = StoredBatch>,
         most: usize,
         until: Instant,
     ) -> Result<ShownBatches, ViewError> {
-        // The last batch may have been truncated since it was found.
-        let batches = Batch::all(batches).map_while(Result::ok);
         let mut outcomes = stream::iter(batches).map(|batch| self.outcome(view, partition, batch)).buffered(AHEAD);
         let first = timeout_at(until, outcomes.next()).await.map_err(|_| ViewError::Late)?;
         let mut shown = vec![first.ok_or(ViewError::Unavailable)??];
@@ -98,23 +101,37 @@ impl Views {
         let last = shown.last().map(|batch| *batch.header()).ok_or(ViewError::Unavailable)?;
         let is_emptied = shown.iter().all(|batch| batch.header().records_count == 0);
         Ok(ShownBatches {
-            bytes: joined(shown),
+            parts: parts(&shown),
             end: last.next_offset(),
             emptied: is_emptied.then_some(last.base_offset),
         })
     }
 
     /// Returns a batch as consumers get it.
-    async fn outcome(&self, view: &View, partition: PartitionId, batch: Batch) -> Result<Batch, ViewError> {
-        let header = batch.header();
+    ///
+    /// # Errors
+    /// Fails if the plugins have no result for it.
+    pub async fn outcome(
+        &self,
+        view: &View,
+        partition: PartitionId,
+        mut stored: StoredBatch,
+    ) -> Result<Batch, ViewError> {
+        let header = *stored.header();
+        let mut read = || stored.read().ok_or(ViewError::Unavailable);
         if header.attributes.is_control() || header.records_count == 0 {
-            return Ok(batch);
+            return read();
         }
-        let key = Key::new(view, partition, header);
-        let run = self.cache().run(key, self.clock.monotonic_ns(), batch.bytes().len(), || {
-            let context = StageContext { topic: Arc::clone(&view.name), partition, now: self.clock.now() };
-            view.stage.run(batch.clone(), context)
-        });
+        let (key, now) = (Key::new(view, partition, &header), self.clock.monotonic_ns());
+        let known = self.cache().get(&key, now);
+        let run = match known {
+            Some(run) => run,
+            None => {
+                let context = StageContext { topic: Arc::clone(&view.name), partition, now: self.clock.now() };
+                let batch = read()?;
+                self.cache().run(key, now, header.total_len(), || view.stage.run(batch, context))
+            }
+        };
         let outcome = match run.peek() {
             Some(outcome) => outcome.clone(),
             None => {
@@ -124,7 +141,7 @@ impl Views {
             }
         };
         match outcome {
-            StageOutcome::Unchanged => Ok(batch),
+            StageOutcome::Unchanged => read(),
             StageOutcome::Replaced(batch) => Ok(batch),
             StageOutcome::Rejected { .. } | StageOutcome::TooLarge(_) => Err(ViewError::Halted),
             StageOutcome::Unavailable { .. } => Err(ViewError::Unavailable),
@@ -136,11 +153,14 @@ impl Views {
     }
 }
 
-fn joined(batches: Vec<Batch>) -> Bytes {
-    if let [batch] = &batches[..] {
-        return batch.bytes().clone();
-    }
-    let mut bytes = BytesMut::with_capacity(batches.iter().map(|batch| batch.bytes().len()).sum());
-    batches.iter().for_each(|batch| bytes.extend_from_slice(batch.bytes()));
-    bytes.freeze()
+fn parts(batches: &[Batch]) -> Vec<Bytes> {
+    let joined = |batches: &[Batch]| {
+        if let [batch] = batches {
+            return batch.bytes().clone();
+        }
+        let mut bytes = BytesMut::with_capacity(batches.iter().map(|batch| batch.bytes().len()).sum());
+        batches.iter().for_each(|batch| bytes.extend_from_slice(batch.bytes()));
+        bytes.freeze()
+    };
+    batches.chunk_by(|one, next| one.bytes().len().max(next.bytes().len()) <= JOINED).map(joined).collect()
 }

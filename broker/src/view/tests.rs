@@ -5,6 +5,7 @@ use crate::partition::BatchStage;
 use futures::future::{BoxFuture, FutureExt, join, pending};
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{BatchBuilder, Timestamp, TopicId};
+use millrace_storage::FileSlice;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -55,9 +56,13 @@ fn batch(value: &[u8]) -> Batch {
     builder.build().unwrap()
 }
 
+fn stored(batches: Bytes) -> impl Iterator<Item = StoredBatch> {
+    Batch::all(batches).map(|batch| StoredBatch::Read(batch.unwrap()))
+}
+
 async fn show(views: &Views, view: &View, batch: &Batch) -> Result<ShownBatches, ViewError> {
     let until = Instant::now() + Duration::from_secs(60);
-    views.show(view, PartitionId::new(0), batch.bytes().clone(), usize::MAX, until).await
+    views.show(view, PartitionId::new(0), stored(batch.bytes().clone()), usize::MAX, until).await
 }
 
 #[tokio::test]
@@ -65,7 +70,7 @@ async fn consumers_share_a_run_and_a_new_generation_of_plugins_runs_again() {
     let (views, (view, pipeline)) = (Views::new(Arc::<Time>::default()), view(Some(StageOutcome::Unchanged)));
     let batch = batch(b"a");
     let (one, other) = join(show(&views, &view, &batch), show(&views, &view, &batch)).await;
-    assert_eq!((one.as_ref().map(|shown| &shown.bytes), &one), (Ok(batch.bytes()), &other));
+    assert_eq!((one.as_ref().map(|shown| &shown.parts[0]), &one), (Ok(batch.bytes()), &other));
     assert_eq!(pipeline.runs.load(Ordering::Relaxed), 1);
     show(&views, &View { generation: 2, ..view }, &batch).await.unwrap();
     assert_eq!(pipeline.runs.load(Ordering::Relaxed), 2);
@@ -93,7 +98,7 @@ async fn results_use_limited_memory() {
     let (view, pipeline) = view(Some(StageOutcome::Replaced(large.clone())));
     for number in 0..200_u32 {
         let shown = show(&views, &view, &batch(&number.to_be_bytes())).await.unwrap();
-        assert_eq!(shown.bytes, large.bytes());
+        assert_eq!(shown.parts, [large.bytes()]);
         assert!(views.cache().size() <= LIMIT, "{views:?}");
     }
     show(&views, &view, &batch(&199_u32.to_be_bytes())).await.unwrap();
@@ -115,7 +120,7 @@ async fn a_slow_batch_does_not_hold_up_those_before_it() {
     );
     let batches = [emptied.unwrap().bytes().clone(), batch(b"slow").bytes().clone()].concat();
     let until = Instant::now() + Duration::from_secs(1);
-    let shown = views.show(&view, PartitionId::new(0), batches.into(), usize::MAX, until).await.unwrap();
+    let shown = views.show(&view, PartitionId::new(0), stored(batches.into()), usize::MAX, until).await.unwrap();
     assert_eq!((shown.end, shown.emptied), (Offset::new(1), Some(Offset::ZERO)));
 }
 
@@ -129,12 +134,12 @@ async fn a_slow_batch_is_shown_when_it_is_done_and_does_not_run_again() {
     let mut late = 0;
     let shown = loop {
         let until = Instant::now() + Duration::from_secs(1);
-        match views.show(&view, PartitionId::new(0), batch.bytes().clone(), usize::MAX, until).await {
+        match views.show(&view, PartitionId::new(0), stored(batch.bytes().clone()), usize::MAX, until).await {
             Err(ViewError::Late) => late += 1,
             shown => break shown.unwrap(),
         }
     };
-    assert_eq!((shown.bytes, late, slow.runs.load(Ordering::Relaxed)), (batch.into_bytes(), 2, 1));
+    assert_eq!((shown.parts, late, slow.runs.load(Ordering::Relaxed)), (vec![batch.into_bytes()], 2, 1));
 }
 
 #[tokio::test(start_paused = true)]
@@ -143,7 +148,20 @@ async fn results_that_are_larger_than_their_source_end_at_the_limit_of_the_reque
     let (views, (view, _)) = (Views::new(Arc::<Time>::default()), view(Some(StageOutcome::Replaced(large.clone()))));
     let (batches, until) = (Bytes::from(batch(b"a").bytes().repeat(5)), Instant::now() + Duration::from_secs(1));
     for (most, count) in [(10, 1), (2500, 2)] {
-        let shown = views.show(&view, PartitionId::new(0), batches.clone(), most, until).await.unwrap();
-        assert_eq!(shown.bytes.len(), count * large.bytes().len());
+        let shown = views.show(&view, PartitionId::new(0), stored(batches.clone()), most, until).await.unwrap();
+        assert_eq!(shown.parts, [large.bytes().repeat(count)]);
     }
+}
+
+#[tokio::test]
+async fn a_cached_result_is_shown_without_reading_or_copying_records() {
+    let large = batch(&[0; 2 * JOINED]);
+    let (views, (view, _)) = (Views::new(Arc::<Time>::default()), view(Some(StageOutcome::Replaced(large.clone()))));
+    let (source, until) = (batch(b"a"), Instant::now() + Duration::from_secs(60));
+    let unreadable = || std::iter::repeat_n(StoredBatch::InFile(*source.header(), FileSlice::empty()), 2);
+    let shown = || views.show(&view, PartitionId::new(0), unreadable(), usize::MAX, until);
+    assert_eq!(shown().await, Err(ViewError::Unavailable));
+    show(&views, &view, &source).await.unwrap();
+    let parts = shown().await.unwrap().parts;
+    assert_eq!(Vec::from_iter(parts.iter().map(|part| part.as_ptr())), [large.bytes().as_ptr(); 2]);
 }

@@ -93,6 +93,13 @@ impl FileSlice {
         self.len == 0
     }
 
+    /// Returns at most `len` bytes of the slice, from a position in it.
+    #[must_use]
+    pub fn part(&self, from: u32, len: u32) -> Self {
+        let from = from.min(self.len);
+        Self { position: self.position + u64::from(from), len: len.min(self.len - from), ..self.clone() }
+    }
+
     /// Reads the bytes. Returns fewer if the log was truncated in the meantime.
     ///
     /// # Errors

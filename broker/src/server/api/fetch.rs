@@ -23,7 +23,7 @@ use super::{Context, errors, refuse};
 use crate::partition::{PartitionHandle, Partitions, TopicPartitions, Waiter};
 use crate::server::fetch_session::{Entry, Session};
 use crate::server::log_read::{Batches, LogRead};
-use crate::server::service::{Answer, Call, ConnectionInfo, Outcome, Reply};
+use crate::server::service::{Answer, Call, ConnectionInfo, Outcome, Region, Reply};
 use bytes::{Bytes, BytesMut};
 use futures::future::OptionFuture;
 use millrace_metadata::{BrokerEpoch, FollowerFetch};
@@ -73,7 +73,7 @@ struct PartitionResult {
     head: PartitionHead,
     slice: FileSlice,
     /// The records instead of those in the slice, if the topic is a view.
-    shown: Bytes,
+    shown: Vec<Bytes>,
     /// The aborted transactions in the slice, if the client reads committed records only.
     aborted: Vec<AbortedTransaction>,
     /// The offset of the slice's last batch, if no batch has records and none follows.
@@ -84,12 +84,17 @@ struct PartitionResult {
 
 impl PartitionResult {
     fn empty(head: PartitionHead) -> Self {
-        Self { head, slice: FileSlice::empty(), shown: Bytes::new(), aborted: Vec::new(), emptied: None, rate: None }
+        Self { head, slice: FileSlice::empty(), shown: Vec::new(), aborted: Vec::new(), emptied: None, rate: None }
+    }
+
+    /// Returns the size of the records in bytes.
+    fn size(&self) -> u64 {
+        u64::from(self.slice.len()) + self.shown.iter().map(|part| part.len() as u64).sum::<u64>()
     }
 
     /// Returns the number of bytes that count towards `min_bytes`.
     fn useful_bytes(&self) -> u64 {
-        if self.emptied.is_none() { u64::from(self.slice.len()) + self.shown.len() as u64 } else { 0 }
+        if self.emptied.is_none() { self.size() } else { 0 }
     }
 
     /// Returns true if the client must not repeat the same fetch here.
@@ -140,7 +145,7 @@ pub(super) fn handle(context: &Arc<Context>, call: Call) -> Answer {
     let (session, incremental) = match session(context, &connection, version, &request) {
         Ok(found) => found,
         Err(error) => {
-            let answer = FetchResponse::<FileSlice>::begin(out, version, header.correlation_id, error, 0, 0);
+            let answer = FetchResponse::<Region>::begin(out, version, header.correlation_id, error, 0, 0);
             return Answer::Now(Outcome::Reply(Reply { bytes: answer.finish(&[]).bytes, regions: Vec::new() }));
         }
     };
@@ -462,7 +467,8 @@ impl FetchOperation {
                 let aborted = (self.committed || unknown).then_some(&result.aborted[..]);
                 let records = match &result.shown[..] {
                     [] => records(&result.slice, &mut scratch),
-                    shown => FetchedRecords::Inline(shown),
+                    [small] if small.len() <= COPIED as usize => FetchedRecords::Inline(small),
+                    parts => FetchedRecords::Region(Region::Memory(parts.to_vec()), result.size()),
                 };
                 answer.partition(&head, aborted, records);
             }
@@ -520,10 +526,10 @@ impl FetchOperation {
     }
 }
 
-fn records<'a>(slice: &FileSlice, scratch: &'a mut Vec<u8>) -> FetchedRecords<'a, FileSlice> {
+fn records<'a>(slice: &FileSlice, scratch: &'a mut Vec<u8>) -> FetchedRecords<'a, Region> {
     let Some(file) = slice.file().filter(|_| !slice.is_empty()) else { return FetchedRecords::None };
     if slice.len() > COPIED {
-        return FetchedRecords::Region(slice.clone(), slice.len().into());
+        return FetchedRecords::Region(Region::File(slice.clone()), slice.len().into());
     }
     scratch.clear();
     scratch.resize(slice.len() as usize, 0);
@@ -594,7 +600,7 @@ fn read_partition(handle: &PartitionHandle, entry: &Entry, limits: ReadLimits) -
         Ok(Batches { slice, .. }) if slice.len() > most && !is_first => Ok(PartitionResult::empty(head)),
         Ok(Batches { slice, aborted, emptied }) => {
             let aborted = aborted.iter().map(to_wire).collect();
-            Ok(PartitionResult { head, slice, shown: Bytes::new(), aborted, emptied, rate: None })
+            Ok(PartitionResult { head, slice, shown: Vec::new(), aborted, emptied, rate: None })
         }
         Err(ReadError::Cold) => Err(log_read),
         Err(error) => {

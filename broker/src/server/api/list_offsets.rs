@@ -5,12 +5,16 @@
 //! that is not in tiered storage yet (11). There is no tiered storage, so −4 is the earliest offset, and −5 and −6 find
 //! nothing. Searches by timestamp read the log on a thread that may wait for the disk.
 //!
+//! In a view, a search by timestamp continues from the record in the source to the first one that the plugins show.
+//!
 //! A new leader does not name the latest offset before its high watermark has reached that of the former leader (KIP-207).
 
 use super::{Asked, errors};
-use crate::partition::PartitionHandle;
+use crate::partition::{PartitionHandle, View};
+use crate::view::StoredBatch;
 use futures::future::join_all;
-use millrace_model::{BatchHeader, LeaderEpoch, Offset, PartitionId, Timestamp};
+use millrace_model::record::Records;
+use millrace_model::{Batch, BatchHeader, LeaderEpoch, Offset, PartitionId, Timestamp, rewrite};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use millrace_protocol::messages::list_offsets_response::{
@@ -19,6 +23,9 @@ use millrace_protocol::messages::list_offsets_response::{
 use millrace_protocol::messages::{ListOffsetsRequest, TopicName};
 use millrace_storage::ReadError;
 use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+use tokio::time::timeout;
 
 /// The replica id of tools that compare replicas, such as `kafka-replica-verification`.
 pub(super) const DEBUGGING: i32 = -2;
@@ -29,6 +36,11 @@ const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
+
+/// The longest search through the plugins of a view.
+const VIEW_SEARCH: Duration = Duration::from_secs(1);
+/// The most bytes of decompressed records in that search, which is the limit for the results of plugins.
+const VIEW_RECORDS: usize = 64 << 20;
 
 /// An offset with the timestamp and the leader epoch of its record; each is −1 if there is none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,13 +81,14 @@ async fn one_topic(
     request: &ListOffsetsRequest,
 ) -> ListOffsetsTopicResponse {
     let partitions = asked.context.partitions.source_named(topic);
+    let view = &asked.context.partitions.topic_named(topic).and_then(|topic| topic.view());
     let lookups = wanted.values().copied().map(|(wanted, twice)| {
         let index = PartitionId::new(wanted.partition_index);
         let handle = partitions.as_ref().and_then(|partitions| partitions.replica(index)).cloned();
         async move {
             let found = match handle {
                 _ if twice => Err(ErrorCode::InvalidRequest),
-                Some(handle) => lookup(asked, handle, wanted, request).await,
+                Some(handle) => lookup(asked, handle, view.as_ref(), wanted, request).await,
                 None => Err(missing(asked, topic, index)),
             };
             response(asked.version, wanted.partition_index, found)
@@ -120,6 +133,7 @@ fn response(version: i16, index: i32, found: Result<Found, ErrorCode>) -> ListOf
 async fn lookup(
     asked: &Asked,
     handle: PartitionHandle,
+    view: Option<&View>,
     wanted: &ListOffsetsPartition,
     request: &ListOffsetsRequest,
 ) -> Result<Found, ErrorCode> {
@@ -152,13 +166,22 @@ async fn lookup(
         LATEST => Ok(Found { offset: end, timestamp: Timestamp::NONE, epoch: handle.leader_epoch() }),
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(NOT_FOUND),
         time => {
-            let job = move || search(&handle, time, end);
+            let source = handle.clone();
+            let job = move || search(&source, time, end);
             let found = match time {
                 EARLIEST | EARLIEST_LOCAL => asked.context.offload.call(job).await,
                 // The search decompresses batches.
                 _ => asked.context.partitions.heavy().call(job).await,
             };
-            match found.ok_or(ErrorCode::UnknownServerError)? {
+            let mut found = found.ok_or(ErrorCode::UnknownServerError)?;
+            if let (Ok(found), Some(view), 0..) = (&mut found, view, time)
+                && *found != NOT_FOUND
+            {
+                let shown = first_shown(asked, view, &handle, found.offset..end, Timestamp::new(time));
+                // A consumer that begins at the record in the source gets the same records.
+                *found = timeout(VIEW_SEARCH, shown).await.ok().flatten().unwrap_or(*found);
+            }
+            match found {
                 Ok(NOT_FOUND) if is_behind => Err(not_available),
                 Ok(found) => Ok(found),
                 Err(error) => {
@@ -168,6 +191,43 @@ async fn lookup(
             }
         }
     }
+}
+
+/// Returns the first record with at least this timestamp that a view shows in a range. Returns `None` if the log or the plugins fail.
+async fn first_shown(
+    asked: &Asked,
+    view: &View,
+    source: &PartitionHandle,
+    mut range: Range<Offset>,
+    time: Timestamp,
+) -> Option<Found> {
+    while !range.is_empty() {
+        let (reader, Range { start, end }) = (source.reader().clone(), range);
+        let read = move || Batch::split_from(&mut reader.read(start, end, 1, true).ok()?.to_bytes().ok()?).ok();
+        let stored = asked.context.offload.call(read).await??;
+        let (epoch, next) = (stored.header().leader_epoch, stored.header().next_offset());
+        let shown = asked.context.views.outcome(view, source.index(), StoredBatch::Read(stored)).await.ok()?;
+        if !shown.header().attributes.is_control() && shown.header().records_count > 0 {
+            let search = move || {
+                let (header, plain) = (shown.header(), rewrite::plain_records(&shown, VIEW_RECORDS).ok()?);
+                let records = Records::new(&plain, header.records_count).map_while(Result::ok);
+                let mut all = records.map(|record| Found {
+                    offset: header.base_offset.plus(record.offset_delta().into()),
+                    timestamp: match header.attributes.is_log_append_time() {
+                        true => header.max_timestamp,
+                        false => header.base_timestamp.plus_ms(record.timestamp_delta()),
+                    },
+                    epoch,
+                });
+                all.find(|it| (start..end).contains(&it.offset) && it.timestamp >= time)
+            };
+            if let Some(found) = asked.context.partitions.heavy().call(search).await? {
+                return Some(found);
+            }
+        }
+        range = next..end;
+    }
+    Some(NOT_FOUND)
 }
 
 fn search(handle: &PartitionHandle, time: i64, end: Offset) -> Result<Found, ReadError> {

@@ -12,7 +12,9 @@ use millrace_metadata::{Command, NewTopic, Placement};
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::builder::Section;
 use millrace_model::codec::Compression;
-use millrace_model::{Batch, TopicId, rewrite};
+use millrace_model::record::Records;
+use millrace_model::record::encode::HeaderSource;
+use millrace_model::{Batch, BatchBuilder, Timestamp, TopicId, rewrite};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use millrace_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -96,6 +98,15 @@ impl Views {
         append(&mut self.client, "orders", self.orders, 0, values).await
     }
 
+    async fn offset_at(&mut self, timestamp: i64) -> i64 {
+        let partition = ListOffsetsPartition::default().with_timestamp(timestamp).with_current_leader_epoch(-1);
+        let topic = ListOffsetsTopic::default().with_name(name("public")).with_partitions(vec![partition]);
+        let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
+        let partition = self.client.ask(&request).await.unwrap().topics.remove(0).partitions.remove(0);
+        assert_eq!(partition.error_code, 0);
+        partition.offset
+    }
+
     fn fetch(&self, from: i64, wait: Duration) -> FetchRequest {
         fetch("public", self.public, &[(0, from)]).with_max_wait_ms(i32::try_from(wait.as_millis()).unwrap())
     }
@@ -110,8 +121,9 @@ fn shown(records: Option<&Bytes>) -> Vec<(i64, String)> {
     let batches = Batch::all(records.cloned().unwrap_or_default()).map(|batch| {
         let batch = batch.unwrap();
         batch.check_crc().unwrap();
-        let text = batch.bytes()[HEADER_LEN..].iter().filter(|byte| byte.is_ascii_alphabetic() || **byte == b'*');
-        (batch.header().base_offset.get(), text.map(|byte| char::from(*byte)).collect())
+        let records = Records::new(&batch.bytes()[HEADER_LEN..], batch.header().records_count);
+        let values = records.map(|record| str::from_utf8(record.unwrap().value().unwrap()).unwrap());
+        (batch.header().base_offset.get(), values.collect())
     });
     batches.collect()
 }
@@ -151,19 +163,16 @@ async fn a_view_has_the_partitions_leaders_and_offsets_of_its_source() {
     assert_eq!(answer.topics[1].partitions.len(), 2);
     assert_eq!(answer.topics[0].partitions, answer.topics[1].partitions);
 
-    for (timestamp, offset) in [(-1, 2), (-2, 0), (1_700_000_000_000, 0)] {
-        let partition = ListOffsetsPartition::default().with_timestamp(timestamp).with_current_leader_epoch(-1);
-        let topic = ListOffsetsTopic::default().with_name(name("public")).with_partitions(vec![partition]);
-        let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
-        let answer = views.client.ask(&request).await.unwrap();
-        let partition = &answer.topics[0].partitions[0];
-        assert_eq!((partition.error_code, partition.offset), (0, offset), "timestamp {timestamp}");
+    for (timestamp, offset) in [(-1, 2), (-2, 0), (1_700_000_000_000, -1)] {
+        assert_eq!(views.offset_at(timestamp).await, offset, "timestamp {timestamp}");
     }
+    views.write(&["secret", "b"]).await;
+    assert_eq!(views.offset_at(1_700_000_000_000).await, 2, "the records before it are hidden");
     let partition = OffsetForLeaderPartition::default().with_current_leader_epoch(-1).with_leader_epoch(0);
     let topic = OffsetForLeaderTopic::default().with_topic(name("public")).with_partitions(vec![partition]);
     let request = OffsetForLeaderEpochRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
     let answer = views.client.ask(&request).await.unwrap();
-    assert_eq!((answer.topics[0].partitions[0].error_code, answer.topics[0].partitions[0].end_offset), (0, 2));
+    assert_eq!((answer.topics[0].partitions[0].error_code, answer.topics[0].partitions[0].end_offset), (0, 4));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -247,4 +256,24 @@ async fn a_slow_batch_holds_up_neither_the_response_nor_other_partitions() {
     let [slow, other] = &answer.responses[0].partitions[..] else { panic!("{answer:?}") };
     assert_eq!((slow.error_code, slow.high_watermark, shown(slow.records.as_ref())), (0, 1, Vec::new()));
     assert_eq!(shown(other.records.as_ref()), [(0, "******".to_owned())]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn batches_of_all_sizes_are_the_same_when_they_come_from_the_cache() {
+    let mut views = Views::start().await;
+    let sizes = [10, 3900, 10, 50, 4000, 20_000, 9000, 10, 10, 70_000];
+    let values =
+        Vec::from_iter(sizes.iter().flat_map(|size| ["secret", "plain"].map(|it| it.to_owned() + &"x".repeat(*size))));
+    for value in &values {
+        let mut batch = BatchBuilder::new();
+        batch.append(Timestamp::new(0), None, Some(value.as_bytes()), HeaderSource::None).unwrap();
+        views.client.ask(&produce("orders", views.orders, 0, batch.build().unwrap().into_bytes())).await.unwrap();
+    }
+    let expected = Vec::from_iter((0..).zip(values.iter().map(|value| value.replace("secret", "******"))));
+    for from in [0, 0, 7] {
+        let request = views.fetch(from, Duration::ZERO);
+        let answer = read(&mut views.client, 12, &request).await;
+        assert_eq!(shown(only(&answer).records.as_ref()), expected[from as usize..]);
+    }
+    assert_eq!(views.runs(), values.len());
 }

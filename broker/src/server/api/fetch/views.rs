@@ -4,8 +4,7 @@
 use super::{FetchOperation, FetchResults, PartitionResult, to_wire};
 use crate::partition::{PartitionHandle, Partitions, TopicPartitions, View};
 use crate::server::log_read::{Batches, LogRead};
-use crate::view::{ShownBatches, ViewError};
-use bytes::Bytes;
+use crate::view::{ShownBatches, StoredBatch, ViewError};
 use futures::future::join_all;
 use millrace_model::{Offset, PartitionId};
 use millrace_protocol::ErrorCode;
@@ -48,11 +47,10 @@ impl FetchOperation {
         let mut bytes: u64 = results.partitions.iter().map(|result| u64::from(result.slice.len())).sum();
         for (at, shown) in join_all(views).await {
             // Plugins can enlarge records, and only the first batch of a response may exceed its limit (KIP-74).
-            let fits =
-                |shown: &PartitionResult| bytes == 0 || bytes + shown.shown.len() as u64 <= u64::from(self.max_bytes);
+            let fits = |shown: &PartitionResult| bytes == 0 || bytes + shown.size() <= u64::from(self.max_bytes);
             match (results.partitions.get_mut(at), shown.filter(|shown| shown.shown.is_empty() || fits(shown))) {
                 (Some(result), Some(shown)) => {
-                    bytes += shown.shown.len() as u64;
+                    bytes += shown.size();
                     results.useful_bytes += shown.useful_bytes();
                     *result = shown;
                 }
@@ -78,11 +76,13 @@ impl FetchOperation {
         // The batches before the slice. They have no records.
         let mut skipped = None;
         loop {
-            let shown = match self.load(slice).await {
-                Some(stored) => self.context.views.show(view, head.partition, stored, most, until).await,
-                None => Err(ViewError::Unavailable),
-            };
-            let ShownBatches { bytes, end, emptied } = match shown {
+            if !slice.is_hot() {
+                let cold = slice.clone();
+                // An error occurs again when the batches are read.
+                self.context.offload.call(move || drop(cold.warm())).await;
+            }
+            let shown = self.context.views.show(view, head.partition, StoredBatch::all(slice), most, until).await;
+            let ShownBatches { parts, end, emptied } = match shown {
                 Ok(shown) => shown,
                 // The client advances to this place first.
                 Err(_) if skipped.is_some() => return skipped,
@@ -95,7 +95,7 @@ impl FetchOperation {
             let is_last = emptied.is_none() || end >= upto || Instant::now() >= until;
             let emptied = emptied.filter(|_| end >= upto);
             let result =
-                PartitionResult { head, slice: FileSlice::empty(), shown: bytes, aborted, emptied, rate: None };
+                PartitionResult { head, slice: FileSlice::empty(), shown: parts, aborted, emptied, rate: None };
             if is_last {
                 return Some(result);
             }
@@ -104,15 +104,6 @@ impl FetchOperation {
             aborted = next.aborted.iter().map(to_wire).collect();
             skipped = Some(result);
         }
-    }
-
-    /// Returns the bytes of a slice. Another thread reads them if that has to wait for the disk.
-    async fn load(&self, slice: FileSlice) -> Option<Bytes> {
-        let read = match slice.is_hot() {
-            true => slice.to_bytes(),
-            false => self.context.offload.call(move || slice.to_bytes()).await?,
-        };
-        read.inspect_err(|error| tracing::warn!(%error, "records could not be read")).ok()
     }
 
     /// Reads the next batches of a partition, if there are any.
