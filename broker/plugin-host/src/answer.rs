@@ -172,9 +172,12 @@ pub enum Fault {
     /// The plugin used more CPU time than the attachment's `limits.time`.
     #[error("the plugin ran longer than its limit of {0:?}")]
     Time(Duration),
-    /// The call has waited too long for another system, or for a processor.
-    #[error("the plugin has waited for more than {0:?}")]
+    /// The call has waited too long for a processor.
+    #[error("the plugin has waited for a processor for more than {0:?}")]
     Wait(Duration),
+    /// The call has waited too long for another system.
+    #[error("the plugin has waited for more than {0:?}")]
+    NoAnswer(Duration),
     /// The plugin requested more memory than the attachment's `limits.memory`.
     #[error("the plugin needs more memory than its limit of {0} bytes")]
     Memory(u64),
@@ -239,7 +242,7 @@ impl Fault {
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::Trap(_) => "trap",
-            Self::Time(_) | Self::Wait(_) => "time",
+            Self::Time(_) | Self::Wait(_) | Self::NoAnswer(_) => "time",
             Self::Memory(_) => "memory",
             Self::HostMemory(_) => "host-memory",
             Self::StateFull(_) => "state-full",

@@ -158,8 +158,12 @@ pub fn refusals(options: &RefusalsOptions, output: &mut Output) -> Result<(), Cl
             Effect::DeadLettered => "dead letter",
             Effect::Halted => "plugin halted",
         };
-        let record = refusal.record.map_or_else(|| "all".to_owned(), |record| record.to_string());
-        let place = format!("{record} of a batch for partition {}", refusal.partition);
+        let place = match (refusal.partition, refusal.offset, refusal.record) {
+            (partition, Some(offset), _) => format!("{}/{partition}@{offset}", options.topic),
+            (partition, None, Some(record)) => format!("{record} of a batch for partition {partition}"),
+            (partition, None, None) if refusal.effect == Effect::Halted => format!("all of partition {partition}"),
+            (partition, None, None) => format!("all of a batch for partition {partition}"),
+        };
         let age = show_age(now.since(Timestamp::new(refusal.time_ms)));
         vec![age, refusal.plugin, place, effect.to_owned(), refusal.reason]
     };

@@ -7,7 +7,7 @@ use crate::config::secrets;
 use crate::metrics::PluginUsage;
 use crate::plugins::{Effect, Refusal};
 use millrace_metadata::{Attachment, FaultPolicy, Follow, HostGrants, Image, Plugin, Stage, Topic};
-use millrace_model::NodeId;
+use millrace_model::{NodeId, Offset};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -236,6 +236,9 @@ pub struct RefusalInfo {
     pub partition: i32,
     /// The index of the record in the batch as produced. Null means the whole batch.
     pub record: Option<i32>,
+    /// The offset of the record, at the stages fetch and follow.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offset: Option<i64>,
     /// What the fault policy did with the record.
     pub effect: Effect,
     /// The plugin's reason.
@@ -249,6 +252,7 @@ impl From<Refusal> for RefusalInfo {
             plugin: refusal.plugin.to_string(),
             partition: refusal.partition.get(),
             record: refusal.record,
+            offset: refusal.offset.map(Offset::get),
             effect: refusal.effect,
             reason: refusal.reason,
         }

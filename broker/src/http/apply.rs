@@ -19,7 +19,7 @@ use crate::plugins::{AttachmentError, AttachmentPart, ComponentError, ShadowRepo
 use crate::processor::Connectors;
 use bytes::Bytes;
 use futures::future::{BoxFuture, try_join_all};
-use millrace_metadata::{Attachment, Command, ConnectorChange, ContentHash, Image, Plugin, Topic};
+use millrace_metadata::{Attachment, Command, ConnectorChange, ContentHash, Follow, Image, Plugin, StartAt, Topic};
 use millrace_model::{NodeId, Random, TopicId};
 use millrace_plugins::builtins;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +27,9 @@ use std::fmt;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::sync::Mutex;
+
+/// How often the brokers are asked to confirm a change, at most.
+const CONFIRMATIONS: usize = 4;
 
 /// Access to the cluster metadata.
 pub trait ClusterMetadata: Send + Sync + fmt::Debug {
@@ -302,12 +305,34 @@ impl Applier {
         let image = self.metadata.image();
         let name = |topic: &Desired| Some((image.topic(&topic.file.name.value)?.id, topic.file.name.place.clone()));
         let places: BTreeMap<TopicId, Place> = applied.iter().filter_map(name).collect();
-        let failed = self.store.in_force(places.keys().copied().collect()).await;
+        let failed = self.in_force(places.keys().copied().collect()).await;
         let problem = |(topic, error): (TopicId, PluginError)| {
             let place = Place { key: "topic".to_owned(), ..places.get(&topic)?.clone() };
             Some(place.problem(error.reason))
         };
         Problems::check(failed.into_iter().filter_map(problem).collect())
+    }
+
+    /// Like [`PluginStore::in_force`]. A leader finds the start of a plugin at the stage follow when it first runs it. If it is replaced before that,
+    /// its successor may already have answered, so all are asked again.
+    async fn in_force(&self, topics: Vec<TopicId>) -> Vec<(TopicId, PluginError)> {
+        let leaders = || {
+            let image = self.image();
+            let all = topics.iter().filter_map(|topic| image.topic_by_id(*topic));
+            let partitions = all.filter(|topic| has_late_start(topic)).flat_map(|topic| topic.partitions.iter());
+            partitions.map(|partition| partition.leader_epoch).collect::<Vec<_>>()
+        };
+        for _ in 1..CONFIRMATIONS {
+            let (asked, failed) = (leaders(), self.store.in_force(topics.clone()).await);
+            if asked.is_empty() || !failed.is_empty() {
+                return failed;
+            }
+            // After an empty command, the image has all earlier ones.
+            if self.metadata.propose(Command::All(Vec::new())).await.is_err() || leaders() == asked {
+                return failed;
+            }
+        }
+        self.store.in_force(topics).await
     }
 
     /// Plans the topic files in a bundle. Stores their components first.
@@ -463,6 +488,12 @@ impl Applier {
         }
         Problems::check(problems)
     }
+}
+
+/// Returns true if a plugin of the topic would skip the records that are produced before it has started.
+fn has_late_start(topic: &Topic) -> bool {
+    let start = |follow: &Follow| topic.control(&follow.name).reset.map_or(follow.from, |(start, _)| start);
+    topic.followers().any(|(_, follow)| start(follow) != StartAt::Beginning)
 }
 
 /// Returns the attachments that their topics do not have yet, each with the name of the topic and its table in the file.

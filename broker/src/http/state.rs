@@ -6,6 +6,7 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query, State};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use std::sync::Arc;
 
 /// The most entries in a response.
 const MOST: usize = 1000;
@@ -19,8 +20,10 @@ pub(super) struct Selection {
     partition: Option<i32>,
     key: Option<String>,
     prefix: Option<String>,
-    /// Only greater keys, to continue after a response that was not complete.
+    /// Only greater keys.
     after: Option<String>,
+    /// The `next` of a response that was not complete: the partition and the key of its last entry, as `PARTITION:HEX`.
+    next: Option<String>,
 }
 
 impl Selection {
@@ -45,16 +48,25 @@ pub(super) async fn read(
     let missing = || ErrorAnswer::new(ErrorKind::NotFound, format!("{topic} has no plugin {name} with state"));
     let (processor, changelog, limit) = find().ok_or_else(missing)?;
     let (mut entries, mut bytes) = (Vec::new(), 0);
-    let partitions: Vec<_> = changelog.numbered().map(|(index, _)| index).collect();
+    let mut partitions: Vec<_> = changelog.numbered().map(|(index, _)| index).collect();
+    partitions.retain(|partition| selection.partition.is_none_or(|wanted| wanted == partition.get()));
+    if partitions.is_empty() {
+        return Err(ErrorAnswer::new(ErrorKind::NotFound, format!("{topic} has no such partition")));
+    }
+    let invalid = || ErrorAnswer::new(ErrorKind::InvalidRequest, "`next` is not that of a response");
+    let last = selection.next.as_deref().map(|next| parse_next(next).ok_or_else(invalid)).transpose()?;
+    partitions.retain(|partition| last.is_none_or(|(first, _)| partition.get() >= first));
+    let mut next = (0, None);
     for partition in partitions {
-        if selection.partition.is_some_and(|wanted| wanted != partition.get()) {
-            continue;
-        }
-        let found = processor.read_state((changelog, limit), partition, &|key| selection.contains(key), MOST + 1).await;
+        let is_new = |key: &[u8]| last.is_none_or(|(first, last)| partition.get() > first || *hex(key) > *last);
+        let is_wanted = |key: &[u8]| selection.contains(key) && is_new(key);
+        let found = processor.read_state((changelog, limit), partition, &is_wanted, MOST + 1).await;
         for (key, value) in found.map_err(|reason| ErrorAnswer::new(ErrorKind::Unavailable, reason))? {
             if entries.len() == MOST || bytes >= MOST_BYTES {
-                return Ok(Json(json!({"entries": entries, "complete": false})));
+                let next = format!("{}:{}", next.0, hex(next.1.as_deref().unwrap_or_default()));
+                return Ok(Json(json!({"entries": entries, "complete": false, "next": next})));
             }
+            next = (partition.get(), Some(Arc::clone(&key)));
             bytes += key.len() + value.bytes.len();
             let (key, shown) = (as_json(Some(&key)), as_json(Some(&value.bytes)));
             entries.push(json!({"partition": partition, "key": key, "value": shown, "expires": value.expires}));
@@ -63,11 +75,19 @@ pub(super) async fn read(
     Ok(Json(json!({"entries": entries, "complete": true})))
 }
 
+fn parse_next(next: &str) -> Option<(i32, &str)> {
+    let (partition, key) = next.split_once(':')?;
+    Some((partition.parse().ok()?, key))
+}
+
+/// The texts have the same order as the bytes.
+fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
+}
+
 /// Returns UTF-8 text as a JSON string, and other bytes as `{"hex": "…"}`.
 pub fn as_json(bytes: Option<&[u8]>) -> Value {
     let Some(bytes) = bytes else { return Value::Null };
-    std::str::from_utf8(bytes).map_or_else(
-        |_| json!({"hex": bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()}),
-        Value::from,
-    )
+    std::str::from_utf8(bytes).map_or_else(|_| json!({"hex": hex(bytes)}), Value::from)
 }

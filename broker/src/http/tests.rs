@@ -69,6 +69,8 @@ struct Store {
     broken: Mutex<Option<String>>,
     /// What the other nodes answer when a component is shared with them.
     elsewhere: Mutex<Result<(), PluginError>>,
+    /// A change of the metadata during the next call of [`PluginStore::in_force`].
+    meanwhile: Mutex<Option<(Arc<Memory>, Command)>>,
 }
 
 impl PluginStore for Store {
@@ -133,7 +135,13 @@ impl PluginStore for Store {
         let failed = |reason| topics.iter().map(|topic| (*topic, PluginError::failed(&reason))).collect();
         let failed = broken.map_or_else(Vec::new, failed);
         self.awaited.lock().unwrap().extend(topics);
-        Box::pin(std::future::ready(failed))
+        let meanwhile = self.meanwhile.lock().unwrap().take();
+        Box::pin(async move {
+            if let Some((metadata, command)) = meanwhile {
+                metadata.propose(command).await.unwrap();
+            }
+            failed
+        })
     }
 
     fn refusals(&self, _: &str) -> BoxFuture<'_, RefusalsAnswer> {
@@ -142,6 +150,7 @@ impl PluginStore for Store {
             plugin: "mask@1.2.0".into(),
             partition: PartitionId::new(2),
             record: Some(3),
+            offset: None,
             reason: "no card".to_owned(),
             effect: Effect::Dropped,
         };
@@ -174,7 +183,7 @@ impl Port {
         let metadata = Arc::new(Memory { image: Mutex::new(Arc::new(image)), controller: Mutex::default() });
         let (components, awaited, broken) = (Mutex::default(), Mutex::default(), Mutex::default());
         let (compiled, elsewhere) = (Semaphore::new(0), Mutex::new(Ok(())));
-        let store = Arc::new(Store { compiled, components, awaited, broken, elsewhere });
+        let store = Arc::new(Store { compiled, components, awaited, broken, elsewhere, meanwhile: Mutex::default() });
         let defaults = Defaults { partitions: 3, replication_factor: 1 };
         let shared: Arc<dyn ClusterMetadata> = Arc::clone(&metadata) as _;
         let applier =
@@ -282,6 +291,22 @@ async fn a_plan_changes_nothing_and_an_apply_leaves_nothing_to_plan() {
     assert_eq!(port.metadata.image().topic("orders").unwrap().partitions.len(), 3);
     let (_, body) = port.post("/v1/plan", &[("orders.toml", ORDERS)], Vec::new()).await;
     assert!(differences(&body).is_empty(), "{body}");
+}
+
+#[tokio::test]
+async fn a_plugin_that_begins_now_is_confirmed_again_if_a_leader_has_changed() {
+    let port = Port::open(None).await;
+    port.push("mask", "1.2.0").await;
+    let file = "[topic]\nname = 'in'\n[[plugin]]\nuse = 'mask'\nstage = 'follow'\noutputs = ['out']\nfrom = 'now'";
+    let files = [("in.toml", file), ("out.toml", "[topic]\nname = 'out'")];
+    let (id, image) = (NodeId::new(1), port.metadata.image());
+    let broker = millrace_metadata::BrokerEpoch { id, epoch: image.broker(id).unwrap().epoch };
+    let failure = Command::FenceBrokers { brokers: vec![broker] };
+    for (meanwhile, confirmations) in [(Command::All(Vec::new()), 1), (failure, 2)] {
+        *port.store.meanwhile.lock().unwrap() = Some((Arc::clone(&port.metadata), meanwhile));
+        assert_eq!(port.post("/v1/apply", &files, Vec::new()).await.0, 200);
+        assert_eq!(std::mem::take(&mut *port.store.awaited.lock().unwrap()).len(), confirmations * files.len());
+    }
 }
 
 #[tokio::test]

@@ -44,7 +44,7 @@ pub use housekeeping::Intervals;
 pub use options::{Counts, Incident, NoCounts, Options, Phase};
 pub use registry::{Partitions, StageProvider, TopicPartitions};
 pub use replica::{JoinRequests, LeaderState, NextFetch, ReplicaError};
-pub use stage::{BatchStage, Generation, RecordRejection, StageContext, StageOutcome, View};
+pub use stage::{BatchStage, Generation, RecordOffsets, RecordRejection, StageContext, StageOutcome, View};
 pub use stalls::{StallDetector, StalledOperation};
 pub use state::{AppendCondition, Appended, CurrentSettings, Location, Origin};
 pub use throttle::Throttle;

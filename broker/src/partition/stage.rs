@@ -3,7 +3,7 @@
 
 use futures::future::BoxFuture;
 use millrace_model::codec::CodecError;
-use millrace_model::{Batch, PartitionId, Timestamp, TopicId};
+use millrace_model::{Batch, Offset, PartitionId, Timestamp, TopicId};
 use std::fmt;
 use std::sync::Arc;
 
@@ -16,6 +16,30 @@ pub struct StageContext {
     pub partition: PartitionId,
     /// The broker's time when the batch arrived.
     pub now: Timestamp,
+    /// Where its records are in the partition.
+    pub offsets: RecordOffsets,
+}
+
+/// The offsets of the records of a batch.
+#[derive(Clone, Debug)]
+pub enum RecordOffsets {
+    /// They are not stored yet.
+    None,
+    /// The batch is as it is stored, with this base offset.
+    From(Offset),
+    /// The batch was made of stored ones. These are the offsets of its records.
+    Each(Arc<[Offset]>),
+}
+
+impl RecordOffsets {
+    /// Returns the offset of the record with this offset delta.
+    pub fn of(&self, delta: i32) -> Option<Offset> {
+        match self {
+            Self::None => None,
+            Self::From(base) => Some(base.plus(delta.into())),
+            Self::Each(offsets) => offsets.get(usize::try_from(delta).ok()?).copied(),
+        }
+    }
 }
 
 /// A record that the stage rejects.

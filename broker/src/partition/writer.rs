@@ -134,8 +134,11 @@ impl Candidate {
 
     /// Step 3: runs the stage on the batch as produced.
     pub(super) fn run(&self, partition: &PartitionState, stage: &dyn BatchStage) -> BoxFuture<'static, StageOutcome> {
-        let topic = Arc::clone(&partition.topic);
-        stage.run(self.produced.clone(), StageContext { topic, partition: partition.id.partition, now: self.now })
+        let (topic, offsets) = (Arc::clone(&partition.topic), super::RecordOffsets::None);
+        stage.run(
+            self.produced.clone(),
+            StageContext { topic, partition: partition.id.partition, now: self.now, offsets },
+        )
     }
 
     /// Step 3: applies the result of the stage of this generation, `None` if it did not change the batch. If another generation is in

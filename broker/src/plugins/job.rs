@@ -11,7 +11,17 @@ pub(super) fn run<T: Send + 'static, F: FnOnce(&CancelToken) -> T + Send + 'stat
     lane: &Lane,
     job: F,
 ) -> impl Future<Output = Option<T>> + Send + use<T, F> {
-    let waiting = CancelOnDrop::default();
+    run_within(CancelToken::default(), threads, lane, job)
+}
+
+/// Like [`run`], but the job is also cancelled with a token.
+pub(super) fn run_within<T: Send + 'static, F: FnOnce(&CancelToken) -> T + Send + 'static>(
+    outer: CancelToken,
+    threads: &dyn GuestThreads,
+    lane: &Lane,
+    job: F,
+) -> impl Future<Output = Option<T>> + Send + use<T, F> {
+    let waiting = CancelOnDrop::within(outer);
     let cancel = waiting.token();
     let (send, receive) = oneshot::channel();
     let job = move || {

@@ -159,6 +159,7 @@ impl AttachmentState {
             plugin: Arc::clone(&self.plugin),
             partition: context.partition,
             record: Some(record.index),
+            offset: context.offsets.of(record.index),
             reason: record.reason.clone(),
             effect,
         };
@@ -418,6 +419,20 @@ impl<'a> AttachmentRun<'a> {
         }
     }
 
+    /// Searches for a record for which the plugin gets no answer. Bisecting would take the time limit of a call for each step.
+    fn call_singly(&mut self, range: Range<usize>) {
+        let until = self.guest_ns.saturating_add(WAITING_NS);
+        for at in range {
+            if self.has_stopped() {
+                return;
+            }
+            if self.guest_ns >= until {
+                return self.defer(at);
+            }
+            self.call_or_search(at..at + 1);
+        }
+    }
+
     /// Leaves the records from this position on for the next run.
     const fn defer(&mut self, from: usize) {
         self.deferred = Some(from);
@@ -461,6 +476,9 @@ impl<'a> AttachmentRun<'a> {
         if matches!(fault, Fault::ResultSize(_)) && is_produced {
             self.is_abandoned = true;
             return self.give_up(range, &fault);
+        }
+        if matches!(fault, Fault::NoAnswer(_)) && self.state.can_defer && range.len() > 1 {
+            return self.call_singly(range);
         }
         if fault.is_of_host() {
             self.unavailable = Some(fault);

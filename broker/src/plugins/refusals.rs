@@ -1,7 +1,7 @@
 //! The last records of each topic that its plugins refused or failed on, and batches that plugins cannot read. The reasons are kept for
 //! operators, because many producers show only an error code.
 
-use millrace_model::{PartitionId, Timestamp};
+use millrace_model::{Offset, PartitionId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,6 +22,8 @@ pub struct Refusal {
     pub partition: PartitionId,
     /// The position of the record in the batch as produced, from 0; `None` for the whole batch.
     pub record: Option<i32>,
+    /// The offset of the record, if it is stored.
+    pub offset: Option<Offset>,
     /// The reason that the plugin gave, or its fault.
     pub reason: String,
     /// What happened to the record.
@@ -76,6 +78,13 @@ impl RecentRefusals {
             oldest.and_then(|oldest| topics.remove(&oldest));
         }
         let kept = topics.entry(Arc::clone(topic)).or_default();
+        // Stored records are tried again and again, and so is a plugin that has halted.
+        for new in refusals.iter().filter(|new| new.offset.is_some() || new.effect == Effect::Halted) {
+            kept.retain(|old| {
+                (&old.plugin, old.partition, old.offset, old.effect, &old.reason)
+                    != (&new.plugin, new.partition, new.offset, new.effect, &new.reason)
+            });
+        }
         kept.extend(refusals);
         kept.drain(..kept.len().saturating_sub(KEPT));
     }
@@ -102,6 +111,7 @@ mod tests {
             plugin: "p@1".into(),
             partition: PartitionId::new(0),
             record: Some(record),
+            offset: None,
             reason: String::new(),
             effect: Effect::Dropped,
         };

@@ -14,8 +14,8 @@ use futures::future::{BoxFuture, Shared, ready};
 use millrace_metadata::{Attachment, FaultPolicy, Stage};
 use millrace_model::builder::Section;
 use millrace_model::codec::Compression;
-use millrace_model::{Batch, BatchHeader, LogLimiter, PartitionId, Timestamp, rewrite};
-use millrace_plugin_host::{Lane, Stores};
+use millrace_model::{Batch, BatchHeader, LogLimiter, rewrite};
+use millrace_plugin_host::{CancelOnDrop, Lane, Stores};
 use std::fmt;
 use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -35,6 +35,8 @@ pub struct TopicStage {
     /// The shadows that get copies of its batches.
     pub(super) taps: Taps,
     lane: Lane,
+    /// Cancels its jobs when it is replaced. The cache of a view keeps their futures beyond that, so those do not own the stage.
+    attached: CancelOnDrop,
     metrics: Arc<PipelineMetrics>,
     /// Limits the log lines about batches that plugins cannot read.
     unreadable: LogLimiter,
@@ -79,6 +81,7 @@ impl TopicStage {
             attachments,
             taps: Taps::default(),
             lane: Lane::new(),
+            attached: CancelOnDrop::default(),
             unreadable: LogLimiter::default(),
             too_large: LogLimiter::default(),
             unavailable: LogLimiter::default(),
@@ -179,7 +182,7 @@ impl TopicStage {
     ) -> impl Future<Output = Result<Processed, StageOutcome>> + Send + use<> {
         let (metrics, clock) = (Arc::clone(&self.metrics), Arc::clone(&self.plugins.clock));
         let submitted = clock.monotonic_ns();
-        let outcome = job::run(&*self.plugins.threads, &self.lane, move |cancel| {
+        let outcome = job::run_within(self.attached.token(), &*self.plugins.threads, &self.lane, move |cancel| {
             metrics.waited.inc_by(clock.monotonic_ns().saturating_sub(submitted));
             pipeline.run(&batch, &context, &stores, cancel)
         });
@@ -189,13 +192,14 @@ impl TopicStage {
 
     /// Runs a batch on a guest thread when the pipeline has started.
     async fn submit_when(
-        self: Arc<Self>,
+        stage: Weak<Self>,
         started: Started,
         batch: Batch,
         context: StageContext,
     ) -> Result<Processed, StageOutcome> {
         let pipeline = started.await.map_err(unavailable)?;
-        self.submit(pipeline, batch, context, Stores::default()).await
+        let submitted = stage.upgrade().ok_or_else(detached)?.submit(pipeline, batch, context, Stores::default());
+        submitted.await
     }
 
     /// Writes records of a producer's batch to the dead-letter topics of the plugins at the positions `refused_by`.
@@ -235,7 +239,7 @@ impl TopicStage {
                 // The producer still has the records, as under the policy `reject`.
                 Err(DeadLetterError::Refused(reason)) => {
                     let message = failed(reason);
-                    self.keep_refusal(context.partition, context.now, message.clone());
+                    self.keep_refusal(context, message.clone(), self.effect_on_batches());
                     return Err(StageOutcome::Rejected { records: refused.to_vec(), message });
                 }
             }
@@ -247,18 +251,23 @@ impl TopicStage {
 impl TopicStage {
     /// Counts a batch of this size that the stage refuses, and reports it if it is refused as a whole. Refused records are reported by the
     /// pipeline.
-    fn count(&self, partition: PartitionId, now: Timestamp, size: usize, outcome: &StageOutcome) {
+    fn count(&self, context: &StageContext, size: usize, outcome: &StageOutcome) {
+        let StageContext { partition, now, .. } = *context;
         let (topic, effect) = (&*self.topic, || self.effect_on_batches().name());
         match outcome {
             StageOutcome::Unchanged | StageOutcome::Replaced(_) => return,
             StageOutcome::Rejected { records, message } if records.is_empty() => {
-                self.keep_refusal(partition, now, message.clone());
+                self.keep_refusal(context, message.clone(), self.effect_on_batches());
                 if let Some(suppressed) = self.unreadable.admit(now) {
                     tracing::warn!(topic, %partition, reason = message, effect = effect(), suppressed, "a batch is malformed: plugins cannot read it");
                 }
             }
             StageOutcome::TooLarge(error) => {
-                self.keep_refusal(partition, now, format!("the batch has {size} bytes, and its {error}"));
+                self.keep_refusal(
+                    context,
+                    format!("the batch has {size} bytes, and its {error}"),
+                    self.effect_on_batches(),
+                );
                 if let Some(suppressed) = self.too_large.admit(now) {
                     tracing::warn!(
                         topic, %partition, size, reason = %error, effect = effect(), suppressed,
@@ -279,11 +288,12 @@ impl TopicStage {
         self.metrics.refused.inc();
     }
 
-    /// Keeps the reason for which a whole batch was refused.
-    fn keep_refusal(&self, partition: PartitionId, time: Timestamp, reason: String) {
+    /// Keeps the reason for which a whole batch was refused, or for which a plugin at the stage follow does not advance.
+    pub fn keep_refusal(&self, context: &StageContext, reason: String, effect: Effect) {
+        let (StageContext { partition, now: time, .. }, offset) = (context, context.offsets.of(0));
         let plugin = self.attachments.first().map(|attachment| attachment.plugin.to_string().into());
         let plugin = plugin.unwrap_or_default();
-        let refusal = Refusal { time, plugin, partition, record: None, reason, effect: self.effect_on_batches() };
+        let refusal = Refusal { time: *time, plugin, partition: *partition, record: None, offset, reason, effect };
         self.plugins.refusals.keep(&self.topic, vec![refusal]);
     }
 
@@ -315,6 +325,10 @@ impl TopicStage {
     }
 }
 
+fn detached() -> StageOutcome {
+    unavailable("the plugins were detached")
+}
+
 fn unavailable(reason: impl fmt::Display) -> StageOutcome {
     StageOutcome::Unavailable { message: reason.to_string() }
 }
@@ -342,18 +356,19 @@ impl BatchStage for TopicStage {
             return ready(StageOutcome::Unchanged).boxed();
         }
         self.metrics.batches.inc();
-        let Some(stage) = self.weak.upgrade() else { return ready(unavailable("the plugins were detached")).boxed() };
-        let started = self.started();
+        let (stage, started) = (self.weak.clone(), self.started());
         // If the pipeline runs, the job is queued before the future is polled.
         let processed = match started.peek() {
             Some(Ok(pipeline)) => {
                 self.submit(Arc::clone(pipeline), batch.clone(), context.clone(), Stores::default()).left_future()
             }
-            _ => Arc::clone(&stage).submit_when(started, batch.clone(), context.clone()).boxed().right_future(),
+            _ => Self::submit_when(stage.clone(), started, batch.clone(), context.clone()).boxed().right_future(),
         };
         self.taps.offer(&batch, &context);
         async move {
-            let outcome = match processed.await {
+            let processed = processed.await;
+            let Some(stage) = stage.upgrade() else { return detached() };
+            let outcome = match processed {
                 Ok(Processed { batch: kept, dead_letters, refused_by, .. }) => {
                     let stored = match dead_letters.is_empty() {
                         true => Ok(()),
@@ -363,7 +378,7 @@ impl BatchStage for TopicStage {
                 }
                 Err(outcome) => outcome,
             };
-            stage.count(context.partition, context.now, batch.header().total_len(), &outcome);
+            stage.count(&context, batch.header().total_len(), &outcome);
             stage.apply_effect(batch.header(), outcome)
         }
         .boxed()

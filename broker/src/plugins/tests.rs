@@ -84,7 +84,12 @@ fn dynamic(on_fault: FaultPolicy) -> Attachment {
 }
 
 fn context() -> StageContext {
-    StageContext { topic: "orders".into(), partition: PartitionId::new(3), now: Timestamp::new(0) }
+    StageContext {
+        topic: "orders".into(),
+        partition: PartitionId::new(3),
+        now: Timestamp::new(0),
+        offsets: crate::partition::RecordOffsets::None,
+    }
 }
 
 fn attachment(name: &str, config: &str, on_fault: FaultPolicy) -> Attachment {

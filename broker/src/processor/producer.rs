@@ -26,11 +26,16 @@ use millrace_protocol::{ErrorCode, StrBytes};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 /// The time after which the coordinator aborts a transaction whose producer has gone and has no successor.
 const TRANSACTION_TIMEOUT_MS: i32 = 30_000;
 /// How long a broker waits for the in-sync replicas of an output partition.
 const PRODUCE_TIMEOUT_MS: i32 = 8_000;
+/// How long a patient producer repeats a request that fails, and the pause before each attempt. This is enough for the failover of a node that has ended.
+const PATIENCE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_millis(50));
 /// The value of `acks` that waits for all in-sync replicas.
 const ALL: i16 = -1;
 
@@ -187,6 +192,8 @@ pub(super) struct Producer {
     producer: (ProducerId, ProducerEpoch),
     /// The next sequence number of each partition in this transaction.
     sequences: BTreeMap<TopicPartition, i32>,
+    /// Whether it repeats requests that fail. All of them are idempotent.
+    pub is_patient: bool,
 }
 
 impl Producer {
@@ -203,7 +210,22 @@ impl Producer {
         let answer = parts.brokers.ask(coordinator, &request).await?;
         check("InitProducerId", answer.error_code)?;
         let producer = (ProducerId::new(answer.producer_id.0), ProducerEpoch::new(answer.producer_epoch));
-        Ok(Self { parts, id, producer, sequences: BTreeMap::new() })
+        Ok(Self { parts, id, producer, sequences: BTreeMap::new(), is_patient: false })
+    }
+
+    /// Makes a request, several times if the producer is patient.
+    async fn repeat<T, F>(&self, request: impl Fn() -> F) -> Result<T, FollowError>
+    where
+        F: Future<Output = Result<T, FollowError>>,
+    {
+        let until = Instant::now() + PATIENCE.0;
+        loop {
+            match request().await {
+                Err(_) if self.is_patient && Instant::now() < until => {}
+                outcome => return outcome,
+            }
+            sleep(PATIENCE.1).await;
+        }
     }
 
     /// Appends batches to partitions of any broker as part of the transaction. The batches of a partition are appended in order. Returns the
@@ -211,7 +233,6 @@ impl Producer {
     pub async fn produce(&mut self, mut batches: Vec<OutputBatch>) -> Result<Vec<RecordRejection>, FollowError> {
         let mut refused = Vec::new();
         while !batches.is_empty() {
-            let image = self.parts.cluster.image();
             // A request has one batch for each partition.
             let mut first = BTreeMap::new();
             let mut later = Vec::new();
@@ -223,17 +244,26 @@ impl Producer {
                     Entry::Occupied(_) => later.push(batch),
                 }
             }
-            let mut brokers = BTreeMap::<NodeId, Vec<TopicProduceData>>::new();
-            for (at, batch) in &first {
-                let (leader, data) = addressed(&image, *at, &batch.batch)?;
-                brokers.entry(leader).or_default().push(data);
-            }
-            let requests = brokers.into_iter().map(|(broker, data)| self.produce_to(&image, broker, data));
-            let answers = futures::future::try_join_all(requests).await?;
+            let attempts = AtomicU32::new(0);
+            let send = || async {
+                attempts.fetch_add(1, Ordering::Relaxed);
+                let (image, mut brokers) = (self.parts.cluster.image(), BTreeMap::<NodeId, Vec<_>>::new());
+                for (at, batch) in &first {
+                    let (leader, data) = addressed(&image, *at, &batch.batch)?;
+                    brokers.entry(leader).or_default().push(data);
+                }
+                let requests = brokers.into_iter().map(|(broker, data)| self.produce_to(&image, broker, data));
+                futures::future::try_join_all(requests).await
+            };
+            let answers = self.repeat(send).await?;
             batches = Vec::new();
             for (at, refusal) in answers.into_iter().flatten() {
                 let Some(batch) = first.remove(&at) else { continue };
                 let Some(refusal) = refusal else { continue };
+                // A leader checks a batch before it looks for duplicates, so an earlier attempt may have stored this one.
+                if attempts.load(Ordering::Relaxed) > 1 {
+                    return Err(FollowError::new(refusal.reason));
+                }
                 // The partition expects the same sequence number again.
                 self.sequences.insert(at, batch.batch.header().base_sequence);
                 let (records, others) = self.parts.compute(move || batch.without_refused(refusal)).await??;
@@ -307,11 +337,13 @@ impl Producer {
             .with_producer_epoch(epoch.get())
             .with_generation_id(-1)
             .with_topics(offsets.chunk_by(|a, b| a.topic == b.topic).filter_map(topic).collect());
-        let coordinator = self.parts.groups.coordinator_of(group).await.map_err(FollowError::new)?;
-        let answer = self.parts.brokers.ask(coordinator, &request).await?;
-        for partition in answer.topics.iter().flat_map(|topic| &topic.partitions) {
-            check("TxnOffsetCommit", partition.error_code)?;
-        }
+        let send = || async {
+            let coordinator = self.parts.groups.coordinator_of(group).await.map_err(FollowError::new)?;
+            let answer = self.parts.brokers.ask(coordinator, &request).await?;
+            let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+            partitions.try_for_each(|partition| check("TxnOffsetCommit", partition.error_code))
+        };
+        self.repeat(send).await?;
         self.end().await
     }
 
@@ -322,14 +354,17 @@ impl Producer {
 
     async fn end(&mut self) -> Result<(), FollowError> {
         let (id, epoch) = self.producer;
-        let coordinator = self.parts.transactions.coordinator_of(&self.id).await.map_err(FollowError::new)?;
         let request = EndTxnRequest::default()
             .with_transactional_id(self.id.clone())
             .with_producer_id(id.get().into())
             .with_producer_epoch(epoch.get())
             .with_committed(true);
-        let answer = self.parts.brokers.ask(coordinator, &request).await?;
-        check("EndTxn", answer.error_code)?;
+        let send = || async {
+            let coordinator = self.parts.transactions.coordinator_of(&self.id).await.map_err(FollowError::new)?;
+            let answer = self.parts.brokers.ask(coordinator, &request).await?;
+            check("EndTxn", answer.error_code).map(|()| answer)
+        };
+        let answer = self.repeat(send).await?;
         // Every transaction has an epoch of its own, in which the sequence numbers begin again.
         self.producer = (ProducerId::new(answer.producer_id.0), ProducerEpoch::new(answer.producer_epoch));
         self.sequences.clear();

@@ -10,8 +10,8 @@ use super::output::{self, Output, Outputs};
 use super::producer::{Claim, PositionKey, Producer};
 use super::source::{self, Chunk};
 use super::table::Table;
-use crate::partition::{PartitionHandle, RecordRejection, StageContext, Waiter};
-use crate::plugins::{Processed, Stores, TopicStage};
+use crate::partition::{PartitionHandle, RecordOffsets, RecordRejection, StageContext, Waiter};
+use crate::plugins::{Effect, Processed, Stores, TopicStage};
 use millrace_metadata::{Attachment, Follow, FollowControl, Grants, MetadataVersion, StartAt};
 use millrace_model::{Batch, Compression, LeaderEpoch, LogLimiter, Offset, TopicPartition};
 use std::convert::Infallible;
@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 /// A transaction contains the records that were committed when it began, but gets no more of them after this time.
 const LONGEST_TRANSACTION: Duration = Duration::from_millis(250);
 /// Transactions begin five times their duration after each other, within these bounds. So a node with little to do has a short latency, and a busy
-/// one has few transactions.
+/// one has few transactions. The shorter one of the last two counts, so that a single delay is not multiplied.
 const TRANSACTION_INTERVAL: (Duration, Duration) = (Duration::from_millis(4), Duration::from_millis(20));
 /// The most partitions whose records an attachment processes at the same time, because each takes several megabytes.
 const AT_ONCE: usize = 16;
@@ -105,6 +105,10 @@ impl Task {
             let Err(error) = self.follow(&started, stopped_at, &mut attempt).await;
             stopped_at = error.record.or(stopped_at);
             let (pause, is_stuck) = backoff.after(attempt, began.elapsed());
+            // The pipeline has reported the records at fault.
+            if is_stuck && error.record.is_none() {
+                self.follower.stage.keep_refusal(&self.context(RecordOffsets::None), error.to_string(), Effect::Halted);
+            }
             if is_stuck && let Some(suppressed) = self.follower.reported.admit(self.parts.clock.now()) {
                 tracing::warn!(
                     topic = &*self.position.topic, partition = self.position.partition, name = self.follower.follow.name,
@@ -151,6 +155,9 @@ impl Task {
             drop(changelog);
             return std::future::pending().await;
         }
+        // After an error the whole state has to be restored, so it is better to wait for new leaders of the outputs and the coordinators.
+        claim.producer.is_patient = changelog.is_some();
+        let mut took = Duration::ZERO;
         loop {
             attempt.has_advanced |= partition.last_stable_offset() <= position;
             wait_for_records(&partition, position).await;
@@ -176,7 +183,8 @@ impl Task {
             self.committed.store(position.get(), Ordering::Relaxed);
             drop(turn);
             let due = Duration::from_secs(position.min(end).since(from).max(0).unsigned_abs()) / rate;
-            let interval = (5 * began.elapsed()).clamp(TRANSACTION_INTERVAL.0, TRANSACTION_INTERVAL.1);
+            let shorter = std::mem::replace(&mut took, began.elapsed()).min(took);
+            let interval = (5 * shorter).clamp(TRANSACTION_INTERVAL.0, TRANSACTION_INTERVAL.1);
             sleep_until(began + due.max(interval)).await;
         }
     }
@@ -307,10 +315,11 @@ impl Task {
                 }
             }
             if let Some(records) = records {
+                let offsets = Arc::from(offsets);
                 match self.call_plugin(&records, &offsets, &stores).await {
                     Ok(processed) => {
                         next = processed.deferred.and_then(|at| offsets.get(at).copied()).unwrap_or(next);
-                        self.produce(producer, (records, offsets.into()), processed, codec).await?;
+                        self.produce(producer, (records, offsets), processed, codec).await?;
                     }
                     Err(error) => {
                         // The records before these do not wait until the plugin accepts these.
@@ -341,18 +350,19 @@ impl Task {
         self.parts.compute(move || source::read(&reader, from..range.end, last_stable, most)).await?
     }
 
-    fn context(&self) -> StageContext {
+    fn context(&self, offsets: RecordOffsets) -> StageContext {
         let topic = Arc::clone(&self.position.topic);
-        StageContext { topic, partition: self.at.partition, now: self.parts.clock.now() }
+        StageContext { topic, partition: self.at.partition, now: self.parts.clock.now(), offsets }
     }
 
     async fn call_plugin(
         &self,
         records: &Batch,
-        offsets: &[Offset],
+        offsets: &Arc<[Offset]>,
         stores: &Stores,
     ) -> Result<Processed, FollowError> {
-        let processed = self.follower.stage.follow(records.clone(), self.context(), stores.clone()).await;
+        let context = self.context(RecordOffsets::Each(Arc::clone(offsets)));
+        let processed = self.follower.stage.follow(records.clone(), context, stores.clone()).await;
         processed.map_err(|halt| FollowError::new(halt.reason).at(halt.record, offsets))
     }
 
@@ -371,7 +381,8 @@ impl Task {
         let distribute = move || output::distribute(&kept, &routes, partition, codec, &to.plugin);
         let batches = self.parts.compute(distribute).await??;
         let refused = producer.produce(batches).await?;
-        let refused = self.follower.stage.refused_by_output(refused, &self.context());
+        let context = self.context(RecordOffsets::Each(Arc::clone(&offsets)));
+        let refused = self.follower.stage.refused_by_output(refused, &context);
         dead_letters.extend(refused.map_err(|halt| FollowError::new(halt.reason).at(halt.record, &offsets))?);
         if dead_letters.is_empty() {
             return Ok(());
@@ -400,7 +411,7 @@ impl Task {
         error: &FollowError,
     ) -> Result<Option<FollowError>, FollowError> {
         let reason = format!("the batch at offset {at} cannot be read: {error}");
-        match self.follower.stage.unreadable(&reason, &self.context()) {
+        match self.follower.stage.unreadable(&reason, &self.context(RecordOffsets::From(at))) {
             Ok(true) => self.send_reference(producer, &reason, FollowError::new(&reason).at(Some(0), &[at])).await?,
             Ok(false) => {}
             Err(halt) => return Ok(Some(FollowError::new(halt.reason))),

@@ -16,7 +16,7 @@ mod stored;
 #[cfg(test)]
 mod tests;
 
-use crate::partition::{StageContext, StageOutcome, View};
+use crate::partition::{RecordOffsets, StageContext, StageOutcome, View};
 use bytes::{Bytes, BytesMut};
 use cache::{Cache, Key};
 use futures::{StreamExt, stream};
@@ -127,7 +127,8 @@ impl Views {
         let run = match known {
             Some(run) => run,
             None => {
-                let context = StageContext { topic: Arc::clone(&view.name), partition, now: self.clock.now() };
+                let offsets = RecordOffsets::From(header.base_offset);
+                let context = StageContext { topic: Arc::clone(&view.name), partition, now: self.clock.now(), offsets };
                 let batch = read()?;
                 self.cache().run(key, now, header.total_len(), || view.stage.run(batch, context))
             }

@@ -13,7 +13,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use wasmtime::component::{Component, ComponentNamedList, Instance, InstancePre, Lift, Lower, TypedFunc};
 use wasmtime::{Result, Store};
 
@@ -60,13 +60,14 @@ impl Granted {
 fn wait_for<T>((threads, cancel): (Handle, CancelToken), call: impl Future<Output = Result<T>>) -> Result<T> {
     will_take_long();
     threads.block_on(async {
-        let (mut call, began) = (pin!(call), Instant::now());
+        // A stall of the node counts as one check, because it is not the fault of a record.
+        let (mut call, mut waited) = (pin!(call), Duration::ZERO);
         loop {
             match timeout(CHECK, &mut call).await {
                 Ok(result) => return result,
                 Err(_) if cancel.is_cancelled() => return Err(Fault::Cancelled.into()),
-                Err(_) if began.elapsed() > LONGEST_CALL => return Err(Fault::Wait(LONGEST_CALL).into()),
-                Err(_) => {}
+                Err(_) if waited >= LONGEST_CALL => return Err(Fault::NoAnswer(LONGEST_CALL).into()),
+                Err(_) => waited += CHECK,
             }
         }
     })

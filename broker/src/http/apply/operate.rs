@@ -84,7 +84,7 @@ impl Applier {
     }
 
     async fn confirm(&self, topic: &Topic) -> Result<(), ControlError> {
-        let failed = self.store.in_force(vec![topic.id]).await.pop();
+        let failed = self.in_force(vec![topic.id]).await.pop();
         failed.map_or(Ok(()), |(_, error)| Err(ControlError::Unconfirmed(error)))
     }
 }

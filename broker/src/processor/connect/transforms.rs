@@ -165,6 +165,7 @@ impl Transforms {
             topic: Arc::clone(&self.subject),
             partition: PartitionId::new(0),
             now: self.parts.clock.now(),
+            offsets: crate::partition::RecordOffsets::None,
         };
         let processed =
             stage.follow(batch, context, Stores::default()).await.map_err(|halt| FollowError::new(halt.reason))?;
