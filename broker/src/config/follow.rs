@@ -270,7 +270,7 @@ fn check_stores(topic: &str, options: &FollowOptions, follow: &Follow, image: &I
 }
 
 /// Returns whether the `cleanup.policy` of a topic contains this word, or `None` if the topic does not set it.
-fn has_policy(topic: &Topic, policy: &str) -> Option<bool> {
+pub(super) fn has_policy(topic: &Topic, policy: &str) -> Option<bool> {
     Some(topic.config.get("cleanup.policy")?.split(',').any(|word| word.trim() == policy))
 }
 

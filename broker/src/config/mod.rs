@@ -18,6 +18,7 @@ pub mod serde_text;
 pub mod suggest;
 pub mod topic;
 pub mod units;
+mod warnings;
 
 #[cfg(test)]
 mod golden;

@@ -7,11 +7,12 @@
 use super::document::Located;
 use super::follow::{self, StateLimits};
 use super::problem::{Problem, Problems};
-use super::repartition::REPARTITION_PREFIX;
+use super::repartition::{self, REPARTITION_PREFIX};
 use super::secrets;
 use super::suggest::nearest;
 use super::topic::{Component, PluginUse, TopicFile};
 use super::units::exact_bytes;
+use super::warnings;
 use millrace_metadata::{
     ApplyError, Attachment, Command, ContentHash, FaultPolicy, Follow, HostGrants, Image, Limits, MetadataVersion,
     NewPartitions, NewTopic, Placement, Plugin, PluginReference, Topic,
@@ -21,6 +22,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// The beginning of the version of a component from a file.
+const FILE_VERSION: &str = "0.0.0+";
 
 /// A component that a topic file names by path. The broker already has its bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -196,7 +200,12 @@ fn name_of_file(path: &str) -> String {
 /// A component from a file gets the name of the file, and a version made from the hash of its content.
 fn entry_for(path: &str, upload: &Upload) -> Plugin {
     let content: String = upload.hash.to_string().chars().take(12).collect();
-    Plugin { name: name_of_file(path), version: format!("0.0.0+{content}"), hash: upload.hash, size: upload.size }
+    Plugin {
+        name: name_of_file(path),
+        version: format!("{FILE_VERSION}{content}"),
+        hash: upload.hash,
+        size: upload.size,
+    }
 }
 
 /// Returns the newest version of a plugin that begins with the wanted version.
@@ -312,6 +321,10 @@ impl Plan {
         }
         if problems.is_empty() {
             problems = follow::check(desired, &tried);
+            problems.extend(desired.iter().filter_map(|topic| {
+                let reason = repartition::check_unused(&topic.file.name.value, &topic.attachments, image).err()?;
+                Some(topic.file.name.place.problem(reason))
+            }));
             problems.extend(state_limits.check(desired, image, &tried).err());
         }
         Problems::check(problems)?;
@@ -319,8 +332,10 @@ impl Plan {
         let unnamed = image.topics().filter(|topic| !topic.attachments.is_empty() && !is_named(topic));
         plan.unnamed = unnamed.map(|topic| topic.name.clone()).collect();
         for wanted in desired {
-            let Some(topic) = image.topic(&wanted.file.name.value) else { continue };
-            plan.warnings.extend(tried.topic(&topic.name).and_then(|planned| moved_keys(topic, planned)));
+            let Some(planned) = tried.topic(&wanted.file.name.value) else { continue };
+            let topic = image.topic(&planned.name);
+            plan.warnings.extend(warnings::of_change(topic.map(|topic| &**topic), planned, &tried));
+            let Some(topic) = topic else { continue };
             let follows = wanted.attachments.iter().filter_map(|attachment| attachment.follow.clone());
             let new = follows.filter(|follow| !topic.followed_since.contains_key(&follow.name));
             plan.new_followers.extend(new.map(|follow| (Arc::clone(topic), follow)));
@@ -338,10 +353,11 @@ impl Plan {
         if attachments.is_empty() {
             return Err("it has no earlier plugins; to remove plugins, apply a topic file without them".to_owned());
         }
-        // A topic can have the same plugin several times, for example to mask different fields.
-        let count = |all: &[Attachment], it: &Attachment| {
-            all.iter().filter(|other| other.stage == it.stage && other.plugin.name == it.plugin.name).count()
+        // A topic can have the same plugin several times, for example to mask different fields. A new version in a file may have another name.
+        let kind = |it: &Attachment| {
+            (it.stage, (!it.plugin.version.starts_with(FILE_VERSION)).then(|| it.plugin.name.clone()))
         };
+        let count = |all: &[Attachment], it: &Attachment| all.iter().filter(|other| kind(other) == kind(it)).count();
         let remains = |it: &Attachment| count(&attachments, it) >= count(&topic.attachments, it);
         if let Some(removed) = topic.attachments.iter().find(|it| it.follow.is_none() && !remains(it)) {
             return Err(format!(
@@ -353,13 +369,16 @@ impl Plan {
             attachment.targets().try_for_each(|output| follow::check_output(&topic.name, output, image))?;
             follow::check_produce_stage(&topic.name, attachment, image)?;
         }
+        repartition::check_unused(&topic.name, &attachments, image)?;
         let mut differences = Differences::of(&topic.name);
         differences.attachments(&topic.attachments, &attachments);
         let command = Command::SetAttachments { topic: topic.id, attachments };
         let (after, applied) = image.apply(image.index() + 1, &command);
         applied.map_err(|error| error.to_string())?;
         state_limits.check_images(image, &after)?;
-        Ok(Self { differences: differences.all, commands: vec![command], ..Self::default() })
+        let warnings = after.topic(&topic.name).map(|planned| warnings::of_change(Some(topic), planned, &after));
+        let warnings = warnings.unwrap_or_default();
+        Ok(Self { differences: differences.all, commands: vec![command], warnings, ..Self::default() })
     }
 
     /// Returns true if there are no differences.
@@ -476,19 +495,6 @@ fn check_names(topic: &Desired, existing: &Topic) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Returns a warning if a topic gets more partitions while an aggregate continues with its state.
-fn moved_keys(existing: &Topic, planned: &Topic) -> Option<String> {
-    let continues =
-        |follow: &Follow| follow.state_bytes.is_some() && existing.followed_since.contains_key(&follow.name);
-    let names: Vec<_> = planned.followers().filter(|(_, it)| continues(it)).map(|(_, it)| it.name.as_str()).collect();
-    (planned.partitions.len() > existing.partitions.len() && !names.is_empty()).then(|| {
-        let (topic, names) = (&existing.name, names.join(", "));
-        format!(
-            "with more partitions, producers send keys of {topic} to partitions in which {names} has no state for them"
-        )
-    })
-}
-
 fn partitions(
     topic: &Desired,
     existing: &Topic,
@@ -589,8 +595,7 @@ impl<'a> Differences<'a> {
     }
 
     fn attachments(&mut self, before: &[Attachment], after: &[Attachment]) {
-        for at in 0..before.len().max(after.len()) {
-            let (old, new) = (before.get(at), after.get(at));
+        for (at, old, new) in paired(before, after) {
             for (name, value) in PARTS {
                 let (before, after) = (old.and_then(value), new.and_then(value));
                 if before != after {
@@ -636,6 +641,21 @@ impl<'a> Differences<'a> {
             self.push(what, old.map(|old| secrets::hide(&old, None)), after);
         }
     }
+}
+
+/// Pairs the attachments before and after a change, each pair with its position in the newer list that has it. At the stage follow they belong
+/// together by their names, otherwise by their order.
+fn paired<'a>(
+    before: &'a [Attachment],
+    after: &'a [Attachment],
+) -> Vec<(usize, Option<&'a Attachment>, Option<&'a Attachment>)> {
+    let name = |one: &'a Attachment| one.follow.as_ref().map(|follow| &follow.name);
+    let (mut left, mut pairs): (Vec<_>, _) = (before.iter().enumerate().collect(), Vec::new());
+    for (at, new) in after.iter().enumerate() {
+        let old = left.iter().position(|(_, old)| name(old) == name(new)).map(|found| left.remove(found).1);
+        pairs.push((at, old, Some(new)));
+    }
+    left.into_iter().map(|(at, old)| (at, Some(old), None)).chain(pairs).collect()
 }
 
 type PartOf = fn(&Attachment) -> Option<Value>;

@@ -1,0 +1,55 @@
+//! Consequences of a change of a topic that its differences do not show.
+
+use super::follow::has_policy;
+use super::repartition;
+use millrace_metadata::{Attachment, Follow, Image, Topic};
+
+/// Returns the warnings about a topic that is created or changed. `image` has it as it is planned.
+pub(super) fn of_change(existing: Option<&Topic>, planned: &Topic, image: &Image) -> Vec<String> {
+    let is_new = |one: &&Attachment| existing.is_none_or(|topic| !topic.attachments.contains(one));
+    let letters = planned.attachments.iter().filter(is_new).filter_map(|one| dead_letters(one, image));
+    let Some(existing) = existing else { return letters.collect() };
+    let followers = existing.followers().filter_map(|(attachment, old)| follower(attachment, old, planned, image));
+    letters.chain(moved_keys(existing, planned)).chain(followers).collect()
+}
+
+fn dead_letters(attachment: &Attachment, image: &Image) -> Option<String> {
+    let topic = image.topic(attachment.dead_letters()?)?;
+    let reason = if attachment.outputs.contains(&topic.name) {
+        "is also an output, so its consumers get records that the plugin has not handled"
+    } else if has_policy(topic, "compact") == Some(true) {
+        "is compacted, so it refuses letters without a key, and keeps only one for each key"
+    } else {
+        return None;
+    };
+    Some(format!("the dead-letter topic {} {reason}", topic.name))
+}
+
+/// Returns a warning if a plugin at the stage follow leaves an internal topic behind, or if its new start has no effect.
+fn follower(attachment: &Attachment, old: &Follow, planned: &Topic, image: &Image) -> Option<String> {
+    let (topic, name) = (&planned.name, &old.name);
+    let new = planned.followers().find(|(_, new)| new.name == old.name);
+    if let Some(internal) = repartition::internal_output(attachment).filter(|name| image.topic(name).is_some())
+        && new.is_none_or(|(new, _)| new.outputs != attachment.outputs)
+    {
+        return Some(format!(
+            "the plugin after {name} keeps its state and processes the rest of {internal}; then use `millrace topic delete {internal}`"
+        ));
+    }
+    new.filter(|(_, new)| new.from != old.from).map(|_| {
+        format!("{name} continues at its position in {topic}, whatever `from` is; `millrace plugin reset` moves it")
+    })
+}
+
+/// Returns a warning if a topic gets more partitions while an aggregate continues with its state.
+fn moved_keys(existing: &Topic, planned: &Topic) -> Option<String> {
+    let continues =
+        |follow: &Follow| follow.state_bytes.is_some() && existing.followed_since.contains_key(&follow.name);
+    let names: Vec<_> = planned.followers().filter(|(_, it)| continues(it)).map(|(_, it)| it.name.as_str()).collect();
+    (planned.partitions.len() > existing.partitions.len() && !names.is_empty()).then(|| {
+        let (topic, names) = (&existing.name, names.join(", "));
+        format!(
+            "with more partitions, producers send keys of {topic} to partitions in which {names} has no state for them"
+        )
+    })
+}
