@@ -67,6 +67,7 @@ const NONDETERMINISM: [(&str, &[&str], &[&str]); 8] = [
             "src/cli/cluster/moves.rs",
             "src/cli/connector/operate.rs",
             "src/cli/plugin/shadow.rs",
+            "src/cli/plugin/trial.rs",
             "src/node/watchdog.rs",
         ],
     ),

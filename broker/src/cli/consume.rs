@@ -2,10 +2,11 @@
 
 use super::arguments::{ConsumeOptions, From};
 use super::error::CliError;
-use super::kafka::{EARLIEST, Kafka, KafkaError, LATEST, Record};
+use super::kafka::{EARLIEST, Kafka, KafkaError, LATEST, Record, Refused};
 use super::output::{Output, Paint};
 use crate::http::as_json;
 use millrace_model::{Clock, Offset, SystemClock};
+use millrace_protocol::ErrorCode;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -28,6 +29,11 @@ pub fn run(options: &ConsumeOptions, output: &mut Output) -> Result<(), CliError
             match consumer.run(output).await {
                 Err(error) if options.follow && error.is_of_restart() && consumer.refused < REFUSED => {
                     consumer.reconnect(error, output).await;
+                }
+                Err(error @ KafkaError::Refused(Refused { code: Some(ErrorCode::UnknownServerError), .. })) => {
+                    let next =
+                        format!("if it is a view, `millrace plugin refusals {}` names the record", options.topic);
+                    return Err(CliError::from(error).next(next));
                 }
                 outcome => return Ok(outcome?),
             }

@@ -208,8 +208,9 @@ fn refused(error: KafkaError, records: &[&NewRecord], sent: usize) -> CliError {
         record.map_or_else(|| Place::file("record"), |record| record.place()).problem(reason)
     };
     let problems = faulty.iter().map(problem).collect();
-    let mut next = format!("{}; none of the {} records in the refused batch is", stored(sent), records.len());
-    if let KafkaError::Refused(Refused { code: Some(ErrorCode::NotEnoughReplicas), .. }) = error {
+    let mut next = format!("{}; nothing of the refused batch is stored", stored(sent));
+    // With a reason, it is the error of a plugin that cannot run.
+    if let KafkaError::Refused(Refused { code: Some(ErrorCode::NotEnoughReplicas), message: None, .. }) = error {
         next.push_str(
             "; fewer replicas than min.insync.replicas are in sync, and `millrace cluster status` shows which",
         );

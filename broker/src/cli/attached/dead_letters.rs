@@ -3,12 +3,15 @@
 //! The offsets of the consumer group `millrace-redrive/TOPIC` say which ones were sent back.
 
 use crate::cli::arguments::KafkaConnection;
+use crate::cli::client::Client;
 use crate::cli::consume::{on_one_line, record_as_json};
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};
 use crate::cli::output::Output;
+use crate::http::TopicInfo;
 use crate::processor::{DEAD_LETTER_HEADERS, OMITTED_HEADER, TIMESTAMP_HEADER};
 use clap::{Args, Subcommand};
+use millrace_metadata::Stage;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Compression, Offset, Timestamp};
@@ -32,12 +35,19 @@ pub enum DeadLettersCommand {
     },
     /// Append the listed records to the partitions from which they came.
     #[command(after_help = "\
-All consumers and plugins of that topic get the records again, including the plugins at the stage produce. If the command
-is interrupted, the next run may send its last record a second time.
+All consumers and plugins of that topic get the records again. If the command is interrupted, the next run may send its last
+record a second time.
 
 Example:
   millrace dead-letters redrive orders-dead-letters")]
-    Redrive(DeadLetterTopic),
+    Redrive {
+        /// The topic.
+        #[command(flatten)]
+        of: DeadLetterTopic,
+        /// Also send records that the plugins at the stage produce have already processed. They process them a second time
+        #[arg(long)]
+        reprocess: bool,
+    },
 }
 
 /// A dead-letter topic.
@@ -70,7 +80,7 @@ pub async fn record_at(kafka: &mut Kafka, topic: &str, (partition, offset): (i32
 impl DeadLettersCommand {
     /// Returns the topic.
     pub const fn topic(&self) -> &DeadLetterTopic {
-        let (Self::List(of) | Self::Show { of, .. } | Self::Redrive(of)) = self;
+        let (Self::List(of) | Self::Show { of, .. } | Self::Redrive { of, .. }) = self;
         of
     }
 }
@@ -82,7 +92,7 @@ pub fn run(command: &DeadLettersCommand, output: &mut Output) -> Result<(), CliE
         match command {
             DeadLettersCommand::List(of) => of.list(&mut kafka, output).await,
             DeadLettersCommand::Show { of, at } => of.show(&record_at(&mut kafka, &of.topic, *at).await?, output),
-            DeadLettersCommand::Redrive(of) => of.redrive(&mut kafka, output).await,
+            DeadLettersCommand::Redrive { of, reprocess } => of.redrive(&mut kafka, *reprocess, output).await,
         }
     })
 }
@@ -104,10 +114,11 @@ impl DeadLetterTopic {
     }
 
     async fn list(&self, kafka: &mut Kafka, output: &mut Output) -> Result<(), CliError> {
-        let mut count = 0;
+        let (mut count, mut others) = (0, 0);
         for (at, range) in self.waiting(kafka).await? {
             let print = |record: Record| {
                 count += 1;
+                others += usize::from(record.header(DEAD_LETTER_HEADERS[0]).is_none());
                 let [topic, partition, offset, plugin, _, reason] =
                     DEAD_LETTER_HEADERS.map(|name| on_one_line(record.header(name).unwrap_or("-").as_bytes()));
                 match self.connection.http.json {
@@ -120,6 +131,10 @@ impl DeadLetterTopic {
             kafka.read(&self.topic, at, range, print).await?;
         }
         output.note(format!("records that were not sent back: {count}"));
+        if others > 0 {
+            output
+                .note(format!("note: {others} of them are no dead letters; is {} the dead-letter topic?", self.topic));
+        }
         Ok(())
     }
 
@@ -136,13 +151,20 @@ impl DeadLetterTopic {
         Ok(())
     }
 
-    async fn redrive(&self, kafka: &mut Kafka, output: &mut Output) -> Result<(), CliError> {
+    async fn redrive(&self, kafka: &mut Kafka, reprocess: bool, output: &mut Output) -> Result<(), CliError> {
         let (topic, group, mut sent) = (&self.topic, self.group(), 0);
+        let advice =
+            "name the HTTP port with --broker, or add --reprocess to skip the check for plugins at the stage produce";
+        let topics: Vec<TopicInfo> = match reprocess {
+            true => Vec::new(),
+            false => Client::new(&self.connection.http)?.get("/v1/topics").map_err(|error| error.next(advice))?,
+        };
         for (partition, range) in self.waiting(kafka).await? {
             let mut reading = BTreeMap::from([(partition, range.start)]);
             while reading.get(&partition) < Some(&range.end) {
                 for record in kafka.fetch(topic, &mut reading).await?.iter().filter(|record| record.offset < range.end)
                 {
+                    check_unprocessed(record, &topics)?;
                     send_back(kafka, record).await.map_err(|CliError { error, .. }| {
                         let offset = record.offset;
                         let skip = format!(
@@ -164,6 +186,17 @@ impl DeadLetterTopic {
         output.line(format!("records sent back: {sent}"));
         Ok(())
     }
+}
+
+/// Refuses a letter that would pass the plugins at the stage produce twice. A hashed or encrypted field would get a wrong value.
+fn check_unprocessed(letter: &Record, topics: &[TopicInfo]) -> Result<(), CliError> {
+    let [topic, _, offset, ..] = DEAD_LETTER_HEADERS.map(|name| letter.header(name).unwrap_or_default());
+    let mut plugins = topics.iter().filter(|it| it.name == topic).flat_map(|it| &it.plugins);
+    let Some(plugin) = plugins.find(|it| it.stage == Stage::Produce && offset != "-1") else { return Ok(()) };
+    let (at, plugin) = (format!("{}:{}", letter.partition, letter.offset), &plugin.plugin);
+    Err(CliError::new(format!("{at} was stored in {topic}, so {plugin} would process it a second time")).next(
+        "add --reprocess if that leaves a record as it is, as masks and filters do; hashes and encryption do not",
+    ))
 }
 
 /// Returns the topic from which a dead letter came, and the record as it was there.

@@ -9,7 +9,9 @@ pub mod top;
 use super::arguments::Connection;
 use super::client::Client;
 use super::error::CliError;
-use crate::http::TopicInfo;
+use super::output::Output;
+use crate::config::REPARTITION_PREFIX;
+use crate::http::{AttachmentInfo, TopicInfo};
 use clap::Args;
 use millrace_metadata::Follow;
 
@@ -24,12 +26,16 @@ pub struct FollowerName {
 }
 
 impl FollowerName {
-    /// Returns the options of the plugin. It must be one for which `fits` is true; `kind` describes those.
-    fn find(&self, connection: &Connection, kind: &str, fits: fn(&Follow) -> bool) -> Result<Follow, CliError> {
-        let (topic, plugins) = (&self.topic, find_topic(&self.topic, connection)?.plugins);
-        let all: Vec<_> = plugins.into_iter().filter_map(|plugin| plugin.follow).filter(fits).collect();
+    /// Returns the options of the plugin among those of its topic. It must be one for which `fits` is true; `kind` describes those.
+    fn find(&self, plugins: &[AttachmentInfo], kind: &str, fits: fn(&Follow) -> bool) -> Result<Follow, CliError> {
+        let topic = &self.topic;
+        let all: Vec<_> = plugins.iter().filter_map(|plugin| plugin.follow.clone()).filter(fits).collect();
         let found = match (&self.name, all.as_slice()) {
-            (_, []) => return Err(CliError::new(format!("{topic} has no plugin {kind}"))),
+            (_, []) => {
+                let next = internal_topic(plugins)
+                    .map(|internal| format!("the plugin after `repartition` is attached to {internal}"));
+                return Err(CliError { next, ..CliError::new(format!("{topic} has no plugin {kind}")) });
+            }
             (None, [only]) => Some(only),
             (name, all) => all.iter().find(|follow| Some(&follow.name) == name.as_ref()),
         };
@@ -37,6 +43,18 @@ impl FollowerName {
             let names = all.iter().map(|follow| follow.name.as_str()).collect::<Vec<_>>().join(", ");
             CliError::new(format!("{topic} has these plugins {kind}: {names}")).next("choose one with --name NAME")
         })
+    }
+}
+
+/// Returns the topic to which the plugin after `repartition` is attached, if one of these has that key.
+fn internal_topic<'a>(plugins: impl IntoIterator<Item = &'a AttachmentInfo>) -> Option<&'a String> {
+    plugins.into_iter().flat_map(|plugin| &plugin.outputs).find(|output| output.starts_with(REPARTITION_PREFIX))
+}
+
+/// Says what a command does not do for the plugin after `repartition`, if one of these has that key.
+pub fn note_repartition<'a>(plugins: impl IntoIterator<Item = &'a AttachmentInfo>, what: &str, output: &mut Output) {
+    if let Some(internal) = internal_topic(plugins) {
+        output.note(format!("note: the plugin after `repartition` is attached to {internal}, and {what}"));
     }
 }
 

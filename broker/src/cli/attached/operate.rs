@@ -1,6 +1,6 @@
 //! `millrace plugin pause`, `resume`, `reset` and `rollback`.
 
-use super::{FollowerName, find_topic};
+use super::{FollowerName, find_topic, note_repartition};
 use crate::cli::arguments::Connection;
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
@@ -79,22 +79,30 @@ pub fn run(command: &OperateCommand, output: &mut Output) -> Result<(), CliError
 }
 
 fn control(of: &FollowerOptions, action: FollowAction, result: &str, output: &mut Output) -> Result<(), CliError> {
-    let (topic, name) = (&of.plugin.topic, of.plugin.find(&of.connection, "at the stage follow", |_| true)?.name);
+    let plugins = find_topic(&of.plugin.topic, &of.connection)?.plugins;
+    let (topic, name) = (&of.plugin.topic, of.plugin.find(&plugins, "at the stage follow", |_| true)?.name);
     let answer: Value = Client::new(&of.connection)?.post(&format!("/v1/topics/{topic}/plugins/{name}"), &action)?;
     if of.connection.json {
         return output.json(&answer);
     }
     output.line(format!("the plugin {name} of {topic} {result}"));
+    if let FollowAction::Reset(_) = action {
+        let plugin = plugins.iter().filter(|plugin| plugin.follow.as_ref().is_some_and(|follow| follow.name == name));
+        note_repartition(plugin, "keeps its state unless you reset it, too", output);
+    }
     Ok(())
 }
 
 fn roll_back(topic: &str, connection: &Connection, output: &mut Output) -> Result<(), CliError> {
-    let path = format!("/v1/topics/{}/rollback", find_topic(topic, connection)?.name);
+    let topic = find_topic(topic, connection)?;
+    let path = format!("/v1/topics/{}/rollback", topic.name);
     let answer: PlanAnswer = Client::new(connection)?.post(&path, &json!({}))?;
     if connection.json {
         return output.json(&answer);
     }
     output.differences(&answer.differences);
+    answer.warnings.iter().for_each(|warning| output.note(format!("warning: {warning}")));
+    note_repartition(&topic.previous_plugins, "is rolled back with that name", output);
     output.note("note: change the topic file as well, or the next `millrace apply` undoes this");
     Ok(())
 }

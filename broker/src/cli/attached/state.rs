@@ -1,6 +1,6 @@
 //! `millrace state`: reads the committed state of an aggregate from its changelog.
 
-use super::FollowerName;
+use super::{FollowerName, find_topic};
 use crate::cli::arguments::KafkaConnection;
 use crate::cli::consume::on_one_line;
 use crate::cli::error::CliError;
@@ -57,7 +57,8 @@ pub fn run(command: &StateCommand, output: &mut Output) -> Result<(), CliError> 
             prefix.as_ref().is_none_or(|prefix| on_one_line(found).starts_with(prefix))
         }
     };
-    let follow = of.plugin.find(&of.connection.http, "with state", |follow| follow.state_bytes.is_some())?;
+    let plugins = find_topic(&of.plugin.topic, &of.connection.http)?.plugins;
+    let follow = of.plugin.find(&plugins, "with state", |follow| follow.state_bytes.is_some())?;
     let changelog = follow.changelog(&of.plugin.topic);
     of.connection.run(async |mut kafka| {
         kafka.read_committed();

@@ -6,7 +6,7 @@ use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use crate::cli::run::in_runtime;
 use crate::config::units::show_bytes;
-use crate::http::UsageAnswer;
+use crate::http::{TopicInfo, UsageAnswer};
 use crate::metrics::PluginUsage;
 use clap::Args;
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub struct TopOptions {
 pub fn run(options: &TopOptions, output: &mut Output) -> Result<(), CliError> {
     let client = Client::new(&options.connection)?;
     loop {
-        show(client.get("/v1/usage")?, options.connection.json, output)?;
+        show(client.get("/v1/usage")?, &client.get::<Vec<_>>("/v1/topics")?, options.connection.json, output)?;
         if !options.follow || !output.write(b"\n") {
             return Ok(());
         }
@@ -58,6 +58,7 @@ pub fn run(options: &TopOptions, output: &mut Output) -> Result<(), CliError> {
 
 fn show(
     UsageAnswer { attachments, unanswered }: UsageAnswer,
+    topics: &[TopicInfo],
     as_json: bool,
     output: &mut Output,
 ) -> Result<(), CliError> {
@@ -73,8 +74,17 @@ fn show(
         let counts = [one.records, one.kept, one.dropped, one.refused, one.failed].map(|count| count.to_string());
         let lag = one.lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string());
         let sizes = [one.bytes, one.memory_bytes].map(show_bytes);
-        [one.topic, one.plugin, one.stage].into_iter().chain(times).chain(counts).chain([lag]).chain(sizes).collect()
+        let stage = follower(&one, topics).unwrap_or(one.stage);
+        [one.topic, one.plugin, stage].into_iter().chain(times).chain(counts).chain([lag]).chain(sizes).collect()
     };
     output.table(&COLUMNS, attachments.into_iter().map(row));
     Ok(())
+}
+
+/// Returns the stage follow with the name of the attachment, which the other commands need, and whether it is paused.
+fn follower(usage: &PluginUsage, topics: &[TopicInfo]) -> Option<String> {
+    let topic = topics.iter().find(|topic| topic.name == usage.topic)?;
+    let same = topic.plugins.iter().filter(|it| it.plugin == usage.plugin && it.stage.name() == usage.stage);
+    let name = &same.filter_map(|it| it.follow.as_ref()).nth(usage.attachment.checked_sub(1)? as usize)?.name;
+    Some(format!("{} ({name}{})", usage.stage, if topic.paused.contains(name) { ", paused" } else { "" }))
 }

@@ -8,7 +8,7 @@
 use super::records::JsonRecord;
 use super::trial::{LocalPlugin, Trial, name};
 use crate::cli::arguments::KafkaConnection;
-use crate::cli::attached::find_topic;
+use crate::cli::attached::{find_topic, note_repartition};
 use crate::cli::client::Client;
 use crate::cli::consume::last;
 use crate::cli::error::CliError;
@@ -86,6 +86,10 @@ pub fn shadow(options: &ShadowOptions, output: &mut Output) -> Result<(), CliErr
     let (bundle, client) = (Bundle::read(&[&options.file])?, Client::new(http)?);
     let mut desired = resolve(&bundle, &client)?;
     let mut topic = find_topic(&desired.file.name.value, http)?;
+    if topic.plugins.is_empty() && desired.attachments.is_empty() {
+        output.note(format!("note: neither {} nor its file has plugins", topic.name));
+    }
+    note_repartition(&topic.plugins, "is not compared", output);
     let has_produce = topic.plugins.iter().any(|it| it.stage == Stage::Produce);
     let in_brokers = options.live.filter(|_| has_produce);
     if in_brokers.is_some() {

@@ -1,7 +1,8 @@
 //! `millrace plugin test`: runs records through a plugin in the runtime of the broker, and compares the results with the expected ones.
 //!
 //! Line N of `test/expected.jsonl` is the result of line N of `test/input.jsonl`: the record that is stored, `{"dropped": true}`, or
-//! `{"rejected": "REASON"}`. The record of a router also has the topics to which it is written: `"to": ["TOPIC"]`.
+//! `{"rejected": "REASON"}`. The record of a router also has the topics to which it is written: `"to": ["TOPIC"]`. If it
+//! chooses the partition, that follows: `"TOPIC/3"` or `"TOPIC/same"`.
 //! The result of an aggregate is `{"emitted": [RECORD]}`, unless it emits nothing. So is that of a transform with several records.
 //! `test/table.jsonl` has the records of a plugin's table.
 
@@ -19,8 +20,8 @@ use millrace_metadata::Stage;
 use millrace_model::record::Records as RecordViews;
 use millrace_model::record::encode::{self, HeaderSource, RecordParts};
 use millrace_plugin_host::{
-    Applied, Attachment, AttachmentOptions, CancelToken, Fault, KeyedStore, Kind, Limits, OnRejection, Records,
-    StoredValue, Stores,
+    Applied, Attachment, AttachmentOptions, CancelToken, Fault, KeyedStore, Kind, Limits, OnRejection, Records, Route,
+    RoutePartition, StoredValue, Stores,
 };
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -197,7 +198,7 @@ pub(super) fn run_in_calls(
                 for (position, record) in RecordViews::new(applied.section(), applied.count).flatten().enumerate() {
                     let routes = applied.routes.iter().filter(|route| route.record == position);
                     let mut result = JsonRecord::from(&record);
-                    result.to = routes.filter_map(|route| outputs.get(route.output).cloned()).collect();
+                    result.to = routes.filter_map(|route| destination(route, outputs)).collect();
                     let result = serde_json::to_value(result).map_err(|error| CliError::new(error.to_string()))?;
                     let at = usize::try_from(record.offset_delta()).unwrap_or_default();
                     emitted.entry(at).or_default().push(result);
@@ -214,6 +215,15 @@ pub(super) fn run_in_calls(
         }
     }
     Ok((results, time))
+}
+
+fn destination(route: &Route, outputs: &[String]) -> Option<String> {
+    let topic = outputs.get(route.output)?;
+    Some(match route.partition {
+        RoutePartition::ByKey => topic.clone(),
+        RoutePartition::Same => format!("{topic}/same"),
+        RoutePartition::Number(number) => format!("{topic}/{number}"),
+    })
 }
 
 pub(super) fn encode(input: &[JsonRecord]) -> Result<Records, CliError> {

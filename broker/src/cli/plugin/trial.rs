@@ -11,7 +11,10 @@ use crate::config::secrets;
 use crate::http::AttachmentInfo;
 use crate::plugins::PluginTotals;
 use millrace_metadata::{FaultPolicy, HostGrants};
-use millrace_plugin_host::{Attachment, AttachmentOptions, CancelToken, KeyedStore, Limits, StoredValue, Stores};
+use millrace_plugin_host::connector::Grants;
+use millrace_plugin_host::{
+    AttachError, Attachment, AttachmentOptions, CancelToken, KeyedStore, Limits, StoredValue, Stores,
+};
 use serde::Deserialize as _;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -67,7 +70,14 @@ impl Trial<'_> {
             let read = ConnectorPolicy::default().read_secrets(&mut options);
             read.map_err(|reason| failed(&format!("on this machine, {reason}")))?;
         }
-        let attached = runtime.attach(&loaded.map_err(|error| failed(&error))?, options, &CancelToken::default());
+        let (loaded, cancel) = (loaded.map_err(|error| failed(&error))?, CancelToken::default());
+        let attached = match runtime.attach(&loaded, options.clone(), &cancel) {
+            // All its requests are denied.
+            Err(AttachError::Http) => {
+                outside_task(|| runtime.attach_granted(&loaded, options, Grants::default(), &cancel))
+            }
+            attached => attached,
+        };
         let follow = plugin.follow.as_ref();
         Ok(LocalPlugin {
             attached: attached.map_err(|error| failed(&error))?,
@@ -107,7 +117,7 @@ impl LocalPlugin {
         let stores = Stores { state, table: self.table.clone() };
         // An instance that fails is discarded, so there may be none to measure afterwards.
         let memory_before = self.attached.idle_memory();
-        let (results, time) = test::run(&self.attached, &stores, input)?;
+        let (results, time) = outside_task(|| test::run(&self.attached, &stores, input))?;
         let PluginTotals { records, dropped, rejected, faults, seconds, memory_bytes, .. } = &mut self.totals;
         for (total, name) in [(dropped, "dropped"), (rejected, "rejected"), (faults, "fault")] {
             *total += results.iter().filter(|result| result.get(name).is_some()).count() as u64;
@@ -126,6 +136,11 @@ impl LocalPlugin {
         let all = result.get("emitted").and_then(Value::as_array).map_or(std::slice::from_ref(result), Vec::as_slice);
         all.iter().map(|one| JsonRecord::deserialize(one).map_err(|_| one.clone())).collect()
     }
+}
+
+/// Calls a plugin on another thread, because that of a task cannot wait for one with grants.
+fn outside_task<T: Send>(call: impl FnOnce() -> T + Send) -> T {
+    std::thread::scope(|scope| scope.spawn(call).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 /// Returns the name in `name@version`.
