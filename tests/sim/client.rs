@@ -235,5 +235,10 @@ impl Client {
     }
 }
 
-/// The timestamp of all records.
+/// The earliest timestamp of records.
 pub const RECORD_TIME: Timestamp = Timestamp::new(1_767_225_600_000);
+
+/// Returns the timestamp of a client's record with this number. Its last digit is the partition, so that the counts of `copies` show their source.
+pub fn record_time(number: u64, partition: i32) -> Timestamp {
+    RECORD_TIME.plus_ms(10 * number.cast_signed() + i64::from(partition))
+}

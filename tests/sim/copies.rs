@@ -1,9 +1,10 @@
 //! A plugin at the stage follow copies some of the records to another topic, whatever faults occur. Finally the other topic must have the
-//! committed ones of these records, each once and in order. A second plugin with state counts all of them, and must emit each number once.
-//! A router sends all of them on, and an enricher passes those. An operator pauses the first three plugins and deploys them again meanwhile.
+//! committed ones of these records, each once and in order. A second plugin with state counts all of them in windows, and leaves out the late ones.
+//! A router sends them to two topics. An enricher behind it adds a record from a table, which another plugin fills with all records under one key.
+//! An operator pauses the plugins and deploys them again meanwhile.
 //! No task may commit after that of a later leader.
 
-use crate::client::{Outcome, RECORD_TIME};
+use crate::client::Outcome;
 use crate::node::{TOPIC, View};
 use millrace::coordinator::group::records::GroupRecord;
 use millrace::partition::PartitionHandle;
@@ -11,49 +12,82 @@ use millrace_metadata::{CONSUMER_OFFSETS, Image};
 use millrace_model::control::Marker;
 use millrace_model::record::Records;
 use millrace_model::{Batch, PartitionId, ProducerId, rewrite};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The topic to which the plugin writes. It has as many partitions as the other one.
 pub const COPIES: &str = "copies";
 /// The topic with the counts.
 pub const COUNTS: &str = "counts";
-/// The output of the router, and that of the enricher behind it.
-pub const ROUTED: [&str; 2] = ["routed", "enriched"];
+/// The size of their windows, and how long these accept records after their end.
+pub const WINDOW_MS: i64 = 100;
+pub const GRACE_MS: i64 = 500;
+/// The outputs of the router: for the records of the first client, and for the others.
+pub const ROUTED: [&str; 2] = ["first", "routed"];
+/// The output of the enricher, which reads the others.
+pub const ENRICHED: &str = "enriched";
 /// The table of the enricher.
 pub const TABLE: &str = "users";
 /// The condition of the filter, and the text that it is about.
 pub const CONDITION: &str = "$value contains '1'";
 const TEXT: &str = "1";
 
-type KeyValue = (Vec<u8>, Option<Vec<u8>>);
+/// The key, the value and the timestamp of a record.
+type Stored = (Vec<u8>, Option<Vec<u8>>, i64);
 
 /// Compares the committed records of the topics.
 pub fn compare(views: &[View]) -> Outcome<()> {
     let image = views.first().ok_or("no node serves")?.cluster.image();
     let partitions = image.topic(TOPIC).ok_or("the topic does not exist")?.partitions.len();
-    let (mut counts, mut numbers) = (Vec::new(), Vec::new());
+    let (mut counts, mut expected_counts, mut sources, mut looked_up) =
+        (Vec::new(), Vec::new(), BTreeSet::new(), Vec::new());
     for index in (0..).map(PartitionId::new).take(partitions) {
-        let text = |(_, value): KeyValue| String::from_utf8_lossy(&value.unwrap_or_default()).into_owned();
+        let text = |(_, value, _): Stored| String::from_utf8_lossy(&value.unwrap_or_default()).into_owned();
         let find = |topic: &str| read(views, &image, topic, index).map(|all| Vec::from_iter(all.into_iter().map(text)));
-        let (all, start) = (find(TOPIC)?, RECORD_TIME.get());
-        numbers.extend((1..=all.len()).map(|it| format!(r#"{{"start":{start},"end":{},"count":{it}}}"#, start + 1000)));
-        counts.extend(find(COUNTS)?);
-        ROUTED.iter().try_for_each(|topic| equal(&format!("{topic}-{index}"), &find(topic)?, &all))?;
-        let expected: Vec<_> = all.into_iter().filter(|value| value.contains(TEXT)).collect();
-        equal(&format!("{COPIES}-{index}"), &find(COPIES)?, &expected)?;
+        let stored = read(views, &image, TOPIC, index)?;
+        expected_counts.extend(count(stored.iter().map(|(.., time)| *time)));
+        counts.extend(read(views, &image, COUNTS, index)?.into_iter().map(|record| (record.2 % 10, text(record))));
+        let all = Vec::from_iter(stored.into_iter().map(text));
+        let (first, others): (Vec<_>, Vec<_>) =
+            all.iter().cloned().partition(|it| it.contains(r#""client":"client0""#));
+        let copies = Vec::from_iter(all.iter().filter(|value| value.contains(TEXT)).cloned());
+        for (topic, expected) in [(ROUTED[0], &first), (ROUTED[1], &others), (COPIES, &copies)] {
+            equal(&format!("{topic}-{index}"), &find(topic)?, expected)?;
+        }
+        let mut enriched = find(ENRICHED)?;
+        for value in &mut enriched {
+            if let Some((record, user)) = value.strip_suffix('}').and_then(|value| value.split_once(r#","user":"#)) {
+                looked_up.push(user.to_owned());
+                *value = format!("{record}}}");
+            }
+        }
+        equal(&format!("{ENRICHED}-{index}"), &enriched, &others)?;
+        sources.extend(all);
     }
-    // The counts of all partitions have the same key, so they are mixed in one partition.
-    counts.sort();
-    numbers.sort();
-    equal(COUNTS, &counts, &numbers)?;
+    if let Some(user) = looked_up.iter().find(|user| !sources.contains(*user)) {
+        return Err(format!("the table had a record that is not committed: {user}"));
+    }
+    // The counts of all partitions have the same key, so they are mixed in one partition. The sort is stable.
+    counts.sort_by_key(|(source, _)| *source);
+    equal(COUNTS, &Vec::from_iter(counts.into_iter().map(|(_, count)| count)), &expected_counts)?;
     check_positions(views, &image)
+}
+
+/// Returns the results of the counter for the records of a partition with these timestamps.
+fn count(times: impl Iterator<Item = i64>) -> impl Iterator<Item = String> {
+    let (mut windows, mut stream_time) = (BTreeMap::<i64, u64>::new(), 0);
+    times.filter_map(move |time| {
+        let (start, end) = (time - time % WINDOW_MS, time - time % WINDOW_MS + WINDOW_MS);
+        stream_time = time.max(stream_time);
+        let count = windows.entry(start).and_modify(|count| *count += 1).or_insert(1);
+        (stream_time < end + GRACE_MS).then(|| format!(r#"{{"start":{start},"end":{end},"count":{count}}}"#))
+    })
 }
 
 /// Checks that the leader epochs in the positions of each plugin never go back, and end with the present one.
 fn check_positions(views: &[View], image: &Image) -> Outcome<()> {
     let mut epochs = BTreeMap::new();
     for (index, _) in image.topic(CONSUMER_OFFSETS).ok_or("no position was committed")?.numbered() {
-        for (key, value) in read(views, image, CONSUMER_OFFSETS, index)? {
+        for (key, value, _) in read(views, image, CONSUMER_OFFSETS, index)? {
             if let Ok(GroupRecord::Offset { group, topic, partition, value: Some(position) }) =
                 GroupRecord::decode(&key, value.as_deref())
                 && image.is_group_of_follower(&group)
@@ -72,7 +106,7 @@ fn check_positions(views: &[View], image: &Image) -> Outcome<()> {
     Ok(())
 }
 
-fn read(views: &[View], image: &Image, topic: &str, index: PartitionId) -> Outcome<Vec<KeyValue>> {
+fn read(views: &[View], image: &Image, topic: &str, index: PartitionId) -> Outcome<Vec<Stored>> {
     let at = image.locate(topic, index).ok_or("the topic does not exist")?;
     let leader = views.iter().find_map(|view| view.partitions.get(at));
     committed(&leader.ok_or_else(|| format!("{topic}-{index} has no leader"))?)
@@ -87,9 +121,9 @@ fn equal(name: &str, found: &[String], expected: &[String]) -> Outcome<()> {
 }
 
 /// Returns the committed records in order. The markers in the log decide which ones these are.
-fn committed(partition: &PartitionHandle) -> Outcome<Vec<KeyValue>> {
+fn committed(partition: &PartitionHandle) -> Outcome<Vec<Stored>> {
     // The producer of each record in a transaction without a marker.
-    let mut records: Vec<(Option<ProducerId>, KeyValue)> = Vec::new();
+    let mut records: Vec<(Option<ProducerId>, Stored)> = Vec::new();
     let (mut next, end) = (partition.log_start(), partition.reader().end_offset());
     while next < end {
         let read = partition.reader().read(next, end, 1 << 20, true).map_err(|error| error.to_string())?;
@@ -107,7 +141,8 @@ fn committed(partition: &PartitionHandle) -> Outcome<Vec<KeyValue>> {
             let plain = rewrite::plain_records(&batch, 1 << 20).map_err(|error| error.to_string())?;
             for record in Records::new(&plain, header.records_count) {
                 let record = record.map_err(|error| error.to_string())?;
-                let parts = (record.key().unwrap_or_default().to_vec(), record.value().map(<[u8]>::to_vec));
+                let time = header.base_timestamp.get() + record.timestamp_delta();
+                let parts = (record.key().unwrap_or_default().to_vec(), record.value().map(<[u8]>::to_vec), time);
                 records.push((header.attributes.is_transactional().then_some(header.producer_id), parts));
             }
         }

@@ -1,7 +1,7 @@
 //! The nodes, each on its own simulated machine.
 
 use crate::cleaning::{CLEANED, CONFIGS};
-use crate::copies::{CONDITION, COPIES, COUNTS, ROUTED, TABLE};
+use crate::copies::{CONDITION, COPIES, COUNTS, ENRICHED, GRACE_MS, ROUTED, TABLE, WINDOW_MS};
 use crate::faults::{Hardware, PlannedStop};
 use crate::history::History;
 use crate::machine::Machine;
@@ -116,21 +116,24 @@ impl Setup {
             files.push(SourceFile { file: "accounts.toml".to_owned(), text });
         }
         if self.copies {
-            let [routed, enriched] = ROUTED;
+            let [first, routed] = ROUTED;
             let plugin = format!(
                 "\n[[plugin]]\nuse = \"filter-fields@1\"\nstage = \"follow\"\noutputs = [\"{COPIES}\"]\n\
                  config = {{ where = \"{CONDITION}\" }}\n\
                  [[plugin]]\nuse = \"count-by-window@1\"\nstage = \"follow\"\noutputs = [\"{COUNTS}\"]\nstate = \"1MiB\"\n\
-                 standby = true\nconfig = {{ window = {{ tumbling = \"1s\" }}, updates = true }}\n\
-                 [[plugin]]\nuse = 'route-by-field@1'\nstage = 'follow'\noutputs = ['{routed}']\n\
-                 config = {{ field = 'client', routes = {{ client0 = '{routed}' }}, otherwise = '{routed}' }}\n"
+                 standby = true\nconfig = {{ window = {{ tumbling = '{WINDOW_MS}ms', grace = '{GRACE_MS}ms' }}, updates = true }}\n\
+                 [[plugin]]\nuse = 'route-by-field@1'\nstage = 'follow'\noutputs = ['{first}', '{routed}']\n\
+                 config = {{ field = 'client', routes = {{ client0 = '{first}' }}, otherwise = '{routed}' }}\n\
+                 [[plugin]]\nuse = 'set-key@1'\nstage = 'follow'\noutputs = ['{TABLE}']\nconfig.field = 'card'\n"
             );
             let enrich = format!(
-                "[[plugin]]\nuse = 'enrich@1'\nstage = 'follow'\noutputs = ['{enriched}']\ntable.topic = '{TABLE}'\n\
-                 config = {{ field = 'client', into = 'user', missing = 'keep' }}"
+                "[[plugin]]\nuse = 'enrich@1'\nstage = 'follow'\noutputs = ['{ENRICHED}']\ntable.topic = '{TABLE}'\n\
+                 config = {{ field = 'card', into = 'user', missing = 'keep' }}"
             );
             let compacted = "config = { 'cleanup.policy' = 'compact' }";
-            for (output, rest) in [(COPIES, ""), (COUNTS, ""), (routed, &enrich), (enriched, ""), (TABLE, compacted)] {
+            for (output, rest) in
+                [(COPIES, ""), (COUNTS, ""), (first, ""), (routed, &enrich), (ENRICHED, ""), (TABLE, compacted)]
+            {
                 let text = text.split("[[plugin]]").next().unwrap_or_default().replace(TOPIC, output) + rest;
                 files.push(SourceFile { file: format!("{output}.toml"), text });
             }

@@ -3,8 +3,9 @@
 
 use crate::admin::set_vote;
 use crate::client::{Client, Outcome};
+use crate::copies::ROUTED;
 use crate::node::{Console, TOPIC, View};
-use millrace_metadata::{Command, FollowAction, Goal, Image};
+use millrace_metadata::{Command, FollowAction, Goal, Image, Topic};
 use millrace_model::NodeId;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -45,17 +46,17 @@ impl Operator {
         Ok(())
     }
 
-    /// Pauses each plugin at the stage follow, gives it another limit, and resumes it.
+    /// Pauses the filter, the counter, the router and the enricher, gives each another limit, and resumes it.
     pub async fn redeploy(mut self) -> Outcome<()> {
         self.until(|image| image.topic(TOPIC).is_none().then(Vec::new)).await;
-        for turn in 0..3 {
+        for (time_ms, (topic, at)) in (2000..).zip([(TOPIC, 0), (TOPIC, 1), (TOPIC, 2), (ROUTED[1], 0)]) {
             for action in [FollowAction::Pause, FollowAction::Resume] {
                 sleep(Duration::from_millis(self.client.random.below(1000))).await;
                 self.until(|image| {
-                    let Some(topic) = image.topic(TOPIC) else { return Some(Vec::new()) };
-                    let (mut attachments, time_ms) = (topic.attachments.clone(), 2000 + turn);
+                    let Some(topic) = image.topic(topic) else { return Some(Vec::new()) };
+                    let mut attachments = topic.attachments.clone();
                     attachments.iter_mut().filter(|it| it.follow.is_some()).for_each(|it| it.limits.time_ms = time_ms);
-                    let name = topic.followers().nth(turn as usize)?.1.name.clone();
+                    let name = topic.followers().nth(at)?.1.name.clone();
                     let is_done = topic.control(&name).paused == (action == FollowAction::Pause);
                     let control = Command::ControlFollower { topic: topic.id, name, action };
                     (!is_done).then(|| vec![Command::SetAttachments { topic: topic.id, attachments }, control])
@@ -108,9 +109,9 @@ impl Operator {
 /// Returns the work that resumes a plugin, if one is paused. A pause for which the operator has stopped waiting can take effect after its resumption.
 pub fn resume_again(views: &[View]) -> Option<impl Future<Output = Outcome<()>> + use<>> {
     let cluster = views.first()?.cluster.clone();
-    let topic = cluster.image().topic(TOPIC)?.clone();
-    let name = topic.followers().map(|(_, follow)| follow.name.clone()).find(|name| topic.control(name).paused)?;
-    let resume = Command::ControlFollower { topic: topic.id, name, action: FollowAction::Resume };
+    let paused = |topic: &Topic| Some((topic.id, topic.controls.iter().find(|(_, it)| it.paused)?.0.clone()));
+    let (topic, name) = cluster.image().topics().find_map(|topic| paused(topic))?;
+    let resume = Command::ControlFollower { topic, name, action: FollowAction::Resume };
     Some(async move {
         drop(timeout(10 * PAUSE, cluster.propose(resume)).await);
         Ok(())

@@ -1,7 +1,7 @@
 //! An idempotent producer that retries each batch until it is acknowledged. Finally it compares the stored records with
 //! the acknowledgements.
 
-use crate::client::{Client, Outcome, RECORD_TIME, Role};
+use crate::client::{Client, Outcome, Role, record_time};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::Records;
 use millrace_model::record::encode::HeaderSource;
@@ -21,7 +21,7 @@ pub async fn produce_and_check(mut client: Client) -> Outcome<()> {
             latest = check_latest(&mut client, latest).await?;
         }
         let (first, count) = (acked.len() as u64, 1 + client.random.below(5));
-        let batch = batch(&client.name, producer, first, count);
+        let batch = batch(&client, producer, first, count);
         let base = produce_until_acked(&mut client, &batch).await;
         client.note(format!("records {first} to {} acked at {base}", first + count - 1));
         acked.extend((0..count).map(|i| base + i64::try_from(i).unwrap()));
@@ -90,14 +90,14 @@ fn card(n: u64) -> String {
     format!("{:016}", n * 7919 + 1)
 }
 
-fn batch(name: &str, producer: ProducerId, first: u64, count: u64) -> Batch {
+fn batch(Client { name, partition, .. }: &Client, producer: ProducerId, first: u64, count: u64) -> Batch {
     let sequence = i32::try_from(first).unwrap();
     let mut builder = BatchBuilder::new().producer(producer, ProducerEpoch::new(0), sequence);
     for n in first..first + count {
         // The sizes differ, so that segments end at different positions.
         let rest = "x".repeat(usize::try_from(n * n % 1_999).unwrap());
         let value = format!("{{\"client\":\"{name}\",\"n\":{n},\"card\":\"{}\",\"rest\":\"{rest}\"}}", card(n));
-        builder.append(RECORD_TIME, None, Some(value.as_bytes()), HeaderSource::None).unwrap();
+        builder.append(record_time(n, *partition), None, Some(value.as_bytes()), HeaderSource::None).unwrap();
     }
     builder.build().unwrap()
 }

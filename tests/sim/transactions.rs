@@ -1,7 +1,7 @@
 //! A transactional producer that retries after every fault. Finally it compares the committed records with the
 //! responses that it got.
 
-use crate::client::{Client, Outcome, RECORD_TIME, Role};
+use crate::client::{Client, Outcome, Role, record_time};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::control::Marker;
 use millrace_model::record::Records;
@@ -126,7 +126,10 @@ impl Producer {
         let sequence = self.sequences.get(&index).copied().unwrap_or(0);
         let mut builder = BatchBuilder::new().producer(id, epoch, sequence).transactional();
         let value = format!("{{\"t\":\"{name} {part} {count}\",\"card\":\"4111\"}}");
-        builder.append(RECORD_TIME, None, Some(value.as_bytes()), HeaderSource::None).unwrap();
+        let number: u64 = name.rsplit('-').next().unwrap().parse().unwrap();
+        builder
+            .append(record_time(3 * number + part, index), None, Some(value.as_bytes()), HeaderSource::None)
+            .unwrap();
         let batch = builder.build().unwrap();
         loop {
             match self.client.produce(index, 12, Some(self.transactional_id()), &batch).await {
