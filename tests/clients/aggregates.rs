@@ -402,6 +402,13 @@ fn a_new_key_is_repartitioned_and_a_large_state_is_in_a_file() {
         let (_, _, error) = run(&broker, &["plan", files(&[("clicks", text)]).path().to_str().unwrap()], "");
         assert!(error.contains(reason), "{error}");
     }
+    let (_, _, notes) = run(&broker, &["apply", files(&[("clicks", "")]).path().to_str().unwrap()], "");
+    assert!(notes.contains(&format!("millrace topic delete {internal}")), "{notes}");
+    let again = files(&[("clicks", &file)]);
+    for command in [&["apply", again.path().to_str().unwrap()][..], &["plugin", "rollback", "clicks"]] {
+        let (code, _, error) = run(&broker, command, "");
+        assert!(code == 1 && error.contains("would count twice"), "{error}");
+    }
     done(&broker, &["topic", "delete", internal], "");
     until(|| state_files(&broker), |count| *count == 0);
 }

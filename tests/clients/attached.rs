@@ -78,6 +78,7 @@ fn a_plugin_stays_paused_and_its_records_are_not_deleted_before_it_has_processed
     let stored = || run(&broker, &["consume", "in", "--values"], "");
     assert_eq!(until(stored, |(code, found, _)| *code == 0 && found != "a\nb\n").1, "b\n");
     assert!(millrace(&broker, "topics").contains("(tally is paused)"));
+    until(|| millrace(&broker, "plugin top"), |top| top.contains("follow (tally, paused)"));
     expect_values(&broker, "out", "1");
     millrace(&broker, "plugin resume in --name tally");
     expect_values(&broker, "out", "1 2");
@@ -125,10 +126,66 @@ fn dead_letters_are_sent_back_as_they_were_after_a_rollback() {
     apply(&broker, &[("in", &format!("{mask}{}{}", mask.replace("card", "email"), dedupe("value")))]);
     fails(&broker, "plugin rollback in", "that would remove mask-fields");
 
+    apply(&broker, &[("in", &format!("{mask}{}", dedupe("value")))]);
+    let hash = mask.replace("mask-", "hash-").replace("] }", "], secret = '0123456789abcdef' }");
+    apply(&broker, &[("in", &format!("{hash}{}", dedupe("key")))]);
+    millrace(&broker, r#"produce in {"card":1}"#);
+    until(list, |listed| !listed.is_empty());
+    fails(&broker, "dead-letters redrive in-dead-letters", "would process it a second time");
+    fails(&broker, "plugin rollback in", "that would remove hash-fields");
+    apply(&broker, &[("in", &format!("{mask}{}", dedupe("value")))]);
+    assert_eq!(millrace(&broker, "dead-letters redrive in-dead-letters --reprocess"), "records sent back: 1\n");
+
     // The earlier plugin would now close a circle.
     let back = dedupe("key").replace("unique", "in").replace("dead-letter", "drop");
     apply(&broker, &[("in", ""), ("unique", &back)]);
     fails(&broker, "plugin rollback in", "records would return from unique");
+}
+
+#[test]
+fn an_operator_learns_which_plugin_ends_and_why_one_has_stopped() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let broker = Broker::start();
+    let plan = |plugins: &str| run(&broker, &["plan", files(&[("in", plugins)]).path().to_str().unwrap()], "");
+    let second = dedupe("value");
+    apply(&broker, &[("in", &format!("{TALLY}{second}")), ("out", ""), ("unique", ""), ("in-dead-letters", "")]);
+    let (_, removed, _) = plan(&second);
+    assert!(removed.contains("tally") && !removed.contains("dedupe"), "{removed}");
+    for (key, warning) in
+        [("from = 'now'", "continues at its position"), ("dead-letter-topic = 'unique'", "also an output")]
+    {
+        let (_, _, notes) = plan(&format!("{second}{key}"));
+        assert!(notes.contains(warning), "{notes}");
+    }
+    millrace(&broker, "topic delete out");
+    millrace(&broker, "produce in a");
+    until(|| millrace(&broker, "plugin refusals in"), |all| all.contains("the topic out does not exist"));
+}
+
+#[test]
+fn the_pages_of_a_state_have_all_keys_of_all_partitions() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let broker = Broker::start();
+    apply(&broker, &[("in", &format!("partitions = 2\n{}", dedupe("value"))), ("unique", ""), ("in-dead-letters", "")]);
+    let values: String = (0..1100).map(|number| format!("{number}\n")).collect();
+    ["0", "1"].into_iter().for_each(|at| drop(done(&broker, &["produce", "in", "--partition", at], &values)));
+    let page =
+        |query: &str| rest::call(broker.http(), "GET", &format!("/v1/topics/in/plugins/dedupe/state{query}"), None);
+    let all = || {
+        let (mut entries, mut query) = (Vec::new(), String::new());
+        loop {
+            let page: Value = page(&query).unwrap().1.parse().unwrap();
+            entries.extend(page["entries"].as_array().cloned().unwrap_or_default());
+            let Some(next) = page["next"].as_str() else { return entries.len() };
+            query = format!("?next={next}");
+        }
+    };
+    assert_eq!(until(all, |count| *count >= 2200), 2200);
+    assert_eq!(["?partition=2", "?next=x"].map(|query| page(query).unwrap().0), [404, 400]);
 }
 
 #[test]

@@ -47,6 +47,9 @@ pub const FAULTS: [(&str, &str); 11] = [
     ("loop", "ran longer than its limit of 20ms"),
 ];
 
+/// An answer of a megabyte that stands for a hundred. A producer's batch with it is refused under every policy.
+pub const OUTPUT_BOMB: &str = "amplify 100";
+
 fn topic_file(dir: &Path, topic: &str, plugin: &str) {
     let text = format!("[topic]\nname = \"{topic}\"\npartitions = 2\n{plugin}");
     std::fs::write(dir.join(format!("{topic}.toml")), text).expect("a topic file");
@@ -169,16 +172,46 @@ fn plugin_faults_are_handled_by_the_policy_and_do_not_stop_the_broker() {
 fn every_fault_costs_only_its_record_at_the_stages_fetch_and_follow() {
     let Some((broker, topics)) = start() else { return };
     let at = |stage| attached("drop").replace("produce", stage).replace("\"4MiB\"", "\"4MiB\", time = \"200ms\"");
-    topic_file(topics.path(), "source", &format!("{}outputs = [\"plain\"]", at("follow")));
+    // With a grant, the plugin runs in the other engine.
+    let (follow, granted) = (at("follow"), "outputs = ['granted']\nname = 'granted'\nenv.A = 'a'");
+    topic_file(topics.path(), "source", &format!("{follow}outputs = ['plain']\n{follow}{granted}"));
+    topic_file(topics.path(), "granted", "");
     let view = format!("[topic]\nname = \"view\"\nkind = \"view\"\nof = \"source\"\n{}", at("fetch"));
     std::fs::write(topics.path().join("view.toml"), view).expect("a topic file");
     done(&broker, &["apply", topics.path().to_str().expect("UTF-8")], "");
-    let further = ["bad-headers", "wrong-verdict", "many-rejections"];
+    let further = ["bad-headers", "wrong-verdict", "many-rejections", OUTPUT_BOMB];
     for word in FAULTS.map(|(word, _)| word).into_iter().chain(further) {
         assert_eq!(produce(broker.port(), "source", 0, &["a", word, "b"]).error, 0);
     }
     for topic in ["view", "plain"] {
         super::aggregates::expect_values(&broker, topic, "a b ".repeat(FAULTS.len() + further.len()).trim_end());
+    }
+    // That engine denies a connection without a trap.
+    let expected = "a b ".repeat(8) + "a connect b " + &"a b ".repeat(FAULTS.len() + further.len() - 9);
+    super::aggregates::expect_values(&broker, "granted", expected.trim_end());
+    let told = produce(broker.port(), "drop", 0, &["a", OUTPUT_BOMB]);
+    assert!(told.error == INVALID_RECORD && told.message.contains("more than 64 MiB"), "{told:?}");
+}
+
+#[test]
+fn a_broken_plugin_does_not_drop_a_whole_topic_at_the_stages_fetch_and_follow() {
+    for stage in ["fetch", "follow"] {
+        let Some((broker, _topics)) = start() else { return };
+        let apply = |plugin| {
+            let topics = at_stage(stage, &format!("{plugin}\nlimits = {{ failures = 3, time = '1s' }}"));
+            super::aggregates::apply(&broker, &topics.each_ref().map(|(name, text)| (*name, text.as_str())));
+        };
+        let name = if stage == "follow" { "name = 'own'" } else { "" };
+        apply(format!("path = 'dynamic.wasm'\n{name}"));
+        produce(broker.port(), "source", 0, &["trap"; 3]);
+        std::thread::scope(|scope| {
+            scope.spawn(|| super::aggregates::expect_values(&broker, "result", "trap trap trap"));
+            let topic = if stage == "follow" { "source" } else { "result" };
+            let refusals =
+                until(|| done(&broker, &["plugin", "refusals", topic], ""), |it| it.contains("limits.failures"));
+            assert!(refusals.contains(&format!("{topic}/0@0")), "{refusals}");
+            apply(format!("use = 'add-headers'\nconfig.texts.x = 'y'\n{name}"));
+        });
     }
 }
 
@@ -196,16 +229,24 @@ pub fn at_stage(stage: &str, plugin: &str) -> [(&'static str, String); 2] {
     }
 }
 
+/// Returns the number of threads for guests that run, or wait for a processor.
+fn running_guests(pid: u32) -> usize {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the broker runs").flatten();
+    let states = threads.flat_map(|thread| std::fs::read_to_string(thread.path().join("stat")));
+    states.filter(|state| state.contains("(guest) R")).count()
+}
+
 #[test]
 fn at_every_stage_bad_components_are_refused_and_a_looping_one_is_replaced_at_once() {
     if skipped_on_kafka("it has no plugins") || skipped_on_several_nodes("the metrics are those of one node") {
         return;
     }
     let good = guest("dynamic");
-    // The view gets a component with a custom section of 50 MB.
+    // A component with a custom section of 50 MB.
     let huge = [&good[..], &[0, 0x80, 0x80, 0x80, 0x18, 1, b'x'], &vec![0; (48 << 20) - 2]].concat();
     for stage in ["produce", "fetch", "follow"] {
-        let broker = Broker::start();
+        let mut broker = Broker::start();
+        let pid = broker.pid().expect("it runs");
         let apply = |component: &[u8], plugin: &str| {
             let dir = files(&at_stage(stage, plugin).each_ref().map(|(name, text)| (*name, text.as_str())));
             std::fs::write(dir.path().join("own.wasm"), component).expect("the component");
@@ -218,7 +259,7 @@ fn at_every_stage_bad_components_are_refused_and_a_looping_one_is_replaced_at_on
             let (code, _, error) = apply(component, &patient);
             assert!(code == 1 && error.contains(reason), "{stage}: {error}");
         }
-        assert_eq!(apply(if stage == "fetch" { &huge } else { &good }, &patient).0, 0, "{stage}");
+        assert_eq!(apply(&huge, &patient).0, 0, "{stage}");
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 done(&broker, &["produce", "source", "loop"], "");
@@ -234,6 +275,9 @@ fn at_every_stage_bad_components_are_refused_and_a_looping_one_is_replaced_at_on
             // This is far less than the limit of the call, and enough for a busy machine.
             assert!(began.elapsed() < Duration::from_secs(20), "{stage}");
         });
+        let began = Instant::now();
+        until(|| running_guests(pid), |count| *count == 0);
+        assert!(began.elapsed() < Duration::from_secs(20), "the former plugin has continued at the stage {stage}");
     }
 }
 

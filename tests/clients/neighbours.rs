@@ -16,11 +16,11 @@ use millrace_tests::broker::{Broker, millrace};
 
 use crate::aggregates;
 use crate::guests::guest;
-use crate::hostile::{FAULTS, at_stage};
+use crate::hostile::{FAULTS, OUTPUT_BOMB, at_stage};
 use millrace_tests::librdkafka::{config, next_message};
 use millrace_tests::patience::Closing;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
-use rdkafka::producer::{BaseProducer, BaseRecord};
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use rdkafka::{Offset, TopicPartitionList};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -67,8 +67,8 @@ fn connect(broker: &Broker) -> TcpStream {
 ///
 /// These are medians over the seconds in which the host of a virtual machine took the least CPU time from it. A host that stops the machine for
 /// 100 ms, as some do when all of its processors are busy, would otherwise determine the 99th percentile.
-fn latencies(broker: &Broker) -> (f64, f64) {
-    let frame = produce("quick", &[b'x'; 100]);
+fn latencies(broker: &Broker, topic: &'static str) -> (f64, f64) {
+    let frame = produce(topic, &[b'x'; 100]);
     let mut sender = connect(broker);
     let mut receiver = sender.try_clone().unwrap();
     let count = RATE * u32::try_from(ROUND.as_secs()).unwrap();
@@ -82,7 +82,7 @@ fn latencies(broker: &Broker) -> (f64, f64) {
             answer.resize(u32::from_be_bytes(length) as usize, 0);
             receiver.read_exact(&mut answer).unwrap();
             let time = due(record).elapsed().as_secs_f64() * 1e3;
-            assert!(record > 0 || is_stored(&answer), "{answer:?}");
+            assert!(is_stored(&answer), "{answer:?}");
             time
         };
         (0..count).map(wait).collect::<Vec<f64>>()
@@ -149,20 +149,20 @@ fn latencies_beside_a_plugin_that_never_returns() {
     std::fs::write(dir.path().join("dynamic.wasm"), guest("dynamic")).unwrap();
     let broker = Broker::start();
     apply(&broker, dir.path(), "quick", "");
-    latencies(&broker);
+    latencies(&broker, "quick");
     eprintln!("{RATE} records/s with acks=1, p50 and p99 in ms");
     eprintln!("| alone | | beside a busy process | | beside a busy plugin | | `millrace apply` detaches it |");
     eprintln!("|--:|--:|--:|--:|--:|--:|--:|");
     for _ in 0..rounds {
-        let alone = latencies(&broker);
+        let alone = latencies(&broker, "quick");
         let process = BusyProcess::start();
-        let control = latencies(&broker);
+        let control = latencies(&broker, "quick");
         drop(process);
         apply(&broker, dir.path(), "looping", PLUGIN);
         let mut loops = connect(&broker);
         loops.write_all(&produce("looping", b"loop")).unwrap();
         std::thread::sleep(Duration::from_secs(1));
-        let beside = latencies(&broker);
+        let beside = latencies(&broker, "quick");
         let detaching = Instant::now();
         apply(&broker, dir.path(), "looping", "");
         let detached = detaching.elapsed().as_secs_f64() * 1e3;
@@ -172,9 +172,8 @@ fn latencies_beside_a_plugin_that_never_returns() {
     }
 }
 
-/// Returns the latencies while batches with these values and a harmless one pass the plugin of `source`, one after the other, and the share of a
-/// processor that the broker has used.
-fn beside(broker: &mut Broker, values: &[&str]) -> ((f64, f64), f64) {
+/// Returns the latencies of a topic while these batches pass the plugin of `source` again and again, and the share of a processor that the broker has used.
+fn beside(broker: &mut Broker, topic: &'static str, batches: &[&[&str]]) -> ((f64, f64), f64) {
     let mut settings = config(&broker.bootstrap());
     let producer: Closing<BaseProducer> = settings.create().map(Closing::new).unwrap();
     let consumer: Closing<BaseConsumer> =
@@ -185,8 +184,11 @@ fn beside(broker: &mut Broker, values: &[&str]) -> ((f64, f64), f64) {
     std::thread::scope(|scope| {
         scope.spawn(|| {
             while !stop.load(Ordering::Relaxed) {
-                for value in values.iter().chain(&["keep"]) {
-                    producer.send(BaseRecord::<(), _>::to("source").payload(*value)).unwrap();
+                for values in batches {
+                    while producer.in_flight_count() > 0 {
+                        producer.poll(Duration::from_millis(1));
+                    }
+                    values.iter().for_each(|it| producer.send(BaseRecord::<(), _>::to("source").payload(*it)).unwrap());
                 }
                 while next_message(&consumer).is_none_or(|it| rdkafka::Message::payload(&it.unwrap()) != Some(b"keep"))
                 {
@@ -194,7 +196,7 @@ fn beside(broker: &mut Broker, values: &[&str]) -> ((f64, f64), f64) {
                 producer.poll(Duration::ZERO);
             }
         });
-        let (before, found) = (crate::stock::cpu_seconds(pid), latencies(broker));
+        let (before, found) = (crate::stock::cpu_seconds(pid), latencies(broker, topic));
         stop.store(true, Ordering::Relaxed);
         (found, (crate::stock::cpu_seconds(pid) - before) / ROUND.as_secs_f64())
     })
@@ -203,8 +205,14 @@ fn beside(broker: &mut Broker, values: &[&str]) -> ((f64, f64), f64) {
 #[test]
 #[ignore = "a benchmark: .ci/campaign neighbours"]
 fn latencies_beside_a_plugin_with_all_faults_at_each_stage() {
+    const KEEP: &str = "[[plugin]]\npath = 'dynamic.wasm'\nstage = 'produce'";
+    // Both sides then take about 200 ms, and wait equally often for the clients.
+    let faults = [&FAULTS.map(|(word, _)| word).repeat(2)[..], &["keep"]].concat();
+    let sides: [&[&[&str]]; 2] = [&[&["work 200", "keep"]], &[&[OUTPUT_BOMB], &faults]];
     eprintln!("medians of five rounds: p99 in ms, and cores of the broker");
-    eprintln!("| stage | beside a plugin that works | | beside one with faults | |\n|---|--:|--:|--:|--:|");
+    eprintln!(
+        "| stage | neighbour | beside a plugin that works | | beside one with faults | |\n|---|---|--:|--:|--:|--:|"
+    );
     for stage in ["produce", "fetch", "follow"] {
         let mut brokers = ["1s", "20ms"].map(|time| {
             let broker = Broker::start();
@@ -212,17 +220,21 @@ fn latencies_beside_a_plugin_with_all_faults_at_each_stage() {
                 stage,
                 &format!("path = 'dynamic.wasm'\nclock = true\nlimits = {{ memory = '4MiB', time = '{time}' }}"),
             );
-            aggregates::apply(&broker, &[("quick", ""), (source.0, &source.1), (result.0, &result.1)]);
+            aggregates::apply(
+                &broker,
+                &[("plain", ""), ("plugin", KEEP), (source.0, &source.1), (result.0, &result.1)],
+            );
             broker
         });
-        let mut columns: [Vec<f64>; 4] = Default::default();
-        for _ in 0..5 {
-            for (at, values) in [&["work 200"][..], &FAULTS.map(|(word, _)| word)].into_iter().enumerate() {
-                let ((_, p99), cores) = beside(&mut brokers[at], values);
+        for topic in ["plain", "plugin"] {
+            let mut columns: [Vec<f64>; 4] = Default::default();
+            for (at, batches) in sides.into_iter().enumerate().cycle().take(2 * 5) {
+                let ((_, p99), cores) = beside(&mut brokers[at], topic, batches);
                 columns[2 * at].push(p99);
                 columns[2 * at + 1].push(cores);
             }
+            let medians = columns.map(|mut it| format!("{:.3}", percentile(&mut it, 50)));
+            eprintln!("| {stage} | {topic} | {} |", medians.join(" | "));
         }
-        eprintln!("| {stage} | {} |", columns.map(|mut it| format!("{:.3}", percentile(&mut it, 50))).join(" | "));
     }
 }

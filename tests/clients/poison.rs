@@ -100,6 +100,22 @@ fn a_plugin_that_waits_for_each_record_advances_through_a_backlog() {
 }
 
 #[test]
+fn a_record_for_which_a_plugin_waits_without_end_becomes_a_dead_letter() {
+    let Some(broker) = start("drop") else { return };
+    let plugin = "[[plugin]]\npath = 'granted.wasm'\nstage = 'follow'\noutputs = ['slow']\nenv.A = 'a'\n\
+        limits.time = '5s'\non-fault = 'dead-letter'\ndead-letter-topic = 'in-dead-letters'";
+    let dir = files(&[("out", plugin), ("slow", "")]);
+    done(&broker, &["apply", dir.path().to_str().unwrap()], "");
+    done(&broker, &["produce", "out"], "sleep\nwait 1\n");
+    let replayed = done(&broker, &["plugin", "replay", "out/0@1"], "");
+    assert!(replayed.contains(r#""value":"wait 1""#) && !replayed.contains("wasi:http"), "{replayed}");
+    // A call may wait for a minute.
+    std::thread::sleep(std::time::Duration::from_secs(55));
+    expect_values(&broker, LETTERS, "sleep");
+    assert_eq!(until(|| read(&broker.bootstrap(), "slow"), |found| !found.is_empty())[0].1, "wait 1");
+}
+
+#[test]
 fn records_that_replace_lost_ones_are_processed() {
     let Some(mut broker) = start("drop") else { return };
     let copy =

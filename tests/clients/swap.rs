@@ -1,6 +1,6 @@
 //! The plugins of a topic are replaced, shadowed and rolled back on three nodes, while clients write and read, and leaders are killed.
 //!
-//! `MILLRACE_SWAP_RATE` sets the records per second of each producer, and `MILLRACE_SWAP_KILLS` the number of kills. A position names
+//! `MILLRACE_SWAP_RATE` sets the records per second of each producer, and `MILLRACE_SWAP_KILLS` the number of rounds, each with two kills. A position names
 //! at most 16 versions, which is enough for seven.
 
 use crate::aggregates::files;
@@ -35,17 +35,18 @@ const PARTITIONS: i32 = 3;
 
 /// The components of the two versions at the stage produce. The first keeps the records, and the second makes them upper case.
 const PRODUCE: [&str; 2] = ["dynamic", "bench-upper"];
-/// The plugins of the two versions at the stage follow. The first keeps the records, and the second adds a header.
+/// The plugins of the two versions at the stages follow and fetch. The first keeps the records, and the second adds a header.
 const FOLLOW: [&str; 2] = ["path = 'dynamic.wasm'", "use = 'add-headers'\nconfig.texts.second = 'x'"];
 
 /// Returns a directory with the topic files of a version.
 fn version(number: usize) -> TempDir {
     let (assigned, limits) = ("replica-assignment = [[1, 2, 3], [2, 1, 3], [1, 3, 2]]", "limits = { time = '5s' }");
-    let produce = format!("[[plugin]]\npath = 'swapped.wasm'\nstage = 'produce'\n{limits}");
+    let produce = format!("[[plugin]]\npath = 'v{number}.wasm'\nstage = 'produce'\n{limits}");
     let follow =
         format!("[[plugin]]\n{}\nname = 'copy'\nstage = 'follow'\noutputs = ['out']\n{limits}", FOLLOW[number]);
-    let dir = files(&[("in", &format!("{assigned}\n{produce}\n{follow}")), ("out", assigned)]);
-    std::fs::write(dir.path().join("swapped.wasm"), guest(PRODUCE[number])).unwrap();
+    let view = format!("kind = 'view'\nof = 'in'\n[[plugin]]\n{}\nstage = 'fetch'\n{limits}", FOLLOW[number]);
+    let dir = files(&[("in", &format!("{assigned}\n{produce}\n{follow}")), ("out", assigned), ("view", &view)]);
+    std::fs::write(dir.path().join(format!("v{number}.wasm")), guest(PRODUCE[number])).unwrap();
     dir
 }
 
@@ -177,7 +178,7 @@ fn each_record_has_passed_the_recorded_plugin_through_swaps_rollbacks_and_failov
         topic(&cluster)["plugins"][1]["hash"].as_str().unwrap().to_owned()
     });
     let (began, mut producers) = (Instant::now(), start_producers(&cluster.bootstrap(), rate, acks.path()));
-    let [stored, copied] = ["in", "out"].map(|topic| Reader::start(&cluster.bootstrap(), topic));
+    let [stored, copied, shown] = ["in", "out", "view"].map(|topic| Reader::start(&cluster.bootstrap(), topic));
     let records_flow = || copied.wait_for(stored.count.load(Ordering::Relaxed) + rate);
     let (mut seed, mut shadows, mut repeated) = (Seed::from_environment("swap"), Vec::new(), 0);
     for leader in [1, 2].into_iter().cycle().take(kills as usize) {
@@ -200,7 +201,18 @@ fn each_record_has_passed_the_recorded_plugin_through_swaps_rollbacks_and_failov
             until(|| end_shadow(start_shadow(&cluster, &versions[0], "300ms")), |[compared, ..]| *compared > 0);
         assert_eq!(different, compared);
         shadows.push(shadow);
-        run(&cluster, 3, &["plugin", "rollback", "in"]);
+        cluster.wait_until_in_sync();
+        // A rollback does not remove a built-in plugin from a view.
+        run(&cluster, 3, &["apply", &format!("{first}/view.toml")]);
+        // The other one dies during a rollback. That must not be repeated, so the files are applied if its outcome is unknown.
+        let rollback = spawn(&cluster, &["plugin", "rollback", "in"]);
+        std::thread::sleep(Duration::from_millis(seed.between(0, 60)));
+        cluster.kill(3 - leader);
+        if !rollback.wait_with_output().unwrap().status.success() {
+            repeated += 1;
+            run(&cluster, 3, &["apply", first]);
+        }
+        cluster.spawn(3 - leader);
         cluster.wait_until_in_sync();
     }
     records_flow();
@@ -210,7 +222,12 @@ fn each_record_has_passed_the_recorded_plugin_through_swaps_rollbacks_and_failov
         account.sent = done["sent"].as_u64().unwrap();
     }
     let (took, sent) = (began.elapsed(), producers.iter().map(|(_, account)| account.sent).sum());
-    let [stored, copied] = [stored, copied].map(|reader| reader.end_after(sent));
+    let [stored, copied, shown] = [stored, copied, shown].map(|reader| reader.end_after(sent));
+    let with_header = shown.iter().flatten().filter(|it| it.has_header).count() as u64;
+    assert!((1..sent).contains(&with_header), "{with_header} of {sent}");
+    let [in_view, in_topic] = [&shown, &stored].map(|all| all.iter().flatten().map(|it| (it.offset, &it.value)));
+    assert!(in_view.eq(in_topic), "the view differs");
+    drop(shown);
 
     let produce_hashes = PRODUCE.map(|name| ContentHash::of(&guest(name)).to_string());
     let (at_produce, at_follow) = (recorded_at_produce(&cluster), recorded_at_follow(&cluster));
@@ -232,8 +249,8 @@ fn each_record_has_passed_the_recorded_plugin_through_swaps_rollbacks_and_failov
     assert!(of_second.iter().all(|count| (1..sent).contains(count)), "{of_second:?} of {sent}");
     let [compared, skipped] = [0, 2].map(|at| shadows.iter().map(|counts| counts[at]).sum::<u64>());
     eprintln!(
-        "swap: {sent} records of {} producers in {took:.0?}, {of_second:?} of them by the second version at produce and follow; {kills} kills, \
-         swaps and rollbacks; {repeated} applies repeated; {} shadows compared {compared} records and skipped {skipped}",
+        "swap: {sent} records of {} producers in {took:.0?}, {of_second:?} of them by the second version at produce and follow; {kills} swaps \
+         and rollbacks, each with a kill; {repeated} applies repeated; {} shadows compared {compared} records and skipped {skipped}",
         producers.len(),
         shadows.len(),
     );

@@ -6,7 +6,7 @@
 //! with any other word are kept.
 //!
 //! Words for the whole call: `trap`, `panic WHY`, `loop`, `work MS`, `overflow`, `allocate MIB`, `hold MIB`, `log LINES`, `print
-//! TEXT`, `complain TEXT` (to stderr, and then it traps), `connect`, and the invalid results `wrong-count`,
+//! TEXT`, `complain TEXT` (to stderr, and then it traps), `connect`, `amplify N` (each record becomes N of a megabyte), and the invalid results `wrong-count`,
 //! `wrong-verdict`, `wild-span`, `few-spans`, `many-spans`, `double`, `huge MIB`, `bad-headers`, `bad-text`, `many-rejections` and
 //! `wild-rejection`.
 
@@ -138,6 +138,11 @@ fn spoil(word: &str, rest: &str, records: usize) -> Option<transform::Changes> {
         "many-spans" => return Some(span(3, b"abc", &[0, 1, 0])),
         "bad-headers" => return Some(span(4, b"\x40ab", &[0, u32::MAX - 1, 0, u32::MAX - 1, 0, 3, 0, 0x8000_0000])),
         "huge" => return Some(span(3, &mebibytes(rest), &[0, rest.parse::<u32>().unwrap_or(1) << 20])),
+        "amplify" => {
+            let (count, same) = (rest.parse().unwrap_or(1), [0, u32::MAX, 0, 1 << 20, 0, 0, 0, 0x8000_0000]);
+            let spans = [vec![count], same.repeat(count as usize)].concat().repeat(records);
+            answer = transform::Changes { verdicts: vec![5; records], data: mebibytes("1"), spans, ..answer };
+        }
         "wild-rejection" => answer.rejected.push(Rejection { index: records as u32, reason: "outside".to_owned() }),
         "bad-text" => {
             // SAFETY: nothing in the guest reads the text.
