@@ -10,6 +10,7 @@
 
 use crate::cleaning::CLEANED;
 use crate::client::Outcome;
+use crate::copies::TABLE;
 use crate::node::View;
 use millrace::partition::PartitionHandle;
 use millrace_metadata::{Image, Partition};
@@ -245,7 +246,7 @@ fn name(partition: &PartitionHandle) -> String {
 fn batches(partition: &PartitionHandle, from: Offset, upto: Offset) -> Outcome<BTreeMap<Offset, u32>> {
     let (mut found, mut next) = (BTreeMap::new(), from.max(partition.log_start()));
     // Each replica is cleaned at its own times. The client of this topic checks its records.
-    while next < upto && **partition.topic() != *CLEANED {
+    while next < upto && ![CLEANED, TABLE].contains(&&**partition.topic()) {
         let read = partition.reader().read(next, upto, READ, true).map_err(|error| error.to_string())?;
         let bytes = read.to_bytes().map_err(|error| error.to_string())?;
         if bytes.is_empty() {
