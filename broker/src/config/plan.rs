@@ -354,11 +354,14 @@ impl Plan {
             return Err("it has no earlier plugins; to remove plugins, apply a topic file without them".to_owned());
         }
         // A topic can have the same plugin several times, for example to mask different fields. A new version in a file may have another name.
-        let kind = |it: &Attachment| {
-            (it.stage, (!it.plugin.version.starts_with(FILE_VERSION)).then(|| it.plugin.name.clone()))
+        let is_file = |it: &Attachment| it.plugin.version.starts_with(FILE_VERSION);
+        let keeps = |is_same: &dyn Fn(&Attachment) -> bool, stage| {
+            let count = |all: &[Attachment]| all.iter().filter(|it| it.stage == stage && is_same(it)).count();
+            count(&attachments) >= count(&topic.attachments)
         };
-        let count = |all: &[Attachment], it: &Attachment| all.iter().filter(|other| kind(other) == kind(it)).count();
-        let remains = |it: &Attachment| count(&attachments, it) >= count(&topic.attachments, it);
+        let remains = |it: &Attachment| {
+            keeps(&|other| other.plugin.name == it.plugin.name, it.stage) || is_file(it) && keeps(&is_file, it.stage)
+        };
         if let Some(removed) = topic.attachments.iter().find(|it| it.follow.is_none() && !remains(it)) {
             return Err(format!(
                 "that would remove {}; to remove it, apply a topic file without it",
