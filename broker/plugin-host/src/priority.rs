@@ -44,14 +44,67 @@ fn set_idle() -> std::io::Result<()> {
         let parameters: libc::sched_param = std::mem::zeroed();
         libc::sched_setscheduler(0, libc::SCHED_IDLE, &raw const parameters)
     };
+    checked(result.into())
+}
+
+/// The shortest time slice that Linux allows, in nanoseconds.
+#[cfg(target_os = "linux")]
+const SHORT_SLICE: u64 = 100_000;
+
+/// Gives the calling thread short time slices. Since Linux 6.12, it then interrupts other threads when it wakes up, but gets no more CPU time than before.
+#[cfg(target_os = "linux")]
+pub(crate) fn shorten_slices() {
+    let set = |attributes| {
+        let attributes = libc::sched_attr { sched_runtime: SHORT_SLICE, ..attributes };
+        // SAFETY: the call only reads the attributes, which have their own size from the kernel and outlive it.
+        #[expect(unsafe_code, reason = "rustix has no binding for this function")]
+        checked(unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) })
+    };
+    if let Err(error) = attributes().and_then(set) {
+        tracing::debug!(%error, "the time slices of a thread could not be shortened");
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn shorten_slices() {}
+
+/// Returns how the calling thread is scheduled.
+#[cfg(target_os = "linux")]
+fn attributes() -> std::io::Result<libc::sched_attr> {
+    // SAFETY: all fields are numbers, for which 0 is valid. The call writes at most the given size.
+    #[expect(unsafe_code, reason = "rustix has no binding for this function")]
+    unsafe {
+        let mut attributes: libc::sched_attr = std::mem::zeroed();
+        checked(libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attributes, size_of::<libc::sched_attr>(), 0))?;
+        Ok(attributes)
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn checked(result: libc::c_long) -> std::io::Result<()> {
     if result == 0 { Ok(()) } else { Err(std::io::Error::last_os_error()) }
 }
 
 /// Returns true if the calling thread has the priority [`Priority::Idle`], and its `nice` value.
 #[cfg(test)]
 pub(crate) fn current() -> (bool, i32) {
-    // SAFETY: the function has no memory as an argument.
-    #[expect(unsafe_code, reason = "rustix has no binding for this function")]
-    let policy = unsafe { libc::sched_getscheduler(0) };
-    (policy == libc::SCHED_IDLE, rustix::process::getpriority_process(None).unwrap())
+    let policy = attributes().unwrap().sched_policy;
+    (policy.cast_signed() == libc::SCHED_IDLE, rustix::process::getpriority_process(None).unwrap())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_slices_do_not_change_the_priority() {
+        let check = || {
+            lower(Priority::Lowest);
+            let (priority, slice) = (current(), attributes().unwrap().sched_runtime);
+            shorten_slices();
+            // Older kernels have no slices for single threads, and report 0.
+            assert_eq!((current(), attributes().unwrap().sched_runtime), (priority, slice.min(SHORT_SLICE)));
+        };
+        std::thread::spawn(check).join().unwrap();
+    }
 }

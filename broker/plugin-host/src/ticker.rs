@@ -34,6 +34,8 @@ impl Ticker {
         let shared = Arc::new(Shared::default());
         let (weak, engine) = (Arc::downgrade(&shared), engine.weak());
         let thread = std::thread::Builder::new().name("epoch-tick".into()).stack_size(64 << 10).spawn(move || {
+            // Otherwise this thread could wait for milliseconds behind the very guest that it has to interrupt.
+            crate::priority::shorten_slices();
             run(&weak, ticks, || engine.upgrade().map(|engine| engine.increment_epoch()).is_some());
         })?;
         Ok(Self { shared, thread: thread.thread().clone() })
