@@ -62,12 +62,32 @@ fn connect(broker: &Broker) -> TcpStream {
     stream
 }
 
-/// Sends single records at the constant rate for [`ROUND`]. Returns the median and the 99th percentile of the times until their
-/// acknowledgements, in milliseconds. A record that is sent late because the client had to wait counts from when it was due.
-///
-/// These are medians over the seconds in which the host of a virtual machine took the least CPU time from it. A host that stops the machine for
-/// 100 ms, as some do when all of its processors are busy, would otherwise determine the 99th percentile.
-fn latencies(broker: &Broker, topic: &'static str) -> (f64, f64) {
+/// The times until the acknowledgements in one second, in milliseconds.
+#[derive(Clone, Copy, Debug)]
+struct Second {
+    p50: f64,
+    p99: f64,
+    /// The CPU time that the host of a virtual machine took from it, in ticks of 10 ms.
+    stolen: u64,
+}
+
+/// Returns the least stolen time with which a fifth of the seconds count. A host that stops the machine, as some do when all of its processors are busy,
+/// would otherwise determine the 99th percentile.
+fn tolerated(seconds: &[Second]) -> u64 {
+    let mut stolen = Vec::from_iter(seconds.iter().map(|second| second.stolen));
+    stolen.sort_unstable();
+    stolen[(seconds.len() - 1) / 5]
+}
+
+/// Returns the medians of p50 and p99 over the seconds with at most this much stolen time, and their number.
+fn medians(seconds: &[Second], stolen: u64) -> (f64, f64, usize) {
+    let counted = seconds.iter().filter(|second| second.stolen <= stolen);
+    let (mut p50, mut p99): (Vec<f64>, Vec<f64>) = counted.map(|second| (second.p50, second.p99)).unzip();
+    (percentile(&mut p50, 50), percentile(&mut p99, 50), p99.len())
+}
+
+/// Sends single records at the constant rate for [`ROUND`]. A record that is sent late because the client had to wait counts from when it was due.
+fn latencies(broker: &Broker, topic: &'static str) -> Vec<Second> {
     let frame = produce(topic, &[b'x'; 100]);
     let mut sender = connect(broker);
     let mut receiver = sender.try_clone().unwrap();
@@ -96,12 +116,12 @@ fn latencies(broker: &Broker, topic: &'static str) -> (f64, f64) {
         }
     }
     let mut times = receiving.join().unwrap();
-    let seconds = times.chunks_exact_mut(RATE as usize).zip(stolen.windows(2));
-    let least = stolen.windows(2).map(|stolen| stolen[1] - stolen[0]).min();
-    let undisturbed = seconds.filter(|(_, stolen)| Some(stolen[1] - stolen[0]) == least);
-    let (mut medians, mut tails): (Vec<f64>, Vec<f64>) =
-        undisturbed.map(|(second, _)| (percentile(second, 50), percentile(second, 99))).unzip();
-    (percentile(&mut medians, 50), percentile(&mut tails, 50))
+    let second = |(times, stolen): (&mut [f64], &[u64])| Second {
+        p50: percentile(times, 50),
+        p99: percentile(times, 99),
+        stolen: stolen[1] - stolen[0],
+    };
+    times.chunks_exact_mut(RATE as usize).zip(stolen.windows(2)).map(second).collect()
 }
 
 /// Returns the CPU time that the host took from this virtual machine since its start, in ticks. It is 0 on a physical machine.
@@ -166,14 +186,16 @@ fn latencies_beside_a_plugin_that_never_returns() {
         let detaching = Instant::now();
         apply(&broker, dir.path(), "looping", "");
         let detached = detaching.elapsed().as_secs_f64() * 1e3;
-        let times =
-            [alone.0, alone.1, control.0, control.1, beside.0, beside.1, detached].map(|time| format!("{time:.3}"));
-        eprintln!("| {} |", times.join(" | "));
+        let columns = [alone, control, beside].map(|seconds| {
+            let (p50, p99, _) = medians(&seconds, tolerated(&seconds));
+            format!("{p50:.3} | {p99:.3}")
+        });
+        eprintln!("| {} | {detached:.3} |", columns.join(" | "));
     }
 }
 
 /// Returns the latencies of a topic while these batches pass the plugin of `source` again and again, and the share of a processor that the broker has used.
-fn beside(broker: &mut Broker, topic: &'static str, batches: &[&[&str]]) -> ((f64, f64), f64) {
+fn beside(broker: &mut Broker, topic: &'static str, batches: &[&[&str]]) -> (Vec<Second>, f64) {
     let mut settings = config(&broker.bootstrap());
     let producer: Closing<BaseProducer> = settings.create().map(Closing::new).unwrap();
     let consumer: Closing<BaseConsumer> =
@@ -185,8 +207,10 @@ fn beside(broker: &mut Broker, topic: &'static str, batches: &[&[&str]]) -> ((f6
         scope.spawn(|| {
             while !stop.load(Ordering::Relaxed) {
                 for values in batches {
+                    // `poll` spins for the last millisecond of a timeout, and would take the processor from the client that measures.
                     while producer.in_flight_count() > 0 {
-                        producer.poll(Duration::from_millis(1));
+                        std::thread::sleep(Duration::from_millis(1));
+                        producer.poll(Duration::ZERO);
                     }
                     values.iter().for_each(|it| producer.send(BaseRecord::<(), _>::to("source").payload(*it)).unwrap());
                 }
@@ -206,12 +230,14 @@ fn beside(broker: &mut Broker, topic: &'static str, batches: &[&[&str]]) -> ((f6
 #[ignore = "a benchmark: .ci/campaign neighbours"]
 fn latencies_beside_a_plugin_with_all_faults_at_each_stage() {
     const KEEP: &str = "[[plugin]]\npath = 'dynamic.wasm'\nstage = 'produce'";
-    // Both sides then take about 200 ms, and wait equally often for the clients.
+    // Both sides then get a short batch and one of about 200 ms, and wait equally often for the clients.
     let faults = [&FAULTS.map(|(word, _)| word).repeat(2)[..], &["keep"]].concat();
-    let sides: [&[&[&str]]; 2] = [&[&["work 200", "keep"]], &[&[OUTPUT_BOMB], &faults]];
-    eprintln!("medians of five rounds: p99 in ms, and cores of the broker");
+    let sides: [&[&[&str]]; 2] = [&[&["work 2"], &["work 200", "keep"]], &[&[OUTPUT_BOMB], &faults]];
     eprintln!(
-        "| stage | neighbour | beside a plugin that works | | beside one with faults | |\n|---|---|--:|--:|--:|--:|"
+        "five rounds: p99 in ms, cores of the broker, and the seconds that count, in which the host took at most the given ms"
+    );
+    eprintln!(
+        "| stage | neighbour | beside a plugin that works | | | beside one with faults | | | stolen |\n|---|---|--:|--:|--:|--:|--:|--:|--:|"
     );
     for stage in ["produce", "fetch", "follow"] {
         let mut brokers = ["1s", "20ms"].map(|time| {
@@ -227,14 +253,18 @@ fn latencies_beside_a_plugin_with_all_faults_at_each_stage() {
             broker
         });
         for topic in ["plain", "plugin"] {
-            let mut columns: [Vec<f64>; 4] = Default::default();
+            let mut rounds: [(Vec<Second>, Vec<f64>); 2] = Default::default();
             for (at, batches) in sides.into_iter().enumerate().cycle().take(2 * 5) {
-                let ((_, p99), cores) = beside(&mut brokers[at], topic, batches);
-                columns[2 * at].push(p99);
-                columns[2 * at + 1].push(cores);
+                let (seconds, cores) = beside(&mut brokers[at], topic, batches);
+                rounds[at].0.extend(seconds);
+                rounds[at].1.push(cores);
             }
-            let medians = columns.map(|mut it| format!("{:.3}", percentile(&mut it, 50)));
-            eprintln!("| {stage} | {topic} | {} |", medians.join(" | "));
+            let stolen = tolerated(&rounds[0].0).max(tolerated(&rounds[1].0));
+            let columns = rounds.map(|(seconds, mut cores)| {
+                let (_, p99, count) = medians(&seconds, stolen);
+                format!("{p99:.3} | {:.2} | {count}", percentile(&mut cores, 50))
+            });
+            eprintln!("| {stage} | {topic} | {} | {} |", columns.join(" | "), 10 * stolen);
         }
     }
 }
