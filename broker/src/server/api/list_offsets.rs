@@ -13,6 +13,7 @@ use super::{Asked, errors};
 use crate::partition::{PartitionHandle, View};
 use crate::view::StoredBatch;
 use futures::future::join_all;
+use millrace_model::codec::CodecError;
 use millrace_model::record::Records;
 use millrace_model::{Batch, BatchHeader, LeaderEpoch, Offset, PartitionId, Timestamp, rewrite};
 use millrace_protocol::ErrorCode;
@@ -177,9 +178,8 @@ async fn lookup(
             if let (Ok(found), Some(view), 0..) = (&mut found, view, time)
                 && *found != NOT_FOUND
             {
-                let shown = first_shown(asked, view, &handle, found.offset..end, Timestamp::new(time));
-                // A consumer that begins at the record in the source gets the same records.
-                *found = timeout(VIEW_SEARCH, shown).await.ok().flatten().unwrap_or(*found);
+                let from = Found { timestamp: Timestamp::new(time), ..*found };
+                *found = first_shown(asked, view, &handle, from, end).await;
             }
             match found {
                 Ok(NOT_FOUND) if is_behind => Err(not_available),
@@ -193,41 +193,46 @@ async fn lookup(
     }
 }
 
-/// Returns the first record with at least this timestamp that a view shows in a range. Returns `None` if the log or the plugins fail.
-async fn first_shown(
-    asked: &Asked,
-    view: &View,
-    source: &PartitionHandle,
-    mut range: Range<Offset>,
-    time: Timestamp,
-) -> Option<Found> {
-    while !range.is_empty() {
-        let (reader, Range { start, end }) = (source.reader().clone(), range);
-        let read = move || Batch::split_from(&mut reader.read(start, end, 1, true).ok()?.to_bytes().ok()?).ok();
-        let stored = asked.context.offload.call(read).await??;
-        let (epoch, next) = (stored.header().leader_epoch, stored.header().next_offset());
-        let shown = asked.context.views.outcome(view, source.index(), StoredBatch::Read(stored)).await.ok()?;
-        if !shown.header().attributes.is_control() && shown.header().records_count > 0 {
-            let search = move || {
-                let (header, plain) = (shown.header(), rewrite::plain_records(&shown, VIEW_RECORDS).ok()?);
-                let records = Records::new(&plain, header.records_count).map_while(Result::ok);
-                let mut all = records.map(|record| Found {
-                    offset: header.base_offset.plus(record.offset_delta().into()),
-                    timestamp: match header.attributes.is_log_append_time() {
-                        true => header.max_timestamp,
-                        false => header.base_timestamp.plus_ms(record.timestamp_delta()),
-                    },
-                    epoch,
-                });
-                all.find(|it| (start..end).contains(&it.offset) && it.timestamp >= time)
-            };
-            if let Some(found) = asked.context.partitions.heavy().call(search).await? {
-                return Some(found);
+/// Returns the first record with at least this timestamp that a view shows in a range. If the plugins fail or take too long, returns the offset that
+/// the search has reached, with the timestamp that was asked for: that of a hidden record must not be seen. A consumer that begins there gets the same records.
+async fn first_shown(asked: &Asked, view: &View, source: &PartitionHandle, mut from: Found, end: Offset) -> Found {
+    let search = async {
+        while from.offset < end {
+            let (reader, start, time) = (source.reader().clone(), from.offset, from.timestamp);
+            let read = move || Batch::split_from(&mut reader.read(start, end, 1, true).ok()?.to_bytes().ok()?).ok();
+            let stored = asked.context.offload.call(read).await??;
+            let (epoch, next) = (stored.header().leader_epoch, stored.header().next_offset());
+            let shown = asked.context.views.outcome(view, source.index(), StoredBatch::Read(stored)).await.ok()?;
+            let find = move || first_record(&shown, &(start..end), time);
+            if let Some((offset, timestamp)) = asked.context.partitions.heavy().call(find).await?.ok()? {
+                return Some(Found { offset, timestamp, epoch });
             }
+            (from.offset, from.epoch) = (next, epoch);
         }
-        range = next..end;
+        Some(NOT_FOUND)
+    };
+    timeout(VIEW_SEARCH, search).await.ok().flatten().unwrap_or(from)
+}
+
+/// Returns the first record of a batch that is in a range and has at least this timestamp.
+fn first_record(
+    batch: &Batch,
+    range: &Range<Offset>,
+    time: Timestamp,
+) -> Result<Option<(Offset, Timestamp)>, CodecError> {
+    let header = batch.header();
+    if header.attributes.is_control() || header.records_count == 0 {
+        return Ok(None);
     }
-    Some(NOT_FOUND)
+    let plain = rewrite::plain_records(batch, VIEW_RECORDS)?;
+    let mut records = Records::new(&plain, header.records_count).map_while(Result::ok).map(|record| {
+        let timestamp = match header.attributes.is_log_append_time() {
+            true => header.max_timestamp,
+            false => header.base_timestamp.plus_ms(record.timestamp_delta()),
+        };
+        (header.base_offset.plus(record.offset_delta().into()), timestamp)
+    });
+    Ok(records.find(|(offset, timestamp)| range.contains(offset) && *timestamp >= time))
 }
 
 fn search(handle: &PartitionHandle, time: i64, end: Offset) -> Result<Found, ReadError> {

@@ -98,13 +98,13 @@ impl Views {
         append(&mut self.client, "orders", self.orders, 0, values).await
     }
 
-    async fn offset_at(&mut self, timestamp: i64) -> i64 {
+    async fn offset_at(&mut self, timestamp: i64) -> (i64, i64) {
         let partition = ListOffsetsPartition::default().with_timestamp(timestamp).with_current_leader_epoch(-1);
         let topic = ListOffsetsTopic::default().with_name(name("public")).with_partitions(vec![partition]);
         let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
         let partition = self.client.ask(&request).await.unwrap().topics.remove(0).partitions.remove(0);
         assert_eq!(partition.error_code, 0);
-        partition.offset
+        (partition.offset, partition.timestamp)
     }
 
     fn fetch(&self, from: i64, wait: Duration) -> FetchRequest {
@@ -164,15 +164,26 @@ async fn a_view_has_the_partitions_leaders_and_offsets_of_its_source() {
     assert_eq!(answer.topics[0].partitions, answer.topics[1].partitions);
 
     for (timestamp, offset) in [(-1, 2), (-2, 0), (1_700_000_000_000, -1)] {
-        assert_eq!(views.offset_at(timestamp).await, offset, "timestamp {timestamp}");
+        assert_eq!(views.offset_at(timestamp).await.0, offset, "timestamp {timestamp}");
     }
     views.write(&["secret", "b"]).await;
-    assert_eq!(views.offset_at(1_700_000_000_000).await, 2, "the records before it are hidden");
+    assert_eq!(views.offset_at(1_700_000_000_000).await.0, 2, "the records before it are hidden");
     let partition = OffsetForLeaderPartition::default().with_current_leader_epoch(-1).with_leader_epoch(0);
     let topic = OffsetForLeaderTopic::default().with_topic(name("public")).with_partitions(vec![partition]);
     let request = OffsetForLeaderEpochRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
     let answer = views.client.ask(&request).await.unwrap();
     assert_eq!((answer.topics[0].partitions[0].error_code, answer.topics[0].partitions[0].end_offset), (0, 4));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_search_by_time_that_the_plugins_do_not_finish_tells_nothing_about_hidden_records() {
+    for obstacle in ["halt", "slow"] {
+        let mut views = Views::start().await;
+        for value in ["drop", obstacle, "plain"] {
+            views.write(&[value]).await;
+        }
+        assert_eq!(views.offset_at(7).await, (1, 7), "{obstacle}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
