@@ -47,8 +47,6 @@ fn tasks_move_when_their_node_fails_and_nothing_is_lost_or_stored_twice() {
     push_scripted(cluster.http(1));
     let config = json!({"count": 1_000_000, "per.poll": 5, "pause.ms": 20, "tasks.max": TASKS, "topic.creation.default.partitions": 3, "topic.creation.default.replication.factor": 3});
     deploy(cluster.http(1), "in", source(config));
-    // Another node learns of a push a moment later.
-    until(|| rest(cluster.http(2), "GET", "/connector-plugins/scripted-sink/config", None).0, |status| *status == 200);
     deploy(cluster.http(2), "out", target.config(json!({"topics": "numbers", "tasks.max": TASKS})));
     for round in 0..=kills {
         until(|| running(&cluster, 1, None), |spread| *spread == [2, 2, 2]);

@@ -167,24 +167,22 @@ impl ClusterHandle {
     }
 
     /// Waits until the metadata that this node knows is in force for these topics on every other running broker that has replicas of them. Returns the
-    /// topics for which it is not: their plugins do not start, or a broker has not confirmed it within [`CONFIRMATION_TIMEOUT`].
+    /// topics for which it is not: their plugins do not start, or a broker has not confirmed it within [`CONFIRMATION_TIMEOUT`]. Without topics, waits
+    /// until all of them know this metadata.
     pub async fn in_force(&self, topics: &[TopicId]) -> Vec<(TopicId, PluginError)> {
         let image = self.image();
         let has_replica = |node: NodeId, topic: TopicId| {
             let partitions = image.topic_by_id(topic).map_or(&[][..], |topic| &image.source(topic).partitions);
             partitions.iter().any(|partition| partition.replicas.contains(&node))
         };
-        let asked = self.other_brokers().into_iter().map(|node| {
-            let topics = topics.iter().copied().filter(|topic| has_replica(node, *topic)).collect();
-            self.in_force_on(node, topics, image.index())
+        let asked = self.other_brokers().into_iter().filter_map(|node| {
+            let there: Vec<_> = topics.iter().copied().filter(|topic| has_replica(node, *topic)).collect();
+            (topics.is_empty() || !there.is_empty()).then(|| self.in_force_on(node, there, image.index()))
         });
         join_all(asked).await.concat()
     }
 
     async fn in_force_on(&self, node: NodeId, topics: Vec<TopicId>, index: u64) -> Vec<(TopicId, PluginError)> {
-        if topics.is_empty() {
-            return Vec::new();
-        }
         let request = PluginRequest::InForce { topics: topics.clone(), index };
         let answer = tokio::time::timeout(CONFIRMATION_TIMEOUT, self.ask_broker(node, &request)).await;
         let error = match answer {

@@ -71,7 +71,7 @@ pub trait PluginStore: Send + Sync + fmt::Debug {
     fn check_elsewhere(&self, topic: &str, attachment: &Attachment) -> BoxFuture<'_, Result<(), PluginError>>;
 
     /// Waits until the configs and plugins of these topics are in force on every running broker with replicas of them.
-    /// Returns the topics for which they are not, with the reasons.
+    /// Returns the topics for which they are not, with the reasons. Without topics, waits until all of them know this node's metadata.
     fn in_force(&self, topics: Vec<TopicId>) -> BoxFuture<'_, Vec<(TopicId, PluginError)>>;
 
     /// Returns the last records that the plugins of a topic refused, or on which they failed, on all brokers with
@@ -316,6 +316,9 @@ impl Applier {
     /// Like [`PluginStore::in_force`]. A leader finds the start of a plugin at the stage follow when it first runs it. If it is replaced before that,
     /// its successor may already have answered, so all are asked again.
     async fn in_force(&self, topics: Vec<TopicId>) -> Vec<(TopicId, PluginError)> {
+        if topics.is_empty() {
+            return Vec::new();
+        }
         let leaders = || {
             let image = self.image();
             let all = topics.iter().filter_map(|topic| image.topic_by_id(*topic));
@@ -445,9 +448,12 @@ impl Applier {
         // that is known.
         self.store.store(hash, component).await?;
         self.share([hash].into()).await?;
-        let _one = self.one_at_a_time.lock().await;
+        let one = self.one_at_a_time.lock().await;
         let plugin = Plugin { name: name.to_owned(), version: version.to_owned(), hash, size };
         self.metadata.propose(Command::RegisterPlugin(plugin.clone())).await?;
+        drop(one);
+        // The user's next request may go to another node.
+        self.store.in_force(Vec::new()).await;
         Ok(plugin)
     }
 
