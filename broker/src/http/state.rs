@@ -55,11 +55,11 @@ pub(super) async fn read(
     }
     let invalid = || ErrorAnswer::new(ErrorKind::InvalidRequest, "`next` is not that of a response");
     let last = selection.next.as_deref().map(|next| parse_next(next).ok_or_else(invalid)).transpose()?;
+    let last = last.as_ref().map(|(partition, key)| (*partition, &key[..]));
     partitions.retain(|partition| last.is_none_or(|(first, _)| partition.get() >= first));
     let mut next = (0, None);
     for partition in partitions {
-        let is_new = |key: &[u8]| last.is_none_or(|(first, last)| partition.get() > first || *hex(key) > *last);
-        let is_wanted = |key: &[u8]| selection.contains(key) && is_new(key);
+        let is_wanted = |key: &[u8]| selection.contains(key) && last < Some((partition.get(), key));
         let found = processor.read_state((changelog, limit), partition, &is_wanted, MOST + 1).await;
         for (key, value) in found.map_err(|reason| ErrorAnswer::new(ErrorKind::Unavailable, reason))? {
             if entries.len() == MOST || bytes >= MOST_BYTES {
@@ -75,12 +75,12 @@ pub(super) async fn read(
     Ok(Json(json!({"entries": entries, "complete": true})))
 }
 
-fn parse_next(next: &str) -> Option<(i32, &str)> {
+fn parse_next(next: &str) -> Option<(i32, Vec<u8>)> {
     let (partition, key) = next.split_once(':')?;
-    Some((partition.parse().ok()?, key))
+    let bytes = (0..key.len()).step_by(2).map(|at| u8::from_str_radix(key.get(at..at + 2)?, 16).ok());
+    Some((partition.parse().ok()?, bytes.collect::<Option<_>>()?))
 }
 
-/// The texts have the same order as the bytes.
 fn hex(bytes: &[u8]) -> String {
     let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
     digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
