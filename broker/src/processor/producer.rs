@@ -26,7 +26,6 @@ use millrace_protocol::{ErrorCode, StrBytes};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -213,16 +212,16 @@ impl Producer {
         Ok(Self { parts, id, producer, sequences: BTreeMap::new(), is_patient: false })
     }
 
-    /// Makes a request, several times if the producer is patient.
-    async fn repeat<T, F>(&self, request: impl Fn() -> F) -> Result<T, FollowError>
+    /// Makes a request, several times if the producer is patient. Returns the response, and whether it was repeated.
+    async fn repeat<T, F>(&self, request: impl Fn() -> F) -> Result<(T, bool), FollowError>
     where
         F: Future<Output = Result<T, FollowError>>,
     {
-        let until = Instant::now() + PATIENCE.0;
+        let (until, mut is_repeated) = (Instant::now() + PATIENCE.0, false);
         loop {
             match request().await {
-                Err(_) if self.is_patient && Instant::now() < until => {}
-                outcome => return outcome,
+                Err(_) if self.is_patient && Instant::now() < until => is_repeated = true,
+                outcome => return Ok((outcome?, is_repeated)),
             }
             sleep(PATIENCE.1).await;
         }
@@ -244,9 +243,7 @@ impl Producer {
                     Entry::Occupied(_) => later.push(batch),
                 }
             }
-            let attempts = AtomicU32::new(0);
             let send = || async {
-                attempts.fetch_add(1, Ordering::Relaxed);
                 let (image, mut brokers) = (self.parts.cluster.image(), BTreeMap::<NodeId, Vec<_>>::new());
                 for (at, batch) in &first {
                     let (leader, data) = addressed(&image, *at, &batch.batch)?;
@@ -255,13 +252,13 @@ impl Producer {
                 let requests = brokers.into_iter().map(|(broker, data)| self.produce_to(&image, broker, data));
                 futures::future::try_join_all(requests).await
             };
-            let answers = self.repeat(send).await?;
+            let (answers, is_repeated) = self.repeat(send).await?;
             batches = Vec::new();
             for (at, refusal) in answers.into_iter().flatten() {
                 let Some(batch) = first.remove(&at) else { continue };
                 let Some(refusal) = refusal else { continue };
                 // A leader checks a batch before it looks for duplicates, so an earlier attempt may have stored this one.
-                if attempts.load(Ordering::Relaxed) > 1 {
+                if is_repeated {
                     return Err(FollowError::new(refusal.reason));
                 }
                 // The partition expects the same sequence number again.
@@ -364,7 +361,7 @@ impl Producer {
             let answer = self.parts.brokers.ask(coordinator, &request).await?;
             check("EndTxn", answer.error_code).map(|()| answer)
         };
-        let answer = self.repeat(send).await?;
+        let (answer, _) = self.repeat(send).await?;
         // Every transaction has an epoch of its own, in which the sequence numbers begin again.
         self.producer = (ProducerId::new(answer.producer_id.0), ProducerEpoch::new(answer.producer_epoch));
         self.sequences.clear();
