@@ -5,6 +5,7 @@ use crate::commands::{done, run};
 use crate::guests::guest;
 use millrace_tests::broker::{Broker, skipped_on_kafka};
 use millrace_tests::cluster::Cluster;
+use millrace_tests::leash::Leashed;
 use millrace_tests::patience::until;
 use millrace_tests::rest;
 use serde_json::{Value, json};
@@ -264,9 +265,15 @@ fn every_node_shows_the_logs_and_the_state_and_a_standby_takes_over() {
     std::fs::write(dir.path().join("dynamic.wasm"), guest("dynamic")).unwrap();
     on(&cluster, 1, &format!("apply|{}", dir.path().display()));
     assert_eq!(on(&cluster, 3, "plugin|logs|in"), "");
+    let mut following = std::process::Command::new(millrace_tests::broker::millrace());
+    following.args(["plugin", "logs", "in", "-f", &format!("--broker=127.0.0.1:{}", cluster.http(3))]);
+    let followed = dir.path().join("followed");
+    let following = Leashed::spawn(following.stdout(std::fs::File::create(&followed).unwrap()));
     on(&cluster, 1, "produce|in|print hello");
     let logs = until(|| on(&cluster, 3, "plugin|logs|in"), |logs| logs.lines().count() == 2);
     assert!(logs.contains("Z node 1 info  dynamic@0.0.0+") && logs.contains(": hello\n"), "{logs}");
+    until(|| std::fs::read_to_string(&followed).unwrap(), |lines| *lines == logs);
+    drop(following);
     assert_eq!(on(&cluster, 3, "plugin|logs|out"), "");
 
     let state = |node, query: &str| {
