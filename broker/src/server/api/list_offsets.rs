@@ -194,7 +194,7 @@ async fn lookup(
 }
 
 /// Returns the first record with at least this timestamp that a view shows in a range. If the plugins fail or take too long, returns the offset that
-/// the search has reached, with the timestamp that was asked for: that of a hidden record must not be seen. A consumer that begins there gets the same records.
+/// the search has reached, with the timestamp that was asked for: that of a hidden record must not be seen. A consumer that begins there misses no record.
 async fn first_shown(asked: &Asked, view: &View, source: &PartitionHandle, mut from: Found, end: Offset) -> Found {
     let search = async {
         while from.offset < end {
