@@ -57,7 +57,7 @@ pub use connect::{LogLevels, path_segment};
 pub use connections::{HttpPort, serve};
 pub use error::{ControlError, ErrorAnswer, ErrorKind};
 pub use moves::{MoveInfo, MovesAnswer, MovesRequest};
-pub use state::as_json;
+pub use state::{as_json, from_hex};
 
 use futures::future::BoxFuture;
 use millrace_model::TopicId;

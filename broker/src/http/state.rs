@@ -77,13 +77,19 @@ pub(super) async fn read(
 
 fn parse_next(next: &str) -> Option<(i32, Vec<u8>)> {
     let (partition, key) = next.split_once(':')?;
-    let bytes = (0..key.len()).step_by(2).map(|at| u8::from_str_radix(key.get(at..at + 2)?, 16).ok());
-    Some((partition.parse().ok()?, bytes.collect::<Option<_>>()?))
+    Some((partition.parse().ok()?, from_hex(key)?))
 }
 
 fn hex(bytes: &[u8]) -> String {
     let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
     digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
+}
+
+/// Returns the bytes of a text with two hexadecimal digits for each, or `None` for any other text.
+pub fn from_hex(text: &str) -> Option<Vec<u8>> {
+    let digits: Option<Vec<u8>> = text.chars().map(|digit| Some(digit.to_digit(16)? as u8)).collect();
+    let (pairs, rest) = digits.as_deref()?.as_chunks();
+    rest.is_empty().then(|| pairs.iter().map(|[high, low]| high << 4 | low).collect())
 }
 
 /// Returns UTF-8 text as a JSON string, and other bytes as `{"hex": "…"}`.

@@ -44,6 +44,6 @@ pub use log::{
     Appended, ClosedLog, DeletedDir, DeletedFiles, FlushTask, Log, LogCopy, OpenContext, Recovered, Retained,
 };
 pub use producers::{ProducerFacts, SequenceCheck};
-pub use reader::{FileSlice, LogReader};
+pub use reader::{FileSlice, LogReader, scan_records};
 pub use segment::FileCache;
 pub use transactions::AbortedTransaction;

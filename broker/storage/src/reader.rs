@@ -457,7 +457,11 @@ impl LogReader {
     }
 }
 
-fn scan_records(
+/// Returns the offset and the timestamp of the first wanted record of a batch. `section` are the bytes after its header.
+///
+/// # Errors
+/// Fails with the reason if the records cannot be decompressed or parsed.
+pub fn scan_records(
     header: &BatchHeader,
     section: &[u8],
     wanted: impl Fn(Offset, Timestamp) -> bool,

@@ -1,7 +1,7 @@
 //! Records in the JSON that `millrace consume --json` prints.
 
 use crate::cli::kafka::Record;
-use crate::http::as_json;
+use crate::http::{as_json, from_hex};
 use millrace_model::record::RecordView;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -94,12 +94,6 @@ impl From<Record> for JsonRecord {
             ..Self::default()
         }
     }
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digits: Option<Vec<u8>> = text.chars().map(|digit| Some(digit.to_digit(16)? as u8)).collect();
-    let (pairs, rest) = digits.as_deref()?.as_chunks();
-    rest.is_empty().then(|| pairs.iter().map(|[high, low]| high << 4 | low).collect())
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]

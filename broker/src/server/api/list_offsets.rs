@@ -13,18 +13,16 @@ use super::{Asked, errors};
 use crate::partition::{PartitionHandle, View};
 use crate::view::StoredBatch;
 use futures::future::join_all;
-use millrace_model::codec::CodecError;
-use millrace_model::record::Records;
-use millrace_model::{Batch, BatchHeader, LeaderEpoch, Offset, PartitionId, Timestamp, rewrite};
+use millrace_model::batch::HEADER_LEN;
+use millrace_model::{Batch, BatchHeader, LeaderEpoch, Offset, PartitionId, Timestamp};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use millrace_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
 use millrace_protocol::messages::{ListOffsetsRequest, TopicName};
-use millrace_storage::ReadError;
+use millrace_storage::{ReadError, scan_records};
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -40,8 +38,6 @@ const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 /// The longest search through the plugins of a view.
 const VIEW_SEARCH: Duration = Duration::from_secs(1);
-/// The most bytes of decompressed records in that search, which is the limit for the results of plugins.
-const VIEW_RECORDS: usize = 64 << 20;
 
 /// An offset with the timestamp and the leader epoch of its record; each is −1 if there is none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -203,7 +199,13 @@ async fn first_shown(asked: &Asked, view: &View, source: &PartitionHandle, mut f
             let stored = asked.context.offload.call(read).await??;
             let (epoch, next) = (stored.header().leader_epoch, stored.header().next_offset());
             let shown = asked.context.views.outcome(view, source.index(), StoredBatch::Read(stored)).await.ok()?;
-            let find = move || first_record(&shown, &(start..end), time);
+            let find = move || match shown.header() {
+                header if header.attributes.is_control() || header.records_count == 0 => Ok(None),
+                header => {
+                    let section = shown.bytes().get(HEADER_LEN..).unwrap_or_default();
+                    scan_records(header, section, |offset, at| (start..end).contains(&offset) && at >= time)
+                }
+            };
             if let Some((offset, timestamp)) = asked.context.partitions.heavy().call(find).await?.ok()? {
                 return Some(Found { offset, timestamp, epoch });
             }
@@ -212,27 +214,6 @@ async fn first_shown(asked: &Asked, view: &View, source: &PartitionHandle, mut f
         Some(NOT_FOUND)
     };
     timeout(VIEW_SEARCH, search).await.ok().flatten().unwrap_or(from)
-}
-
-/// Returns the first record of a batch that is in a range and has at least this timestamp.
-fn first_record(
-    batch: &Batch,
-    range: &Range<Offset>,
-    time: Timestamp,
-) -> Result<Option<(Offset, Timestamp)>, CodecError> {
-    let header = batch.header();
-    if header.attributes.is_control() || header.records_count == 0 {
-        return Ok(None);
-    }
-    let plain = rewrite::plain_records(batch, VIEW_RECORDS)?;
-    let mut records = Records::new(&plain, header.records_count).map_while(Result::ok).map(|record| {
-        let timestamp = match header.attributes.is_log_append_time() {
-            true => header.max_timestamp,
-            false => header.base_timestamp.plus_ms(record.timestamp_delta()),
-        };
-        (header.base_offset.plus(record.offset_delta().into()), timestamp)
-    });
-    Ok(records.find(|(offset, timestamp)| range.contains(offset) && *timestamp >= time))
 }
 
 fn search(handle: &PartitionHandle, time: i64, end: Offset) -> Result<Found, ReadError> {
@@ -259,7 +240,7 @@ fn epoch_at(handle: &PartitionHandle, offset: Offset) -> Result<Option<LeaderEpo
     let reader = handle.reader();
     let slice = reader.read(offset, reader.end_offset(), 1, true)?;
     let Some(file) = slice.file() else { return Ok(None) };
-    let mut header = [0; millrace_model::batch::HEADER_LEN];
+    let mut header = [0; HEADER_LEN];
     let read = file.read_at(slice.position(), &mut header).unwrap_or(0);
     let parsed = BatchHeader::parse(header.get(..read).unwrap_or_default());
     Ok(parsed.ok().map(|header| header.leader_epoch))
