@@ -18,7 +18,7 @@ use millrace_tests::paths::root;
 
 /// The modules of the package `millrace` by layer, with those that are planned. A module may import only modules of lower layers.
 const LAYERS: [(u8, &[&str]); 8] = [
-    (2, &["config", "metrics", "peer"]),
+    (2, &["config", "metrics", "peer", "problems"]),
     (3, &["cluster", "partition"]),
     (4, &["plugins", "replication", "coordinator", "quota"]),
     (5, &["view", "share", "processor"]),

@@ -12,6 +12,7 @@ pub mod node;
 pub mod partition;
 pub mod peer;
 pub mod plugins;
+pub mod problems;
 pub mod processor;
 pub mod replication;
 pub mod server;

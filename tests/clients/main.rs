@@ -13,10 +13,13 @@
 )]
 
 mod added;
+mod addresses;
 mod admin;
 mod adoption;
 mod aggregates;
+mod agreement;
 mod attached;
+mod batching;
 mod cluster;
 mod cluster_admin;
 mod commands;
@@ -59,10 +62,14 @@ mod plugin_dev;
 mod plugin_properties;
 mod plugin_times;
 mod poison;
+mod preconditions;
 mod probe;
+mod problems;
 mod racks;
 mod recovery;
+mod redrive;
 mod replicas;
+mod reserve;
 mod restart;
 mod scale;
 mod schema_registry;
@@ -81,3 +88,4 @@ mod update_voter;
 mod upgrade;
 mod verifiable;
 mod views;
+mod watermarks;

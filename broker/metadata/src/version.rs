@@ -35,11 +35,13 @@ pub enum MetadataVersion {
     /// The position of a plugin at the stage follow names the versions that have processed its records. The cluster has the connector `mirror`
     /// and mirror topics.
     V8 = 8,
+    /// The state machine checks the topics that plugins use.
+    V9 = 9,
 }
 
 impl MetadataVersion {
     /// The newest version that this release knows.
-    pub const NEWEST: Self = Self::V8;
+    pub const NEWEST: Self = Self::V9;
 
     /// Returns its number, which Kafka's tools call the level of a feature.
     pub const fn level(self) -> i16 {
@@ -66,6 +68,7 @@ impl TryFrom<i16> for MetadataVersion {
             6 => Ok(Self::V6),
             7 => Ok(Self::V7),
             8 => Ok(Self::V8),
+            9 => Ok(Self::V9),
             _ => Err(format!("metadata version {level} is not among the known versions 1 to {}", Self::NEWEST)),
         }
     }

@@ -10,6 +10,7 @@ use super::quorum::{Group, Quorum};
 use super::start::Tasks;
 use super::types::Member;
 use crate::peer::Peers;
+use crate::problems::Problems;
 use millrace_metadata::{BrokerEpoch, Command, Image, Response};
 use millrace_model::NodeId;
 use std::fmt;
@@ -78,6 +79,11 @@ impl ClusterHandle {
     /// images.
     pub fn watch(&self) -> watch::Receiver<Arc<Image>> {
         self.inner.group.published.changes.subscribe()
+    }
+
+    /// Returns the problems of this node.
+    pub fn problems(&self) -> &Problems {
+        &self.inner.group.problems
     }
 
     /// Proposes a change. A node that is not the controller forwards it. When this returns, the change is durable and contained in

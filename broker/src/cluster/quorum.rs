@@ -8,6 +8,7 @@ use super::proposer::PendingProposal;
 use super::sessions::Sessions;
 use super::start::OtherNodes;
 use super::types::{Member, Raft, ServerMetrics};
+use crate::problems::Problems;
 use millrace_metadata::{BrokerEpoch, Image};
 use millrace_model::{Clock, LogLimiter, NodeId, Random};
 use std::collections::BTreeMap;
@@ -24,6 +25,7 @@ pub(super) struct Group {
     pub(super) raft: Raft,
     pub(super) log: LogStore,
     pub(super) published: Arc<Published>,
+    pub(super) problems: Problems,
 }
 
 /// The shared state; see the module documentation.

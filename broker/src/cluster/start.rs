@@ -20,6 +20,7 @@ use super::runtime::with_random;
 use super::snapshot::SnapshotFile;
 use super::types::{Entry, LogId, Member, Proposal, Raft, Vote};
 use crate::peer::{Introduction, NoDial, PeerError, Peers};
+use crate::problems::Problems;
 use millrace_metadata::{BrokerEpoch, BrokerRegistration, Command, MetadataVersion, Response};
 use millrace_model::{Clock, NodeId, Offload, Random};
 use millrace_storage::io::Disk;
@@ -183,7 +184,7 @@ impl Cluster {
         }));
         let raft = Raft::new(node, Arc::new(config(&options)), network, log.clone(), machine);
         let raft = with_random(Arc::clone(&seams.random), raft).await.map_err(raft_failed)?;
-        let group = Group { raft, log, published };
+        let group = Group { raft, log, published, problems: Problems::default() };
         let (queue, waiting) = mpsc::channel(QUEUE);
         let quorum = options.others.as_ref().map(|others| {
             let (group, queue, random) = (group.clone(), queue.clone(), Arc::clone(&seams.random));

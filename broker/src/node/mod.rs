@@ -32,6 +32,7 @@ use crate::http::Applier;
 use crate::metrics::Metrics;
 use crate::partition::{self, CleanerOptions, Intervals, Partitions};
 use crate::plugins::{self, Plugins};
+use crate::problems::Problem;
 use crate::processor::{self, Connectors, Positions, Processor, StateFiles};
 use crate::replication;
 use crate::replication::report_lost_records;
@@ -43,6 +44,7 @@ use futures::future::join_all;
 use metadata::AppliedMetadata;
 use millrace_metadata::Command;
 use millrace_metadata::Image;
+use millrace_model::Clock;
 use millrace_model::validate::Rules;
 use millrace_plugin_host::{Runtime, RuntimeOptions};
 use millrace_storage::StorageError;
@@ -84,6 +86,7 @@ pub struct Listeners<L> {
 #[derive(Debug)]
 pub struct Node {
     dirs: Arc<DataDirs>,
+    clock: Arc<dyn Clock>,
     cluster: ClusterHandle,
     partitions: Partitions,
     groups: GroupCoordinator,
@@ -251,6 +254,7 @@ impl Node {
         cluster.unfence().await;
         Ok(Self {
             dirs,
+            clock: seams.clock,
             cluster,
             partitions,
             groups,
@@ -280,6 +284,11 @@ impl Node {
     /// Returns the applier of topic files.
     pub fn applier(&self) -> &Arc<Applier> {
         &self.applier
+    }
+
+    /// Returns the problems of this node.
+    pub fn problems(&self) -> Vec<Problem> {
+        self.cluster.problems().list(self.clock.now())
     }
 
     /// Returns the metrics.

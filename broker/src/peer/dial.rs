@@ -19,6 +19,11 @@ impl fmt::Debug for dyn PeerStream {
 
 /// Opens connections.
 pub trait Dial: Send + Sync + fmt::Debug {
+    /// Looks up the host of an address, `host:port`, and returns the addresses to which [`Self::dial`] connects without a look-up.
+    fn resolve(&self, address: &str) -> BoxFuture<'static, io::Result<Vec<String>>> {
+        Box::pin(std::future::ready(Ok(vec![address.to_owned()])))
+    }
+
     /// Connects to an address, `host:port`. Fails with [`io::ErrorKind::ConnectionRefused`] if the machine answers and nobody listens there.
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn PeerStream>>>;
 }

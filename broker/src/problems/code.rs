@@ -1,0 +1,64 @@
+//! The kinds of problems. Their names are part of the HTTP API and of the metrics, so they never change.
+
+macro_rules! codes {
+    ($($(#[$doc:meta])* $code:ident = $name:literal,)*) => {
+        /// A kind of problem. The list is sorted in this order, so causes stand before their effects.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Code {
+            $($(#[$doc])* $code,)*
+        }
+
+        impl Code {
+            /// All kinds, in their order.
+            pub const ALL: &[Self] = &[$(Self::$code,)*];
+
+            /// Returns the name that users see.
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$code => $name,)*
+                }
+            }
+        }
+    };
+}
+
+codes! {
+    /// A data directory has no space left.
+    DiskFull = "disk-full",
+    /// A data directory has failed, or blocks.
+    DiskFailed = "disk-failed",
+    /// The wall clock of a node is wrong.
+    ClockSkewed = "clock-skewed",
+    /// Two processes claim the id, the directory or an address of one node.
+    DuplicateNode = "duplicate-node",
+    /// The name of a node cannot be resolved.
+    NameUnresolved = "name-unresolved",
+    /// Another node answers at the address of a node.
+    WrongNode = "wrong-node",
+    /// A node does not answer the others.
+    NodeUnreachable = "node-unreachable",
+    /// A node has no contact with a controller.
+    NoController = "no-controller",
+    /// A broker is registered, but may not lead partitions.
+    BrokerFenced = "broker-fenced",
+    /// Partitions have no leader.
+    PartitionOffline = "partition-offline",
+    /// Partitions have fewer in-sync replicas than `min.insync.replicas`.
+    UnderMinIsr = "under-min-isr",
+    /// Replicas are not in sync.
+    UnderReplicated = "under-replicated",
+    /// An internal topic has fewer replicas than it should have.
+    TooFewReplicas = "too-few-replicas",
+    /// A plugin processes no records.
+    PluginHalted = "plugin-halted",
+    /// The task of a connector has failed, or tries again and again.
+    TaskFailed = "task-failed",
+    /// A source has read bytes that it cannot turn into records yet.
+    BytesWaiting = "bytes-waiting",
+    /// The event time of a plugin does not advance, because that of an upstream partition does not.
+    TimeHeld = "time-held",
+    /// Records have arrived after their windows had closed.
+    RecordsLate = "records-late",
+    /// The lag of a plugin, a sink or a group only grows.
+    LagGrowing = "lag-growing",
+}

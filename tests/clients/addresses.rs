@@ -1,0 +1,1 @@
+//! Nodes whose names, addresses or links fail.

@@ -1,0 +1,1 @@
+//! All plugins read a record in the same way.

@@ -1,0 +1,1 @@
+//! The results of plugins do not depend on how records were batched.

@@ -1,0 +1,1 @@
+//! Nodes whose disks are full.

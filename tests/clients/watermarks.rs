@@ -1,0 +1,1 @@
+//! Event time after a repartition, and late records.
