@@ -37,6 +37,8 @@ pub(super) enum NodeRequest {
     Plugins(PluginRequest),
     /// Asks what the plugins of the node have done. A list of [`PluginUsage`](crate::metrics::PluginUsage)
     PluginUsage,
+    /// Asks what the modules of the node have reported. A list of [`Problem`](crate::problems::Problem)
+    Problems,
 }
 
 /// A request that concerns the plugins of a node.

@@ -38,6 +38,7 @@ mod log_store;
 mod machine;
 mod messages;
 mod network;
+mod problems;
 mod progress;
 mod proposer;
 mod quorum;

@@ -178,6 +178,7 @@ impl NodeRequests {
                 Some(plugins) => components::answer(&*plugins, request).await,
                 None => encode::<()>(Err(RequestError::NotJoined)),
             },
+            NodeRequest::Problems => encode(Ok(quorum.group.problems.list(quorum.clock.now()))),
             NodeRequest::PluginUsage => encode(self.plugins().map(|it| it.usage()).ok_or(RequestError::NotJoined)),
         }
     }

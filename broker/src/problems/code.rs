@@ -59,6 +59,8 @@ codes! {
     TimeHeld = "time-held",
     /// Records have arrived after their windows had closed.
     RecordsLate = "records-late",
+    /// Records were deleted before a plugin had processed them.
+    RecordsSkipped = "records-skipped",
     /// The lag of a plugin, a sink or a group only grows.
     LagGrowing = "lag-growing",
 }

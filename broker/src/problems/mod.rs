@@ -7,10 +7,11 @@ mod code;
 
 pub use code::Code;
 
-use millrace_model::Timestamp;
+use millrace_model::{NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// An entry of the list.
@@ -26,6 +27,9 @@ pub struct Problem {
     pub cause: String,
     /// What a person should do.
     pub next_step: String,
+    /// The nodes that have noticed it, in the list of a cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<NodeId>,
 }
 
 /// The problems of a node. Cheap to clone.
@@ -39,6 +43,13 @@ struct Board {
     slots: u64,
     /// The current reports by the number of their slot.
     reports: BTreeMap<u64, Report>,
+    probes: Vec<Weak<dyn Probe>>,
+}
+
+/// Notices a problem that no event announces, such as a position that does not advance.
+pub trait Probe: Send + Sync {
+    /// Reports or clears the problem. It is called every second, and must not wait.
+    fn check(&self);
 }
 
 #[derive(Debug)]
@@ -46,8 +57,16 @@ struct Report {
     code: Code,
     subject: String,
     since: Instant,
+    /// The time at which it ends by itself.
+    until: Option<Instant>,
     cause: String,
     next_step: String,
+}
+
+impl Report {
+    fn is_current(&self) -> bool {
+        self.until.is_none_or(|until| Instant::now() < until)
+    }
 }
 
 impl Problems {
@@ -58,10 +77,24 @@ impl Problems {
         Slot { problems: self.clone(), number: board.slots, code, subject: subject.into() }
     }
 
+    /// Adds a probe, until the caller drops it.
+    pub fn add_probe(&self, probe: &Arc<dyn Probe>) {
+        self.board().probes.push(Arc::downgrade(probe));
+    }
+
+    /// Runs all probes.
+    pub fn check_probes(&self) {
+        let mut board = self.board();
+        board.probes.retain(|probe| probe.strong_count() > 0);
+        let probes = board.probes.clone();
+        drop(board);
+        probes.iter().filter_map(Weak::upgrade).for_each(|probe| probe.check());
+    }
+
     /// Returns the problems, sorted by code and subject. Of several with the same code and subject, it has the oldest.
     pub fn list(&self, now: Timestamp) -> Vec<Problem> {
         let board = self.board();
-        let mut reports: Vec<&Report> = board.reports.values().collect();
+        let mut reports: Vec<&Report> = board.reports.values().filter(|report| report.is_current()).collect();
         reports.sort_by_key(|report| (report.code, &report.subject, report.since));
         reports.dedup_by_key(|report| (report.code, &report.subject));
         let problem = |report: &Report| Problem {
@@ -70,6 +103,7 @@ impl Problems {
             since: now.get().saturating_sub(i64::try_from(report.since.elapsed().as_millis()).unwrap_or(i64::MAX)),
             cause: report.cause.clone(),
             next_step: report.next_step.clone(),
+            nodes: Vec::new(),
         };
         reports.into_iter().map(problem).collect()
     }
@@ -91,12 +125,20 @@ pub struct Slot {
 impl Slot {
     /// Lists the problem. If it is listed already, this replaces its texts and keeps its time.
     pub fn report(&self, cause: impl Into<String>, next_step: impl Into<String>) {
+        self.put(None, cause.into(), next_step.into());
+    }
+
+    /// Like [`Self::report`], for events that have no end of their own. The problem is listed until this time has passed without another report.
+    pub fn report_for(&self, time: Duration, cause: impl Into<String>, next_step: impl Into<String>) {
+        self.put(Some(Instant::now() + time), cause.into(), next_step.into());
+    }
+
+    fn put(&self, until: Option<Instant>, cause: String, next_step: String) {
         let mut board = self.problems.board();
-        let since = board.reports.get(&self.number).map_or_else(Instant::now, |report| report.since);
+        let listed = board.reports.get(&self.number).filter(|report| report.is_current());
+        let since = listed.map_or_else(Instant::now, |report| report.since);
         let (code, subject) = (self.code, self.subject.clone());
-        board
-            .reports
-            .insert(self.number, Report { code, subject, since, cause: cause.into(), next_step: next_step.into() });
+        board.reports.insert(self.number, Report { code, subject, since, until, cause, next_step });
     }
 
     /// Removes the problem, if it is listed.
