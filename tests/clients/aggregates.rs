@@ -274,7 +274,7 @@ fn records_at_fault_do_not_change_the_state_and_a_full_or_lost_state_stops_the_p
     if skipped_on_kafka("it has no plugins") {
         return;
     }
-    let broker = Broker::start();
+    let mut broker = Broker::start();
     let produce =
         |values: &str| done(&broker, &["produce", "in", "--partition", "0"], &(values.replace(' ', "\n") + "\n"));
     let refusal = |text| until(|| done(&broker, &["plugin", "refusals", "in"], ""), |found| found.contains(text));
@@ -310,7 +310,9 @@ fn records_at_fault_do_not_change_the_state_and_a_full_or_lost_state_stops_the_p
     apply(&broker, &[("out", "config = { \"max.message.bytes\" = 80 }")]);
     produce("large");
     refusal("the topic out refuses");
-    done(&broker, &["topic", "delete", "__state.in.tally"], "");
+    broker.stop();
+    std::fs::remove_dir_all(broker.data_dir().join("__state.in.tally-0")).unwrap();
+    broker.restart();
     apply(&broker, &[("out", "")]);
     until(|| broker.log(), |log| log.contains("__state.in.tally does not have the state at offset"));
     expect_values(&broker, "out", "1 2 3 3 4 5 6 1 1");

@@ -14,7 +14,6 @@ use serde_json::Value;
 const LETTERS: &str = "in-dead-letters";
 const DYNAMIC: &str =
     "[[plugin]]\npath = 'dynamic.wasm'\nstage = 'produce'\non-fault = 'dead-letter'\nlimits = { time = '1s' }\n";
-const NOT_ENOUGH_REPLICAS: i16 = 19;
 const INVALID_RECORD: i16 = 87;
 
 fn start() -> Option<Broker> {
@@ -94,13 +93,11 @@ fn a_batch_is_not_stored_without_its_dead_letters() {
     assert_eq!(produce(&broker, Compression::None, &["reject many"; 20]), 0, "they are sent in several batches");
     assert_eq!(read(&broker.bootstrap(), LETTERS).len(), 20);
 
-    done(&broker, &["topic", "delete", LETTERS], "");
-    assert_eq!(produce(&broker, Compression::None, &["later", "trap"]), NOT_ENOUGH_REPLICAS);
+    assert!(crate::commands::run(&broker, &["topic", "delete", LETTERS], "").2.contains("is the dead-letter topic"));
     assert_eq!(produce(&broker, Compression::None, &["good"]), 0);
-    apply(&broker, &[(LETTERS, "")]);
     assert_eq!(produce(&broker, Compression::None, &["later", "trap"]), 0);
     expect_values(&broker, "in", "good later");
-    expect_values(&broker, LETTERS, "trap");
+    assert_eq!(read(&broker.bootstrap(), LETTERS).len(), 21);
 }
 
 #[test]

@@ -35,8 +35,9 @@ impl Image {
             Command::Upgrade(version) => self.upgrade(*version),
             Command::CreateTopics { topics } => self.create_topics(topics),
             Command::DeleteTopics { topics } => {
-                let views = self.views(topics);
-                Ok(Response::Deleted(topics.iter().map(|id| self.delete_topic(*id, &views)).collect()))
+                let used = if self.version < MetadataVersion::V9 { self.viewed(topics) } else { self.in_use(topics) };
+                let delete = |id: &TopicId| used.get(id).cloned().map_or_else(|| self.delete_topic(*id), Err);
+                Ok(Response::Deleted(topics.iter().map(delete).collect()))
             }
             Command::CreatePartitions { topics } => self.create_partitions(topics),
             Command::SetTopicConfig { topic, set, replace } => self.set_topic_config(*topic, set, *replace),
@@ -103,6 +104,7 @@ impl Image {
                 Ok(Response::Done)
             }
             Command::ExpectConfig { of, configs } => self.expect_config(of, configs),
+            Command::Expect(precondition) => self.expect(*precondition),
             Command::All(commands) => self.all(commands, depth),
         }
     }
@@ -135,17 +137,18 @@ impl Image {
         }
     }
 
-    /// Returns the topics that have a view, with the name of one. Views that are `deleted` do not count.
-    fn views(&self, deleted: &[TopicId]) -> BTreeMap<TopicId, String> {
+    /// Returns the topics that have a view. Views that are `deleted` do not count.
+    fn viewed(&self, deleted: &[TopicId]) -> BTreeMap<TopicId, ApplyError> {
         let deleted: BTreeSet<_> = deleted.iter().collect();
         let views = self.topics().filter(|topic| topic.view_of.is_some() && !deleted.contains(&topic.id));
-        views.filter_map(|view| Some((view.view_of?, view.name.clone()))).collect()
+        let refusal = |view: &Arc<Topic>| {
+            let source = self.topic_by_id(view.view_of?)?;
+            Some((source.id, ApplyError::HasView { topic: source.name.clone(), view: view.name.clone() }))
+        };
+        views.filter_map(refusal).collect()
     }
 
-    fn delete_topic(&mut self, id: TopicId, views: &BTreeMap<TopicId, String>) -> Result<DeletedTopic, ApplyError> {
-        if let (Some(topic), Some(view)) = (self.topic_by_id(id), views.get(&id)) {
-            return Err(ApplyError::HasView { topic: topic.name.clone(), view: view.clone() });
-        }
+    fn delete_topic(&mut self, id: TopicId) -> Result<DeletedTopic, ApplyError> {
         let topic = self.take_topic(id).ok_or(ApplyError::UnknownTopicId { id })?;
         self.remember_deleted(id);
         if !topic.attachments.is_empty() {
@@ -160,10 +163,13 @@ impl Image {
         set: &BTreeMap<String, Option<String>>,
         replace: bool,
     ) -> Result<Response, ApplyError> {
-        let topic = self.topic_by_id(id).ok_or(ApplyError::UnknownTopicId { id })?;
-        self.check_not_a_view(topic)?;
-        let mut topic = Topic::clone(topic);
+        let before = self.topic_by_id(id).ok_or(ApplyError::UnknownTopicId { id })?;
+        self.check_not_a_view(before)?;
+        let mut topic = Topic::clone(before);
         set_keys(&mut topic.config, set, replace)?;
+        if self.version >= MetadataVersion::V9 {
+            self.check_stays_table(before, &topic)?;
+        }
         self.update_partitions_of(&mut topic);
         self.put_topic(Arc::new(topic));
         Ok(Response::Done)

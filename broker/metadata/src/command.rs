@@ -231,6 +231,8 @@ pub enum Command {
         /// All configs of the resource.
         configs: BTreeMap<String, String>,
     },
+    /// Changes nothing. Fails unless the condition holds. Needs metadata version 9.
+    Expect(crate::Precondition),
     /// Applies all commands or none. Fails with the error of the first command that fails.
     All(Vec<Command>),
 }

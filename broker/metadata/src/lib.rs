@@ -35,6 +35,7 @@ mod goal;
 mod group_configs;
 mod image;
 mod leadership;
+mod links;
 mod mirror;
 mod names;
 mod reassign;
@@ -69,6 +70,7 @@ pub use goal::{Goal, MovePlan};
 pub use group_configs::GroupConfigs;
 pub use image::Image;
 pub use leadership::{FollowerFetch, Leadership, Progress};
+pub use links::Precondition;
 pub use millrace_model::{ContentHash, ContentHashError};
 pub use mirror::{MIRROR, MirrorSource};
 pub use names::{

@@ -21,8 +21,8 @@ use super::plan::Desired;
 use super::problem::Problem;
 use super::topic::{PluginUse, check_plugin_name, check_topic_name};
 use super::units;
-use millrace_metadata::{Attachment, Follow, Image, LookupTable, MAX_TOPIC_NAME, Stage, StartAt, Topic};
-use std::collections::{BTreeMap, BTreeSet};
+use millrace_metadata::{Follow, Image, LookupTable, MAX_TOPIC_NAME, StartAt};
+use std::collections::BTreeSet;
 
 /// The keys that only plugins at the stage follow have.
 const KEYS: [&str; 9] = ["outputs", "repartition", "from", "name", "state", "table", "keep", "rate", "standby"];
@@ -163,8 +163,8 @@ impl StateLimits {
 
     /// Refuses a change after which a broker could need more than the budget, unless that is no more than before.
     pub(super) fn check_images(self, before: &Image, after: &Image) -> Result<(), String> {
-        let needed = self.needed(after);
-        if needed <= self.budget.max(self.needed(before)) {
+        let needed = after.state_memory(self.of_partition);
+        if needed <= self.most(before) {
             return Ok(());
         }
         let [needed, budget] = [needed, self.budget].map(units::show_bytes);
@@ -174,17 +174,9 @@ impl StateLimits {
         ))
     }
 
-    /// Returns the most that one broker needs if it leads all its partitions.
-    fn needed(self, image: &Image) -> u64 {
-        let mut brokers = BTreeMap::<_, u64>::new();
-        for (topic, follow) in image.topics().flat_map(|topic| topic.followers().map(move |(_, it)| (topic, it))) {
-            let mut with_table = BTreeSet::new();
-            for broker in topic.partitions.iter().flat_map(|partition| partition.replicas.iter()) {
-                let table = follow.table.as_ref().filter(|_| with_table.insert(broker)).map_or(0, |it| it.memory_bytes);
-                *brokers.entry(broker).or_default() += table + follow.state_bytes.unwrap_or(0).min(self.of_partition);
-            }
-        }
-        brokers.into_values().max().unwrap_or(0)
+    /// Returns the most that the brokers may need after a change of this image.
+    pub(super) fn most(self, before: &Image) -> u64 {
+        self.budget.max(before.state_memory(self.of_partition))
     }
 }
 
@@ -198,8 +190,8 @@ fn check_topic(topic: &Desired, image: &Image) -> Vec<Problem> {
     let mut names = BTreeSet::new();
     for (plugin, attachment) in topic.file.plugins.iter().zip(&topic.attachments) {
         let name = &topic.file.name.value;
-        let checked = attachment.dead_letters().map(|letters| check_output(name, letters, image));
-        if let Err(reason) = checked.unwrap_or(Ok(())).and_then(|()| check_produce_stage(name, attachment, image)) {
+        let checked = attachment.dead_letters().map(|letters| image.check_output(name, letters));
+        if let Err(reason) = checked.unwrap_or(Ok(())).and_then(|()| image.check_produce_stage(name, attachment)) {
             let place = plugin.dead_letter_topic.as_ref().map_or(&plugin.component.place, |topic| &topic.place);
             problems.push(place.problem(reason));
         }
@@ -211,45 +203,13 @@ fn check_topic(topic: &Desired, image: &Image) -> Vec<Problem> {
             problems.push(component.place.problem(reason));
         }
         problems.extend(check_stores(&topic.file.name.value, options, follow, image).err());
-        if let Some(Located { value: false, place }) = &options.keep
-            && image.topic(&topic.file.name.value).and_then(|topic| has_policy(topic, "delete")) == Some(false)
-        {
-            problems.push(place.problem("records can be deleted only if the topic's cleanup.policy contains delete"));
+        if let (Some(keep), Err(reason)) = (&options.keep, image.check_deletion(name, follow)) {
+            problems.push(keep.place.problem(reason));
         }
-        let refused = attachment.outputs.iter().filter_map(|output| check_output(name, output, image).err());
+        let refused = attachment.outputs.iter().filter_map(|output| image.check_output(name, output).err());
         problems.extend(refused.map(|reason| options.outputs.place.problem(reason)));
     }
     problems
-}
-
-/// Checks that a plugin of a topic can write to an output.
-pub(super) fn check_output(topic: &str, output: &str, image: &Image) -> Result<(), String> {
-    match image.topic(output) {
-        None => Err(format!("the topic {output} does not exist; create it, or apply its topic file as well")),
-        Some(target) if target.view_of.is_some() => Err(format!("{output} is a view, to which nothing can be written")),
-        Some(_) if leads_to(image, output, topic) => {
-            Err(format!("records would return from {output} to this topic without end"))
-        }
-        Some(_) => Ok(()),
-    }
-}
-
-/// Checks that the dead letters of the stage produce pass no plugins. These could drop them, or make the producer's batch wait for itself.
-pub(super) fn check_produce_stage(topic: &str, attachment: &Attachment, image: &Image) -> Result<(), String> {
-    if attachment.stage != Stage::Produce {
-        return Ok(());
-    }
-    let refused = |letters: &str, of: &str| {
-        Err(format!(
-            "{letters} gets dead letters of the stage produce from {of}, so it cannot have plugins at that stage"
-        ))
-    };
-    let letters = attachment.dead_letter_topic.as_ref().and_then(|letters| image.topic(letters));
-    if let Some(letters) = letters.filter(|it| it.attachments.iter().any(|it| it.stage == Stage::Produce)) {
-        return refused(&letters.name, topic);
-    }
-    let writes_here = |other: &Attachment| other.dead_letter_topic.as_deref() == Some(topic);
-    image.topics().find(|it| it.attachments.iter().any(writes_here)).map_or(Ok(()), |of| refused(topic, &of.name))
 }
 
 /// Checks the state and the table of a plugin.
@@ -261,30 +221,7 @@ fn check_stores(topic: &str, options: &FollowOptions, follow: &Follow, image: &I
         return Err(state.place.problem(reason));
     }
     let Some(Located { value: LookupTable { topic, .. }, place }) = &options.table else { return Ok(()) };
-    let reason = match image.topic(topic) {
-        Some(found) if has_policy(found, "compact") == Some(true) => return Ok(()),
-        Some(_) => format!("a table is a compacted topic; set \"cleanup.policy\" = \"compact\" for {topic}"),
-        None => format!("the topic {topic} does not exist; create it, or apply its topic file as well"),
-    };
-    Err(place.problem(reason))
-}
-
-/// Returns whether the `cleanup.policy` of a topic contains this word, or `None` if the topic does not set it.
-pub(super) fn has_policy(topic: &Topic, policy: &str) -> Option<bool> {
-    Some(topic.config.get("cleanup.policy")?.split(',').any(|word| word.trim() == policy))
-}
-
-/// Returns true if plugins copy records of the topic `from` to `to`, directly or through other topics.
-fn leads_to(image: &Image, from: &str, to: &str) -> bool {
-    let (mut reached, mut next) = (BTreeSet::from([from]), vec![from]);
-    while let Some(name) = next.pop() {
-        if name == to {
-            return true;
-        }
-        let attachments = image.topic(name).into_iter().flat_map(|topic| &topic.attachments);
-        next.extend(attachments.flat_map(Attachment::targets).filter(|output| reached.insert(output)));
-    }
-    false
+    image.check_table(topic).map_err(|reason| place.problem(reason))
 }
 
 #[cfg(test)]

@@ -368,10 +368,7 @@ impl Plan {
                 removed.plugin.name
             ));
         }
-        for attachment in &attachments {
-            attachment.targets().try_for_each(|output| follow::check_output(&topic.name, output, image))?;
-            follow::check_produce_stage(&topic.name, attachment, image)?;
-        }
+        attachments.iter().try_for_each(|attachment| image.check_links(&topic.name, attachment))?;
         repartition::check_unused(&topic.name, &attachments, image)?;
         let mut differences = Differences::of(&topic.name);
         differences.attachments(&topic.attachments, &attachments);

@@ -1,6 +1,5 @@
 //! Consequences of a change of a topic that its differences do not show.
 
-use super::follow::has_policy;
 use super::repartition;
 use millrace_metadata::{Attachment, Follow, Image, Topic};
 
@@ -17,7 +16,7 @@ fn dead_letters(attachment: &Attachment, image: &Image) -> Option<String> {
     let topic = image.topic(attachment.dead_letters()?)?;
     let reason = if attachment.outputs.contains(&topic.name) {
         "is also an output, so its consumers get records that the plugin has not handled"
-    } else if has_policy(topic, "compact") == Some(true) {
+    } else if topic.has_policy("compact") == Some(true) {
         "is compacted, so it refuses letters without a key, and keeps only one for each key"
     } else {
         return None;

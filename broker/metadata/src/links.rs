@@ -1,0 +1,203 @@
+//! The topics that attachments use besides their own: outputs, dead-letter topics, tables and changelogs.
+//!
+//! The planner runs these checks to name the place of a mistake. The state machine runs them again as [`Precondition`]s, because another node
+//! can change the metadata in between.
+
+use crate::{ApplyError, Attachment, Follow, Image, MetadataVersion, Response, Stage, Topic};
+use millrace_model::TopicId;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What must hold for a [`Command::All`](crate::Command::All) to take effect, at its place among the commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Precondition {
+    /// The attachments of a topic have not changed.
+    Generation {
+        /// The topic.
+        topic: TopicId,
+        /// The generation that the proposer has seen.
+        generation: u64,
+    },
+    /// The attachments of this topic can use their outputs, dead-letter topics and tables, and no record returns to it.
+    Links(TopicId),
+    /// No broker can need more memory for states and tables. See [`Image::state_memory`].
+    StateMemory {
+        /// The part of one partition's state that is in memory.
+        of_partition: u64,
+        /// The limit in bytes.
+        most: u64,
+    },
+}
+
+impl Topic {
+    /// Returns whether its `cleanup.policy` contains this word, or `None` if the topic does not set it.
+    pub fn has_policy(&self, policy: &str) -> Option<bool> {
+        Some(self.config.get("cleanup.policy")?.split(',').any(|word| word.trim() == policy))
+    }
+}
+
+impl Image {
+    pub(crate) fn expect(&self, precondition: Precondition) -> Result<Response, ApplyError> {
+        let find = |id| self.topic_by_id(id).ok_or(ApplyError::UnknownTopicId { id });
+        let checked = match precondition {
+            _ if self.version < MetadataVersion::V9 => Err("the command needs metadata version 9".to_owned()),
+            Precondition::Generation { topic, generation } => match find(topic)? {
+                topic if topic.generation == generation => Ok(()),
+                topic => Err(format!("the plugins of {} have been changed by another request; try again", topic.name)),
+            },
+            Precondition::Links(topic) => {
+                let topic = find(topic)?;
+                let checked = topic.attachments.iter().try_for_each(|it| self.check_links(&topic.name, it));
+                checked.map_err(|reason| format!("topic {}: {reason}", topic.name))
+            }
+            Precondition::StateMemory { of_partition, most } if self.state_memory(of_partition) > most => {
+                Err("the states and tables of all plugins would exceed state-budget".to_owned())
+            }
+            Precondition::StateMemory { .. } => Ok(()),
+        };
+        checked.map(|()| Response::Done).map_err(|reason| ApplyError::Request { reason })
+    }
+
+    /// Runs all checks of this module for an attachment to a topic.
+    pub fn check_links(&self, topic: &str, attachment: &Attachment) -> Result<(), String> {
+        attachment.targets().try_for_each(|output| self.check_output(topic, output))?;
+        self.check_produce_stage(topic, attachment)?;
+        let Some(follow) = &attachment.follow else { return Ok(()) };
+        self.check_deletion(topic, follow)?;
+        follow.table.as_ref().map_or(Ok(()), |table| self.check_table(&table.topic))
+    }
+
+    /// Checks that a plugin of a topic can write to an output.
+    pub fn check_output(&self, topic: &str, output: &str) -> Result<(), String> {
+        match self.topic(output) {
+            None => Err(missing(output)),
+            Some(it) if it.view_of.is_some() => Err(format!("{output} is a view, to which nothing can be written")),
+            Some(it) if it.is_mirror() => Err(format!("{output} is a mirror topic; promote it, or choose another")),
+            Some(_) if self.leads_to(output, topic) => {
+                Err(format!("records would return from {output} to this topic without end"))
+            }
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// Checks that the dead letters of the stage produce pass no plugins. These could drop them, or make the producer's batch wait for itself.
+    pub fn check_produce_stage(&self, topic: &str, attachment: &Attachment) -> Result<(), String> {
+        if attachment.stage != Stage::Produce {
+            return Ok(());
+        }
+        let refused = |letters: &str, of: &str| {
+            Err(format!(
+                "{letters} gets dead letters of the stage produce from {of}, so it cannot have plugins at that stage"
+            ))
+        };
+        let letters = attachment.dead_letter_topic.as_ref().and_then(|letters| self.topic(letters));
+        if let Some(letters) = letters.filter(|it| it.attachments.iter().any(|it| it.stage == Stage::Produce)) {
+            return refused(&letters.name, topic);
+        }
+        let writes_here = |other: &Attachment| other.dead_letter_topic.as_deref() == Some(topic);
+        self.topics().find(|it| it.attachments.iter().any(writes_here)).map_or(Ok(()), |of| refused(topic, &of.name))
+    }
+
+    /// Checks that a topic can be a table.
+    pub fn check_table(&self, table: &str) -> Result<(), String> {
+        match self.topic(table) {
+            Some(found) if found.has_policy("compact") == Some(true) => Ok(()),
+            Some(_) => Err(format!("a table is a compacted topic; set \"cleanup.policy\" = \"compact\" for {table}")),
+            None => Err(missing(table)),
+        }
+    }
+
+    /// Checks that processed records can be deleted from a topic, if the attachment does that.
+    pub fn check_deletion(&self, topic: &str, follow: &Follow) -> Result<(), String> {
+        match follow.deletes_processed && self.topic(topic).and_then(|it| it.has_policy("delete")) == Some(false) {
+            true => Err("records can be deleted only if the topic's cleanup.policy contains delete".to_owned()),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the most bytes that one broker needs for states and tables if it leads all its partitions, and keeps at most `of_partition`
+    /// bytes of each state in memory.
+    pub fn state_memory(&self, of_partition: u64) -> u64 {
+        let mut brokers = BTreeMap::<_, u64>::new();
+        for (topic, follow) in self.topics().flat_map(|topic| topic.followers().map(move |(_, it)| (topic, it))) {
+            let mut with_table = BTreeSet::new();
+            for broker in topic.partitions.iter().flat_map(|partition| partition.replicas.iter()) {
+                let table = follow.table.as_ref().filter(|_| with_table.insert(broker)).map_or(0, |it| it.memory_bytes);
+                let sum = brokers.entry(broker).or_default();
+                *sum = sum.saturating_add(table).saturating_add(follow.state_bytes.unwrap_or(0).min(of_partition));
+            }
+        }
+        brokers.into_values().max().unwrap_or(0)
+    }
+
+    /// Returns those of these topics that cannot be deleted, because a topic that remains has them as its source or has a plugin that uses them.
+    /// The state machine applies this from metadata version 9 on.
+    pub fn in_use(&self, deleted: &[TopicId]) -> BTreeMap<TopicId, ApplyError> {
+        let deleted: BTreeSet<_> = deleted.iter().collect();
+        let mut remaining: Vec<_> = self.topics().filter(|topic| !deleted.contains(&topic.id)).collect();
+        let mut used = BTreeMap::new();
+        while let Some(user) = remaining.pop() {
+            let source = user.view_of.and_then(|source| self.topic_by_id(source));
+            let source = source.map(|it| (it, ApplyError::HasView { topic: it.name.clone(), view: user.name.clone() }));
+            let linked = user.attachments.iter().flat_map(|attachment| {
+                links(&user.name, attachment).filter_map(move |(name, role)| {
+                    let topic = self.topic(&name).filter(|topic| topic.id != user.id)?;
+                    let (plugin, of) = (&attachment.plugin.name, &user.name);
+                    let reason = format!(
+                        "{name} cannot be deleted, because it is {role} of the plugin {plugin} of {of}; \
+                         first remove the plugin from that topic's file and apply it, or delete {of}, too"
+                    );
+                    Some((topic, ApplyError::Request { reason }))
+                })
+            });
+            for (topic, error) in source.into_iter().chain(linked) {
+                if deleted.contains(&topic.id) && used.insert(topic.id, error).is_none() {
+                    remaining.push(topic);
+                }
+            }
+        }
+        used
+    }
+
+    /// Refuses configs with which a table would lose keys. The state machine applies this from metadata version 9 on.
+    pub(crate) fn check_stays_table(&self, before: &Topic, after: &Topic) -> Result<(), ApplyError> {
+        if before.has_policy("compact") != Some(true) || after.has_policy("compact") == Some(true) {
+            return Ok(());
+        }
+        let uses = |follow: &Follow| follow.table.as_ref().is_some_and(|table| table.topic == after.name);
+        let user = self.topics().find_map(|topic| Some((topic, topic.followers().find(|(_, it)| uses(it))?.1)));
+        user.map_or(Ok(()), |(topic, follow)| {
+            let (table, name, of) = (&after.name, &follow.name, &topic.name);
+            let reason = format!("{table} is the table of the plugin {name} of {of}, so it must stay compacted");
+            Err(ApplyError::Config { key: "cleanup.policy".to_owned(), reason })
+        })
+    }
+
+    /// Returns true if plugins copy records of the topic `from` to `to`, directly or through other topics.
+    fn leads_to(&self, from: &str, to: &str) -> bool {
+        let (mut reached, mut next) = (BTreeSet::from([from]), vec![from]);
+        while let Some(name) = next.pop() {
+            if name == to {
+                return true;
+            }
+            let attachments = self.topic(name).into_iter().flat_map(|topic| &topic.attachments);
+            next.extend(attachments.flat_map(Attachment::targets).filter(|output| reached.insert(output)));
+        }
+        false
+    }
+}
+
+/// Returns the topics that an attachment to a topic uses, each with its role.
+fn links(topic: &str, attachment: &Attachment) -> std::vec::IntoIter<(String, &'static str)> {
+    let follow = attachment.follow.as_ref();
+    let mut all: Vec<_> = attachment.outputs.iter().map(|output| (output.clone(), "an output")).collect();
+    all.extend(attachment.dead_letters().map(|letters| (letters.to_owned(), "the dead-letter topic")));
+    all.extend(follow.and_then(|it| it.table.as_ref()).map(|table| (table.topic.clone(), "the table")));
+    all.extend(follow.filter(|it| it.state_bytes.is_some()).map(|it| (it.changelog(topic), "the state")));
+    all.into_iter()
+}
+
+fn missing(topic: &str) -> String {
+    format!("the topic {topic} does not exist; create it, or apply its topic file as well")
+}
