@@ -11,6 +11,7 @@ pub mod kafka_keys;
 pub mod node;
 pub mod paths;
 pub mod plan;
+mod preconditions;
 mod problem;
 mod repartition;
 pub mod secrets;

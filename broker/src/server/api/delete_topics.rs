@@ -3,7 +3,7 @@
 //! Up to version 5 the request names topics; from version 6 on it identifies each by name or by id, but not by both.
 
 use super::{Asked, errors, text};
-use millrace_metadata::{Command, Image, Response};
+use millrace_metadata::{Command, Image, MetadataVersion, Response};
 use millrace_model::TopicId;
 use millrace_protocol::messages::TopicName;
 use millrace_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
@@ -38,8 +38,8 @@ pub(super) async fn handle(asked: Asked, request: DeleteTopicsRequest) -> Delete
         let results = given.into_iter().map(|given| result(given.name, given.id, code, "Topic deletion is disabled."));
         return DeleteTopicsResponse::default().with_responses(results.collect());
     }
-    let topics: Vec<TopicId> = given.iter().filter_map(|given| given.outcome.as_ref().ok().copied()).collect();
-    let mut deleted = delete(&asked, topics).await.into_iter();
+    let given = refuse_used(&image, given);
+    let mut deleted = delete(&asked, ids(&given)).await.into_iter();
     let results = given.into_iter().map(|given| {
         let outcome = given.outcome.and_then(|id| match deleted.next() {
             Some(Ok(name)) => Ok((id, name)),
@@ -60,6 +60,23 @@ fn result(name: Option<TopicName>, id: Uuid, code: ErrorCode, reason: &str) -> D
         .with_topic_id(id)
         .with_error_code(code.code())
         .with_error_message(Some(text(reason)))
+}
+
+fn ids(given: &[Given]) -> Vec<TopicId> {
+    given.iter().filter_map(|given| given.outcome.as_ref().ok().copied()).collect()
+}
+
+/// Refuses the topics that plugins use, because the state machine does not before metadata version 9.
+fn refuse_used(image: &Image, mut given: Vec<Given>) -> Vec<Given> {
+    if image.version() < MetadataVersion::V9 {
+        let used = image.in_use(&ids(&given));
+        for one in &mut given {
+            if let Some(error) = one.outcome.as_ref().ok().and_then(|id| used.get(id)) {
+                one.outcome = Err((errors::apply(error), error.to_string()));
+            }
+        }
+    }
+    given
 }
 
 /// Returns one error for a topic that the request names twice.
