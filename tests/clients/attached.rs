@@ -373,16 +373,21 @@ fn random_numbers_need_a_grant_that_a_plan_shows_and_a_node_can_refuse() {
         command.arg(verb).arg(dir.path()).arg(format!("--broker=127.0.0.1:{}", cluster.http(1)));
         millrace_tests::tools::everything(&command.output().unwrap())
     };
-    let refused = answer(&cluster, "apply", sample);
+    let refused = answer(&cluster, "apply", &format!("{sample}random = false"));
     assert!(refused.contains("needs `random = true` in its topic file"), "{refused}");
     let granted = format!("{sample}random = true");
     let planned = answer(&cluster, "plan", &granted);
     assert!(planned.contains("plugin[0].random") && !planned.contains("clock"), "{planned}");
+    let implied = answer(&cluster, "plan", sample);
+    assert!(implied.contains("plugin[0].random") && implied.contains("sample of in gets random numbers"), "{implied}");
+    assert!(!implied.contains("clock") && !planned.contains("gets random numbers"), "{implied}{planned}");
 
     cluster.stop(3);
     cluster.edit(3, "[cluster]\n", "[plugins]\nrandom = false\n[cluster]\n");
     cluster.spawn(3);
     cluster.wait_until_in_sync();
-    let refused = answer(&cluster, "apply", &granted);
-    assert!(refused.contains("node 3") && refused.contains("(`random` in [plugins] of its config)"), "{refused}");
+    for text in [&granted, sample] {
+        let refused = answer(&cluster, "apply", text);
+        assert!(refused.contains("node 3") && refused.contains("(`random` in [plugins] of its config)"), "{refused}");
+    }
 }

@@ -3,6 +3,7 @@
 use crate::connector::{self, ConnectorState};
 use crate::error::LoadError;
 use crate::imports::{is_our_version, link};
+use crate::needs::{self, Need};
 use crate::runtime::{MOST_CORE_INSTANCES, MOST_MEMORIES, MOST_TABLES};
 use crate::state::State;
 use millrace_model::ContentHash;
@@ -75,9 +76,9 @@ pub(crate) struct Compiled {
     pub direction: Option<Direction>,
     pub uses_table: bool,
     pub uses_http: bool,
-    /// Whether it imports `millrace:plugin/clock`. An import of WASI's clocks says little, because standard libraries have it in any case.
+    /// Whether it needs the clock, and random numbers.
+    pub needs: [Need; 2],
     pub uses_clock: bool,
-    /// Whether it imports `millrace:plugin/random`.
     pub uses_random: bool,
     pub linked: Linked,
 }
@@ -101,6 +102,11 @@ impl fmt::Debug for Plugin {
 }
 
 impl Plugin {
+    /// Returns whether it needs the grants `clock` and `random`.
+    pub fn needs(&self) -> [Need; 2] {
+        self.0.needs
+    }
+
     /// Returns the hash of the component.
     pub fn hash(&self) -> ContentHash {
         self.0.hash
@@ -137,6 +143,7 @@ impl Plugin {
                 direction,
                 uses_table,
                 uses_http,
+                needs: [Need::None; 2],
                 uses_clock,
                 uses_random,
                 linked,
@@ -165,11 +172,12 @@ impl Plugin {
         })?;
         let lifecycle = lifecycle.ok_or(LoadError::NoLifecycle)?;
         let pre = linker.instantiate_pre(component).map_err(|error| LoadError::Link(format!("{error:#}")))?;
-        let [uses_table, uses_http, uses_clock, uses_random] =
-            ["millrace:plugin/table@", "wasi:http/", "millrace:plugin/clock@", "millrace:plugin/random@"]
-                .map(|prefix| ty.imports(engine).any(|(name, _)| name.starts_with(prefix)));
+        let [uses_table, uses_http] = ["millrace:plugin/table@", "wasi:http/"]
+            .map(|prefix| ty.imports(engine).any(|(name, _)| name.starts_with(prefix)));
+        let needs = needs::of(&ty, engine);
+        let [uses_clock, uses_random] = needs.map(|need| need == Need::Certain);
         let linked = Linked::OfRecords { kind, pre, lifecycle, interface };
-        Ok(Self(Arc::new(Compiled { hash, direction, uses_table, uses_http, uses_clock, uses_random, linked })))
+        Ok(Self(Arc::new(Compiled { hash, direction, uses_table, uses_http, needs, uses_clock, uses_random, linked })))
     }
 }
 

@@ -12,7 +12,7 @@
 //! on-fault = "reject"                  # or "dead-letter", "drop", "pass"
 //! config = { fields = ["email", "card"] }
 //! limits = { memory = "16MiB", time = "20ms" }
-//! random = true                        # or clock; the default is false
+//! random = false                       # or clock; by default, it gets what its component needs
 //! ```
 //!
 //! A view is a topic whose consumers get the records of another one after its plugins have processed them:
@@ -94,8 +94,10 @@ pub struct PluginUse {
     pub limits: Place,
     /// What it may reach.
     pub grants: Grants,
-    /// Whether it may read the clock and random numbers.
+    /// The grants for the clock and for random numbers that the file does not refuse.
     pub host_grants: HostGrants,
+    /// Those of them that the file does not name. The plugin keeps them only if its component needs them.
+    pub unstated_grants: HostGrants,
     /// The options of a plugin at the stage follow.
     pub follow: Option<FollowOptions>,
 }
@@ -376,7 +378,7 @@ fn plugin(section: &Section<'_, '_>, is_view: bool) -> Option<PluginUse> {
         None => (MEMORY.2, default_time, None, section.place()),
     };
     let grants = grants(section, stage);
-    let host_grants = host_grants(section, &grants, component.as_ref().map(|it| &it.value));
+    let (host_grants, unstated_grants) = host_grants(section, &grants, component.as_ref().map(|it| &it.value));
     let (component, stage, on_fault, follow) = (component?, stage?, on_fault?, follow?);
     Some(PluginUse {
         component,
@@ -390,6 +392,7 @@ fn plugin(section: &Section<'_, '_>, is_view: bool) -> Option<PluginUse> {
         limits,
         grants,
         host_grants,
+        unstated_grants,
         follow,
     })
 }
@@ -548,17 +551,19 @@ fn grants(section: &Section<'_, '_>, stage: Option<Stage>) -> Grants {
     Grants { network, dirs, env: env.into_iter().map(|(name, text)| (name, text.value)).collect(), state: false }
 }
 
-/// Reads the grants for the clock and for random numbers. The other grants include them.
-fn host_grants(section: &Section<'_, '_>, others: &Grants, component: Option<&Component>) -> HostGrants {
-    // This first-party plugin only seeds hash tables, and its topic files are older than the grant.
-    let needs_seeds = matches!(component, Some(Component::Registered { name, .. }) if name == "validate-json");
+/// Reads the grants for the clock and for random numbers. The other grants include them. Returns those that the file does not refuse, and those
+/// about which it says nothing.
+fn host_grants(section: &Section<'_, '_>, others: &Grants, component: Option<&Component>) -> (HostGrants, HostGrants) {
+    // This first-party plugin imports both, but only seeds hash tables.
+    let only_seeds = matches!(component, Some(Component::Registered { name, .. }) if name == "validate-json");
     let is_included = *others != Grants::default();
     let [clock, random] = ["clock", "random"].map(|key| {
-        let is_granted = section.flag(key).map_or(is_included || needs_seeds && key == "random", |flag| flag.value);
-        if is_included && !is_granted {
+        let stated = section.flag(key).map(|flag| flag.value);
+        if is_included && stated == Some(false) {
             section.complain(key, format!("network, dirs and env include {key}; remove this key"));
         }
-        is_granted
+        stated.or(is_included.then_some(true)).or(only_seeds.then_some(key == "random"))
     });
-    HostGrants { clock, random }
+    let allowed = HostGrants { clock: clock != Some(false), random: random != Some(false) };
+    (allowed, HostGrants { clock: clock.is_none(), random: random.is_none() })
 }

@@ -5,6 +5,7 @@
 //! other.
 
 mod connectors;
+mod grants;
 mod operate;
 
 use super::answer::RefusalsAnswer;
@@ -19,7 +20,9 @@ use crate::plugins::{AttachmentError, AttachmentPart, ComponentError, ShadowRepo
 use crate::processor::Connectors;
 use bytes::Bytes;
 use futures::future::{BoxFuture, try_join_all};
-use millrace_metadata::{Attachment, Command, ConnectorChange, ContentHash, Follow, Image, Plugin, StartAt, Topic};
+use millrace_metadata::{
+    ApplyError, Attachment, Command, ConnectorChange, ContentHash, Follow, HostGrants, Image, Plugin, StartAt, Topic,
+};
 use millrace_model::{NodeId, Random, TopicId};
 use millrace_plugins::builtins;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +33,8 @@ use tokio::sync::Mutex;
 
 /// How often the brokers are asked to confirm a change, at most.
 const CONFIRMATIONS: usize = 4;
+/// How often files are planned while other nodes change the same topics, at most.
+const ATTEMPTS: usize = 5;
 
 /// Access to the cluster metadata.
 pub trait ClusterMetadata: Send + Sync + fmt::Debug {
@@ -63,6 +68,9 @@ pub trait PluginStore: Send + Sync + fmt::Debug {
     /// Returns when all running brokers have stored and compiled a component, so that the metadata can name it. Fails if
     /// one cannot.
     fn share(&self, hash: ContentHash) -> BoxFuture<'_, Result<(), PluginError>>;
+
+    /// Returns the grants that a component gets if its topic file does not name them. It gets none if it cannot be compiled.
+    fn needed_grants(&self, hash: ContentHash) -> BoxFuture<'_, HostGrants>;
 
     /// Compiles, starts and configures a plugin once, for this topic.
     fn check(&self, topic: &str, attachment: &Attachment) -> BoxFuture<'_, Result<(), AttachmentError>>;
@@ -203,7 +211,7 @@ impl Applier {
     /// # Errors
     /// Fails with all problems of the files.
     pub async fn plan(&self, request: &ApplyRequest) -> Result<Plan, Problems> {
-        self.resolve(request).await.map(|(_, plan)| plan)
+        self.resolve(request, &self.image()).await.map(|(_, plan)| plan)
     }
 
     /// Applies topic files. Returns when the new configs and plugins are in force on every running broker with replicas
@@ -236,7 +244,7 @@ impl Applier {
 
     /// Compiles the plugins of the files on every running broker, and starts the new ones there once.
     async fn compile(&self, request: &ApplyRequest) -> Result<(), ControlError> {
-        let (desired, plan) = self.resolve(request).await?;
+        let (desired, plan) = self.resolve(request, &self.image()).await?;
         if plan.commands.is_empty() {
             return Ok(());
         }
@@ -248,14 +256,23 @@ impl Applier {
         Ok(())
     }
 
+    /// Plans and proposes. If another node has changed what the plan relies on, the files are planned again.
     async fn commit(&self, request: &ApplyRequest) -> Result<(Vec<Desired>, Plan), ControlError> {
-        let (desired, plan) = self.resolve(request).await?;
-        if !plan.commands.is_empty() {
+        let mut attempts = 1..ATTEMPTS;
+        loop {
+            let image = self.metadata.image();
+            let (desired, plan) = self.resolve(request, &image).await?;
+            if plan.commands.is_empty() {
+                return Ok((desired, plan));
+            }
             // A broker may have started since.
             self.share(components(&desired, &plan)).await?;
-            self.metadata.propose(Command::All(plan.commands.clone())).await?;
+            match self.metadata.propose(plan.command(&image, self.state_limits)).await {
+                Err(ProposeError::Refused(ApplyError::ConfigChanged | ApplyError::Request { .. }))
+                    if attempts.next().is_some() => {}
+                proposed => return Ok(proposed.map(|()| (desired, plan))?),
+            }
         }
-        Ok((desired, plan))
     }
 
     async fn share(&self, components: BTreeSet<ContentHash>) -> Result<(), ControlError> {
@@ -291,12 +308,13 @@ impl Applier {
         self.expected.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn resolve(&self, request: &ApplyRequest) -> Result<(Vec<Desired>, Plan), Problems> {
-        let image = self.metadata.image();
-        let desired = plan::resolve(parse_all(&request.files)?, &image, &request.components)?;
-        self.check_attachments(&desired, &image).await?;
-        let mut plan = Plan::new(&desired, &image, self.defaults, self.state_limits, &*self.random)?;
-        self.plan_connectors(request, &image, &mut plan).await?;
+    async fn resolve(&self, request: &ApplyRequest, image: &Image) -> Result<(Vec<Desired>, Plan), Problems> {
+        let mut desired = plan::resolve(parse_all(&request.files)?, image, &request.components)?;
+        let implied = self.settle_grants(&mut desired, image).await;
+        self.check_attachments(&desired, image).await?;
+        let mut plan = Plan::new(&desired, image, self.defaults, self.state_limits, &*self.random)?;
+        plan.warnings.extend(implied);
+        self.plan_connectors(request, image, &mut plan).await?;
         Ok((desired, plan))
     }
 

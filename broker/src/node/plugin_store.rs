@@ -9,8 +9,9 @@ use crate::processor::Positions;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join, join_all, pending, try_join};
-use millrace_metadata::{Attachment, ContentHash, Topic};
+use millrace_metadata::{Attachment, ContentHash, HostGrants, Topic};
 use millrace_model::{Offload, TopicId};
+use millrace_plugin_host::Need;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,6 +26,8 @@ pub(super) struct SharedPlugins {
     pub(super) positions: Positions,
     pub(super) offload: Arc<dyn Offload>,
     pub(super) uploads: Arc<Uploads>,
+    /// The grants that this node allows.
+    pub(super) host_grants: HostGrants,
 }
 
 /// The uploaded components that this node is compiling. They are no files yet, but other nodes can fetch them.
@@ -101,6 +104,19 @@ impl PluginStore for SharedPlugins {
 
     fn share(&self, hash: ContentHash) -> BoxFuture<'_, Result<(), PluginError>> {
         self.cluster.share_component(hash).boxed()
+    }
+
+    fn needed_grants(&self, hash: ContentHash) -> BoxFuture<'_, HostGrants> {
+        // A certain need is stated even if this node refuses it, so that the error names the node's config.
+        let is_granted = |need, is_allowed| need == Need::Certain || need == Need::Possible && is_allowed;
+        async move {
+            let [clock, random] = self.plugins.compiled(hash).await.map_or([Need::None; 2], |plugin| plugin.needs());
+            HostGrants {
+                clock: is_granted(clock, self.host_grants.clock),
+                random: is_granted(random, self.host_grants.random),
+            }
+        }
+        .boxed()
     }
 
     fn check(&self, topic: &str, attachment: &Attachment) -> BoxFuture<'_, Result<(), AttachmentError>> {

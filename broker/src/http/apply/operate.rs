@@ -42,11 +42,12 @@ impl Applier {
             checked.map_err(|error| ControlError::DoesNotStart { topic: name.to_owned(), error })?;
         }
         let one = self.one_at_a_time.lock().await;
-        if self.topic(name)?.generation != topic.generation {
+        let image = self.image();
+        if image.topic(name).is_none_or(|now| now.generation != topic.generation) {
             return Err(refused("somebody has changed them in the meantime".to_owned()));
         }
-        let plan = Plan::rollback(&topic, &self.image(), self.state_limits).map_err(refused)?;
-        self.metadata.propose(Command::All(plan.commands.clone())).await?;
+        let plan = Plan::rollback(&topic, &image, self.state_limits).map_err(refused)?;
+        self.metadata.propose(plan.command(&image, self.state_limits)).await?;
         drop(one);
         self.confirm(&topic).await.map(|()| plan)
     }
