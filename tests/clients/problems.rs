@@ -1,1 +1,96 @@
-//! The list of problems.
+//! The list of problems: what is in it, and that the commands, the route and the metric show the same.
+
+use crate::aggregates::{apply, expect_values, files};
+use crate::commands::{done, run};
+use millrace_tests::broker::{Broker, millrace, skipped_on_kafka, skipped_on_several_nodes};
+use millrace_tests::cluster::Cluster;
+use millrace_tests::patience::until;
+use millrace_tests::rest;
+use serde_json::Value;
+
+const HALTING: &str = "[[plugin]]\nuse = 'validate-json'\nstage = 'follow'\noutputs = ['out']\non-fault = 'halt'\n\
+                       limits.time = '10s'\nconfig.schema.required = ['id']\n";
+
+fn get(http: u16, path: &str) -> String {
+    rest::call(http, "GET", path, None).filter(|(status, _)| *status == 200).unwrap().1
+}
+
+fn list(http: u16, query: &str) -> Vec<Value> {
+    serde_json::from_str::<Value>(&get(http, &format!("/v1/problems{query}"))).unwrap()["problems"]
+        .as_array()
+        .unwrap()
+        .clone()
+}
+
+/// Waits until the cluster has a problem, and returns it.
+#[track_caller]
+pub fn await_problem(http: u16, code: &str, subject: &str) -> Value {
+    let is_it = |problem: &Value| problem["code"] == code && problem["subject"] == subject;
+    until(|| list(http, ""), |all| all.iter().any(is_it)).into_iter().find(is_it).unwrap()
+}
+
+fn has(problem: &Value, field: &str, text: &str) -> bool {
+    problem[field].as_str().unwrap().contains(text)
+}
+
+#[test]
+fn a_halted_plugin_is_in_every_form_of_the_list_until_it_continues() {
+    if skipped_on_kafka("it has no plugins") || skipped_on_several_nodes("the metric is that of one node") {
+        return;
+    }
+    let broker = Broker::start();
+    apply(&broker, &[("in", HALTING), ("out", "")]);
+    assert_eq!(list(broker.http(), ""), [] as [Value; 0]);
+    done(&broker, &["cluster", "status", "--exit-code"], "");
+    done(&broker, &["produce", "in"], "{\"id\":1}\n{}\n{\"id\":3}\n");
+
+    let subject = "topic in, plugin validate-json";
+    let problem = await_problem(broker.http(), "plugin-halted", subject);
+    assert!(has(&problem, "cause", "partition 0") && has(&problem, "cause", "record at offset 1"), "{problem}");
+    assert!(has(&problem, "next_step", "millrace plugin refusals in") && problem["since"].as_i64() > Some(0));
+    let status = done(&broker, &["status"], "");
+    assert!(status.contains("ready, 1 problem") && status.contains(&format!("plugin-halted: {subject}")), "{status}");
+    let as_json: Value = serde_json::from_str(&done(&broker, &["status", "--json"], "")).unwrap();
+    assert!(as_json["ready"] == true && as_json["problems"][0]["code"] == "plugin-halted", "{as_json}");
+    let (code, shown, _) = run(&broker, &["cluster", "status", "--exit-code"], "");
+    assert!(code == 3 && shown.contains(subject), "{shown}");
+    done(&broker, &["cluster", "status", "--exit-code", "--only-replicas"], "");
+    let series = format!("millrace_problems{{code=\"plugin-halted\",subject=\"{subject}\"}} 1\n");
+    assert!(get(broker.http(), "/metrics").contains(&series));
+
+    apply(&broker, &[("in", &HALTING.replace("'halt'", "'drop'"))]);
+    expect_values(&broker, "out", "{\"id\":1} {\"id\":3}");
+    until(|| list(broker.http(), ""), Vec::is_empty);
+    assert!(!get(broker.http(), "/metrics").contains(&series));
+}
+
+#[test]
+fn any_node_lists_the_problems_of_the_others_and_those_of_the_replicas() {
+    if skipped_on_kafka("it has no list of problems") {
+        return;
+    }
+    let mut cluster = Cluster::start();
+    let source = format!("replica-assignment = [[2, 1, 3]]\n{HALTING}");
+    let strict = "replica-assignment = [[1, 3]]\nconfig = { 'min.insync.replicas' = 2 }";
+    let dir = files(&[("in", &source), ("out", ""), ("alone", "replica-assignment = [[3]]"), ("strict", strict)]);
+    crate::cluster_admin::run(&cluster, 1, &["apply", dir.path().to_str().unwrap()]);
+    crate::cluster_admin::run(&cluster, 1, &["produce", "in", "{}"]);
+    let http = cluster.http(1);
+    assert_eq!(await_problem(http, "plugin-halted", "topic in, plugin validate-json")["nodes"], serde_json::json!([2]));
+    assert!(list(http, "?scope=node").iter().all(|problem| problem["code"] != "plugin-halted"));
+
+    cluster.kill(3);
+    for code in ["node-unreachable", "broker-fenced", "under-replicated"] {
+        await_problem(http, code, "node 3");
+    }
+    assert!(has(&await_problem(http, "partition-offline", "topic alone"), "next_step", "all their records: 3"));
+    await_problem(http, "under-min-isr", "topic strict");
+    let shown = std::process::Command::new(millrace())
+        .args(["cluster", "status", "--exit-code", &format!("--broker=127.0.0.1:{http}")])
+        .output()
+        .unwrap();
+    assert!(shown.status.code() == Some(3) && String::from_utf8_lossy(&shown.stdout).contains("partition-offline"));
+
+    cluster.spawn(3);
+    until(|| list(http, ""), |all| all.iter().all(|problem| problem["code"] == "plugin-halted"));
+}

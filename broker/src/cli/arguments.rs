@@ -266,11 +266,12 @@ Example:
 /// `millrace cluster …`
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Show the nodes, and the partitions that are not completely replicated.
+    /// Show the nodes, the partitions that are not completely replicated, and all problems.
     #[command(after_help = "\
 Examples:
   millrace cluster status
-  millrace cluster status --exit-code && echo 'every partition is in sync'")]
+  millrace cluster status --exit-code && echo 'nothing needs a person'
+  millrace cluster status --exit-code --only-replicas && echo 'every partition is in sync'")]
     Status(StatusOptions),
     /// Give a node a vote in elections of the controller.
     #[command(after_help = "\
@@ -684,9 +685,12 @@ pub struct GroupOptions {
 /// `millrace cluster status`
 #[derive(Clone, Debug, Args)]
 pub struct StatusOptions {
-    /// Exit with 3 if a voter is down, or a partition has no leader or replicas that are not in sync. Those that a move adds do not count
+    /// Exit with 3 if the cluster has a problem
     #[arg(long)]
     pub exit_code: bool,
+    /// For a rolling restart: exit with 3 only if a voter is down, a directory is offline, or a partition has no leader or replicas that are not in sync
+    #[arg(long, requires = "exit_code")]
+    pub only_replicas: bool,
     /// How to reach the cluster.
     #[command(flatten)]
     pub connection: KafkaConnection,

@@ -4,11 +4,13 @@ use super::arguments::{ApplyOptions, Connection, DeletePluginOptions, PlanOption
 use super::client::Client;
 use super::error::CliError;
 use super::output::{Output, Paint};
+use super::problems;
 use crate::config::bundle::read_component;
 use crate::config::units::{show_age, show_bytes};
 use crate::config::{Bundle, Problems};
 use crate::http::{BrokerInfo, PlanAnswer, PluginInfo, RefusalInfo, RefusalsAnswer, StatusAnswer, TopicInfo};
 use crate::plugins::Effect;
+use crate::problems::Problem;
 use indicatif::{ProgressBar, ProgressStyle};
 use millrace_model::{Clock, SystemClock, Timestamp};
 use millrace_plugin_host::Interfaces;
@@ -216,12 +218,20 @@ pub fn plugins(connection: &Connection, output: &mut Output) -> Result<(), CliEr
 
 /// `millrace status`
 pub fn status(connection: &Connection, output: &mut Output) -> Result<(), CliError> {
-    let status: StatusAnswer = Client::new(connection)?.get("/v1/status")?;
+    #[derive(serde::Serialize)]
+    struct WithProblems<'a> {
+        #[serde(flatten)]
+        status: &'a StatusAnswer,
+        problems: &'a [Problem],
+    }
+    let client = Client::new(connection)?;
+    let (status, problems) = (client.get::<StatusAnswer>("/v1/status")?, problems::read(&client)?);
     if connection.json {
-        return output.json(&status);
+        return output.json(&WithProblems { status: &status, problems: &problems });
     }
     let state =
         if status.ready { output.paint(Paint::Green, "ready") } else { output.paint(Paint::Yellow, "not ready") };
+    let state = problems::count(&problems, output).into_iter().fold(state, |state, count| format!("{state}, {count}"));
     output.line(format!(
         "node {} of cluster {}: {state}",
         status.node_id,
@@ -250,6 +260,7 @@ pub fn status(connection: &Connection, output: &mut Output) -> Result<(), CliErr
         vec![one.id.to_string(), one.address, if one.fenced { "down or starting" } else { "running" }.to_owned()]
     };
     output.table(&["broker", "address", "state"], status.brokers.into_iter().map(row));
+    problems::show(&problems, output);
     Ok(())
 }
 

@@ -6,6 +6,7 @@ use crate::config::plan::{Difference, Plan};
 use crate::config::secrets;
 use crate::metrics::PluginUsage;
 use crate::plugins::{Effect, Refusal};
+use crate::problems::Problem;
 use millrace_metadata::{Attachment, FaultPolicy, Follow, HostGrants, Image, Plugin, Stage, Topic};
 use millrace_model::{NodeId, Offset};
 use serde::{Deserialize, Serialize};
@@ -330,6 +331,24 @@ pub struct StatusAnswer {
     pub partitions: usize,
     /// The number of plugins in the registry.
     pub plugins: usize,
+}
+
+/// The nodes whose problems a request asks for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Scope {
+    /// All nodes.
+    #[default]
+    Cluster,
+    /// Only the one that gets the request.
+    Node,
+}
+
+/// The list of what needs a person.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProblemsAnswer {
+    /// The problems. Causes stand before their effects.
+    pub problems: Vec<Problem>,
 }
 
 /// The versions in a cluster.

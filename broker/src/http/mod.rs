@@ -6,6 +6,7 @@
 //! GET  /in-sync                      200 if they are served and all replicas of this node are in sync, else 503
 //! GET  /metrics                      Prometheus' text form
 //! GET  /v1/status                    node, cluster, brokers
+//! GET  /v1/problems                  what needs a person, on all nodes; with `?scope=node`, on this one
 //! GET  /v1/versions                  the versions of all nodes
 //! GET  /v1/metadata                  all metadata of the cluster, without the secrets of plugins
 //! GET  /v1/topics                    topics with configs and plugins
@@ -49,8 +50,8 @@ pub(crate) mod tests;
 mod uploads;
 
 pub use answer::{
-    AttachmentInfo, BrokerInfo, GenerationInfo, LimitsInfo, PlanAnswer, PluginInfo, RefusalInfo, RefusalsAnswer,
-    ShadowRequest, StatusAnswer, TopicInfo, UnansweredBroker, UsageAnswer, VersionsAnswer,
+    AttachmentInfo, BrokerInfo, GenerationInfo, LimitsInfo, PlanAnswer, PluginInfo, ProblemsAnswer, RefusalInfo,
+    RefusalsAnswer, Scope, ShadowRequest, StatusAnswer, TopicInfo, UnansweredBroker, UsageAnswer, VersionsAnswer,
 };
 pub use apply::{Applier, AtStart, ClusterMetadata, PluginStore};
 pub use connect::{LogLevels, path_segment};
@@ -59,6 +60,7 @@ pub use error::{ControlError, ErrorAnswer, ErrorKind};
 pub use moves::{MoveInfo, MovesAnswer, MovesRequest};
 pub use state::{as_json, from_hex};
 
+use crate::problems::Problem;
 use futures::future::BoxFuture;
 use millrace_model::TopicId;
 use std::fmt;
@@ -78,6 +80,8 @@ pub struct HttpContext {
     pub metrics: Arc<dyn Fn() -> BoxFuture<'static, String> + Send + Sync>,
     /// Returns what each attachment has done on all brokers.
     pub plugin_usage: Arc<dyn Fn() -> BoxFuture<'static, UsageAnswer> + Send + Sync>,
+    /// Returns the list of problems.
+    pub problems: Arc<dyn Fn(Scope) -> BoxFuture<'static, Vec<Problem>> + Send + Sync>,
     /// Returns the plugins that handled the records of a topic, by range of offsets.
     pub generations: Arc<dyn Fn(TopicId) -> Vec<GenerationInfo> + Send + Sync>,
     /// Returns true if requests of Kafka clients are served.

@@ -1,8 +1,8 @@
 //! The paths of the HTTP port and their handlers.
 
 use super::answer::{
-    BrokerInfo, PlanAnswer, PluginInfo, RefusalsAnswer, ShadowRequest, StartInfo, StatusAnswer, TopicInfo, UsageAnswer,
-    VersionsAnswer,
+    BrokerInfo, PlanAnswer, PluginInfo, ProblemsAnswer, RefusalsAnswer, Scope, ShadowRequest, StartInfo, StatusAnswer,
+    TopicInfo, UsageAnswer, VersionsAnswer,
 };
 use super::error::{ErrorAnswer, ErrorKind};
 use super::{HttpContext, MAX_REQUEST, MovesAnswer, MovesRequest, connect, connections, guard, ingest, state, uploads};
@@ -13,8 +13,8 @@ use crate::config::connector::shown;
 use crate::config::secrets;
 use crate::plugins::ShadowReport;
 use axum::body::Bytes;
-use axum::extract::rejection::{BytesRejection, JsonRejection};
-use axum::extract::{DefaultBodyLimit, Path, Request, State};
+use axum::extract::rejection::{BytesRejection, JsonRejection, QueryRejection};
+use axum::extract::{DefaultBodyLimit, Path, Query, Request, State};
 use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post, put};
@@ -48,6 +48,7 @@ pub(super) fn router(context: HttpContext) -> Router {
         .route("/in-sync", get(in_sync))
         .route("/metrics", get(metrics))
         .route("/v1/status", get(status))
+        .route("/v1/problems", get(problems))
         .route("/v1/versions", get(versions))
         .route("/v1/metadata", get(metadata))
         .route("/v1/topics", get(topics))
@@ -158,6 +159,21 @@ async fn status(State(context): State<HttpContext>) -> Json<StatusAnswer> {
         partitions: image.partition_count(),
         plugins: image.plugins().len(),
     })
+}
+
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ProblemsQuery {
+    #[serde(default)]
+    scope: Scope,
+}
+
+async fn problems(
+    State(context): State<HttpContext>,
+    query: Result<Query<ProblemsQuery>, QueryRejection>,
+) -> Answer<ProblemsAnswer> {
+    let query = query.map_err(|error| ErrorAnswer::new(ErrorKind::InvalidRequest, error.body_text()))?;
+    Ok(Json(ProblemsAnswer { problems: (context.problems)(query.scope).await }))
 }
 
 async fn versions(State(context): State<HttpContext>) -> Json<VersionsAnswer> {

@@ -117,6 +117,10 @@ impl PluginStore for Store {
         })
     }
 
+    fn needed_grants(&self, _: ContentHash) -> BoxFuture<'_, millrace_metadata::HostGrants> {
+        Box::pin(std::future::ready(millrace_metadata::HostGrants { clock: false, random: false }))
+    }
+
     fn shadow<'a>(
         &'a self,
         _: &'a millrace_metadata::Topic,
@@ -193,6 +197,7 @@ impl Port {
             applier: Arc::clone(&applier),
             metrics: Arc::new(|| Box::pin(async { "# EOF\n".to_owned() })),
             plugin_usage: Arc::new(|| Box::pin(async { super::UsageAnswer::default() })),
+            problems: Arc::new(|_| Box::pin(async { Vec::new() })),
             generations: Arc::new(|_| Vec::new()),
             processor: None,
             ready: Arc::new(|| true),

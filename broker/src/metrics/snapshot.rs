@@ -28,6 +28,8 @@ pub struct Snapshot {
     pub volumes: Vec<(String, (u64, u64))>,
     /// The number of data directories that have failed or are full.
     pub offline_directories: u64,
+    /// Each kind of problem, with the subjects that have it.
+    pub problems: Vec<(&'static str, Vec<String>)>,
 }
 
 /// The state of the replication. As in Kafka, every partition is counted by one node, so that operators can add the values
@@ -180,6 +182,21 @@ impl Snapshot {
         single(encoder, "millrace_log_bytes", "Bytes of all logs of this node", bytes)
     }
 
+    /// A kind that nothing has gets a series without a subject, so that a healthy node can be told from one that is not scraped.
+    fn encode_problems(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let series = self.problems.iter().flat_map(|(code, subjects)| {
+            let subjects =
+                subjects.iter().map(|subject| (subject.as_str(), 1)).chain(subjects.is_empty().then_some(("", 0)));
+            subjects.map(|(subject, value)| (vec![("code", Escaped(code)), ("subject", Escaped(subject))], value))
+        });
+        family(
+            encoder,
+            "millrace_problems",
+            "1 for each entry in this node's list of problems",
+            series.take(MOST_SERIES),
+        )
+    }
+
     fn encode_groups(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let ends: BTreeMap<(&str, i32), i64> =
             self.partitions.iter().map(|it| ((&*it.topic, it.partition), it.high_watermark)).collect();
@@ -211,6 +228,7 @@ impl Collector for Snapshot {
         self.encode_replication(&mut encoder)?;
         self.encode_partitions(&mut encoder)?;
         self.encode_groups(&mut encoder)?;
+        self.encode_problems(&mut encoder)?;
         let each = |value: fn(&(u64, u64)) -> u64| {
             self.volumes.iter().map(move |(path, space)| (vec![("directory", Escaped(path))], value(space)))
         };

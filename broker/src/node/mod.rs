@@ -8,6 +8,7 @@ mod error;
 mod joining;
 mod metadata;
 mod plugin_store;
+mod problems;
 mod running;
 mod scrape;
 mod seams;
@@ -44,13 +45,13 @@ use futures::future::join_all;
 use metadata::AppliedMetadata;
 use millrace_metadata::Command;
 use millrace_metadata::Image;
-use millrace_model::Clock;
 use millrace_model::validate::Rules;
 use millrace_plugin_host::{Runtime, RuntimeOptions};
 use millrace_storage::StorageError;
 use millrace_storage::clean::CleanOptions;
 use millrace_storage::data_dir::DataDirs;
 use plugin_store::SharedPlugins;
+use problems::{InternalFactors, Monitor};
 use scrape::Scraper;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -86,7 +87,7 @@ pub struct Listeners<L> {
 #[derive(Debug)]
 pub struct Node {
     dirs: Arc<DataDirs>,
-    clock: Arc<dyn Clock>,
+    monitor: Arc<Monitor>,
     cluster: ClusterHandle,
     partitions: Partitions,
     groups: GroupCoordinator,
@@ -233,6 +234,7 @@ impl Node {
             positions,
             offload: Arc::clone(&seams.offload),
             uploads: Arc::default(),
+            host_grants: options.plugins.host_grants,
         });
         let served: Arc<dyn NodePlugins> = Arc::<SharedPlugins>::clone(&plugins);
         cluster.serve_plugins(&served);
@@ -252,9 +254,10 @@ impl Node {
         // The logs are open and other nodes are served, so this broker can lead partitions.
         seams.progress.set("the controller must let this broker lead partitions");
         cluster.unfence().await;
-        Ok(Self {
+        let monitor = Monitor::new(cluster.clone(), Arc::clone(&seams.clock), InternalFactors::of(&options.settings));
+        let mut node = Self {
             dirs,
-            clock: seams.clock,
+            monitor,
             cluster,
             partitions,
             groups,
@@ -268,7 +271,16 @@ impl Node {
             stop_nodes,
             tasks,
             following,
-        })
+        };
+        node.watch_for_problems();
+        Ok(node)
+    }
+
+    fn watch_for_problems(&mut self) {
+        let (monitor, scraper, processor) = (Arc::clone(&self.monitor), self.scraper(), self.processor.clone());
+        self.tasks.push(keep_running("problems", move || Arc::clone(&monitor).run()));
+        self.tasks
+            .push(keep_running("lag of groups", move || problems::watch_groups(scraper.clone(), processor.clone())));
     }
 
     /// Returns the handle to the cluster metadata.
@@ -288,7 +300,7 @@ impl Node {
 
     /// Returns the problems of this node.
     pub fn problems(&self) -> Vec<Problem> {
-        self.cluster.problems().list(self.clock.now())
+        self.monitor.of_node()
     }
 
     /// Returns the metrics.
@@ -302,6 +314,7 @@ impl Node {
             metrics: Arc::clone(&self.metrics),
             partitions: self.partitions.clone(),
             groups: self.groups.clone(),
+            monitor: Arc::clone(&self.monitor),
         }
     }
 

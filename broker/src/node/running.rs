@@ -6,9 +6,10 @@ use super::{CLUSTER_DIR, Listeners, Node, Seams, StartError, descriptors};
 use crate::cluster::ClusterHandle;
 use crate::config::paths::read_token;
 use crate::config::{HostPort, NodeOptions};
-use crate::http::{self, Applier, GenerationInfo, HttpContext, HttpPort};
+use crate::http::{self, Applier, GenerationInfo, HttpContext, HttpPort, Scope};
 use crate::partition::{PartitionHandle, Partitions};
 use crate::server::net::{Listener, Tcp};
+use futures::FutureExt;
 use millrace_model::{Offload, TopicId};
 use millrace_plugin_host::allocator;
 use millrace_storage::{GenerationStart, StorageError};
@@ -181,7 +182,13 @@ fn context(
         // A node that cannot write its metadata log does not learn that it is fenced.
         cluster.live_controller().is_some() && !is_fenced && !cluster.must_be_fenced()
     };
+    let monitor = Arc::clone(&node.monitor);
+    let problems = move |scope| match scope {
+        Scope::Cluster => Arc::clone(&monitor).of_cluster().boxed(),
+        Scope::Node => std::future::ready(monitor.of_node()).boxed(),
+    };
     HttpContext {
+        problems: Arc::new(problems),
         generations: Arc::new(move |topic| generations(&partitions, topic)),
         applier: Arc::clone(node.applier()),
         processor: Some(node.processor.clone()),

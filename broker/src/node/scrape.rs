@@ -1,6 +1,7 @@
 //! Collects the metrics that are read for each scrape of `/metrics`. All are in memory, except for the sizes of the
 //! volumes.
 
+use super::problems::Monitor;
 use crate::cluster::ClusterHandle;
 use crate::coordinator::group::OffsetFetch;
 use crate::coordinator::groups::GroupCoordinator;
@@ -9,6 +10,7 @@ use crate::metrics::{
     CommittedOffset, MOST_SERIES, Metrics, PartitionSample, PluginUsage, ReplicationSample, Snapshot,
 };
 use crate::partition::{PartitionHandle, Partitions};
+use crate::problems::Code;
 use millrace_metadata::{Image, NO_LEADER};
 use millrace_model::NodeId;
 use std::sync::Arc;
@@ -24,12 +26,12 @@ pub(super) struct Scraper {
     pub(super) metrics: Arc<Metrics>,
     pub(super) partitions: Partitions,
     pub(super) groups: GroupCoordinator,
+    pub(super) monitor: Arc<Monitor>,
 }
 
 impl Scraper {
     pub(super) async fn scrape(self) -> String {
-        let committed = committed(&self.groups, &self.partitions);
-        let committed = tokio::time::timeout(GROUPS_WITHIN, committed).await.unwrap_or_default();
+        let committed = self.committed().await;
         let directories = self.partitions.directories().await;
         let offline_directories = directories.iter().filter(|it| !it.is_writable).count() as u64;
         let volumes = directories.iter().filter_map(|it| Some((it.path.display().to_string(), it.space?))).collect();
@@ -37,7 +39,25 @@ impl Scraper {
         let node = self.cluster.node_id();
         let is_controller = self.cluster.live_controller() == Some(node);
         let replication = replication(&self.cluster.image(), node, is_controller);
-        self.metrics.encode_with(Snapshot { replication, partitions, committed, volumes, offline_directories })
+        let listed = self.monitor.of_node();
+        let of_kind = |code: &Code| {
+            let subjects = listed.iter().filter(|it| it.code == code.name()).map(|it| it.subject.clone());
+            (code.name(), subjects.collect())
+        };
+        let problems = Code::ALL.iter().map(of_kind).collect();
+        self.metrics.encode_with(Snapshot {
+            replication,
+            partitions,
+            committed,
+            volumes,
+            offline_directories,
+            problems,
+        })
+    }
+
+    /// Returns the committed offsets of the groups that this node coordinates, or none if that takes too long.
+    pub(super) async fn committed(&self) -> Vec<CommittedOffset> {
+        tokio::time::timeout(GROUPS_WITHIN, committed(&self.groups, &self.partitions)).await.unwrap_or_default()
     }
 
     /// Returns what each attachment has done on all brokers.

@@ -4,8 +4,10 @@
 //! none outlives the task that has reported it.
 
 mod code;
+mod trend;
 
 pub use code::Code;
+pub use trend::LagTrend;
 
 use millrace_model::{NodeId, Timestamp};
 use serde::{Deserialize, Serialize};

@@ -1,21 +1,144 @@
-//! The lag of a plugin at the stage follow. The leader of a partition reports it, because it knows both the position and the end.
+//! The lag of a plugin at the stage follow, and the problems that it shows. The leader of a partition reports both, because it knows the position
+//! and the end.
+//!
+//! The position is watched from outside, so a task that waits without an error is noticed, too.
 
+use super::Parts;
 use super::task::Task;
 use crate::metrics::PartitionLag;
-use crate::plugins::TopicStage;
-use millrace_model::Offset;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use crate::plugins::{Effect, TopicStage};
+use crate::problems::{Code, LagTrend, Probe, Slot};
+use millrace_model::{Offset, Timestamp, TopicPartition};
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A position that stands for this long while records wait is a problem: the first if the task has named a reason, else the second.
+const STANDSTILL: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(20));
+/// The period of the trend of the lag.
+const PERIOD: Duration = Duration::from_secs(15);
 
 /// Reports the offsets from the committed position of a task to the last stable offset, until the result is dropped. While the position is
 /// not known, the whole partition counts.
-pub(super) fn report(task: &Task, stage: &TopicStage) -> Arc<PartitionLag> {
-    let (partitions, at, committed) = (task.parts.partitions.clone(), task.at, Arc::clone(&task.committed));
-    let lag: Arc<PartitionLag> = Arc::new(move || {
-        let Some(partition) = partitions.get(at) else { return 0 };
-        let position = Offset::new(committed.load(Ordering::Relaxed)).max(partition.log_start());
-        u64::try_from(partition.last_stable_offset().since(position)).unwrap_or(0)
+pub(super) fn report(task: &Task, stage: &TopicStage) -> (Arc<PartitionLag>, Arc<dyn Probe>) {
+    let (topic, name, problems) = (&task.position.topic, &task.follower.follow.name, task.parts.cluster.problems());
+    let subject = format!("topic {topic}, plugin {name}");
+    let watch = Arc::new(PositionWatch {
+        parts: Arc::clone(&task.parts),
+        at: task.at,
+        committed: Arc::clone(&task.committed),
+        topic: Arc::clone(topic),
+        name: name.clone(),
+        plugin: task.follower.attachment.plugin.to_string(),
+        is_paused: task.control.paused,
+        halted: problems.slot(Code::PluginHalted, subject.clone()),
+        growing: problems.slot(Code::LagGrowing, subject),
+        seen: Mutex::new(Seen {
+            position: Offset::ZERO,
+            since: (Instant::now(), task.parts.clock.now()),
+            reason: None,
+            trend: LagTrend::new(PERIOD),
+        }),
     });
+    let watched = Arc::clone(&watch);
+    let lag: Arc<PartitionLag> =
+        Arc::new(move || watched.offsets().map_or(0, |(position, end)| end.since(position).max(0).unsigned_abs()));
+    let probe: Arc<dyn Probe> = watch;
     stage.add_lag(&lag);
-    lag
+    problems.add_probe(&probe);
+    (lag, probe)
+}
+
+/// Watches the position of one task.
+struct PositionWatch {
+    parts: Arc<Parts>,
+    at: TopicPartition,
+    committed: Arc<AtomicI64>,
+    topic: Arc<str>,
+    /// The name of the attachment.
+    name: String,
+    /// The plugin as `name@version`.
+    plugin: String,
+    is_paused: bool,
+    halted: Slot,
+    growing: Slot,
+    seen: Mutex<Seen>,
+}
+
+/// What the earlier checks have found.
+struct Seen {
+    position: Offset,
+    /// The last check at which the position had moved, or no records waited.
+    since: (Instant, Timestamp),
+    /// The last reason for which the task has stopped since then.
+    reason: Option<String>,
+    trend: LagTrend,
+}
+
+impl PositionWatch {
+    /// Returns the position and the last stable offset.
+    fn offsets(&self) -> Option<(Offset, Offset)> {
+        let partition = self.parts.partitions.get(self.at)?;
+        let position = Offset::new(self.committed.load(Ordering::Relaxed)).max(partition.log_start());
+        Some((position, partition.last_stable_offset()))
+    }
+
+    /// Returns the reason for which the task has stopped, if that happened after a time.
+    fn reason(&self, since: Timestamp) -> Option<String> {
+        let refusals = self.parts.plugins.refusals(&self.topic).into_iter();
+        let halt = refusals.rev().find(|it| {
+            it.effect == Effect::Halted && it.partition == self.at.partition && *it.plugin == *self.plugin
+        })?;
+        // The task can have stopped between two checks, just after it had moved.
+        let is_current = halt.time.get() >= since.get().saturating_sub(1000);
+        is_current.then(|| match halt.offset {
+            Some(offset) => format!("the record at offset {offset} fails: {}", halt.reason),
+            None => halt.reason,
+        })
+    }
+
+    fn check_standstill(&self, seen: &mut Seen, position: Offset, end: Offset) {
+        if self.is_paused || position >= end || position != seen.position {
+            (seen.position, seen.since, seen.reason) = (position, (Instant::now(), self.parts.clock.now()), None);
+            return self.halted.clear();
+        }
+        let (stood, Self { topic, name, at, .. }) = (seen.since.0.elapsed(), self);
+        if stood >= STANDSTILL.0 {
+            seen.reason = self.reason(seen.since.1).or(seen.reason.take());
+        }
+        let place = format!("it stands at offset {position} of {end} in partition {}", at.partition);
+        match &seen.reason {
+            Some(reason) => self.halted.report(
+                format!("{place}: {reason}"),
+                format!(
+                    "remove the cause, or apply another config or on-fault, and {name} continues by itself; \
+                     `millrace plugin refusals {topic}` has more"
+                ),
+            ),
+            None if stood >= STANDSTILL.1 => self.halted.report(
+                format!("{place}, and waits for its state, its outputs, a coordinator or a call of the plugin"),
+                format!("mend the other problems of this list; `millrace plugin logs {topic}` shows what {name} does"),
+            ),
+            None => {}
+        }
+    }
+}
+
+impl Probe for PositionWatch {
+    fn check(&self) {
+        let Some((position, end)) = self.offsets() else { return };
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        self.check_standstill(&mut seen, position, end);
+        let Some(lag) = seen.trend.observe(position.get(), end.get()) else { return self.growing.clear() };
+        let Self { topic, name, at, .. } = self;
+        let next_step = match self.is_paused {
+            true => format!("it is paused; use `millrace plugin resume {topic} --name {name}`"),
+            false => {
+                "`millrace plugin top` shows its cost; raise its rate, or give the topic more partitions".to_owned()
+            }
+        };
+        self.growing
+            .report(format!("its lag in partition {} only grows, and is {lag} offsets", at.partition), next_step);
+    }
 }

@@ -12,10 +12,12 @@ use super::client::Client;
 use super::error::CliError;
 use super::kafka::{Kafka, KafkaError, TIMEOUT_MS, check, name};
 use super::output::{Output, Paint};
+use super::problems;
 use super::remote::DIFFERS;
 use crate::cluster::NodeVersion;
 use crate::config::units::show_bytes;
 use crate::http::{StatusAnswer, VersionsAnswer};
+use crate::problems::Problem;
 use millrace_model::NodeId;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
@@ -93,6 +95,7 @@ struct Status {
     /// Partitions whose replicas are being moved.
     moving: usize,
     degraded: Vec<Degraded>,
+    problems: Vec<Problem>,
 }
 
 /// `millrace cluster …`
@@ -117,17 +120,18 @@ pub fn dump_metadata(connection: &Connection, output: &mut Output) -> Result<(),
 
 fn status(options: &StatusOptions, output: &mut Output) -> Result<ExitCode, CliError> {
     let mut is_degraded = false;
-    // Kafka's protocol does not say which brokers are drained, nor their versions. With `--kafka`, the HTTP port is not needed.
-    let (brokers, versions) = match options.connection.kafka {
-        Some(_) => (Vec::new(), None),
+    // Kafka's protocol does not say which brokers are drained, nor their versions and problems. With `--kafka`, the HTTP port is not needed.
+    let (brokers, versions, problems) = match options.connection.kafka {
+        Some(_) => (Vec::new(), None, Vec::new()),
         None => {
             let client = Client::new(&options.connection.http)?;
-            // A node of an older release does not have the second path.
-            (client.get::<StatusAnswer>("/v1/status")?.brokers, client.get::<VersionsAnswer>("/v1/versions").ok())
+            let brokers = client.get::<StatusAnswer>("/v1/status")?.brokers;
+            // A node of an older release does not have this path.
+            (brokers, client.get::<VersionsAnswer>("/v1/versions").ok(), problems::read(&client)?)
         }
     };
-    options.connection.run(async |mut kafka| {
-        let mut status = read_status(&mut kafka).await?;
+    let shown = options.connection.run(async |mut kafka| {
+        let mut status = Status { problems: problems.clone(), ..read_status(&mut kafka).await? };
         let is_drained = |id| brokers.iter().any(|broker| broker.id == id && broker.drained && !broker.fenced);
         status.nodes.iter_mut().filter(|node| is_drained(node.id)).for_each(|node| node.state = "drained");
         if let Some(mut versions) = versions {
@@ -143,8 +147,14 @@ fn status(options: &StatusOptions, output: &mut Output) -> Result<ExitCode, CliE
         let lacks_directory = status.nodes.iter().flat_map(|it| &it.directories).any(|it| !it.online);
         is_degraded = lacks_voter || lacks_directory || !status.degraded.is_empty();
         if options.connection.http.json { output.json(&status) } else { show(&status, output) }
-    })?;
-    Ok(if is_degraded && options.exit_code { ExitCode::from(DIFFERS) } else { ExitCode::SUCCESS })
+    });
+    // The list also explains why the rest cannot be shown.
+    if !options.connection.http.json {
+        problems::show(&problems, output);
+    }
+    shown?;
+    let needs_a_person = is_degraded || !(options.only_replicas || problems.is_empty());
+    Ok(if needs_a_person && options.exit_code { ExitCode::from(DIFFERS) } else { ExitCode::SUCCESS })
 }
 
 async fn read_status(kafka: &mut Kafka) -> Result<Status, CliError> {
@@ -243,7 +253,8 @@ async fn quorum(kafka: &mut Kafka) -> Result<(i32, Vec<(ReplicaState, bool)>), C
 
 fn show(status: &Status, output: &mut Output) -> Result<(), CliError> {
     let version = status.metadata_version.map(|level| format!(", metadata version {level}")).unwrap_or_default();
-    output.line(format!("cluster {}{version}", output.paint(Paint::Bold, &status.cluster_id)));
+    let problems = problems::count(&status.problems, output).map(|count| format!(": {count}")).unwrap_or_default();
+    output.line(format!("cluster {}{version}{problems}", output.paint(Paint::Bold, &status.cluster_id)));
     let counts = [
         (status.offline, "without a leader", Paint::Red),
         (status.under_min_isr, "below min.insync.replicas", Paint::Red),

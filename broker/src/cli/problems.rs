@@ -1,0 +1,42 @@
+//! The list of problems, as `millrace status` and `millrace cluster status` show it.
+
+use super::client::Client;
+use super::error::CliError;
+use super::output::{Output, Paint, printable};
+use crate::config::units::show_age;
+use crate::http::{ErrorKind, ProblemsAnswer};
+use crate::problems::Problem;
+use millrace_model::{Clock, SystemClock};
+
+/// The most problems that are shown as text.
+const MOST_SHOWN: usize = 30;
+
+/// Returns the problems of the cluster. A node of an earlier release has no list.
+pub(super) fn read(client: &Client) -> Result<Vec<Problem>, CliError> {
+    match client.get::<ProblemsAnswer>("/v1/problems") {
+        Err(error) if error.kind == Some(ErrorKind::NotFound) => Ok(Vec::new()),
+        answer => answer.map(|answer| answer.problems),
+    }
+}
+
+/// Returns the number of problems in words, or `None` if there are none.
+pub(super) fn count(problems: &[Problem], output: &Output) -> Option<String> {
+    let plural = if problems.len() == 1 { "" } else { "s" };
+    (!problems.is_empty()).then(|| output.paint(Paint::Red, format!("{} problem{plural}", problems.len())))
+}
+
+/// Writes the problems, each after an empty line.
+pub(super) fn show(problems: &[Problem], output: &mut Output) {
+    let now = SystemClock::default().now().get();
+    for problem in problems.iter().take(MOST_SHOWN) {
+        let (code, subject) = (output.paint(Paint::Red, printable(&problem.code)), printable(&problem.subject));
+        let nodes: Vec<_> = problem.nodes.iter().map(ToString::to_string).collect();
+        let nodes = if nodes.is_empty() { String::new() } else { format!(", seen on node {}", nodes.join(", ")) };
+        output.line(format!("\n{code}: {subject} (since {}{nodes})", show_age(now.saturating_sub(problem.since))));
+        output.line(format!("  {}", printable(&problem.cause)));
+        output.line(format!("  {} {}", output.paint(Paint::Bold, "next:"), printable(&problem.next_step)));
+    }
+    if let Some(more @ 1..) = problems.len().checked_sub(MOST_SHOWN) {
+        output.line(format!("\nand {more} more; --json lists all"));
+    }
+}
