@@ -78,6 +78,7 @@ async fn a_change_is_in_force_when_the_logs_of_new_partitions_are_open_and_their
         positions,
         offload,
         uploads: Arc::default(),
+        host_grants: millrace_metadata::HostGrants::ALL,
     };
 
     gate.open.send_replace(false);
