@@ -2,6 +2,12 @@
 groups:
   - name: millrace
     rules:
+      - alert: MillraceProblem # several nodes can list the same problem
+        expr: max without (instance) (millrace_problems) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "{{ $labels.code }}: {{ $labels.subject }}; `millrace status` has the cause and the next step" }
+
       - alert: MillraceNodeDown
         expr: up{job=~"millrace.*"} == 0
         for: 1m

@@ -59,3 +59,17 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: millrace, consumergroup: stuck, topic: t }
             exp_annotations: { summary: "stuck commits nothing, and its lag on t grows" }
+
+  - name: two nodes list the same problem, and another one ends soon
+    interval: 1m
+    input_series:
+      - { series: 'millrace_problems{job="millrace", instance="a", code="task-failed", subject="connector shop"}', values: "1x10" }
+      - { series: 'millrace_problems{job="millrace", instance="b", code="task-failed", subject="connector shop"}', values: "1x10" }
+      - { series: 'millrace_problems{job="millrace", instance="a", code="broker-fenced", subject="node 2"}', values: "1x2 stale" }
+      - { series: 'millrace_problems{job="millrace", instance="a", code="disk-full"}', values: "0x10" }
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: MillraceProblem
+        exp_alerts:
+          - exp_labels: { severity: warning, job: millrace, code: task-failed, subject: connector shop }
+            exp_annotations: { summary: "task-failed: connector shop; `millrace status` has the cause and the next step" }
