@@ -88,6 +88,7 @@ impl Image {
             Command::SetReplicasOffline { broker, partitions, offline } => {
                 self.set_replicas_offline(*broker, partitions, *offline)
             }
+            Command::YieldReplicas { broker, partitions } => self.yield_replicas(*broker, partitions),
             Command::ReportLostRecords { broker, partitions } => self.report_lost_records(*broker, partitions),
             Command::ReportLogEnds { broker, ends } => self.report_log_ends(*broker, ends),
             Command::ControlFollower { topic, name, action } => self.control_follower(*topic, name, *action),

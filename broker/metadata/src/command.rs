@@ -178,6 +178,13 @@ pub enum Command {
         /// False if the logs can be used again.
         offline: bool,
     },
+    /// Takes replicas on a full disk offline, except for those without which no record could be committed. Needs metadata version 9.
+    YieldReplicas {
+        /// The broker with the disk.
+        broker: BrokerEpoch,
+        /// The partitions.
+        partitions: Vec<TopicPartition>,
+    },
     /// Reports the logs that [`Partition::awaits_log_end`] asks for. The last report of a partition elects its leader. Needs metadata version 3.
     ReportLogEnds {
         /// The broker with the logs.

@@ -1,7 +1,10 @@
 //! Changes leaders and in-sync sets of many partitions with one command.
 
 use crate::election::{ElectionRules, Restart};
-use crate::{AlterPartition, ApplyError, BrokerEpoch, ElectionKind, Image, NO_LEADER, Partition, Response, Topic};
+use crate::{
+    AlterPartition, ApplyError, BrokerEpoch, ElectionKind, Image, MetadataVersion, NO_LEADER, Partition, Response,
+    Topic,
+};
 use millrace_model::{NodeId, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -77,6 +80,26 @@ impl Image {
     /// Returns true if a replica can lead or be in sync: its broker is registered and not fenced, and its log works.
     pub fn is_online(&self, partition: &Partition, replica: NodeId) -> bool {
         self.is_live(replica) && !partition.offline.contains(&replica)
+    }
+
+    /// Returns true if a partition has a leader, and enough in-sync replicas for a commit besides the one on this broker.
+    pub fn commits_without(&self, at: TopicPartition, broker: NodeId) -> bool {
+        self.partition(at).is_some_and(|(topic, partition)| {
+            let others = partition.isr.iter().filter(|id| **id != broker).count();
+            partition.leader != NO_LEADER && others >= partition.min_insync(self.min_insync_replicas(topic))
+        })
+    }
+
+    pub(crate) fn yield_replicas(
+        &mut self,
+        broker: BrokerEpoch,
+        partitions: &[TopicPartition],
+    ) -> Result<Response, ApplyError> {
+        if self.version < MetadataVersion::V9 {
+            return Err(ApplyError::Request { reason: "the command needs metadata version 9".to_owned() });
+        }
+        let spare: Vec<_> = partitions.iter().copied().filter(|at| self.commits_without(*at, broker.id)).collect();
+        self.set_replicas_offline(broker, &spare, true)
     }
 
     pub(crate) fn set_replicas_offline(

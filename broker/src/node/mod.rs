@@ -4,6 +4,7 @@ mod adopt;
 mod counters;
 mod descriptors;
 mod directories;
+mod disks;
 mod error;
 mod joining;
 mod metadata;
@@ -128,6 +129,7 @@ impl Node {
         seams: Seams,
         listeners: Listeners<L>,
     ) -> Result<Self, StartError> {
+        let seams = Seams { disk: disks::with_reserves(seams.disk, options), ..seams };
         let mut dirs = DataDirs::open(Arc::clone(&seams.disk), options.data_dir.clone(), &options.further_data_dirs)?;
         // The other nodes are served first, because they are needed to join the cluster.
         let requests = NodeRequests::new(options.node_id);
@@ -393,8 +395,13 @@ fn background_tasks(
         let (cluster, plugins) = (cluster.clone(), plugins.clone());
         move || plugins.clone().fetch_missing(cluster.watch())
     };
+    let disks = {
+        let (node, partitions, problems) = (options.node_id, partitions.clone(), cluster.problems().clone());
+        move || disks::watch(node, partitions.clone(), problems.clone())
+    };
     let mut tasks = vec![
         keep_running("metadata", metadata),
+        keep_running("data directories", disks),
         keep_running("broker configs", configs),
         keep_running("retention, flushes and checkpoints", housekeeping),
         keep_running("log cleaner", cleaning),

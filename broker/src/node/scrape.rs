@@ -33,7 +33,7 @@ impl Scraper {
     pub(super) async fn scrape(self) -> String {
         let committed = self.committed().await;
         let directories = self.partitions.directories().await;
-        let offline_directories = directories.iter().filter(|it| !it.is_writable).count() as u64;
+        let offline_directories = directories.iter().filter(|it| !it.is_writable()).count() as u64;
         let volumes = directories.iter().filter_map(|it| Some((it.path.display().to_string(), it.space?))).collect();
         let partitions = self.partitions.all().iter().map(sample).collect();
         let node = self.cluster.node_id();

@@ -4,13 +4,18 @@
 //! and timers, and no other thread wakes up. The heartbeats then end, and the controller fences the broker. Otherwise they continue, and the node has to ask for it.
 //! Once a write counts as stalled, the watchdog wakes another thread, so that the node answers health checks as long as it has one.
 
+use super::disks;
 use crate::cluster::ClusterHandle;
 use crate::partition::{Partitions, StallDetector, StalledOperation};
-use std::collections::BTreeSet;
+use crate::problems::Code;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::{Builder, JoinHandle};
 use tokio::runtime::Handle;
+
+const NEXT_STEP: &str =
+    "check the disk, its free space and the kernel's log; the node returns by itself when the disk works";
 
 /// The thread of the watchdog. It ends when this is dropped.
 #[derive(Debug)]
@@ -38,6 +43,8 @@ impl Drop for Watchdog {
 
 fn watch(cluster: &ClusterHandle, mut detector: StallDetector, runtime: &Handle, stopped: &Receiver<()>) {
     let (mut known, mut was_stuck) = (BTreeSet::new(), false);
+    let mut listed = BTreeMap::new();
+    let metadata = cluster.problems().slot(Code::DiskFailed, format!("node {}, metadata log", cluster.node_id()));
     while stopped.recv_timeout(detector.interval()) == Err(RecvTimeoutError::Timeout) {
         let stalled = detector.sample();
         // A stalled write keeps the node from applying metadata changes to any partition, so it is not enough to take one directory offline.
@@ -48,6 +55,17 @@ fn watch(cluster: &ClusterHandle, mut detector: StallDetector, runtime: &Handle,
         if has_stalled_write {
             // The thread that runs this task polls the sockets afterwards (tokio-rs/tokio#4730).
             drop(runtime.spawn(async {}));
+        }
+        listed.retain(|stall, _| stalled.contains(stall));
+        for stall in stalled.difference(&known) {
+            let slot = cluster.problems().slot(Code::DiskFailed, disks::subject(cluster.node_id(), &stall.0));
+            slot.report("the disk has not responded within log.dir.failure.timeout.ms", NEXT_STEP);
+            listed.insert(stall.clone(), slot);
+        }
+        match is_stuck {
+            true => metadata
+                .report("it cannot be written, because its disk hangs, or is full and has no reserve left", NEXT_STEP),
+            false => metadata.clear(),
         }
         match (was_stuck, is_stuck) {
             (false, true) => tracing::error!(

@@ -73,7 +73,11 @@ impl PartitionHandle {
     /// Deletes the records before an offset. Returns the new log start offset.
     fn delete_before(&self, offset: Offset) -> Result<Offset, AppendError> {
         let inner = self.inner();
-        inner.lock().log()?.advance_start(offset)?;
+        let mut writer = inner.lock();
+        let log = writer.log()?;
+        log.advance_start(offset)?;
+        inner.deleted(log);
+        drop(writer);
         inner.wake();
         Ok(self.log_start())
     }
@@ -103,9 +107,9 @@ impl Partitions {
         self.advance_starts(checked.collect()).await
     }
 
-    /// Deletes the committed records of followers before the log start offsets of their leaders. Returns false if that fails for any.
+    /// Deletes the records of followers before the log start offsets of their leaders. Returns false if that fails for any.
     pub async fn follow_deletions(&self, starts: &[(Offset, PartitionHandle)]) -> bool {
-        let committed = starts.iter().map(|(start, it)| Ok((it.high_watermark().min(*start), it.clone())));
+        let committed = starts.iter().map(|(start, it)| Ok((it.inner().deletable().min(*start), it.clone())));
         self.advance_starts(committed.collect()).await.iter().all(Result::is_ok)
     }
 

@@ -8,7 +8,7 @@ use super::registry::Partitions;
 use super::state::Location;
 use millrace_metadata::Assignment;
 use millrace_model::TopicPartition;
-use millrace_storage::data_dir::DirIndex;
+use millrace_storage::data_dir::{Condition, DirIndex};
 use millrace_storage::{DeletedDir, LogCopy, StorageError};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -28,33 +28,44 @@ pub struct Directory {
     pub path: PathBuf,
     /// `None` if it could not be opened at the start.
     pub index: Option<DirIndex>,
-    /// False if it is not open, has failed, is full or does not respond.
-    pub is_writable: bool,
+    /// It counts as failed if it is not open or does not respond.
+    pub condition: Condition,
     /// The total and the free bytes of its volume, if the system reports them.
     pub space: Option<(u64, u64)>,
+}
+
+impl Directory {
+    /// Returns true if it takes records.
+    pub fn is_writable(&self) -> bool {
+        self.condition == Condition::Writable
+    }
 }
 
 impl Partitions {
     /// Examines the data directories, the first one first.
     pub async fn directories(&self) -> Vec<Directory> {
-        let directory = |path: &Path, index, (is_writable, space)| Directory {
+        let directory = |path: &Path, index, (condition, space)| Directory {
             path: std::path::absolute(path).unwrap_or_else(|_| path.to_owned()),
             index,
-            is_writable,
+            condition,
             space,
         };
+        let failed = |reason: &str| (Condition::Failed(reason.to_owned()), None);
         let (dirs, mut found) = (&self.options().dirs, Vec::new());
         for (index, dir) in Vec::from_iter(dirs.iter()) {
             let options = Arc::clone(&self.registry().options);
             let examine = move || {
                 let dir = options.dirs.get(index);
-                (dir.is_writable(), options.disk.space(dir.path()).ok())
+                (dir.examine(), options.disk.space(dir.path()).ok())
             };
             let is_stalled = self.registry().stalled.load().contains(&index);
             let examined = if is_stalled { None } else { self.unless_hung(index, examine).await };
-            found.push(directory(dir.path(), Some(index), examined.unwrap_or_default()));
+            let examined = examined.unwrap_or_else(|| failed("it has not responded within log.dir.failure.timeout.ms"));
+            found.push(directory(dir.path(), Some(index), examined));
         }
-        found.extend(dirs.offline().iter().map(|path| directory(path, None, (false, None))));
+        found.extend(
+            dirs.offline().iter().map(|path| directory(path, None, failed("it could not be opened at the start"))),
+        );
         found
     }
 
@@ -94,10 +105,22 @@ impl Partitions {
         None
     }
 
-    /// Returns the replicas that cannot be opened or written. A replica that is in sync alone does not count while it can be read, because the
+    /// Returns the replicas in the directories that were full when they were last examined.
+    pub fn on_full_disks(&self) -> Vec<PartitionHandle> {
+        let mut replicas = if self.has_full_disk() { self.all() } else { Vec::new() };
+        replicas.retain(|replica| replica.inner().is_on_full_disk());
+        replicas
+    }
+
+    pub(super) fn has_full_disk(&self) -> bool {
+        self.options().dirs.iter().any(|(_, dir)| dir.is_full())
+    }
+
+    /// Returns the replicas that cannot be opened, or whose disk has failed. A replica that is in sync alone does not count while it can be read, because the
     /// others have to copy it.
     pub fn unusable(&self, directories: &[Directory]) -> Vec<(TopicPartition, Arc<Assignment>)> {
-        let failed: BTreeSet<_> = directories.iter().filter(|it| !it.is_writable).filter_map(|it| it.index).collect();
+        let failed = directories.iter().filter(|it| matches!(it.condition, Condition::Failed(_)));
+        let failed: BTreeSet<_> = failed.filter_map(|it| it.index).collect();
         let is_unusable = |handle: &PartitionHandle| {
             handle.reader().is_failed()
                 || failed.contains(&handle.location().dir) && handle.assignment().isr != [self.registry().node]

@@ -4,13 +4,15 @@
 
 use super::handle::{Partition, PartitionHandle};
 use super::registry::Partitions;
-use millrace_model::Offset;
+use millrace_model::{Offset, Timestamp};
 use millrace_storage::data_dir::Checkpoint;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The interval for checks of `flush.ms`.
 const TICK: Duration = Duration::from_secs(1);
+/// The interval for checks of retention on a full disk.
+const RETENTION_WHEN_FULL: Duration = Duration::from_secs(2);
 /// The interval for closing the files of unused logs.
 const CLOSE_UNUSED_FILES: Duration = Duration::from_secs(60);
 
@@ -28,7 +30,7 @@ pub struct Intervals {
 impl Partitions {
     /// Applies retention, flushes logs according to `flush.ms`, and writes the checkpoints. Never returns.
     pub async fn keep_house(self, intervals: Intervals) {
-        let mut since_retention = Duration::ZERO;
+        let (mut since_retention, mut since_freeing) = (Duration::ZERO, Duration::ZERO);
         // The first checkpoints are written soon. If the disk is full later, the new ones need their place.
         let mut since_checkpoint = intervals.checkpoint;
         let mut since_closing = Duration::ZERO;
@@ -36,6 +38,7 @@ impl Partitions {
         loop {
             tokio::time::sleep(TICK).await;
             since_retention += TICK;
+            since_freeing += TICK;
             since_checkpoint += TICK;
             since_closing += TICK;
             since_watermarks += TICK;
@@ -54,6 +57,13 @@ impl Partitions {
             if retention_due {
                 since_retention = Duration::ZERO;
             }
+            if since_freeing >= RETENTION_WHEN_FULL {
+                since_freeing = Duration::ZERO;
+                for partition in self.on_full_disks() {
+                    let dir = partition.location().dir;
+                    self.await_unless_hung(dir, async move { partition.apply_retention().await }).await;
+                }
+            }
             if since_closing >= CLOSE_UNUSED_FILES {
                 since_closing = Duration::ZERO;
                 let files = Arc::clone(self.options().dirs.first().files());
@@ -63,7 +73,8 @@ impl Partitions {
                 since_checkpoint = Duration::ZERO;
                 self.checkpoint().await;
             }
-            if since_watermarks >= intervals.high_watermarks {
+            // With full disks, the followers may be unable to confirm the high watermarks after a restart.
+            if since_watermarks >= intervals.high_watermarks || self.has_full_disk() {
                 since_watermarks = Duration::ZERO;
                 self.keep_high_watermarks(&mut watermarks).await;
             }
@@ -114,12 +125,15 @@ impl Partition {
         // Reads the timestamps that are not in memory before the log is locked. The error is ignored, because
         // `Log::retain` would fail with it again.
         drop(self.reader().learn_ages());
-        let upto = self.high_watermark();
+        let is_full = self.is_on_full_disk();
         let retained = {
             let mut writer = self.lock();
             let Ok(log) = writer.log() else { return };
             self.gate.expire(now, log.config().producer_id_expiration_ms);
-            log.retain(now, upto)
+            let rolled = if is_full { log.roll_if_deleted() } else { Ok(()) };
+            let retained = rolled.and_then(|()| log.retain(now, self.deletable()));
+            self.deleted(log);
+            retained
         };
         let renamed = retained.and_then(|retained| retained.rename_files().map(|paths| (retained, paths)));
         let mut writer = self.lock();
@@ -128,7 +142,8 @@ impl Partition {
             log.renamed(paths, now);
             retained
         });
-        let deleted = log.sweep(now);
+        // On a full disk, the space is more urgent than the reads that `file.delete.delay.ms` protects.
+        let deleted = log.sweep(if is_full { Timestamp::new(i64::MAX) } else { now });
         drop(writer);
         match retained {
             Ok(retained) if retained.segments > 0 => tracing::info!(

@@ -18,7 +18,7 @@ use millrace_model::{NodeId, PartitionId, TopicId, TopicPartition};
 use millrace_storage::data_dir::DirIndex;
 use millrace_storage::{ClosedLog, DeletedDir, Log, StorageError};
 use std::cmp::Ordering;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -445,24 +445,35 @@ impl Registry {
             let deleted = log.delete();
             (partition, deleted)
         };
+        let mut renamed = BTreeMap::<_, Vec<_>>::new();
         for (partition, deleted) in in_parallel(&*self.options.offload, JOBS, closed, delete).await {
             match deleted {
-                Ok(deleted) => self.remove_later(&partition, deleted),
+                Ok(deleted) => {
+                    let (dir, delay) = (partition.location().dir, partition.settings().file_delete_delay);
+                    renamed.entry((dir, delay)).or_default().push(deleted);
+                }
                 Err(error) => {
                     tracing::error!(partition = %partition.name, %error, "a deleted partition remains on the disk");
                 }
             }
         }
+        renamed.into_iter().for_each(|((dir, delay), logs)| self.remove_later(dir, delay, logs));
     }
 
-    fn remove_later(&self, partition: &super::handle::Partition, deleted: DeletedDir) {
-        let (delay, name) = (partition.settings().file_delete_delay, partition.name.clone());
-        let offload = Arc::clone(&self.options.offload);
+    /// Removes the renamed logs of a data directory after a delay, or as soon as it is full.
+    fn remove_later(&self, dir: DirIndex, delay: Duration, logs: Vec<DeletedDir>) {
+        // The task must not keep the directories locked after a shutdown.
+        let (dirs, offload) = (Arc::downgrade(&self.options.dirs), Arc::clone(&self.options.offload));
+        let fills = async move {
+            while !dirs.upgrade().is_some_and(|dirs| dirs.get(dir).is_full()) {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        };
         tokio::spawn(async move {
-            tokio::time::sleep(delay).await;
+            drop(tokio::time::timeout(delay, fills).await);
             offload.run(Box::new(move || {
-                if let Err(error) = deleted.remove() {
-                    tracing::warn!(partition = %name, %error, "a deleted partition remains on the disk");
+                for error in logs.into_iter().filter_map(|log| log.remove().err()) {
+                    tracing::warn!(%error, "a deleted partition remains on the disk");
                 }
             }));
         });

@@ -136,7 +136,8 @@ impl PartitionHandle {
     /// Returns true if the high watermark may be smaller than that of the former leader, which clients have seen (KIP-207).
     pub fn is_behind_former_leader(&self) -> bool {
         let start = self.inner().leadership.with(|leadership, _| leadership.start());
-        start.is_some_and(|start| self.high_watermark() < start)
+        // With full disks this can last, and would keep consumers from reading.
+        start.is_some_and(|start| self.high_watermark() < start) && !self.inner().is_on_full_disk()
     }
 
     /// Returns the largest leader epoch in the leader's log that is not larger than `epoch`, and its end offset. Returns (−1, −1) if that is
@@ -265,10 +266,15 @@ impl PartitionHandle {
             return Err(ReplicaError::Invalid { reason: format!("it begins at offset {base} instead of {end}") });
         }
         let mut rolled = false;
-        self.as_follower(leader.leader_epoch, |log| {
+        let appended = self.as_follower(leader.leader_epoch, |log| {
             rolled = log.append_replicated(&batches)?;
             Ok(leader.high_watermark)
-        })?;
+        });
+        if let Err(ReplicaError::Storage(_)) = appended {
+            // The log matches that of the leader as far as it goes, and consumers may need it when all disks are full.
+            self.as_follower(leader.leader_epoch, |_| Ok(leader.high_watermark))?;
+        }
+        appended?;
         if rolled {
             self.inner().flush_behind();
         }

@@ -248,6 +248,27 @@ impl PartitionState {
         self.options.dirs.get(self.location().dir).report_failed_write();
     }
 
+    pub(super) fn is_on_full_disk(&self) -> bool {
+        self.options.dirs.get(self.location().dir).is_full()
+    }
+
+    /// Returns the offset before which records can be deleted. Normally these are the committed ones. But a follower with a full disk cannot copy
+    /// the records for which the commit of its last segment waits, until it has deleted that segment.
+    pub(super) fn deletable(&self) -> Offset {
+        match self.is_on_full_disk() && !self.assignment().is_leader() {
+            true => self.log_end(),
+            false => self.high_watermark(),
+        }
+    }
+
+    /// Keeps the high watermark within the log after records were deleted.
+    pub(super) fn deleted(&self, log: &mut Log) {
+        let tail = self.update_tail(log);
+        if self.high_watermark() < log.start_offset() {
+            self.commit(log.start_offset(), &tail);
+        }
+    }
+
     pub(super) fn log_start(&self) -> Offset {
         self.reader.start_offset()
     }
@@ -332,7 +353,7 @@ impl PartitionState {
         match incident {
             Incident::DiskFailure => tracing::error!(
                 %partition, %cause, suppressed,
-                "a batch was not appended because the disk failed; its producer gets KAFKA_STORAGE_ERROR",
+                "a batch was not appended because the disk is full or has failed; its producer gets KAFKA_STORAGE_ERROR",
             ),
             Incident::Grown => tracing::warn!(
                 %partition, %cause, suppressed,

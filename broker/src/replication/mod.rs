@@ -16,6 +16,7 @@ mod failed_disk;
 mod fetcher;
 mod in_sync;
 mod lost_records;
+mod offline_deletions;
 mod selection;
 mod session;
 
@@ -70,7 +71,8 @@ pub async fn run(cluster: ClusterHandle, partitions: Partitions, options: Replic
     let in_sync = in_sync::keep(cluster.clone(), partitions.clone(), options.lag, metrics);
     let failed_disk = failed_disk::watch(cluster.clone(), partitions.clone());
     let log_ends = lost_records::report_log_ends(cluster.clone(), partitions.clone());
-    tokio::join!(follow(cluster, partitions, options), in_sync, failed_disk, log_ends);
+    let deletions = offline_deletions::follow(cluster.clone(), partitions.clone());
+    tokio::join!(follow(cluster, partitions, options), in_sync, failed_disk, log_ends, deletions);
 }
 
 /// Keeps one fetcher for each leader of a partition with a replica on this node.

@@ -28,11 +28,11 @@ async fn a_hung_disk_does_not_stop_retention_on_another_one() {
         tokio::time::sleep(Duration::from_secs(seconds)).await;
         assert_eq!((starts(&sound), starts(&hung)), (vec![end; 2], vec![0; 2]));
     }
-    assert!(!bench.partitions.directories().await[1].is_writable);
+    assert!(!bench.partitions.directories().await[1].is_writable());
     drop(syncs);
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(starts(&hung), [2, 2]);
-    assert!(bench.partitions.directories().await[1].is_writable);
+    assert!(bench.partitions.directories().await[1].is_writable());
 }
 
 /// Nodes have this format on their disks. The text must never change.

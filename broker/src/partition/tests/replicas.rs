@@ -368,7 +368,7 @@ async fn a_node_that_cannot_write_its_disk_holds_up_others_until_it_leaves_the_i
     disk.clear_hook();
     assert!(holds_up_others(1).await);
     cluster.elect(2, &[2]);
-    assert!(cluster.nodes[0].partitions.directories().await[0].is_writable);
+    assert!(cluster.nodes[0].partitions.directories().await[0].is_writable());
     assert_eq!(cluster.replica(1).next_fetch(), None, "it would join the in-sync set again");
 }
 
@@ -548,5 +548,6 @@ async fn a_small_compressed_batch_cannot_claim_billions_of_offsets() {
 }
 
 async fn hold_up_others(partitions: &Partitions) -> bool {
-    partitions.unusable(&partitions.directories().await).iter().any(|(_, it)| it.is_in_sync_with_others())
+    let unusable = partitions.unusable(&partitions.directories().await).into_iter().map(|(_, it)| it);
+    unusable.chain(partitions.on_full_disks().iter().map(|it| it.assignment())).any(|it| it.is_in_sync_with_others())
 }

@@ -355,7 +355,7 @@ async fn a_directory_is_not_writable_while_a_sync_or_a_write_does_not_return() {
     let (partition, mut detector) = (bench.partition(), StallDetector::new(bench.partitions.clone()));
     assert_eq!(detector.interval(), Duration::from_secs(1));
     let mut sample = |count| Vec::from_iter((0..count).flat_map(|_| detector.sample()));
-    let is_writable = async || bench.partitions.directories().await[0].is_writable;
+    let is_writable = async || bench.partitions.directories().await[0].is_writable();
 
     later.closed.store(true, Relaxed);
     let append = partition.append(batch(&["a"], None), Origin::Client);

@@ -37,7 +37,7 @@ pub(super) async fn handle(asked: Asked, request: AlterReplicaLogDirsRequest) ->
 fn begin(asked: &Asked, topic: &str, index: PartitionId, to: Option<&Directory>) -> Result<(), ErrorCode> {
     let (partitions, image) = (&asked.context.partitions, asked.context.cluster.image());
     let to = to.ok_or(ErrorCode::LogDirNotFound)?;
-    let to = to.index.filter(|_| to.is_writable).ok_or(ErrorCode::KafkaStorageError)?;
+    let to = to.index.filter(|_| to.is_writable()).ok_or(ErrorCode::KafkaStorageError)?;
     let known = image.topic(topic).filter(|topic| topic.partition(index).is_some());
     match partitions.replica(known.ok_or(ErrorCode::UnknownTopicOrPartition)?.at(index)) {
         Some(replica) if !replica.reader().is_failed() => partitions.move_to(&replica, to),

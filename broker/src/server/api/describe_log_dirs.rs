@@ -79,7 +79,7 @@ fn describe_one(
     let topics = topics.into_iter().map(|(name, partitions)| {
         DescribeLogDirsTopic::default().with_name(TopicName(text(name))).with_partitions(partitions)
     });
-    let error = if directory.is_writable { ErrorCode::None } else { ErrorCode::KafkaStorageError };
+    let error = if directory.is_writable() { ErrorCode::None } else { ErrorCode::KafkaStorageError };
     let result = DescribeLogDirsResult::default()
         .with_error_code(error.code())
         .with_log_dir(text(directory.path.display().to_string()))

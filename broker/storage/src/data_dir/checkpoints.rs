@@ -2,7 +2,7 @@
 
 use crate::StorageError;
 use crate::checkpoint_text;
-use crate::io::{Disk, Open};
+use crate::io::{Disk, Open, is_full};
 use crate::segment::lock;
 use millrace_model::{Offset, PartitionId};
 use std::collections::BTreeMap;
@@ -73,7 +73,7 @@ impl CheckpointWriter {
         let path = self.dir.join(checkpoint.file());
         let text = format!("0\n{count}\n{lines}");
         let written = match self.disk.replace_synced(&path, text.as_bytes()) {
-            Err(error) if error.kind() == io::ErrorKind::StorageFull => self.overwrite(&path, text.as_bytes()),
+            Err(error) if is_full(&error) => self.overwrite(&path, text.as_bytes()),
             written => written,
         };
         written.map_err(StorageError::io("write", path))

@@ -3,6 +3,7 @@
 //! ```text
 //! .lock                              held while a process uses the directory
 //! .kafka_cleanshutdown               the last shutdown was clean; removed before anything is written
+//! .reserve                           space for the time when the disk is full (not in Kafka)
 //! meta.properties                    cluster id, node id, directory id
 //! recovery-point-offset-checkpoint   per partition: everything before this offset is synced
 //! log-start-offset-checkpoint        per partition: the log start offset, if it is within a segment
@@ -26,6 +27,7 @@ mod writable;
 pub use checkpoints::{Checkpoint, CheckpointWriter};
 pub use meta::{Meta, decode_uuid, encode_uuid};
 pub use several::{DataDirs, DirIndex};
+pub use writable::Condition;
 
 use checkpoints::{LIMIT as CHECKPOINT_LIMIT, Offsets, read_checkpoint, read_text};
 use meta::{parse_partition_meta, partition_meta};
@@ -84,6 +86,7 @@ pub struct DataDir {
     checkpoint_turn: Arc<Mutex<()>>,
     write_failed: AtomicBool,
     probe_failed: AtomicBool,
+    is_full: AtomicBool,
     probe_turn: Mutex<()>,
 }
 
@@ -114,6 +117,7 @@ impl DataDir {
             checkpoint_turn: Arc::default(),
             write_failed: AtomicBool::new(false),
             probe_failed: AtomicBool::new(false),
+            is_full: AtomicBool::new(false),
             probe_turn: Mutex::default(),
             _lock: lock,
             clean,

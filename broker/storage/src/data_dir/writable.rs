@@ -1,15 +1,28 @@
 //! Whether the data directory can be written.
 
 use super::{DataDir, META};
-use crate::io::Open;
+use crate::io::{Open, is_full};
 use crate::segment::lock;
-use std::io::IoSlice;
+use std::io::{self, IoSlice};
 use std::sync::atomic::Ordering;
 
-/// The file that [`DataDir::is_writable`] writes and removes.
+/// The file that [`DataDir::examine`] writes and removes.
 const PROBE: &str = ".write-test";
-/// Its size. A full disk can have room for a smaller file, but not for the next batches.
-const PROBE_BYTES: usize = 1 << 20;
+/// Its size.
+const PROBE_BYTES: usize = 16 << 10;
+/// The free space without which a directory gets no new logs.
+const ROOM_FOR_LOGS: u64 = 1 << 20;
+
+/// The condition of a data directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Condition {
+    /// It works and has space.
+    Writable,
+    /// It has no space for records. Its logs can be read and deleted.
+    Full,
+    /// It is gone or does not work, for this reason.
+    Failed(String),
+}
 
 impl DataDir {
     /// Records that a write to a log has failed.
@@ -17,31 +30,47 @@ impl DataDir {
         self.write_failed.store(true, Ordering::Release);
     }
 
-    /// Returns false if the disk is full, or if a write has failed since [`Self::is_writable`] last returned true. Blocks.
+    /// Returns false if the disk is full, or if a write has failed since [`Self::examine`] last found it writable. Blocks.
     pub(super) fn takes_new_logs(&self) -> bool {
         let has_failed = self.write_failed.load(Ordering::Acquire) || self.probe_failed.load(Ordering::Acquire);
-        !has_failed && !self.disk.space(&self.path).is_ok_and(|(_, free)| free < PROBE_BYTES as u64)
+        !has_failed && !self.disk.space(&self.path).is_ok_and(|(_, free)| free < ROOM_FOR_LOGS)
     }
 
-    /// Returns true if the directory is still there, works and has space. After a failed write, this writes a file. Blocks.
-    pub fn is_writable(&self) -> bool {
+    /// Returns true if the last [`Self::examine`] has found it full.
+    pub fn is_full(&self) -> bool {
+        self.is_full.load(Ordering::Acquire)
+    }
+
+    /// Returns the condition of the directory, and restores its reserve. After a failed write, this writes a file. Blocks.
+    pub fn examine(&self) -> Condition {
         // Open files can still be written after their directory was removed or unmounted.
-        if self.meta.is_some() && self.disk.stat(&self.path.join(META)).is_err() {
+        if let Some(Err(error)) = self.meta.as_ref().map(|_| self.disk.stat(&self.path.join(META))) {
             self.report_failed_write();
-            return false;
+            self.is_full.store(false, Ordering::Release);
+            return Condition::Failed(format!("its file {META} cannot be found: {error}"));
         }
         let _turn = lock(&self.probe_turn);
         // A write that fails from here on is reported again.
-        if !self.write_failed.swap(false, Ordering::AcqRel) && !self.probe_failed.load(Ordering::Acquire) {
-            return true;
+        let has_failed = self.write_failed.swap(false, Ordering::AcqRel) || self.probe_failed.load(Ordering::Acquire);
+        let written = self
+            .disk
+            .restore_reserve(&self.path, has_failed)
+            .and_then(|()| if has_failed { self.probe() } else { Ok(()) });
+        self.probe_failed.store(written.is_err(), Ordering::Release);
+        self.is_full.store(written.as_ref().is_err_and(is_full), Ordering::Release);
+        match written {
+            Ok(()) => Condition::Writable,
+            Err(error) if is_full(&error) => Condition::Full,
+            Err(error) => Condition::Failed(format!("a file cannot be written: {error}")),
         }
+    }
+
+    fn probe(&self) -> io::Result<()> {
         let path = self.path.join(PROBE);
         let written = self.disk.open(&path, Open::Truncate).and_then(|file| {
             file.write_all_at(0, &mut [IoSlice::new(&vec![0; PROBE_BYTES])])?;
             file.sync_data()
         });
-        let written = written.and(self.disk.remove_file(&path));
-        self.probe_failed.store(written.is_err(), Ordering::Release);
-        written.is_ok()
+        written.and(self.disk.remove_file(&path))
     }
 }

@@ -6,10 +6,12 @@
 //! - A failed write may have written any prefix of its bytes.
 
 mod os;
+mod reserve;
 mod resident;
 pub mod sim;
 
 pub use os::OsDisk;
+pub use reserve::{Priority, ReservingDisk};
 pub(crate) use resident::Resident;
 
 use std::fmt;
@@ -79,6 +81,12 @@ pub trait Disk: Send + Sync + fmt::Debug {
         Err(io::ErrorKind::Unsupported.into())
     }
 
+    /// Sets the reserve of a directory aside again, as far as there is space; see [`ReservingDisk`]. Fails with an error for which [`is_full`] returns
+    /// true unless there is space for records afterwards. After a failed write, it does not believe what the volume reports.
+    fn restore_reserve(&self, _dir: &Path, _after_failure: bool) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Reads a whole file. Fails if it is longer than `limit` bytes.
     fn read(&self, path: &Path, limit: u64) -> io::Result<Vec<u8>> {
         let file = self.open(path, Open::Read)?;
@@ -123,6 +131,10 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     fn read_resident_at(&self, position: u64, into: &mut [u8]) -> io::Result<usize>;
     /// Writes all of `from` at `position`. Advances the slices to their ends.
     fn write_all_at(&self, position: u64, from: &mut [IoSlice<'_>]) -> io::Result<()>;
+    /// Does the same for a control batch. It can use the reserve of a full disk, because consumers wait for the marker of a transaction.
+    fn write_control_at(&self, position: u64, from: &mut [IoSlice<'_>]) -> io::Result<()> {
+        self.write_all_at(position, from)
+    }
     /// Returns the size of the file in bytes.
     fn len(&self) -> io::Result<u64>;
     /// Returns true if the file is empty.
@@ -131,7 +143,7 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     }
     /// Truncates the file, or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Extends an empty file to `len` zeros, and allocates their space if the file system supports it.
+    /// Extends the file with zeros to `len` bytes, and allocates their space if the file system supports it.
     fn allocate(&self, len: u64) -> io::Result<()>;
     /// Syncs everything that was written to the file.
     fn sync_data(&self) -> io::Result<()>;
@@ -139,6 +151,11 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     fn is_resident(&self, position: u64, len: u64) -> bool;
     /// Returns the file descriptor for sendfile, or `None` in the simulation.
     fn as_fd(&self) -> Option<BorrowedFd<'_>>;
+}
+
+/// Returns true if the error says that the disk or the quota has no space left.
+pub fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// Appends `suffix` to the name of `path`.

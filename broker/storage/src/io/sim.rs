@@ -186,6 +186,11 @@ impl SimDisk {
         self.state().capacity = bytes;
     }
 
+    /// Returns the bytes that count towards the capacity.
+    pub fn used(&self) -> u64 {
+        self.state().used()
+    }
+
     /// Removes the files in a directory from the page cache. The next read of each file waits for the disk.
     pub fn drop_cached(&self, dir: &Path) {
         let mut state = self.state();
@@ -364,9 +369,13 @@ impl State {
         if full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
-    /// Returns the size of all files in bytes.
+    /// Returns the size of all files that have a name, in bytes.
     fn used(&self) -> u64 {
-        self.inodes.values().map(|inode| inode.data.len() as u64).sum()
+        let size = |node: &Node| match node {
+            Node::File(inode) => self.inodes.get(inode).map_or(0, |inode| inode.data.len() as u64),
+            Node::Dir => 0,
+        };
+        self.tree.values().map(size).sum()
     }
 
     fn lose_power(&mut self) {

@@ -135,6 +135,14 @@ impl Log {
         })
     }
 
+    /// Closes the active segment if all of its records are before the log start offset, so that [`Self::retain`] can remove it.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn roll_if_deleted(&mut self) -> Result<(), StorageError> {
+        if self.active.size > 0 && self.start_offset() >= self.end { self.roll() } else { Ok(()) }
+    }
+
     fn expired(&self, segments: &[Arc<Segment>], now: Timestamp, upto: Offset) -> Result<usize, StorageError> {
         let ends = segments.iter().skip(1).map(|next| next.base).chain([self.end]);
         let candidates: Vec<_> =

@@ -398,7 +398,8 @@ impl Log {
             let mut assigned = [[0; ASSIGNED_LEN]; ON_STACK];
             let mut slices = [IoSlice::new(&[]); 2 * ON_STACK];
             gather(batches, self.end, epoch, &mut assigned, &mut slices);
-            file.write_all_at(position, slices.get_mut(..2 * batches.len()).unwrap_or_default())
+            let slices = slices.get_mut(..2 * batches.len()).unwrap_or_default();
+            if marker.is_some() { file.write_control_at(position, slices) } else { file.write_all_at(position, slices) }
         } else {
             let mut assigned = vec![[0; ASSIGNED_LEN]; batches.len()];
             let mut slices = vec![IoSlice::new(&[]); 2 * batches.len()];
