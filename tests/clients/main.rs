@@ -42,6 +42,7 @@ mod follow;
 mod frozen;
 mod group_crash;
 mod groups;
+mod growth;
 #[path = "../harness/guests.rs"]
 mod guests;
 mod hostile;

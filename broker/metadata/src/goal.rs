@@ -4,7 +4,7 @@
 //! can work at the same time, and either can be interrupted.
 
 use crate::spread::{Layout, Placed, replaced};
-use crate::{ApplyError, Command, ElectionKind, Image, MetadataVersion, Move, Reassignment};
+use crate::{ApplyError, Command, ElectionKind, Image, InternalFactors, MetadataVersion, Move, Reassignment};
 use millrace_model::{NodeId, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -68,7 +68,22 @@ impl Image {
     /// Fails if the goal names something that does not exist, or cannot be reached with the running brokers. Partitions without a leader
     /// fail it only when all others have moved.
     pub fn plan_moves(&self, goal: &Goal, batch: Option<usize>) -> Result<MovePlan, ApplyError> {
+        self.plan_moves_and_growth(goal, batch, None)
+    }
+
+    /// Does the same. With `factors`, [`Goal::Rebalance`] and [`Goal::Spread`] also give internal topics the replicas that they lack. Other goals
+    /// do not, so that an operator can lower a replication factor to remove a broker.
+    ///
+    /// # Errors
+    /// Like [`Self::plan_moves`].
+    pub fn plan_moves_and_growth(
+        &self,
+        goal: &Goal,
+        batch: Option<usize>,
+        factors: Option<&InternalFactors>,
+    ) -> Result<MovePlan, ApplyError> {
         self.check_goal(goal)?;
+        let factors = factors.filter(|_| matches!(goal, Goal::Rebalance { .. } | Goal::Spread));
         let mut plan = MovePlan { commands: self.preparation(goal).into_iter().collect(), ..MovePlan::default() };
         let cancelled = self.cancelled_moves(goal);
         if !cancelled.is_empty() {
@@ -88,12 +103,17 @@ impl Image {
             || *goal == Goal::Spread && image.brokers().any(|broker| broker.fenced && !broker.drained);
         let mut layout = Layout::new(&image, batch.unwrap_or(usize::MAX).saturating_sub(copying));
         image.placed().filter(|one| goal.concerns(one)).try_for_each(|one| image.place_for(goal, one, &mut layout))?;
+        factors.into_iter().for_each(|factors| image.grow_internal_topics(factors, &mut layout));
         if !waits && matches!(goal, Goal::Rebalance { .. } | Goal::Spread | Goal::Undrain(_)) {
             layout.balance();
         }
         plan.moves = layout.into_moves();
         if !plan.moves.is_empty() {
-            plan.commands.push(image.move_command(goal, plan.moves.clone()));
+            let moves = image.move_command(goal, plan.moves.clone());
+            plan.commands.push(match factors.and_then(|factors| image.raise_min_insync(factors, &plan.moves)) {
+                Some(raise) => Command::All(vec![moves, raise]),
+                None => moves,
+            });
         } else if plan.moving == 0 && !waits {
             let end =
                 image.spreading_since.filter(|_| *goal == Goal::Spread).map(|since| Command::EndSpreading { since });

@@ -33,6 +33,7 @@ mod election;
 mod error;
 mod goal;
 mod group_configs;
+mod growth;
 mod image;
 mod leadership;
 mod links;
@@ -68,14 +69,15 @@ pub use delta::{Change, Delta};
 pub use error::ApplyError;
 pub use goal::{Goal, MovePlan};
 pub use group_configs::GroupConfigs;
+pub use growth::InternalFactors;
 pub use image::Image;
 pub use leadership::{FollowerFetch, Leadership, Progress};
 pub use links::Precondition;
 pub use millrace_model::{ContentHash, ContentHashError};
 pub use mirror::{MIRROR, MirrorSource};
 pub use names::{
-    CONNECTOR_OFFSETS, CONSUMER_OFFSETS, MAX_TOPIC_NAME, NameFault, PLUGIN_LOGS, SHARE_GROUP_STATE, TRANSACTION_STATE,
-    check_topic_name, is_changelog, is_internal_topic, is_plugin_topic, is_plugin_transaction,
+    CONNECTOR_OFFSETS, CONSUMER_OFFSETS, MAX_TOPIC_NAME, NameFault, PLUGIN_LOGS, REPARTITION_PREFIX, SHARE_GROUP_STATE,
+    TRANSACTION_STATE, check_topic_name, is_changelog, is_internal_topic, is_plugin_topic, is_plugin_transaction,
 };
 pub use recover::RecoveryCost;
 pub use sorted::{Order, Sorted};

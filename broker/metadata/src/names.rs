@@ -17,6 +17,9 @@ pub const CONNECTOR_OFFSETS: &str = "__connector_offsets";
 /// The names of the topics that store the state of plugins begin with this.
 pub(crate) const CHANGELOGS: &str = "__state.";
 
+/// The names of the topics between a plugin that changes keys and the next one begin with this.
+pub const REPARTITION_PREFIX: &str = "__repartition.";
+
 /// The largest length of a topic name. It leaves room for `-N` in the name of a partition's directory.
 pub const MAX_TOPIC_NAME: usize = 249;
 

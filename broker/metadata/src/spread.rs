@@ -167,6 +167,15 @@ impl<'a> Layout<'a> {
         true
     }
 
+    /// Adds replicas to a partition that has fewer than `factor`, as far as there are brokers for them.
+    pub fn grow(&mut self, one: Placed<'_>, factor: usize) {
+        let now = self.get(one);
+        let possible = factor.min(now.len() + self.open.iter().filter(|id| !now.contains(id)).count());
+        if one.has_leader() && possible > now.len() {
+            self.resize(one, possible);
+        }
+    }
+
     /// Spreads the replicas over the racks and the brokers, and then the preferred leaders, of the partitions that are neither pinned nor changelogs.
     pub fn balance(&mut self) {
         let image = self.image;

@@ -1,10 +1,11 @@
-//! The controller spreads replicas and leaders after a broker has joined, or was unregistered while it had replicas.
+//! The controller spreads replicas and leaders after a broker has joined, or was unregistered while it had replicas. Internal topics then also get the
+//! replicas that they lack.
 //!
 //! The image says that this is due, so the next controller continues the work. The controller also keeps changelogs with their topics.
 
 use super::handle::ClusterHandle;
 use crate::config::kafka_keys::BrokerKeys;
-use millrace_metadata::Goal;
+use millrace_metadata::{Goal, InternalFactors};
 use millrace_model::Offload;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,12 @@ const PAUSE: Duration = Duration::from_secs(1);
 const CHANGELOG_PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs until the node shuts down. `keys` are the configs in the node's file.
-pub async fn spread_replicas(cluster: ClusterHandle, keys: BrokerKeys, offload: Arc<dyn Offload>) {
+pub async fn spread_replicas(
+    cluster: ClusterHandle,
+    keys: BrokerKeys,
+    factors: InternalFactors,
+    offload: Arc<dyn Offload>,
+) {
     let mut images = cluster.watch();
     // The last image for which there was nothing to do. The election of a controller also makes a new image.
     let mut idle = 0;
@@ -29,7 +35,8 @@ pub async fn spread_replicas(cluster: ClusterHandle, keys: BrokerKeys, offload: 
         if !cluster.is_controller() || !image.needs_spreading() || !keys.spreads_replicas() {
             continue;
         }
-        let Some(Ok(plan)) = offload.call(move || image.plan_moves(&Goal::Spread, Some(BATCH))).await else { continue };
+        let plan = move || image.plan_moves_and_growth(&Goal::Spread, Some(BATCH), Some(&factors));
+        let Some(Ok(plan)) = offload.call(plan).await else { continue };
         if !plan.moves.is_empty() {
             tracing::info!(partitions = plan.moves.len(), "moving replicas, because a broker has joined or left");
         }
@@ -42,13 +49,15 @@ pub async fn spread_replicas(cluster: ClusterHandle, keys: BrokerKeys, offload: 
     }
 }
 
-/// Gives changelogs the replicas and the leaders of their topics, until the node shuts down.
+/// Gives changelogs the replicas and the leaders of their topics, and repartition topics as many replicas as theirs, until the node shuts down.
 pub async fn move_changelogs(cluster: ClusterHandle, offload: Arc<dyn Offload>) {
     let mut images = cluster.watch();
     loop {
         let image = Arc::clone(&images.borrow_and_update());
         if cluster.is_controller() {
-            for command in offload.call(move || image.plan_changelogs()).await.unwrap_or_default() {
+            let plan =
+                move || Vec::from_iter(image.plan_changelogs().into_iter().chain(image.plan_repartition_topics()));
+            for command in offload.call(plan).await.unwrap_or_default() {
                 if let Err(error) = cluster.propose(command).await {
                     tracing::warn!(%error, "changelogs were not moved to their topics; trying again");
                     images.mark_changed();

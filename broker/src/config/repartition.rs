@@ -8,8 +8,7 @@ use super::problem::{Place, Problem};
 use super::topic::{Component, PluginUse, TopicFile};
 use millrace_metadata::{Attachment, FaultPolicy, Image};
 
-/// The names of the internal topics begin with this.
-pub const REPARTITION_PREFIX: &str = "__repartition.";
+pub use millrace_metadata::REPARTITION_PREFIX;
 
 /// Records stay until they are processed, and keep their timestamps.
 const CONFIG: [(&str, &str); 5] = [

@@ -47,6 +47,11 @@ pub trait ClusterMetadata: Send + Sync + fmt::Debug {
     /// Returns the controller, unless it is silent.
     fn controller(&self) -> Option<NodeId>;
 
+    /// Returns the replication factors to which a rebalance raises those of internal topics.
+    fn internal_factors(&self) -> Option<millrace_metadata::InternalFactors> {
+        None
+    }
+
     /// Asks all nodes for their versions.
     fn versions(&self) -> BoxFuture<'_, BTreeMap<NodeId, Option<NodeVersion>>>;
 

@@ -49,8 +49,9 @@ pub struct MoveInfo {
 impl Applier {
     pub(super) async fn move_replicas(&self, request: &MovesRequest) -> Result<MovesAnswer, ControlError> {
         let image = self.image();
+        let (batch, factors) = ((!request.dry_run).then_some(BATCH), self.metadata.internal_factors());
         let plan =
-            image.plan_moves(&request.goal, (!request.dry_run).then_some(BATCH)).map_err(ProposeError::Refused)?;
+            image.plan_moves_and_growth(&request.goal, batch, factors.as_ref()).map_err(ProposeError::Refused)?;
         let done = plan.commands.is_empty() && plan.moving == 0;
         if !request.dry_run {
             for command in plan.commands {

@@ -6,7 +6,7 @@ use crate::cluster::{ClusterHandle, NodeVersion, ProposeError};
 use crate::http::ClusterMetadata;
 use crate::partition::Partitions;
 use futures::future::BoxFuture;
-use millrace_metadata::{Command, Image, Response};
+use millrace_metadata::{Command, Image, InternalFactors, Response};
 use millrace_model::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,6 +16,7 @@ use std::sync::Arc;
 pub(super) struct AppliedMetadata {
     pub(super) cluster: ClusterHandle,
     pub(super) partitions: Partitions,
+    pub(super) factors: InternalFactors,
 }
 
 impl ClusterMetadata for AppliedMetadata {
@@ -29,6 +30,10 @@ impl ClusterMetadata for AppliedMetadata {
 
     fn controller(&self) -> Option<NodeId> {
         self.cluster.live_controller()
+    }
+
+    fn internal_factors(&self) -> Option<InternalFactors> {
+        Some(self.factors)
     }
 
     fn versions(&self) -> BoxFuture<'_, BTreeMap<NodeId, Option<NodeVersion>>> {

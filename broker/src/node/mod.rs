@@ -242,7 +242,11 @@ impl Node {
         cluster.serve_plugins(&served);
         let applier = Arc::new(
             Applier::new(
-                Arc::new(AppliedMetadata { cluster: cluster.clone(), partitions: partitions.clone() }),
+                Arc::new(AppliedMetadata {
+                    cluster: cluster.clone(),
+                    partitions: partitions.clone(),
+                    factors: options.settings.internal_factors(),
+                }),
                 plugins,
                 Arc::clone(&seams.random),
                 Defaults {
@@ -412,7 +416,8 @@ fn background_tasks(
         let (handle, offload) = (cluster.clone(), Arc::clone(&seams.offload));
         tasks.push(keep_running("moves of changelogs", move || move_changelogs(handle.clone(), Arc::clone(&offload))));
         let (cluster, keys, offload) = (cluster.clone(), options.keys.clone(), Arc::clone(&seams.offload));
-        let spreading = move || spread_replicas(cluster.clone(), keys.clone(), Arc::clone(&offload));
+        let factors = options.settings.internal_factors();
+        let spreading = move || spread_replicas(cluster.clone(), keys.clone(), factors, Arc::clone(&offload));
         tasks.push(keep_running("spreading of replicas", spreading));
     }
     if options.cluster.is_some() && options.roles().broker {

@@ -68,7 +68,8 @@ async fn a_change_is_in_force_when_the_logs_of_new_partitions_are_open_and_their
     let partitions = open_partitions(&data_dir, &options, &gated, &cluster, &plugins, counts).await.unwrap();
     let following = tokio::spawn(follow(cluster.clone(), partitions.clone()));
     cluster.unfence().await;
-    let metadata = AppliedMetadata { cluster: cluster.clone(), partitions: partitions.clone() };
+    let factors = options.settings.internal_factors();
+    let metadata = AppliedMetadata { cluster: cluster.clone(), partitions: partitions.clone(), factors };
     let (offload, (for_cluster, for_partitions)) = (seams.offload, (cluster.clone(), partitions.clone()));
     let positions = Positions::default();
     let shared = SharedPlugins {

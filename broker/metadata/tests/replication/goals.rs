@@ -272,3 +272,29 @@ fn a_changelog_with_more_partitions_than_its_topic_is_moved_like_any_topic() {
     cluster.reach(&Goal::Factor(CHANGELOG.to_owned(), 2));
     assert_eq!(cluster.image.plan_changelogs(), []);
 }
+
+#[test]
+fn only_a_rebalance_or_a_new_broker_raises_the_replicas_of_internal_topics() {
+    let mut cluster = cluster(&[0], 1, 1);
+    let names = [CONSUMER_OFFSETS, TRANSACTION_STATE, CONNECTOR_OFFSETS, PLUGIN_LOGS];
+    for (number, name) in (2..).zip(names) {
+        let (id, name) = (TopicId::new(Uuid::from_u128(number)), name.to_owned());
+        let topic = NewTopic { id, name, ..new_topic(&[&[1], &[1]], config("min.insync.replicas", "1")) };
+        cluster.run(Command::CreateTopics { topics: vec![topic] });
+    }
+    let factors = InternalFactors { offsets: 4, transactions: 2, transactions_in_sync: 3 };
+    let reach = |cluster: &mut Cluster, goal: Goal| {
+        for _ in 0..20 {
+            let plan = cluster.image.plan_moves_and_growth(&goal, Some(3), Some(&factors)).unwrap();
+            cluster.carry_out(plan.commands);
+        }
+        let least = |name| cluster.image.topic(name).unwrap().partitions.iter().map(|it| it.isr.len()).min().unwrap();
+        (names.map(least), least("t1"))
+    };
+    (2..=3).for_each(|id| cluster.join(id, 0));
+    assert_eq!(reach(&mut cluster, Goal::Spread), ([3, 2, 3, 3], 1));
+    assert!(!cluster.image.needs_spreading());
+    assert_eq!(cluster.image.min_insync_replicas(cluster.image.topic(TRANSACTION_STATE).unwrap()), 2);
+    assert_eq!(reach(&mut cluster, Goal::Factor(PLUGIN_LOGS.to_owned(), 2)).0, [3, 2, 3, 2]);
+    assert_eq!(reach(&mut cluster, Goal::Rebalance { unpin: false }).0, [3, 2, 3, 3]);
+}

@@ -486,6 +486,16 @@ pub struct BrokerSettings {
 }
 
 impl BrokerSettings {
+    /// Returns the settings that determine the replicas of internal topics.
+    pub fn internal_factors(&self) -> millrace_metadata::InternalFactors {
+        let count = |count: u32| usize::try_from(count).unwrap_or(usize::MAX);
+        millrace_metadata::InternalFactors {
+            offsets: count(self.offsets_topic_replication_factor),
+            transactions: count(self.transaction_log_replication_factor),
+            transactions_in_sync: count(self.transaction_log_min_insync),
+        }
+    }
+
     /// Resolves the settings of a broker.
     ///
     /// # Errors

@@ -1,0 +1,80 @@
+//! Internal topics get more replicas when the cluster has brokers for them. They are created with fewer than they should have, so that a single
+//! node works with the default configs.
+
+use crate::names::{CONNECTOR_OFFSETS, CONSUMER_OFFSETS, PLUGIN_LOGS, REPARTITION_PREFIX, TRANSACTION_STATE};
+use crate::replicas::MIN_INSYNC_REPLICAS;
+use crate::spread::{Layout, Placed};
+use crate::{Command, Image, MetadataVersion, Move, Topic};
+use std::collections::BTreeMap;
+
+/// The replicas of the internal topics that have no config for it.
+const DEFAULT_FACTOR: usize = 3;
+/// The most partitions of repartition topics that begin to grow at the same time.
+const MOST_COPIES: usize = 50;
+
+/// The configs of the nodes that determine the replicas of internal topics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InternalFactors {
+    /// `offsets.topic.replication.factor`.
+    pub offsets: usize,
+    /// `transaction.state.log.replication.factor`.
+    pub transactions: usize,
+    /// `transaction.state.log.min.isr`.
+    pub transactions_in_sync: usize,
+}
+
+impl InternalFactors {
+    /// Returns how many replicas a topic should have, or `None` if its creator or its plugin determines that.
+    pub fn of(&self, topic: &str) -> Option<usize> {
+        match topic {
+            CONSUMER_OFFSETS => Some(self.offsets),
+            TRANSACTION_STATE => Some(self.transactions),
+            CONNECTOR_OFFSETS | PLUGIN_LOGS => Some(DEFAULT_FACTOR),
+            _ => None,
+        }
+    }
+}
+
+impl Image {
+    /// Chooses further replicas for the internal topics that have too few.
+    pub(crate) fn grow_internal_topics(&self, factors: &InternalFactors, layout: &mut Layout<'_>) {
+        for (topic, factor) in self.topics().filter_map(|topic| Some((topic, factors.of(&topic.name)?))) {
+            Placed::all_of(topic).for_each(|one| layout.grow(one, factor));
+        }
+    }
+
+    /// Returns the command that raises `min.insync.replicas` of the transaction log together with these moves, if only its replicas have limited it.
+    pub(crate) fn raise_min_insync(&self, factors: &InternalFactors, moves: &[Move]) -> Option<Command> {
+        let topic = self.topic(TRANSACTION_STATE)?;
+        let current: usize = topic.config.get(MIN_INSYNC_REPLICAS)?.trim().parse().ok()?;
+        let grows = moves.iter().find(|it| it.at.topic == topic.id && it.after.len() > it.before.len())?;
+        let wanted = factors.transactions_in_sync.min(grows.after.len());
+        let set = BTreeMap::from([(MIN_INSYNC_REPLICAS.to_owned(), Some(wanted.to_string()))]);
+        (grows.before.len()..wanted).contains(&current).then_some(Command::SetTopicConfig {
+            topic: topic.id,
+            set,
+            replace: false,
+        })
+    }
+
+    /// Returns the command that gives repartition topics as many replicas as the topics whose plugins write them, if any has fewer and can get more.
+    pub fn plan_repartition_topics(&self) -> Option<Command> {
+        let is_short =
+            |(topic, factor): &(&Topic, usize)| topic.partitions.iter().any(|it| it.target().len() < *factor);
+        let outputs = self.topics().flat_map(|source| {
+            let names = source.attachments.iter().flat_map(|attachment| &attachment.outputs);
+            let internal = names.filter(|name| name.starts_with(REPARTITION_PREFIX));
+            internal.filter_map(|name| Some((&**self.topic(name)?, source.replication_factor())))
+        });
+        let short: Vec<_> = outputs.filter(is_short).collect();
+        if short.is_empty() || self.version < MetadataVersion::V2 {
+            return None;
+        }
+        let mut layout = Layout::new(self, MOST_COPIES);
+        for (topic, factor) in short {
+            Placed::all_of(topic).for_each(|one| layout.grow(one, factor));
+        }
+        let moves = layout.into_moves();
+        (!moves.is_empty()).then_some(Command::MoveReplicas { moves })
+    }
+}
