@@ -85,6 +85,26 @@ fn after_a_power_loss_of_all_nodes_one_intact_log_is_enough() {
 }
 
 #[test]
+fn a_replica_outside_of_the_in_sync_set_leads_if_the_others_have_lost_records_that_it_has() {
+    let Some(mut cluster) = start(&[1, 2, 3], "") else { return };
+    write(&cluster, 1, "ab");
+    cluster.stop(3);
+    [1, 2].into_iter().for_each(|node| cluster.signal(node, Signal::STOP));
+    for node in [1, 2] {
+        cluster.kill(node);
+        fs::write(cluster.data_dir(node).join("boot-id"), "another").unwrap();
+        empty_segment(&cluster, node);
+    }
+    [1, 2].into_iter().for_each(|node| cluster.spawn(node));
+    cluster.wait_for_brokers(1, 2);
+    let has_reported = |it: &Value| ["1", "2"].iter().all(|id| it["last_known_elr"][id].is_object());
+    until(|| dumped(&cluster, 1, "t")["partitions"][0].clone(), |it| it["leader"] != -1 || has_reported(it));
+    cluster.spawn(3);
+    cluster.wait_until_in_sync();
+    assert_eq!(keys(&cluster, 1), "ab");
+}
+
+#[test]
 fn the_last_leader_does_not_lead_again_if_its_log_is_missing_or_too_short() {
     let remove = |cluster: &Cluster, node| fs::remove_dir_all(cluster.data_dir(node).join("t-0")).unwrap();
     for damage in [remove, empty_segment] {

@@ -142,6 +142,7 @@ mod tests {
             isr: replicas.clone(),
             elr: Vec::new(),
             last_known_elr: Default::default(),
+            outsiders: Vec::new(),
             offline: Vec::new(),
             replicas,
             adding: Vec::new(),

@@ -171,6 +171,7 @@ impl Image {
             isr: if live.is_empty() { replicas.clone() } else { live },
             elr: Vec::new(),
             last_known_elr: Default::default(),
+            outsiders: Vec::new(),
             offline: Vec::new(),
             replicas,
             adding: Vec::new(),

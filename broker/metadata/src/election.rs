@@ -62,12 +62,14 @@ impl ElectionRules<'_> {
         if let Some(id) = lost.filter(|id| compares_logs && (old.can_elect(*id) || last_known.contains_key(id))) {
             last_known.insert(id, None);
         }
-        // The last replica remains although it lost records, because no other is known to have more.
-        let is_last =
-            !old.isr.iter().chain(&old.elr).chain(last_known.keys()).filter(is_known).any(|id| Some(*id) != lost);
+        // The last replica remains although it lost records, because no other can have more.
+        let others = old.replicas.iter().filter(|_| self.version >= MetadataVersion::V9);
+        let candidates = old.isr.iter().chain(&old.elr).chain(last_known.keys()).chain(others);
+        let is_last = !candidates.filter(is_known).any(|id| Some(*id) != lost);
         let is_complete = |id: &&NodeId| is_known(id) && (is_last || Some(**id) != lost);
         let mut isr: Vec<_> = old.isr.iter().filter(is_complete).copied().collect();
         let elr: Vec<_> = old.elr.iter().filter(is_complete).copied().collect();
+        let mut outsiders = Vec::new();
         if isr.is_empty() && elr.is_empty() {
             // The last complete replica was unregistered, or has returned after that. Any replica may have the most.
             let has_left = !last_known.is_empty() && !old.isr.iter().chain(&old.elr).all(|id| is_known(&id));
@@ -75,12 +77,19 @@ impl ElectionRules<'_> {
             if has_left || has_returned && self.version >= MetadataVersion::V5 {
                 last_known.extend(old.replicas.iter().filter(is_known).map(|id| (*id, None)));
             }
+            outsiders = self.add_outsiders(old, &mut last_known);
             isr.extend(self.most_complete(old, &last_known));
         }
         let elected = self.elect(old, self.remaining(old, &isr, restarted), &elr);
         let complete = if elected.clean { [isr, elr].concat() } else { Vec::new() };
-        self.replaced(old, elected.leader, elected.isr, &complete, last_known, lost)
-            .map(|partition| self.settle(partition))
+        if !elected.isr.is_empty() {
+            last_known.retain(|id, _| !outsiders.contains(id));
+            outsiders.clear();
+        }
+        let next = self.replaced(old, elected.leader, elected.isr, &complete, last_known, lost);
+        let same = || Partition { partition_epoch: old.partition_epoch.saturating_add(1), ..old.clone() };
+        let next = next.or_else(|| (outsiders != old.outsiders).then(same))?;
+        Some(self.settle(Partition { outsiders, ..next }))
     }
 
     /// Returns the partition with another in-sync set. The partition epoch increases even if it is the same set: then earlier proposals of the
@@ -122,6 +131,8 @@ impl ElectionRules<'_> {
             Elected { leader, isr, clean: true }
         } else if let Some(leader) = first_live(elr) {
             Elected { leader, isr: vec![leader], clean: true }
+        } else if let Some(leader) = self.most_complete_so_far(old).filter(|_| self.unclean) {
+            Elected { leader, isr: vec![leader], clean: false }
         } else if let Some(leader) = first_live(&old.replicas).filter(|_| self.unclean) {
             Elected { leader, isr: vec![leader], clean: false }
         } else {

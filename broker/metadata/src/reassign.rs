@@ -49,6 +49,7 @@ impl Partition {
             isr: kept(&self.isr),
             elr: kept(&self.elr),
             offline: kept(&self.offline),
+            outsiders: kept(&self.outsiders),
             last_known_elr,
             former: if adding.is_empty() && removing.is_empty() { Vec::new() } else { self.former.clone() },
             replicas,

@@ -41,6 +41,7 @@ impl Image {
                 partition.leader_epoch = LeaderEpoch::new(partition.leader_epoch.get().saturating_add(SKIPPED_EPOCHS));
                 partition.partition_epoch = partition.partition_epoch.saturating_add(SKIPPED_EPOCHS);
                 partition.last_known_elr.clear();
+                partition.outsiders.clear();
                 if brokers.iter().any(|id| before.can_elect(*id) && partition.can_elect(*id)) {
                     cost.complete += 1;
                 } else if let Some(stale) = before.best_survivor(&brokers) {
@@ -68,11 +69,9 @@ impl Image {
 impl Partition {
     /// Returns a replica on one of these brokers. Those that could lead until a power loss come first. One that a move adds may be nearly empty, so it comes last.
     fn best_survivor(&self, brokers: &[NodeId]) -> Option<NodeId> {
-        self.replicas
-            .iter()
-            .copied()
-            .filter(|id| brokers.contains(id))
-            .min_by_key(|id| (Reverse(self.last_known_elr.get(id)), self.adding.contains(id)))
+        self.replicas.iter().copied().filter(|id| brokers.contains(id)).min_by_key(|id| {
+            (Reverse(self.last_known_elr.get(id).filter(|_| !self.outsiders.contains(id))), self.adding.contains(id))
+        })
     }
 
     /// Replaces the first replica by an empty one, which counts as in sync.

@@ -24,6 +24,9 @@ pub struct Partition {
     /// where these logs end.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub last_known_elr: BTreeMap<NodeId, Option<LogEnd>>,
+    /// Those of `last_known_elr` that could not lead before, and are listed only because all others may have lost records. From metadata version 9 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outsiders: Vec<NodeId>,
     /// The replicas whose logs cannot be opened or written. They count like replicas on a fenced broker.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub offline: Vec<NodeId>,

@@ -3,11 +3,14 @@
 //! Such a replica becomes one of the last known eligible leader replicas. If only these remain, the partition has no leader, so its logs do not
 //! change. Each broker reports where its log ends, and the most complete log wins. No committed record is lost if one of them is intact.
 //!
+//! The other replicas, the *outsiders*, report last. One of them can have records that all those have lost. But it can also have records of a later
+//! leader epoch that were never committed, in place of committed ones. So its log counts only if it continues the most complete of the others.
+//!
 //! The election waits for all of them. An unclean election, or unregistering a broker, ends the wait.
 
 use crate::election::{ElectionRules, Restart};
 use crate::replicas::Drafts;
-use crate::{ApplyError, BrokerEpoch, Image, Partition, Response};
+use crate::{ApplyError, BrokerEpoch, Image, MetadataVersion, Partition, Response};
 use millrace_model::{LeaderEpoch, NodeId, Offset, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -21,19 +24,60 @@ pub struct LogEnd {
     pub offset: Offset,
 }
 
+impl LogEnd {
+    /// What an outsider reports if its log does not count.
+    pub const NONE: Self = Self { epoch: LeaderEpoch::NONE, offset: Offset::ZERO };
+}
+
 impl Partition {
     /// Returns true if a replica is known to have every committed record.
     pub fn can_elect(&self, replica: NodeId) -> bool {
         self.isr.contains(&replica) || self.elr.contains(&replica)
     }
 
-    /// Returns true if no leader can be elected until this broker has reported the end of its log.
+    /// Returns true if it is the turn of this broker to report the end of its log, without which no leader can be elected.
     pub fn awaits_log_end(&self, broker: NodeId) -> bool {
-        self.isr.is_empty() && self.elr.is_empty() && self.last_known_elr.get(&broker) == Some(&None)
+        let is_turn = !self.outsiders.contains(&broker) || self.ends_of_insiders().all(|end| end.is_some());
+        self.isr.is_empty() && self.elr.is_empty() && self.last_known_elr.get(&broker) == Some(&None) && is_turn
+    }
+
+    /// Returns the end of the log that the log of an outsider must continue. Returns `None` for other replicas.
+    pub fn log_to_continue(&self, broker: NodeId) -> Option<LogEnd> {
+        self.ends_of_insiders().max().flatten().filter(|_| self.outsiders.contains(&broker))
+    }
+
+    fn ends_of_insiders(&self) -> impl Iterator<Item = Option<LogEnd>> {
+        self.last_known_elr.iter().filter(|(id, _)| !self.outsiders.contains(id)).map(|(_, end)| *end)
     }
 }
 
 impl ElectionRules<'_> {
+    /// Adds the other replicas to those whose logs are compared. Returns the outsiders among them.
+    pub fn add_outsiders(&self, old: &Partition, ends: &mut BTreeMap<NodeId, Option<LogEnd>>) -> Vec<NodeId> {
+        if self.version < MetadataVersion::V9 || ends.is_empty() {
+            return Vec::new();
+        }
+        let is_insider = |id: &NodeId| ends.contains_key(id) && !old.outsiders.contains(id);
+        let known = old.replicas.iter().copied().filter(|id| self.brokers.contains_key(id));
+        let (insiders, outsiders): (Vec<_>, Vec<_>) = known.partition(is_insider);
+        // A report depends on the logs with which it was compared.
+        let is_changed =
+            |(id, end): (&NodeId, &Option<LogEnd>)| !old.outsiders.contains(id) && ends.get(id) != Some(end);
+        let is_outdated = insiders.is_empty() || old.last_known_elr.iter().any(is_changed);
+        for id in &outsiders {
+            let end = ends.entry(*id).or_default();
+            end.take_if(|_| is_outdated);
+        }
+        if insiders.is_empty() { Vec::new() } else { outsiders }
+    }
+
+    /// Returns the running replica with the most complete log among those whose ends are known, for an election that does not wait for the others.
+    pub fn most_complete_so_far(&self, partition: &Partition) -> Option<NodeId> {
+        let live = partition.replicas.iter().rev().copied().filter(|id| self.is_live(partition, *id));
+        let reported = live.filter_map(|id| Some((id, (*partition.last_known_elr.get(&id)?)?)));
+        reported.max_by_key(|(_, end)| *end).map(|(id, _)| id).filter(|_| self.version >= MetadataVersion::V9)
+    }
+
     /// Returns the replica with the most complete log, if all ends are known. Among equals, it is the first one that runs.
     pub fn most_complete(&self, partition: &Partition, ends: &BTreeMap<NodeId, Option<LogEnd>>) -> Option<NodeId> {
         let replicas = partition.replicas.iter().rev().copied().filter(|id| ends.contains_key(id));

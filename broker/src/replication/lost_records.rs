@@ -4,7 +4,7 @@ use super::selection::Selection;
 use crate::cluster::{ClusterHandle, ProposeError};
 use crate::partition::{PartitionHandle, Partitions};
 use millrace_metadata::{BrokerRegistration, Command, LogEnd, MetadataVersion};
-use millrace_model::TopicPartition;
+use millrace_model::{LeaderEpoch, TopicPartition};
 use std::time::Duration;
 
 /// How often the partitions without a leader are examined.
@@ -63,7 +63,11 @@ pub(super) async fn report_log_ends(cluster: ClusterHandle, partitions: Partitio
         // From here on the replicas know that they have no leader, so their logs do not change.
         partitions.in_line_with(image.index()).await;
         let awaited = awaiting.of(&image, |partition| partition.awaits_log_end(broker.id));
-        let end = |at| Some((at, image.partition(at)?.1.leader_epoch, log_end(&partitions.replica(at)?)));
+        let end = |at| {
+            let (partition, replica) = (image.partition(at)?.1, partitions.replica(at)?);
+            let counts = partition.log_to_continue(broker.id).is_none_or(|other| continues(&replica, other));
+            Some((at, partition.leader_epoch, if counts { log_end(&replica) } else { LogEnd::NONE }))
+        };
         let ends: Vec<_> = awaited.iter().copied().filter_map(end).collect();
         if awaited.len() > ends.len() {
             tracing::error!(
@@ -81,6 +85,13 @@ pub(super) async fn report_log_ends(cluster: ClusterHandle, partitions: Partitio
             }
         }
     }
+}
+
+/// Returns true if a replica has more records than the log that ends at `other`, and none that differs from it.
+fn continues(replica: &PartitionHandle, other: LogEnd) -> bool {
+    let (epoch, end) = replica.reader().epoch_end(other.epoch, LeaderEpoch::NONE);
+    let has_all = other.epoch == LeaderEpoch::NONE || epoch == other.epoch && end >= other.offset;
+    has_all && replica.reader().end_offset() > other.offset
 }
 
 fn log_end(replica: &PartitionHandle) -> LogEnd {

@@ -12,6 +12,7 @@ mod connectors;
 mod goals;
 mod histories;
 mod moves;
+mod outsiders;
 mod records;
 
 use cluster::{Cluster, TOPIC, at, config, new_topic, nodes, registration};
