@@ -52,7 +52,7 @@ use millrace_storage::StorageError;
 use millrace_storage::clean::CleanOptions;
 use millrace_storage::data_dir::DataDirs;
 use plugin_store::SharedPlugins;
-use problems::{InternalFactors, Monitor};
+use problems::Monitor;
 use scrape::Scraper;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -260,7 +260,7 @@ impl Node {
         // The logs are open and other nodes are served, so this broker can lead partitions.
         seams.progress.set("the controller must let this broker lead partitions");
         cluster.unfence().await;
-        let monitor = Monitor::new(cluster.clone(), Arc::clone(&seams.clock), InternalFactors::of(&options.settings));
+        let monitor = Monitor::new(cluster.clone(), Arc::clone(&seams.clock), options.settings.internal_factors());
         let mut node = Self {
             dirs,
             monitor,

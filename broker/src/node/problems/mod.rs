@@ -4,10 +4,10 @@ mod groups;
 mod of_image;
 
 pub(super) use groups::watch_groups;
-pub(super) use of_image::InternalFactors;
 
 use crate::cluster::ClusterHandle;
 use crate::problems::{Code, Problem, Problems, Slot};
+use millrace_metadata::InternalFactors;
 use millrace_model::{Clock, NodeId};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

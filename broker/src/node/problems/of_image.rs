@@ -1,10 +1,7 @@
 //! The problems that the metadata shows: fenced brokers, partitions without a leader or with too few replicas, and failed connectors.
 
-use crate::config::kafka_keys::BrokerSettings;
 use crate::problems::Code;
-use millrace_metadata::{
-    CONSUMER_OFFSETS, Connector, Image, NO_LEADER, Partition, RunState, TRANSACTION_STATE, TargetState, Topic,
-};
+use millrace_metadata::{Connector, Image, InternalFactors, NO_LEADER, Partition, RunState, TargetState, Topic};
 use millrace_model::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -13,22 +10,6 @@ use std::fmt::Display;
 const MOST_TOPICS: usize = 100;
 /// The most partitions or nodes that a text names.
 const MOST_NAMED: usize = 10;
-
-/// The replication factors that the node's config gives the topics of the coordinators.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::node) struct InternalFactors {
-    offsets: u32,
-    transactions: u32,
-}
-
-impl InternalFactors {
-    pub fn of(settings: &BrokerSettings) -> Self {
-        Self {
-            offsets: settings.offsets_topic_replication_factor,
-            transactions: settings.transaction_log_replication_factor,
-        }
-    }
-}
 
 /// A problem without its time.
 #[derive(Debug)]
@@ -44,9 +25,7 @@ pub(super) fn find(image: &Image, factors: InternalFactors) -> Vec<Finding> {
     all.extend(bounded(image.topics().filter_map(|topic| offline(topic))));
     all.extend(bounded(image.topics().filter_map(|topic| under_min_isr(topic, image))));
     all.extend(under_replicated(image));
-    for (name, factor) in [(CONSUMER_OFFSETS, factors.offsets), (TRANSACTION_STATE, factors.transactions)] {
-        all.extend(image.topic(name).and_then(|topic| too_few_replicas(topic, factor, image)));
-    }
+    all.extend(image.topics().filter_map(|topic| too_few_replicas(topic, factors.of(&topic.name)?, image)));
     all.extend(image.connectors().flat_map(|connector| failed_runs(connector)));
     all
 }
@@ -152,15 +131,15 @@ fn under_replicated(image: &Image) -> impl Iterator<Item = Finding> {
     })
 }
 
-fn too_few_replicas(topic: &Topic, factor: u32, image: &Image) -> Option<Finding> {
-    let wanted = image.brokers().filter(|broker| !broker.drained).count().min(usize::try_from(factor).ok()?);
+fn too_few_replicas(topic: &Topic, factor: usize, image: &Image) -> Option<Finding> {
+    let wanted = image.brokers().filter(|broker| !broker.drained).count().min(factor);
     let least =
         topic.partitions.iter().map(|partition| partition.replicas.len()).min().filter(|least| *least < wanted)?;
     Some(Finding {
         code: Code::TooFewReplicas,
         subject: format!("topic {}", topic.name),
         cause: format!(
-            "it has partitions with {least} of {wanted} replicas, so the loss of a node can stop groups or transactions"
+            "it has partitions with {least} of {wanted} replicas, so the loss of a node can stop what depends on it"
         ),
         next_step: format!(
             "if it does not grow by itself, use `millrace cluster reassign {} --replication-factor {wanted}`",
