@@ -231,6 +231,16 @@ fn count_through_crashes(bootstrap: &str, http: u16, mut crash: impl FnMut()) {
         expected.sort_by_key(|(airport, _)| *airport);
         assert!(found.iter().map(|(airport, line)| (&**airport, line.clone())).eq(expected), "{output}");
     }
+    crate::balances::expect_sums(bootstrap, http, |key| {
+        // Some are late, and the last one closes the window of the others.
+        let times = [vec![first + 80_000_000; 500], vec![first; 5], vec![first + 80_010_000]].concat();
+        for (turn, half) in (kills..).zip(times.chunks(times.len() / 2)) {
+            half.iter().zip(lines.iter()).for_each(|(time, line)| send(0, key, line, *time));
+            producer.flush(PATIENCE).unwrap();
+            operate(http, turn);
+        }
+        times.len()
+    });
     eprintln!(
         "aggregates: {} records, {kills} kills, {} windows, {late} late records",
         kills * each + 1000,
@@ -291,7 +301,7 @@ fn records_at_fault_do_not_change_the_state_and_a_full_or_lost_state_stops_the_p
     );
     produce("d grow");
     refusal("raise `state`");
-    assert_eq!(done(&broker, &["state", "scan", "in"], ""), "0\tcount\t4\n");
+    assert_eq!(done(&broker, &["state", "scan", "in"], ""), "0\tcount\t5\n", "the record before it has passed");
     let larger = TALLY.replace("1KiB", "1MiB");
     apply(&broker, &[("in", &larger)]);
     expect_values(&broker, "out", "1 2 3 3 4 5 6");

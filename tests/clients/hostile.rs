@@ -47,7 +47,7 @@ pub const FAULTS: [(&str, &str); 11] = [
     ("loop", "ran longer than its limit of 20ms"),
 ];
 
-/// An answer of a megabyte that stands for a hundred. A producer's batch with it is refused under every policy.
+/// An answer of a megabyte that stands for a hundred.
 pub const OUTPUT_BOMB: &str = "amplify 100";
 
 fn topic_file(dir: &Path, topic: &str, plugin: &str) {
@@ -85,8 +85,8 @@ fn start() -> Option<(Broker, TempDir)> {
 #[derive(Debug, PartialEq, Eq)]
 pub struct BatchResponse {
     pub error: i16,
-    message: String,
-    records: Vec<(i32, String)>,
+    pub message: String,
+    pub records: Vec<(i32, String)>,
 }
 
 fn produce(port: u16, topic: &str, partition: i32, values: &[&'static str]) -> BatchResponse {
@@ -189,8 +189,9 @@ fn every_fault_costs_only_its_record_at_the_stages_fetch_and_follow() {
     // That engine denies a connection without a trap.
     let expected = "a b ".repeat(8) + "a connect b " + &"a b ".repeat(FAULTS.len() + further.len() - 9);
     super::aggregates::expect_values(&broker, "granted", expected.trim_end());
-    let told = produce(broker.port(), "drop", 0, &["a", OUTPUT_BOMB]);
-    assert!(told.error == INVALID_RECORD && told.message.contains("more than 64 MiB"), "{told:?}");
+    assert_eq!(produce(broker.port(), "drop", 0, &["a", OUTPUT_BOMB]).error, 0);
+    let told = produce(broker.port(), "reject", 0, &["a", OUTPUT_BOMB]);
+    assert!(told.error == INVALID_RECORD && told.message.contains("record 1: the plugin's results"), "{told:?}");
 }
 
 #[test]
@@ -198,7 +199,7 @@ fn a_broken_plugin_does_not_drop_a_whole_topic_at_the_stages_fetch_and_follow() 
     for stage in ["fetch", "follow"] {
         let Some((broker, _topics)) = start() else { return };
         let apply = |plugin| {
-            let topics = at_stage(stage, &format!("{plugin}\nlimits = {{ failures = 3, time = '1s' }}"));
+            let topics = at_stage(stage, &format!("{plugin}\nlimits = {{ failures = 1, time = '1s' }}"));
             super::aggregates::apply(&broker, &topics.each_ref().map(|(name, text)| (*name, text.as_str())));
         };
         let name = if stage == "follow" { "name = 'own'" } else { "" };

@@ -19,6 +19,7 @@ mod adoption;
 mod aggregates;
 mod agreement;
 mod attached;
+mod balances;
 mod batching;
 mod cluster;
 mod cluster_admin;

@@ -13,6 +13,7 @@ mod guests;
 mod support;
 
 mod apply;
+mod balance;
 mod commands;
 mod converters;
 mod cost;

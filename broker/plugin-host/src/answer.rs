@@ -196,8 +196,8 @@ pub enum Fault {
     /// The answer is not valid for the records of the call.
     #[error("the plugin's answer is unusable: {0}")]
     Answer(String),
-    /// With this answer, the results for the batch would have more than this many bytes, or too many records. Earlier answers count, too.
-    #[error("the plugin's results for the batch would have more than {} MiB or {MOST_RESULTS} records", .0 >> 20)]
+    /// With this answer, the results would have more than this many bytes, or too many records. Earlier answers for the batch count, too.
+    #[error("the plugin's results would have more than {} MiB or {MOST_RESULTS} records", .0 >> 20)]
     ResultSize(usize),
     /// The records do not fit into the guest's memory.
     #[error("{bytes} bytes of records do not fit into a plugin with a limit of {limit} bytes")]
@@ -256,12 +256,9 @@ impl Fault {
         }
     }
 
-    /// Returns true if a call with fewer of the records may succeed.
-    pub const fn is_of_records(&self) -> bool {
-        matches!(
-            self,
-            Self::Trap(_) | Self::Time(_) | Self::Memory(_) | Self::Stack | Self::Answer(_) | Self::ResultSize(_)
-        )
+    /// Returns true for a fault of the host that a record sets off, and that usually lasts until an operator acts.
+    pub const fn needs_operator(&self) -> bool {
+        matches!(self, Self::StateFull(_) | Self::StateStore(_) | Self::NotGranted(_))
     }
 
     /// Returns true if neither the plugin nor its records are at fault, so that the same call may succeed later.

@@ -68,6 +68,8 @@ pub struct Applied {
     bytes: Vec<u8>,
     /// The number of records.
     pub count: i32,
+    /// The number of those that were made of the same record as the one before them.
+    added: i32,
     /// The largest timestamp among them.
     pub max_timestamp: i64,
     /// The number of records that the plugin changed.
@@ -90,6 +92,7 @@ impl Applied {
         Self {
             bytes: room,
             count: 0,
+            added: 0,
             max_timestamp: i64::MIN,
             replaced: 0,
             changed: false,
@@ -97,6 +100,17 @@ impl Applied {
             outputs: 0,
             routes: Vec::new(),
         }
+    }
+
+    /// Creates a section without records that accepts the same answers.
+    #[must_use]
+    pub fn without_records(&self) -> Self {
+        Self { may_add: self.may_add, outputs: self.outputs, ..Self::with_capacity(0) }
+    }
+
+    /// Returns the number of original records that have at least one result.
+    pub fn sources(&self) -> u64 {
+        u64::try_from(self.count - self.added).unwrap_or(0)
     }
 
     /// Returns the encoded records.
@@ -139,7 +153,7 @@ impl Records {
             return Err(Fault::ResultSize(self.largest_result()));
         }
         let before = (out.bytes.len(), out.count, out.max_timestamp, out.replaced, out.changed);
-        let routes = out.routes.len();
+        let (routes, added) = (out.routes.len(), out.added);
         let done = match &answer.0 {
             AnswerContent::Unchanged => {
                 self.keep(range, out);
@@ -153,6 +167,7 @@ impl Records {
         if done.is_err() {
             out.bytes.truncate(before.0);
             out.routes.truncate(routes);
+            out.added = added;
             (out.count, out.max_timestamp, out.replaced, out.changed) = (before.1, before.2, before.3, before.4);
         }
         done
@@ -277,18 +292,19 @@ impl Records {
             return Err(fault(format!("{} words are not nine for each record", emitted.spans.len())));
         }
         out.changed = true;
-        let mut least = 0;
+        let mut last = None;
         for [index, new @ ..] in records {
             let i = *index as usize;
             let is_rejected = emitted.rejected.binary_search_by_key(index, |rejection| rejection.index).is_ok();
             let source = self.words.get(range.start + i).zip(self.places.get(range.start + i));
-            let Some((words, place)) = source.filter(|_| (least..range.len()).contains(&i) && !is_rejected) else {
+            let Some((words, place)) = source.filter(|_| (last.unwrap_or(0)..range.len()).contains(&i) && !is_rejected)
+            else {
                 return Err(fault(format!(
                     "it emits for record {i}, which is out of order, rejected or not in the call"
                 )));
             };
             self.new_record(i, words, place, &emitted.data, *new, out)?;
-            least = i;
+            out.added += i32::from(last.replace(i) == Some(i));
         }
         Ok(())
     }
@@ -334,6 +350,7 @@ impl Records {
                     for _ in 0..count {
                         self.new_record(i, words, place, &changes.data, take(&mut spans, i)?, out)?;
                     }
+                    out.added += count.saturating_sub(1).cast_signed();
                 }
                 other => return Err(fault(format!("record {i} has verdict {other}"))),
             }

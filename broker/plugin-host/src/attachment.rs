@@ -94,8 +94,7 @@ impl Attachment {
     }
 
     /// Returns the most bytes of records and index that one call should have. This is a quarter of the instance's memory, so that there
-    /// is space for the answer, and not more than fits the processor's caches. Small calls also keep the guest's memory small, and make
-    /// `limits.time` independent of the size of batches.
+    /// is space for the answer, and not more than fits the processor's caches. Small calls also keep the guest's memory small.
     pub fn call_bytes(&self) -> usize {
         let most = if self.kind() == Kind::Aggregate { CALL_OF_AGGREGATE } else { CALL };
         usize::try_from(self.options.limits.memory / 4).map_or(most, |bytes| bytes.min(most))
@@ -104,7 +103,8 @@ impl Attachment {
     /// Calls the plugin with a range of records, with the limit `limits.time`. Blocks while the guest runs, so call it on a guest thread.
     ///
     /// # Errors
-    /// Fails if the call has a fault. The instance is then discarded, and the next call gets another one.
+    /// Fails if the call has a fault. The instance is then discarded, and the next call gets another one. A single record exceeds the limit on
+    /// time or memory only if it does so in a new instance.
     pub fn call(&self, records: &Records, range: Range<usize>) -> Result<Answer, Fault> {
         self.call_within(self.options.limits.time, &CancelToken::default(), records, range)
     }
@@ -142,31 +142,39 @@ impl Attachment {
         if bytes as u64 > self.options.limits.memory {
             return Err(Fault::Large { bytes, limit: self.options.limits.memory });
         }
-        let mut waited = Duration::ZERO;
+        let (mut waited, mut wants_new) = (Duration::ZERO, false);
         loop {
-            match self.try_call(stores, time, cancel, records, range.clone(), &mut waited) {
+            let instance = self.check_out(wants_new, cancel, &mut waited)?;
+            let may_repeat = range.len() == 1 && instance.instance.is_used && !wants_new;
+            match self.try_call(instance, stores, time, cancel, records, range.clone()) {
                 Err(Fault::HostMemory(_)) if self.runtime.calls.wait(&mut waited, cancel) => {}
+                // What earlier records have left in the memory, and the time to collect it, is not the fault of this one.
+                Err(Fault::Memory(_) | Fault::Time(_)) if may_repeat => wants_new = true,
                 done => return done,
             }
         }
     }
 
+    /// Returns an idle instance, or starts one.
+    fn check_out(&self, wants_new: bool, cancel: &CancelToken, waited: &mut Duration) -> Result<IdleInstance, Fault> {
+        if !wants_new && let Some(idle) = self.idle.pop() {
+            return Ok(idle);
+        }
+        self.start(cancel, waited).map_err(|error| match error {
+            AttachError::Fault(fault) if fault.is_of_host() => fault,
+            other => Fault::Instance(other.to_string()),
+        })
+    }
+
     fn try_call(
         &self,
+        mut checked_out: IdleInstance,
         stores: &Stores,
         time: Duration,
         cancel: &CancelToken,
         records: &Records,
         range: Range<usize>,
-        waited: &mut Duration,
     ) -> Result<Answer, Fault> {
-        let mut checked_out = match self.idle.pop() {
-            Some(idle) => idle,
-            None => self.start(cancel, waited).map_err(|error| match error {
-                AttachError::Fault(fault) if fault.is_of_host() => fault,
-                other => Fault::Instance(other.to_string()),
-            })?,
-        };
         let span = records.span(&range);
         let mut parts = Vec::new();
         let (index, data) = match checked_out.instance.reads() {

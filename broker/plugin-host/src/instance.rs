@@ -77,6 +77,8 @@ pub(crate) struct Instance {
     func: Func,
     /// The memory after `configure`, in bytes.
     baseline: u64,
+    /// Whether it has been called with records.
+    pub(crate) is_used: bool,
     interrupt: Interrupt,
 }
 
@@ -110,7 +112,7 @@ impl Instance {
                 (AnyStore::Granted(store), func)
             }
         };
-        let mut instance = Self { store, kind: *kind, func, baseline: 0, interrupt };
+        let mut instance = Self { store, kind: *kind, func, baseline: 0, is_used: false, interrupt };
         instance.baseline = instance.memory();
         Ok(instance)
     }
@@ -124,6 +126,7 @@ impl Instance {
         time: Duration,
         cancel: &CancelToken,
     ) -> Result<Answer, Fault> {
+        self.is_used = true;
         if let Some(keyed) = &stores.state {
             keyed.lock().undo_call();
         }

@@ -1,6 +1,8 @@
 //! Metrics of the connectors that run on this node. The lag of a sink is that of its consumer group.
 
-use millrace_metadata::{Image, RunState};
+use super::PluginUsage;
+use super::balance::{self, BalanceCounter};
+use millrace_metadata::{Connector, ConnectorKind, Image, RunState};
 use millrace_model::NodeId;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
@@ -9,8 +11,9 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
+use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// One task's part of the lag of a mirror. It is subtracted when this is dropped.
 #[derive(Debug)]
@@ -45,6 +48,8 @@ pub struct ConnectorMetrics {
     pub uncertain: Counter,
     /// Failures of the connector and its tasks.
     pub failures: Counter,
+    /// The outcomes of the records that this task has committed. It is not shared with other tasks.
+    pub balance: BalanceCounter,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -67,12 +72,16 @@ const COUNTERS: [(&str, &str); 5] = [
     ("millrace_connector_failures", "Failures of a connector and its tasks"),
 ];
 
-/// The series of all connectors, in the order of [`COUNTERS`], and the lags of mirrors.
+/// The balances of tasks, by the name of the connector and the number of the task, each with the names under which it is shown.
+type TaskBalances = BTreeMap<(String, u32), (PluginUsage, BalanceCounter)>;
+
+/// The series of all connectors, in the order of [`COUNTERS`], the lags of mirrors, and the balances of tasks.
 #[derive(Debug, Default)]
-pub(super) struct ConnectorFamilies([Family<Label, Counter>; 5], Family<Label, Gauge>);
+pub(super) struct ConnectorFamilies([Family<Label, Counter>; 5], Family<Label, Gauge>, Mutex<TaskBalances>);
 
 impl ConnectorFamilies {
-    pub(super) fn register(&self, registry: &mut Registry) {
+    pub(super) fn register(self: &Arc<Self>, registry: &mut Registry) {
+        registry.register_collector(Box::new(Arc::clone(self)));
         COUNTERS.iter().zip(&self.0).for_each(|((name, help), family)| registry.register(*name, *help, family.clone()));
         let help = "Offsets that the tasks of a mirror on this node have not copied yet, as of their last fetches";
         registry.register("millrace_mirror_lag", help, self.1.clone());
@@ -82,10 +91,31 @@ impl ConnectorFamilies {
         MirrorLag { all: self.1.get_or_create_owned(&Label::of(name)), own: 0 }
     }
 
-    pub(super) fn of(&self, name: &str) -> ConnectorMetrics {
+    fn balances(&self) -> MutexGuard<'_, TaskBalances> {
+        self.2.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns what each task has done.
+    pub(super) fn tasks(&self) -> Vec<PluginUsage> {
+        self.balances()
+            .values()
+            .map(|(names, balance)| PluginUsage { balance: balance.get(), ..names.clone() })
+            .collect()
+    }
+
+    pub(super) fn of(&self, connector: &Connector, subject: String, task: Option<u32>) -> ConnectorMetrics {
+        let Connector { name, spec, .. } = connector;
+        let balance = task.map_or_else(BalanceCounter::default, |number| {
+            let stage = if spec.kind == ConnectorKind::Source { "source" } else { "sink" }.to_owned();
+            let mut balances = self.balances();
+            let (names, balance) = balances.entry((name.clone(), number)).or_default();
+            *names =
+                PluginUsage { topic: subject, plugin: spec.plugin.to_string(), stage, task, ..PluginUsage::default() };
+            balance.clone()
+        });
         let [records, skipped, retried, uncertain, failures] =
             self.0.each_ref().map(|it| it.get_or_create_owned(&Label::of(name)));
-        ConnectorMetrics { records, skipped, retried, uncertain, failures }
+        ConnectorMetrics { records, skipped, retried, uncertain, failures, balance }
     }
 
     pub(super) fn forget(&self, name: &str) {
@@ -93,6 +123,16 @@ impl ConnectorFamilies {
             family.remove(&Label::of(name));
         }
         self.1.remove(&Label::of(name));
+        self.balances().retain(|(connector, _), _| connector != name);
+    }
+}
+
+impl Collector for ConnectorFamilies {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let labels = |name, task: u32| vec![("connector", Label::of(name).connector), ("task", task.to_string())];
+        let tasks = self.balances().clone();
+        let balances: Vec<_> = tasks.iter().map(|((name, task), (_, it))| (labels(name, *task), it.get())).collect();
+        balance::encode(&mut encoder, "connector", &balances)
     }
 }
 

@@ -6,6 +6,7 @@
 //!
 //! Offsets, lag and sizes have no counters. They are read from memory for each scrape: see [`Snapshot`].
 
+mod balance;
 mod connectors;
 mod durations;
 mod plugins;
@@ -13,6 +14,7 @@ mod process;
 mod snapshot;
 mod usage;
 
+pub use balance::{BalanceCounter, RecordBalance};
 pub use connectors::{ConnectorMetrics, MirrorLag};
 pub use durations::Durations;
 pub use plugins::{PartitionLag, PipelineMetrics, PluginMetrics};
@@ -20,7 +22,7 @@ pub use snapshot::{CommittedOffset, MOST_SERIES, PartitionSample, ReplicationSam
 pub use usage::PluginUsage;
 
 use connectors::{ConnectorFamilies, ConnectorStates};
-use millrace_metadata::Image;
+use millrace_metadata::{Connector, Image};
 use millrace_model::NodeId;
 use plugins::{PluginFamilies, PluginMemory};
 use prometheus_client::encoding::{EncodeLabelSet, text};
@@ -47,6 +49,7 @@ pub struct Metrics {
     pub log: LogMetrics,
     /// Changes of in-sync sets.
     pub in_sync: InSyncMetrics,
+    requests: Family<ApiLabel, Counter>,
     request_seconds: Family<ApiLabel, Durations>,
     plugins: Arc<PluginFamilies>,
     connectors: Arc<ConnectorFamilies>,
@@ -121,6 +124,7 @@ impl Metrics {
             network: NetworkMetrics::default(),
             log: LogMetrics::default(),
             in_sync: InSyncMetrics::default(),
+            requests: Family::default(),
             request_seconds: Family::default(),
             plugins: Arc::default(),
             connectors: Arc::default(),
@@ -129,6 +133,7 @@ impl Metrics {
             metrics.network.register(registry);
             metrics.log.register(registry);
             metrics.in_sync.register(registry);
+            registry.register("millrace_requests", "Requests received", metrics.requests.clone());
             registry.register(
                 "millrace_request_seconds",
                 "Time from the start of a request to its response, including the time that fetches wait for records",
@@ -147,6 +152,11 @@ impl Metrics {
         add(&mut self.registry.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
+    /// Returns the counter of requests with an API key.
+    pub fn requests(&self, api: &'static str) -> Counter {
+        self.requests.get_or_create_owned(&ApiLabel { api })
+    }
+
     /// Returns the histogram of request durations for an API key.
     pub fn request_seconds(&self, api: &'static str) -> Durations {
         self.request_seconds.get_or_create_owned(&ApiLabel { api })
@@ -158,9 +168,9 @@ impl Metrics {
         self.plugins.attachment(plugin, topic, stage, nth)
     }
 
-    /// Returns what each attachment has done on this node.
+    /// Returns what each attachment and each task of a connector has done on this node.
     pub fn plugin_usage(&self) -> Vec<PluginUsage> {
-        self.plugins.attachments().iter().map(|metrics| metrics.usage()).collect()
+        self.plugins.attachments().iter().map(|metrics| metrics.usage()).chain(self.connectors.tasks()).collect()
     }
 
     /// Registers the memory use of all plugins. `used` is called for each scrape.
@@ -168,9 +178,9 @@ impl Metrics {
         self.register(|registry| registry.register_collector(Box::new(PluginMemory { limit, used })));
     }
 
-    /// Returns the counters of a connector.
-    pub fn connector(&self, name: &str) -> ConnectorMetrics {
-        self.connectors.of(name)
+    /// Returns the counters of a connector, with the balance of one of its tasks. `subject` is the name of the connector among topics.
+    pub fn connector(&self, connector: &Connector, subject: String, task: Option<u32>) -> ConnectorMetrics {
+        self.connectors.of(connector, subject, task)
     }
 
     /// Returns the lag of a task of a mirror.

@@ -3,21 +3,27 @@
 //! A pipeline holds the [`PluginMetrics`] of its attachments. When a topic file is applied again, the old and the new
 //! pipeline share them, so the counters continue. Their series are removed when the last pipeline drops them.
 
+use super::balance::{self, BalanceCounter, Labels, RecordBalance};
 use super::{Durations, PluginUsage};
+use millrace_model::{LeaderEpoch, Offset, PartitionId};
 use millrace_plugin_host::Fault;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
 use prometheus_client::metrics::MetricType;
-use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 
 /// Returns the number of offsets that a plugin at the stage follow has yet to process in one partition.
 pub type PartitionLag = dyn Fn() -> u64 + Send + Sync;
+
+/// The position of a plugin at the stage follow in a partition, with the leader epoch under which it is committed.
+type Position = (Offset, LeaderEpoch);
 
 /// The metrics of one attachment, updated once for each batch.
 #[derive(Debug)]
@@ -26,8 +32,8 @@ pub struct PluginMetrics {
     pub calls: Counter,
     /// Records passed to the plugin.
     pub records: Counter,
-    /// Records that the plugin returned, changed or not.
-    pub kept: Counter,
+    /// Records that the plugin returned, changed or not. They count with their balance.
+    kept: Counter,
     /// Records that the plugin changed.
     pub changed: Counter,
     /// Records that the plugin dropped.
@@ -44,6 +50,9 @@ pub struct PluginMetrics {
     pub memory: Gauge,
     /// The time that each batch spent in the plugin, over all calls.
     pub seconds: Durations,
+    balance: BalanceCounter,
+    /// The transactions whose commit has begun, and is not known to have succeeded. They outlive the tasks that began them.
+    in_doubt: Mutex<BTreeMap<PartitionId, (Position, RecordBalance)>>,
     /// One counter for each kind of fault, so that each series exists before the first fault.
     faults: BTreeMap<&'static str, Counter>,
     /// They are read for each scrape, so the lag also grows while the plugin is paused or has stopped.
@@ -53,7 +62,27 @@ pub struct PluginMetrics {
 }
 
 impl PluginMetrics {
-    /// Counts a call that trapped, exceeded a limit or returned an invalid result.
+    /// Counts records whose outcomes are final.
+    pub fn count(&self, balance: RecordBalance) {
+        self.kept.inc_by(balance.results);
+        self.balance.add(balance);
+    }
+
+    /// Notes that the records before a position are about to be committed. [`Self::settle`] counts them.
+    pub fn committing(&self, partition: PartitionId, position: Position, balance: RecordBalance) {
+        self.in_doubt.lock().unwrap_or_else(PoisonError::into_inner).insert(partition, (position, balance));
+    }
+
+    /// Counts the last transaction of a partition if its position is the committed one, and forgets it otherwise. A commit can succeed although
+    /// its task gets an error or is replaced, so each task also calls this with the position that it finds.
+    pub fn settle(&self, partition: PartitionId, committed: Option<Position>) {
+        let last = self.in_doubt.lock().unwrap_or_else(PoisonError::into_inner).remove(&partition);
+        if let Some((_, balance)) = last.filter(|(position, _)| Some(*position) == committed) {
+            self.count(balance);
+        }
+    }
+
+    /// Counts a fault: a trap, an exceeded limit or an invalid result for a single record, or a failure of the host.
     pub fn fault(&self, kind: &'static str) {
         if let Some(counter) = self.faults.get(kind) {
             counter.inc();
@@ -80,6 +109,8 @@ impl PluginMetrics {
             plugin,
             stage: stage.to_owned(),
             attachment,
+            task: None,
+            balance: self.balance.get(),
             seconds: self.seconds.sum().as_secs_f64(),
             records: self.records.get(),
             kept: self.kept.get(),
@@ -109,6 +140,8 @@ impl PluginMetrics {
                 .iter()
                 .map(|kind| (*kind, families.faults.get_or_create_owned(&label.with_kind(kind))))
                 .collect(),
+            balance: BalanceCounter::default(),
+            in_doubt: Mutex::default(),
             lags: Mutex::default(),
             families: Arc::clone(families),
             label,
@@ -198,6 +231,10 @@ struct TopicLabel {
 }
 
 impl PluginLabel {
+    fn without_attachment(&self) -> Labels {
+        vec![("plugin", self.plugin.clone()), ("topic", self.topic.clone()), ("stage", self.stage.to_owned())]
+    }
+
     fn with_kind(&self, kind: &'static str) -> FaultLabel {
         let Self { plugin, topic, stage, attachment } = self.clone();
         FaultLabel { plugin, topic, stage, attachment, kind }
@@ -285,7 +322,7 @@ impl PluginFamilies {
     }
 
     pub(super) fn register(self: &Arc<Self>, registry: &mut Registry) {
-        registry.register_collector(Box::new(PluginLags(Arc::clone(self))));
+        registry.register_collector(Box::new(SampledMetrics(Arc::clone(self))));
         for (name, help, family) in self.counters() {
             registry.register(format!("millrace_plugin_{name}"), help, family.clone());
         }
@@ -295,7 +332,11 @@ impl PluginFamilies {
             self.memory.clone(),
         );
         registry.register("millrace_plugin_seconds", "Time that batches spent in a plugin", self.seconds.clone());
-        registry.register("millrace_plugin_faults", "Calls of a plugin that failed", self.faults.clone());
+        registry.register(
+            "millrace_plugin_faults",
+            "Faults of a plugin on single records, and failures of its host",
+            self.faults.clone(),
+        );
         for (name, help, family) in [
             ("batches", "Batches that a topic's plugins processed", &self.batches),
             ("refused_batches", "Batches that a topic's plugins refused", &self.refused_batches),
@@ -306,15 +347,31 @@ impl PluginFamilies {
     }
 }
 
+/// The metrics of attachments that are read for each scrape.
 #[derive(Debug)]
-struct PluginLags(Arc<PluginFamilies>);
+struct SampledMetrics(Arc<PluginFamilies>);
 
-impl Collector for PluginLags {
+impl Collector for SampledMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let attachments = self.0.attachments();
+        let (mut balances, mut times) = (Vec::new(), BTreeMap::<Labels, Duration>::new());
+        for metrics in &attachments {
+            let mut labels = metrics.label.without_attachment();
+            *times.entry(labels.clone()).or_default() += metrics.seconds.sum();
+            labels.push(("attachment", metrics.label.attachment.to_string()));
+            balances.push((labels, metrics.balance.get()));
+        }
+        balance::encode(&mut encoder, "plugin", &balances)?;
+        let help = "Nanoseconds that batches spent in a plugin, for all of its attachments to a topic at a stage";
+        let mut family = encoder.encode_descriptor("millrace_plugin_nanoseconds", help, None, MetricType::Counter)?;
+        for (labels, time) in times {
+            ConstCounter::new(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX))
+                .encode(family.encode_family(&labels)?)?;
+        }
         let help =
             "Offsets that a plugin at the stage follow has yet to process in the partitions that this node leads";
         let mut family = encoder.encode_descriptor("millrace_plugin_lag", help, None, MetricType::Gauge)?;
-        for metrics in self.0.attachments() {
+        for metrics in attachments {
             let Some(lag) = metrics.lag() else { continue };
             ConstGauge::new(i64::try_from(lag).unwrap_or(i64::MAX)).encode(family.encode_family(&metrics.label)?)?;
         }
@@ -348,6 +405,7 @@ impl<F: Fn() -> u64 + Send + Sync + 'static> Collector for PluginMemory<F> {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
     use crate::metrics::Metrics;
 
     #[test]
@@ -366,6 +424,18 @@ mod tests {
         );
         drop(new);
         assert!(!metrics.encode().contains("mask@1"));
+    }
+
+    #[test]
+    fn a_transaction_counts_once_and_only_if_its_position_is_committed() {
+        let plugin = Metrics::new().plugin("copy@1", "orders", "follow", 1);
+        let (partition, position) = (PartitionId::new(0), |offset| (Offset::new(offset), LeaderEpoch::new(2)));
+        for (found, written) in [(None, 0), (Some(position(3)), 0), (Some(position(8)), 5)] {
+            plugin.committing(partition, position(8), RecordBalance::all_written(5));
+            plugin.settle(partition, found);
+            plugin.settle(partition, Some(position(8)));
+            assert_eq!((plugin.usage().balance, plugin.usage().kept), (RecordBalance::all_written(written), written));
+        }
     }
 
     #[test]

@@ -1,9 +1,10 @@
 //! The figures of `millrace plugin top`.
 
+use super::RecordBalance;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What an attachment has done since it was started, on one node or on several. Nodes send this to each other, so a new field needs a default.
+/// What an attachment or the task of a connector has done since it was started, on one node or on several. Nodes send this to each other, so a new field needs a default.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PluginUsage {
@@ -11,15 +12,19 @@ pub struct PluginUsage {
     pub topic: String,
     /// The plugin as `name@version`.
     pub plugin: String,
-    /// The stage.
+    /// The stage. For the task of a connector, it is `source` or `sink`.
     pub stage: String,
     /// The position among the topic's attachments of the same plugin, from 1.
     pub attachment: u32,
+    /// The number of the task, if this is the task of a connector. It has no figures besides its balance.
+    pub task: Option<u32>,
+    /// What has become of the records that it has read.
+    pub balance: RecordBalance,
     /// The time that batches spent in the plugin.
     pub seconds: f64,
     /// Records passed to the plugin.
     pub records: u64,
-    /// Records that the plugin returned.
+    /// Records that the plugin returned. At the stage follow, they count when they are committed.
     pub kept: u64,
     /// Records that the plugin dropped.
     pub dropped: u64,
@@ -40,7 +45,7 @@ impl PluginUsage {
     pub fn total(of_nodes: Vec<Self>) -> Vec<Self> {
         let mut all = BTreeMap::<_, Self>::new();
         for one in of_nodes {
-            let key = (one.topic.clone(), one.plugin.clone(), one.stage.clone(), one.attachment);
+            let key = (one.topic.clone(), one.plugin.clone(), one.stage.clone(), one.attachment, one.task);
             all.entry(key).and_modify(|sum| sum.add(&one)).or_insert(one);
         }
         let mut all: Vec<_> = all.into_values().collect();
@@ -49,6 +54,7 @@ impl PluginUsage {
     }
 
     fn add(&mut self, other: &Self) {
+        self.balance += other.balance;
         self.seconds += other.seconds;
         self.records += other.records;
         self.kept += other.kept;

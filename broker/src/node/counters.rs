@@ -13,24 +13,28 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(super) struct Requests {
     /// In the order of the API table, which begins with the most frequent keys.
-    by_key: Vec<(ApiKey, Durations)>,
+    by_key: Vec<(ApiKey, Counter, Durations)>,
     network: NetworkMetrics,
 }
 
 impl Requests {
     pub(super) fn new(metrics: &Metrics) -> Arc<Self> {
-        let by_key = TABLE.iter().map(|api| (api.key, metrics.request_seconds(api.key.name()))).collect();
+        let series = |key: ApiKey| (key, metrics.requests(key.name()), metrics.request_seconds(key.name()));
+        let by_key = TABLE.iter().map(|api| series(api.key)).collect();
         Arc::new(Self { by_key, network: metrics.network.clone() })
     }
 }
 
 impl context::Metrics for Requests {
-    fn received(&self, bytes: u64) {
+    fn received(&self, key: ApiKey, requests: u64, bytes: u64) {
         self.network.bytes_received.inc_by(bytes);
+        if let Some((_, counter, _)) = self.by_key.iter().find(|(known, ..)| *known == key) {
+            counter.inc_by(requests);
+        }
     }
 
     fn answered(&self, key: ApiKey, time: Duration) {
-        if let Some((_, seconds)) = self.by_key.iter().find(|(known, _)| *known == key) {
+        if let Some((.., seconds)) = self.by_key.iter().find(|(known, ..)| *known == key) {
             seconds.observe(time);
         }
     }

@@ -23,6 +23,12 @@ pub enum AppendError {
         /// `max.message.bytes`.
         limit: usize,
     },
+    /// The results of the topic's plugins are too large for one batch.
+    #[error("{message}")]
+    Outgrown {
+        /// The plugin and the limit.
+        message: String,
+    },
     /// The batch or some of its records were rejected.
     #[error("{message}")]
     Invalid {
@@ -138,6 +144,7 @@ impl RefusalReason {
     pub(super) const fn of(error: &AppendError) -> Option<Self> {
         match error {
             AppendError::TooLarge { .. }
+            | AppendError::Outgrown { .. }
             | AppendError::Undecodable(CodecError::TooLarge { .. })
             | AppendError::Storage(StorageError::TooLarge { .. }) => Some(Self::TooLarge),
             AppendError::Invalid { .. } => Some(Self::InvalidRecord),

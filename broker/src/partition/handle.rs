@@ -398,6 +398,7 @@ impl Partition {
             StageOutcome::Replaced(batch) => Some(batch),
             StageOutcome::Rejected { records, message } => return Err(AppendError::Invalid { records, message }),
             StageOutcome::TooLarge(error) => return Err(AppendError::Undecodable(error)),
+            StageOutcome::Outgrown { message } => return Err(AppendError::Outgrown { message }),
             StageOutcome::Unavailable { message } => return Err(AppendError::StageUnavailable { message }),
         };
         if candidate.finish_stage(self, generation, replaced.as_ref(), validate::SMALL)? {

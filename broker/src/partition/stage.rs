@@ -27,16 +27,28 @@ pub enum RecordOffsets {
     None,
     /// The batch is as it is stored, with this base offset.
     From(Offset),
+    /// The batch is as it is stored, but a consumer of a view wants only its later records.
+    Rest {
+        /// The base offset of the batch.
+        base: Offset,
+        /// The offset delta from which on the records are wanted.
+        first: i32,
+    },
     /// The batch was made of stored ones. These are the offsets of its records.
     Each(Arc<[Offset]>),
 }
 
 impl RecordOffsets {
+    /// Returns the offset delta before which the records are not wanted.
+    pub const fn first_wanted(&self) -> i32 {
+        if let Self::Rest { first, .. } = self { *first } else { 0 }
+    }
+
     /// Returns the offset of the record with this offset delta.
     pub fn of(&self, delta: i32) -> Option<Offset> {
         match self {
             Self::None => None,
-            Self::From(base) => Some(base.plus(delta.into())),
+            Self::From(base) | Self::Rest { base, .. } => Some(base.plus(delta.into())),
             Self::Each(offsets) => offsets.get(usize::try_from(delta).ok()?).copied(),
         }
     }
@@ -57,7 +69,7 @@ pub enum StageOutcome {
     /// The batch is appended unchanged, with the same checksum and compression.
     Unchanged,
     /// This batch is appended instead. It has the producer id, epoch and last sequence of the
-    /// original, so a retry of the original is recognised.
+    /// original, so a retry of the original is recognised. The batch of a view may end before the original does.
     Replaced(Batch),
     /// Nothing is appended. The response lists the rejected records with their reasons (KIP-467).
     Rejected {
@@ -69,6 +81,11 @@ pub enum StageOutcome {
     /// Nothing is appended, because the records decompress to more bytes than the stage processes at once. The producer
     /// can send them in smaller batches.
     TooLarge(CodecError),
+    /// Nothing is appended, because the results of the records are too large together. The producer can send them in smaller batches.
+    Outgrown {
+        /// The plugin and the limit.
+        message: String,
+    },
     /// Nothing is appended, because the stage cannot run on this node: a component is missing, or there is not enough
     /// memory. The producer gets a retriable error.
     Unavailable {

@@ -22,6 +22,7 @@ mod error;
 mod job;
 mod pipeline;
 mod refusals;
+mod run;
 mod shadow;
 mod stage;
 #[cfg(test)]

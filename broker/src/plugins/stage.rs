@@ -7,7 +7,7 @@ use super::pipeline::{AttachmentState, Pipeline, Processed};
 use super::refusals::{Effect, Refusal};
 use super::shadow::Taps;
 use super::{PluginsInner, job};
-use crate::metrics::{PartitionLag, PipelineMetrics};
+use crate::metrics::{PartitionLag, PipelineMetrics, PluginMetrics, RecordBalance};
 use crate::partition::{BatchStage, RecordRejection, StageContext, StageOutcome};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, ready};
@@ -128,6 +128,11 @@ impl TopicStage {
         self.states.iter().for_each(|state| state.metrics.add_lag(lag));
     }
 
+    /// Returns the metrics of a plugin at the stage follow. Its caller counts the outcomes of the records when it has committed them.
+    pub fn plugin_metrics(&self) -> Option<&Arc<PluginMetrics>> {
+        self.states.first().map(|state| &state.metrics)
+    }
+
     /// Runs a batch of committed records through the plugins.
     ///
     /// # Errors
@@ -141,7 +146,7 @@ impl TopicStage {
             StageOutcome::Rejected { records, message } => {
                 Halt { record: records.first().map(|record| record.index), reason: message }
             }
-            StageOutcome::Unavailable { message } => halt(message),
+            StageOutcome::Unavailable { message } | StageOutcome::Outgrown { message } => halt(message),
             StageOutcome::TooLarge(error) => halt(error.to_string()),
             StageOutcome::Unchanged | StageOutcome::Replaced(_) => halt(String::new()),
         })
@@ -275,6 +280,12 @@ impl TopicStage {
                     );
                 }
             }
+            StageOutcome::Outgrown { message } => {
+                self.keep_refusal(context, message.clone(), Effect::BatchRefused);
+                if let Some(suppressed) = self.too_large.admit(now) {
+                    tracing::warn!(topic, %partition, reason = message, suppressed, "the results of a batch are too large");
+                }
+            }
             StageOutcome::Rejected { .. } => {}
             StageOutcome::Unavailable { message } => {
                 if let Some(suppressed) = self.unavailable.admit(now) {
@@ -314,12 +325,17 @@ impl TopicStage {
         if !matches!(outcome, StageOutcome::Rejected { .. } | StageOutcome::TooLarge(_)) {
             return outcome;
         }
+        let records = u64::try_from(header.records_count).unwrap_or(0);
         match self.effect_on_batches() {
             Effect::Dropped => {
+                self.states.iter().take(1).for_each(|it| it.metrics.count(RecordBalance::all_faulty(records, false)));
                 let emptied = rewrite::replace_records(header, Section::default(), Compression::None, None);
                 emptied.map_or(outcome, StageOutcome::Replaced)
             }
-            Effect::StoredUnchanged => StageOutcome::Unchanged,
+            Effect::StoredUnchanged => {
+                self.states.iter().for_each(|it| it.metrics.count(RecordBalance::all_written(records)));
+                StageOutcome::Unchanged
+            }
             _ => outcome,
         }
     }
@@ -369,11 +385,14 @@ impl BatchStage for TopicStage {
             let processed = processed.await;
             let Some(stage) = stage.upgrade() else { return detached() };
             let outcome = match processed {
-                Ok(Processed { batch: kept, dead_letters, refused_by, .. }) => {
+                Ok(Processed { batch: kept, dead_letters, refused_by, balances, .. }) => {
                     let stored = match dead_letters.is_empty() {
                         true => Ok(()),
                         false => stage.store_letters(&batch, &context, dead_letters, &refused_by).boxed().await,
                     };
+                    if stored.is_ok() {
+                        stage.states.iter().zip(balances).for_each(|(state, balance)| state.metrics.count(balance));
+                    }
                     stored.err().unwrap_or_else(|| kept.map_or(StageOutcome::Unchanged, StageOutcome::Replaced))
                 }
                 Err(outcome) => outcome,

@@ -436,24 +436,16 @@ fn only_the_record_that_runs_out_of_time_is_at_fault() {
 }
 
 #[test]
-fn the_search_for_records_that_run_out_of_time_is_bounded() {
-    let values: Vec<_> = (0..200).map(|_| Some("loop")).collect();
-    let attachment = dynamic(FaultPolicy::Reject);
-    let calls = || counter("millrace_plugin_calls_total", "bounded");
-    let mut topic = topic(vec![attachment]);
-    topic.name = "bounded".to_owned();
+fn a_plugin_that_always_runs_out_of_time_gets_about_one_call_for_each_record() {
+    let mut attachment = dynamic(FaultPolicy::Reject);
+    attachment.limits.time_ms = 1;
+    let topic = Topic { name: "bounded".to_owned(), ..topic(vec![attachment]) };
     let stage = room().stage(&topic);
-    let outcome = futures::executor::block_on(stage.run(batch(Compression::None, &values), context()));
-    assert!(matches!(outcome, StageOutcome::Rejected { .. }), "{outcome:?}");
-    // Each call counts at least a sixteenth of the limit, and the search ends after four times the limit and one more call.
-    assert!(calls() <= 1 + 5 * 16, "{} calls", calls());
-}
-
-#[test]
-fn a_producer_is_told_if_the_search_ends_before_all_records_are_judged() {
-    let values: Vec<_> = (0..200).map(|at| Some(if at % 2 == 0 { "loop" } else { "keep" })).collect();
-    let outcome = run(vec![dynamic(FaultPolicy::Drop)], &batch(Compression::None, &values));
-    assert!(matches!(outcome, StageOutcome::Rejected { .. }), "{outcome:?}");
+    let outcome = futures::executor::block_on(stage.run(batch(Compression::None, &[Some("loop"); 200]), context()));
+    let StageOutcome::Rejected { records, .. } = outcome else { panic!("{outcome:?}") };
+    assert!(records.iter().map(|record| record.index).eq(0..200));
+    assert!(records.iter().all(|record| record.reason == "the plugin ran longer than its limit of 1ms"), "{records:?}");
+    assert_eq!(counter("millrace_plugin_calls_total", "bounded"), 201);
 }
 
 /// Returns the value of a topic's counter, of the first attachment if there are several.

@@ -10,10 +10,12 @@ use super::output::{self, Output, Outputs};
 use super::producer::{Claim, PositionKey, Producer};
 use super::source::{self, Chunk};
 use super::table::Table;
+use crate::metrics::RecordBalance;
 use crate::partition::{PartitionHandle, RecordOffsets, RecordRejection, StageContext, Waiter};
 use crate::plugins::{Effect, Processed, Stores, TopicStage};
-use millrace_metadata::{Attachment, Follow, FollowControl, Grants, MetadataVersion, StartAt};
+use millrace_metadata::{Attachment, FaultPolicy, Follow, FollowControl, Grants, MetadataVersion, StartAt};
 use millrace_model::{Batch, Compression, LeaderEpoch, LogLimiter, Offset, TopicPartition};
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -144,6 +146,7 @@ impl Task {
         let partition = partition.ok_or_else(|| FollowError::new("the partition is not open"))?;
         self.check_epoch(&partition)?;
         let mut claim = self.position.claim(&self.parts).await?;
+        self.follower.stage.plugin_metrics().inspect(|metrics| metrics.settle(self.at.partition, claim.found));
         let (mut position, changelog) = match claim.found {
             Some(found) => self.resume(&partition, &mut claim, found, started, attempt).await?,
             None => self.begin(&partition, &mut claim, attempt).await?,
@@ -303,7 +306,7 @@ impl Task {
             stores.table = Some(table.current(&self.parts).await?);
         }
         let (began, producer) = (Instant::now(), &mut claim.producer);
-        let (mut position, mut halted) = (range.start, None);
+        let (mut position, mut halted, mut balance) = (range.start, None, RecordBalance::default());
         while position < range.end && (position == range.start || began.elapsed() < time) {
             let Chunk { records, offsets, codec, mut next, unreadable } =
                 self.read(partition, position..range.end).await?;
@@ -313,13 +316,16 @@ impl Task {
                 if halted.is_some() {
                     break;
                 }
+                // The number of its records is not known, so its offsets count.
+                let is_letter = self.follower.attachment.on_fault == FaultPolicy::DeadLetter;
+                balance += RecordBalance::all_faulty(next.since(position).unsigned_abs(), is_letter);
             }
             if let Some(records) = records {
                 let offsets = Arc::from(offsets);
                 match self.call_plugin(&records, &offsets, &stores).await {
                     Ok(processed) => {
                         next = processed.deferred.and_then(|at| offsets.get(at).copied()).unwrap_or(next);
-                        self.produce(producer, (records, offsets), processed, codec).await?;
+                        balance += self.produce(producer, (records, offsets), processed, codec).await?;
                     }
                     Err(error) => {
                         // The records before these do not wait until the plugin accepts these.
@@ -334,9 +340,18 @@ impl Task {
             position = next;
         }
         if position > range.start {
-            self.position.commit(claim, position).await?;
+            self.commit(claim, position, balance).await?;
         }
         halted.map_or(Ok(position), Err)
+    }
+
+    /// Commits a transaction, and then counts the outcomes of its records.
+    async fn commit(&self, claim: &mut Claim, position: Offset, balance: RecordBalance) -> Result<(), FollowError> {
+        let (metrics, committed) = (self.follower.stage.plugin_metrics(), (position, self.position.epoch));
+        metrics.inspect(|metrics| metrics.committing(self.at.partition, committed, balance));
+        self.position.commit(claim, position).await?;
+        metrics.inspect(|metrics| metrics.settle(self.at.partition, Some(committed)));
+        Ok(())
     }
 
     async fn read(&self, partition: &PartitionHandle, range: Range<Offset>) -> Result<Chunk, FollowError> {
@@ -366,26 +381,30 @@ impl Task {
         processed.map_err(|halt| FollowError::new(halt.reason).at(halt.record, offsets))
     }
 
-    /// Produces the results of the plugin for records with these offsets.
+    /// Produces the results of the plugin for records with these offsets. Returns what has become of those.
     async fn produce(
         &self,
         producer: &mut Producer,
         (records, offsets): (Batch, Arc<[Offset]>),
         processed: Processed,
         codec: Compression,
-    ) -> Result<(), FollowError> {
+    ) -> Result<RecordBalance, FollowError> {
         let partition = self.at.partition;
         let outputs = self.follower.outputs(&self.parts)?;
-        let Processed { batch: kept, mut dead_letters, routes, .. } = processed;
+        let Processed { batch: kept, mut dead_letters, routes, balances, .. } = processed;
+        let mut balance = balances.first().copied().unwrap_or_default();
         let (kept, to) = (kept.unwrap_or_else(|| records.clone()), Arc::clone(&outputs));
         let distribute = move || output::distribute(&kept, &routes, partition, codec, &to.plugin);
         let batches = self.parts.compute(distribute).await??;
         let refused = producer.produce(batches).await?;
         let context = self.context(RecordOffsets::Each(Arc::clone(&offsets)));
+        let sources = BTreeSet::from_iter(refused.iter().map(|record| record.index)).len() as u64;
+        let (results, is_letter) = (refused.len() as u64, self.follower.attachment.on_fault == FaultPolicy::DeadLetter);
+        balance.refuse(sources, results, is_letter);
         let refused = self.follower.stage.refused_by_output(refused, &context);
         dead_letters.extend(refused.map_err(|halt| FollowError::new(halt.reason).at(halt.record, &offsets))?);
         if dead_letters.is_empty() {
-            return Ok(());
+            return Ok(balance);
         }
         // Several outputs may refuse the same record.
         dead_letters.sort_by_key(|refusal| refusal.index);
@@ -400,7 +419,7 @@ impl Task {
             };
             self.send_reference(producer, &letter.reason, error.at(Some(letter.index), &offsets)).await?;
         }
-        Ok(())
+        Ok(balance)
     }
 
     /// Applies the fault policy to the batch at an offset, whose records cannot be read. Returns the error if the plugin must stop before it.

@@ -19,8 +19,8 @@ use tokio::time::Instant;
 
 /// Counts what the server does.
 pub trait Metrics: Send + Sync + fmt::Debug {
-    /// Requests with this many bytes in their bodies were received.
-    fn received(&self, _bytes: u64) {}
+    /// So many requests were received, with this many bytes in their bodies.
+    fn received(&self, _key: ApiKey, _requests: u64, _bytes: u64) {}
 
     /// A request was answered this long after it was started.
     fn answered(&self, _key: ApiKey, _time: Duration) {}

@@ -25,12 +25,14 @@ pub(super) struct Key {
     offset: Offset,
     len: usize,
     crc: u32,
+    /// The offset delta at which the run begins. It is the last field, so that the runs of a batch follow each other.
+    first: i32,
 }
 
 impl Key {
-    pub(super) const fn new(view: &View, partition: PartitionId, batch: &BatchHeader) -> Self {
+    pub(super) const fn new(view: &View, partition: PartitionId, batch: &BatchHeader, first: i32) -> Self {
         let (generation, len) = (view.generation, batch.total_len());
-        Self { view: view.id, generation, partition, offset: batch.base_offset, len, crc: batch.crc }
+        Self { view: view.id, generation, partition, offset: batch.base_offset, len, crc: batch.crc, first }
     }
 }
 
@@ -72,6 +74,16 @@ impl Cache {
         let has_failed = entry.run.peek().is_some_and(|outcome| result(outcome).is_none());
         let is_due = has_failed && now.saturating_sub(*entry.failed.get_or_insert(now)) >= AGAIN;
         (!is_due).then(|| entry.run.clone())
+    }
+
+    /// Returns the result of a run that began earlier in the batch, if it includes the offset at which this one would begin.
+    pub(super) fn including(&self, key: &Key) -> Option<StageOutcome> {
+        let (_, earlier) = self.entries.range(Key { first: 0, ..*key }..*key).next_back()?;
+        let includes = |outcome: &&StageOutcome| match outcome {
+            StageOutcome::Replaced(batch) => batch.header().last_offset_delta >= key.first,
+            outcome => **outcome == StageOutcome::Unchanged,
+        };
+        earlier.run.peek().filter(includes).cloned()
     }
 
     /// Like [`Self::get`], but begins a run for a batch with this many bytes if that is necessary.
@@ -119,6 +131,9 @@ fn result(outcome: &StageOutcome) -> Option<usize> {
     match outcome {
         StageOutcome::Unchanged => Some(0),
         StageOutcome::Replaced(batch) => Some(batch.bytes().len()),
-        StageOutcome::Rejected { .. } | StageOutcome::TooLarge(_) | StageOutcome::Unavailable { .. } => None,
+        StageOutcome::Rejected { .. }
+        | StageOutcome::TooLarge(_)
+        | StageOutcome::Outgrown { .. }
+        | StageOutcome::Unavailable { .. } => None,
     }
 }

@@ -6,6 +6,8 @@
 //!
 //! Invariants:
 //! - A batch keeps its offsets. If all of its records are left out, its header remains, so that consumers advance.
+//! - A result may end before its batch does: before a record at which the view halts, or when it has taken much time or memory. Nothing follows it
+//!   in the response, and the consumer's next request begins a run for the rest.
 //! - Plugins get neither control batches nor batches without records.
 //! - Consumers of one view that read the same batch at about the same time cause one run of its pipeline.
 //!
@@ -18,8 +20,9 @@ mod tests;
 
 use crate::partition::{RecordOffsets, StageContext, StageOutcome, View};
 use bytes::{Bytes, BytesMut};
-use cache::{Cache, Key};
-use futures::{StreamExt, stream};
+use cache::{Cache, Key, Run};
+use futures::future::Either;
+use futures::{StreamExt, TryFutureExt, stream};
 use millrace_model::{Batch, Clock, Offset, PartitionId};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -37,7 +40,7 @@ const JOINED: usize = 8 << 10;
 /// The reason why consumers get no records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ViewError {
-    /// The plugins refuse a batch or fail on it, and the fault policy is `halt`.
+    /// The plugins refuse the next record or fail on it, and the fault policy is `halt`.
     Halted,
     /// The plugins cannot run on this node at the moment.
     Unavailable,
@@ -52,7 +55,7 @@ pub struct ShownBatches {
     pub parts: Vec<Bytes>,
     /// The offset after the last batch.
     pub end: Offset,
-    /// The base offset of the last batch, if no batch has records.
+    /// The offset at which the wanted part of the last batch begins, if no batch has records.
     pub emptied: Option<Offset>,
 }
 
@@ -74,7 +77,7 @@ impl Views {
         Self { clock, cache: Mutex::new(Cache::new(CACHE_BYTES)) }
     }
 
-    /// Runs consecutive batches of the source through the pipeline of a view. Returns those that were done at `until`, as far as
+    /// Runs consecutive batches of the source through the pipeline of a view, from an offset on. Returns those that were done at `until`, as far as
     /// they have `most` bytes. The first one may have more.
     ///
     /// # Errors
@@ -82,20 +85,26 @@ impl Views {
     pub async fn show(
         &self,
         view: &View,
-        partition: PartitionId,
+        (partition, from): (PartitionId, Offset),
         batches: impl Iterator<Item = StoredBatch>,
         most: usize,
         until: Instant,
     ) -> Result<ShownBatches, ViewError> {
-        let mut outcomes = stream::iter(batches).map(|batch| self.outcome(view, partition, batch)).buffered(AHEAD);
+        let outcome = |batch: StoredBatch| {
+            let end = batch.header().next_offset();
+            self.outcome(view, (partition, from), batch)
+                .map_ok(move |shown| (shown.header().next_offset() >= end, shown))
+        };
+        let mut outcomes = stream::iter(batches).map(outcome).buffered(AHEAD);
         let first = timeout_at(until, outcomes.next()).await.map_err(|_| ViewError::Late)?;
-        let mut shown = vec![first.ok_or(ViewError::Unavailable)??];
-        let mut bytes: usize = shown.iter().map(|batch| batch.bytes().len()).sum();
-        while let Ok(Some(Ok(batch))) = timeout_at(until, outcomes.next()).await {
+        let (mut is_whole, first) = first.ok_or(ViewError::Unavailable)??;
+        let (mut bytes, mut shown) = (first.bytes().len(), vec![first]);
+        while is_whole && let Ok(Some(Ok((whole, batch)))) = timeout_at(until, outcomes.next()).await {
             bytes += batch.bytes().len();
             if bytes > most {
                 break;
             }
+            is_whole = whole;
             shown.push(batch);
         }
         let last = shown.last().map(|batch| *batch.header()).ok_or(ViewError::Unavailable)?;
@@ -103,18 +112,18 @@ impl Views {
         Ok(ShownBatches {
             parts: parts(&shown),
             end: last.next_offset(),
-            emptied: is_emptied.then_some(last.base_offset),
+            emptied: is_emptied.then_some(last.base_offset.max(from)),
         })
     }
 
-    /// Returns a batch as consumers get it.
+    /// Returns a batch as a consumer gets it that wants the records from an offset on. It has that offset, and may end before the stored one.
     ///
     /// # Errors
     /// Fails if the plugins have no result for it.
     pub async fn outcome(
         &self,
         view: &View,
-        partition: PartitionId,
+        (partition, from): (PartitionId, Offset),
         mut stored: StoredBatch,
     ) -> Result<Batch, ViewError> {
         let header = *stored.header();
@@ -122,31 +131,42 @@ impl Views {
         if header.attributes.is_control() || header.records_count == 0 {
             return read();
         }
-        let (key, now) = (Key::new(view, partition, &header), self.clock.monotonic_ns());
-        let known = self.cache().get(&key, now);
-        let run = match known {
-            Some(run) => run,
+        let first = i32::try_from(from.since(header.base_offset).max(0)).unwrap_or(i32::MAX);
+        let (key, now) = (Key::new(view, partition, &header, first), self.clock.monotonic_ns());
+        let known = {
+            let mut cache = self.cache();
+            let earlier = if first > 0 { cache.including(&key) } else { None };
+            earlier.map(Either::Left).or_else(|| cache.get(&key, now).map(Either::Right))
+        };
+        let outcome = match known {
+            Some(Either::Left(outcome)) => outcome,
+            Some(Either::Right(run)) => self.result(&key, run).await,
             None => {
-                let offsets = RecordOffsets::From(header.base_offset);
+                let offsets = RecordOffsets::Rest { base: header.base_offset, first };
                 let context = StageContext { topic: Arc::clone(&view.name), partition, now: self.clock.now(), offsets };
                 let batch = read()?;
-                self.cache().run(key, now, header.total_len(), || view.stage.run(batch, context))
-            }
-        };
-        let outcome = match run.peek() {
-            Some(outcome) => outcome.clone(),
-            None => {
-                let outcome = run.await;
-                self.cache().finish(&key, &outcome);
-                outcome
+                let run = self.cache().run(key, now, header.total_len(), || view.stage.run(batch, context));
+                self.result(&key, run).await
             }
         };
         match outcome {
             StageOutcome::Unchanged => read(),
             StageOutcome::Replaced(batch) => Ok(batch),
-            StageOutcome::Rejected { .. } | StageOutcome::TooLarge(_) => Err(ViewError::Halted),
+            StageOutcome::Rejected { .. } | StageOutcome::TooLarge(_) | StageOutcome::Outgrown { .. } => {
+                Err(ViewError::Halted)
+            }
             StageOutcome::Unavailable { .. } => Err(ViewError::Unavailable),
         }
+    }
+
+    /// Waits for the end of a run.
+    async fn result(&self, key: &Key, run: Run) -> StageOutcome {
+        if let Some(outcome) = run.peek() {
+            return outcome.clone();
+        }
+        let outcome = run.await;
+        self.cache().finish(key, &outcome);
+        outcome
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache> {

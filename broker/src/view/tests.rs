@@ -9,6 +9,9 @@ use millrace_storage::FileSlice;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+/// The beginning of the first partition.
+const START: (PartitionId, Offset) = (PartitionId::new(0), Offset::ZERO);
+
 /// The time that a test sets.
 #[derive(Debug, Default)]
 struct Time(AtomicU64);
@@ -62,7 +65,7 @@ fn stored(batches: Bytes) -> impl Iterator<Item = StoredBatch> {
 
 async fn show(views: &Views, view: &View, batch: &Batch) -> Result<ShownBatches, ViewError> {
     let until = Instant::now() + Duration::from_secs(60);
-    views.show(view, PartitionId::new(0), stored(batch.bytes().clone()), usize::MAX, until).await
+    views.show(view, START, stored(batch.bytes().clone()), usize::MAX, until).await
 }
 
 #[tokio::test]
@@ -120,7 +123,7 @@ async fn a_slow_batch_does_not_hold_up_those_before_it() {
     );
     let batches = [emptied.unwrap().bytes().clone(), batch(b"slow").bytes().clone()].concat();
     let until = Instant::now() + Duration::from_secs(1);
-    let shown = views.show(&view, PartitionId::new(0), stored(batches.into()), usize::MAX, until).await.unwrap();
+    let shown = views.show(&view, START, stored(batches.into()), usize::MAX, until).await.unwrap();
     assert_eq!((shown.end, shown.emptied), (Offset::new(1), Some(Offset::ZERO)));
 }
 
@@ -134,7 +137,7 @@ async fn a_slow_batch_is_shown_when_it_is_done_and_does_not_run_again() {
     let mut late = 0;
     let shown = loop {
         let until = Instant::now() + Duration::from_secs(1);
-        match views.show(&view, PartitionId::new(0), stored(batch.bytes().clone()), usize::MAX, until).await {
+        match views.show(&view, START, stored(batch.bytes().clone()), usize::MAX, until).await {
             Err(ViewError::Late) => late += 1,
             shown => break shown.unwrap(),
         }
@@ -148,7 +151,7 @@ async fn results_that_are_larger_than_their_source_end_at_the_limit_of_the_reque
     let (views, (view, _)) = (Views::new(Arc::<Time>::default()), view(Some(StageOutcome::Replaced(large.clone()))));
     let (batches, until) = (Bytes::from(batch(b"a").bytes().repeat(5)), Instant::now() + Duration::from_secs(1));
     for (most, count) in [(10, 1), (2500, 2)] {
-        let shown = views.show(&view, PartitionId::new(0), stored(batches.clone()), most, until).await.unwrap();
+        let shown = views.show(&view, START, stored(batches.clone()), most, until).await.unwrap();
         assert_eq!(shown.parts, [large.bytes().repeat(count)]);
     }
 }
@@ -159,7 +162,7 @@ async fn a_cached_result_is_shown_without_reading_or_copying_records() {
     let (views, (view, _)) = (Views::new(Arc::<Time>::default()), view(Some(StageOutcome::Replaced(large.clone()))));
     let (source, until) = (batch(b"a"), Instant::now() + Duration::from_secs(60));
     let unreadable = || std::iter::repeat_n(StoredBatch::InFile(*source.header(), FileSlice::empty()), 2);
-    let shown = || views.show(&view, PartitionId::new(0), unreadable(), usize::MAX, until);
+    let shown = || views.show(&view, START, unreadable(), usize::MAX, until);
     assert_eq!(shown().await, Err(ViewError::Unavailable));
     show(&views, &view, &source).await.unwrap();
     let parts = shown().await.unwrap().parts;

@@ -1,4 +1,4 @@
-//! `millrace plugin top`: the attached plugins of the cluster, by the time that they take.
+//! `millrace plugin top`: the attached plugins and the tasks of connectors in the cluster, by the time that they take.
 
 use crate::cli::arguments::Connection;
 use crate::cli::client::Client;
@@ -7,22 +7,26 @@ use crate::cli::output::Output;
 use crate::cli::run::in_runtime;
 use crate::config::units::show_bytes;
 use crate::http::{TopicInfo, UsageAnswer};
-use crate::metrics::PluginUsage;
+use crate::metrics::{PluginUsage, RecordBalance};
 use clap::Args;
 use std::time::Duration;
 
 /// The time between two tables with `--follow`.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-const COLUMNS: [&str; 13] = [
+const COLUMNS: [&str; 17] = [
     "topic",
     "plugin",
     "stage",
     "time",
     "per record",
-    "in",
+    "read",
+    "written",
+    "filtered",
+    "late",
+    "dead letters",
+    "dropped by fault",
     "out",
-    "dropped",
     "refused",
     "failed",
     "lag",
@@ -68,17 +72,25 @@ fn show(
     if as_json {
         return output.json(&attachments);
     }
-    let row = |one: PluginUsage| {
-        let times =
-            [format!("{:.3} s", one.seconds), format!("{:.1} µs", one.seconds * 1e6 / one.records.max(1) as f64)];
-        let counts = [one.records, one.kept, one.dropped, one.refused, one.failed].map(|count| count.to_string());
-        let lag = one.lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string());
-        let sizes = [one.bytes, one.memory_bytes].map(show_bytes);
-        let stage = follower(&one, topics).unwrap_or(one.stage);
-        [one.topic, one.plugin, stage].into_iter().chain(times).chain(counts).chain([lag]).chain(sizes).collect()
-    };
-    output.table(&COLUMNS, attachments.into_iter().map(row));
+    output.table(&COLUMNS, attachments.into_iter().map(|one| row(one, topics)));
     Ok(())
+}
+
+fn row(one: PluginUsage, topics: &[TopicInfo]) -> Vec<String> {
+    let RecordBalance { read, written, filtered, late, dead_letters, dropped, results } = one.balance;
+    let balance = [read, written, filtered, late, dead_letters, dropped, results].map(|count| count.to_string());
+    // Only attachments have these figures.
+    let own = |text: String| if one.task.is_none() { text } else { "-".to_owned() };
+    let times = [format!("{:.3} s", one.seconds), format!("{:.1} µs", one.seconds * 1e6 / one.records.max(1) as f64)];
+    let lag = one.lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string());
+    let others =
+        [one.refused.to_string(), one.failed.to_string(), lag, show_bytes(one.bytes), show_bytes(one.memory_bytes)];
+    let (times, others) = (times.map(own), others.map(own));
+    let stage = match one.task {
+        Some(task) => format!("{} (task {task})", one.stage),
+        None => follower(&one, topics).unwrap_or(one.stage),
+    };
+    [one.topic, one.plugin, stage].into_iter().chain(times).chain(balance).chain(others).collect()
 }
 
 /// Returns the stage follow with the name of the attachment, which the other commands need, and whether it is paused.

@@ -44,5 +44,5 @@ fn the_circuit_breaker_opens_after_failures_in_a_row_and_closes_with_a_success()
     };
     let batches =
         ["keep trap trap trap", "trap trap", "reject reject reject", "trap trap", "trap", "trap", "keep", "trap"];
-    assert_eq!(batches.map(is_open), [false, false, false, false, true, true, false, false]);
+    assert_eq!(batches.map(is_open), [true, true, false, false, true, true, false, false]);
 }

@@ -84,13 +84,14 @@ fn shown(policy: FaultPolicy, batch: &Batch) -> StageOutcome {
 
 #[test]
 fn a_view_shows_nothing_of_a_batch_that_its_plugins_cannot_read_unless_they_may_be_passed() {
-    let text = "a".repeat(DECOMPRESSED_LIMIT + 1);
-    let too_large = batch(Compression::Zstd, &[Some(&text)]);
-    let (emptied, records) = stored(shown(FaultPolicy::Drop, &too_large));
+    let mut bytes = batch(Compression::None, &[Some("{}"), Some("{}")]).bytes().to_vec();
+    bytes[57..61].copy_from_slice(&3_i32.to_be_bytes());
+    let broken = Batch::split_from(&mut bytes.into()).unwrap();
+    let (emptied, records) = stored(shown(FaultPolicy::Drop, &broken));
     assert!(records.is_empty());
-    assert_eq!(emptied.header().next_offset(), too_large.header().next_offset());
-    assert!(matches!(shown(FaultPolicy::Halt, &too_large), StageOutcome::TooLarge(_)));
-    assert_eq!(shown(FaultPolicy::Pass, &too_large), StageOutcome::Unchanged);
+    assert_eq!(emptied.header().next_offset(), broken.header().next_offset());
+    assert!(matches!(shown(FaultPolicy::Halt, &broken), StageOutcome::Rejected { .. }));
+    assert_eq!(shown(FaultPolicy::Pass, &broken), StageOutcome::Unchanged);
 }
 
 #[test]

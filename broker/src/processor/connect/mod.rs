@@ -16,6 +16,7 @@ mod admin;
 mod check;
 mod convert;
 mod feed;
+mod ledger;
 mod mirror;
 mod offsets;
 mod sink;

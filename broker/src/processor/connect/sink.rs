@@ -1,8 +1,9 @@
 //! The task of a sink: passes the committed records of its partitions to the plugin, and saves the positions that the plugin has confirmed.
 
 use super::feed::{Assigned, Feed, Fetched, Missing};
+use super::ledger::{Fate, Ledger};
 use super::topics::{self, DeadLetter, Refused};
-use super::transforms::{Rows, Transforms};
+use super::transforms::{Effects, Rows, Transforms};
 use super::worker::{Attempt, FIRST_PAUSE, Patience, Worker};
 use crate::config::connector::ConnectorSettings;
 use crate::processor::output::OutputBatch;
@@ -38,6 +39,12 @@ struct Delivery {
     rows: Rows,
     /// The refused ones to which `errors.tolerance` was not applied yet.
     refused: Vec<Refused>,
+    /// The sources of the records that the transforms have returned. `None` if there are no transforms.
+    results: Option<Vec<usize>>,
+    /// The sources of the records that were refused and skipped.
+    skipped: BTreeSet<usize>,
+    /// The number of records whose fates are in the ledger.
+    passed: usize,
     /// The source of the first record that is not confirmed, and since when it is the first.
     first: (usize, Instant),
     /// The last pause for that record, and its reason.
@@ -118,33 +125,55 @@ impl SinkTask<'_> {
         }
         self.feed.settle();
         self.save(&[]).await?;
+        self.worker.ledger.rewind();
         self.worker.opened().await;
         Ok(())
     }
 
     /// Runs the next records of a partition through the transforms, and delivers them.
     async fn receive(&mut self, Fetched { at, chunk, missing }: Fetched) -> Result<(), Failure> {
-        let (Chunk { records, offsets, next, .. }, began) = (chunk, Instant::now());
+        let (Chunk { records, mut offsets, mut next, .. }, began) = (chunk, Instant::now());
         let assigned =
             self.feed.partitions.get(&at).filter(|_| !self.worker.must_stop() && self.waiting.len() < MOST_WAITING);
         let Some((topic, from)) = assigned.map(|it| (Arc::clone(&it.topic), it.next)) else { return Ok(()) };
         if let Some(missing) = missing {
             self.pass_over(missing, &format!("{topic}-{}", at.partition), from..next).await?;
+            self.worker.ledger.passed(at, from..next, Fate::Skipped { is_dead_letter: false });
         }
         let image = self.worker.parts.cluster.image();
         if image.connector(&self.worker.connector.name).is_some_and(|it| !it.topics.contains(&*topic)) {
             self.worker.propose(ConnectorChange::UseTopics([topic.to_string()].into())).await?;
         }
-        let (fetched, count, mut refused) =
-            (Rows::new(records, (0..offsets.len()).collect()), offsets.len() as u64, Vec::new());
-        let mut rows = self.transforms.apply(fetched.clone(), &mut refused).await?;
+        let fetched = Rows::new(records, (0..offsets.len()).collect());
+        let (mut rows, Effects { refused, rest, balances }) = self.transforms.apply(fetched.clone()).await?;
+        // The next fetch begins with the rest.
+        if let Some(rest) = rest {
+            next = offsets.get(rest).copied().unwrap_or(next);
+            offsets.truncate(rest);
+        }
+        self.worker.ledger.transformed(at, next, balances);
+        let (count, results) = (offsets.len() as u64, (!self.transforms.is_empty()).then(|| rows.sources.clone()));
         // The records before the first refused one are delivered, even if that one ends the task.
         if let Some(halt) = refused.iter().map(|it| it.source).min().filter(|_| !self.settings.tolerates) {
             rows = rows.select(|at| rows.sources.get(at).is_some_and(|source| *source < halt))?;
         }
         let first = (rows.sources.first().copied().unwrap_or_default(), began);
-        self.deliver(at, Delivery { topic, fetched, offsets, next, rows, refused, first, waited: None, due: began })
-            .await?;
+        let (skipped, waited) = (BTreeSet::new(), None);
+        let delivery = Delivery {
+            topic,
+            fetched,
+            offsets,
+            next,
+            rows,
+            refused,
+            results,
+            skipped,
+            passed: 0,
+            first,
+            waited,
+            due: began,
+        };
+        self.deliver(at, delivery).await?;
         if let Some(rate) = self.settings.rate {
             self.worker.pause_until(began + Duration::from_secs(count) / rate).await;
         }
@@ -189,6 +218,7 @@ impl SinkTask<'_> {
             self.tolerate(at, &mut delivery).await?;
         }
         let end = open.or(delivery.refused.iter().map(|it| it.source).min());
+        delivery.pass(at, end, &self.settings, &mut self.worker.ledger);
         self.feed.advance(at, end.and_then(|source| delivery.offsets.get(source)).copied().unwrap_or(delivery.next));
         if open.is_some() {
             self.waiting.insert(at, delivery);
@@ -246,6 +276,7 @@ impl SinkTask<'_> {
         let batches = topics::tolerate(self.worker, &self.settings, &letters).await?;
         self.commit(batches, &[]).await?;
         self.worker.metrics.skipped.inc_by(refused.len() as u64);
+        delivery.skipped.extend(refused.iter().map(|it| it.source));
         Ok(())
     }
 
@@ -272,7 +303,10 @@ impl SinkTask<'_> {
             self.feed.find(first).into_iter().for_each(|it| it.durable = it.durable.min(first.offset.max(it.saved)));
         }
         self.commit(Vec::new(), &self.feed.unsaved()).await?;
-        self.feed.partitions.values_mut().for_each(|partition| partition.saved = partition.durable);
+        for (at, partition) in &mut self.feed.partitions {
+            partition.saved = partition.durable;
+            self.worker.ledger.settle_position(*at, Offset::new(partition.saved));
+        }
         Ok(())
     }
 
@@ -302,6 +336,27 @@ fn source(rows: &Rows, record: &Unconfirmed) -> usize {
 }
 
 impl Delivery {
+    /// Adds the fates of the records before a source, or of all, to the ledger.
+    fn pass(&mut self, at: TopicPartition, end: Option<usize>, settings: &ConnectorSettings, ledger: &mut Ledger) {
+        let sources = self.passed..end.unwrap_or(self.offsets.len());
+        let Some(offsets @ [first, ..]) = self.offsets.get(sources.clone()) else { return };
+        self.passed = sources.end;
+        let all = *first..first.plus(offsets.len() as i64);
+        if self.results.is_none() && self.skipped.is_empty() && offsets.last().is_some_and(|last| all.contains(last)) {
+            return ledger.passed(at, all, Fate::Delivered(1));
+        }
+        let results = self.results.as_deref().unwrap_or_default();
+        let mut results = results.iter().skip(results.partition_point(|source| *source < sources.start)).peekable();
+        for (source, offset) in sources.zip(offsets) {
+            let made = std::iter::from_fn(|| results.next_if_eq(&&source)).count() as u64;
+            let fate = match self.skipped.contains(&source) {
+                true => Fate::Skipped { is_dead_letter: settings.dead_letter_topic.is_some() },
+                false => Fate::Delivered(if self.results.is_some() { made } else { 1 }),
+            };
+            ledger.passed(at, *offset..offset.next(), fate);
+        }
+    }
+
     /// Keeps the records that the sink wants again, and chooses the time of the next attempt. After progress, that is now.
     fn keep(&mut self, mut again: Vec<Unconfirmed>, settings: &ConnectorSettings) -> Result<(), Failure> {
         let Some(first) = again.first().cloned() else {

@@ -1,10 +1,12 @@
 //! The task of a source: polls records, and stores them with their offsets in one transaction.
 
+use super::ledger::{RoundBalance, TransformBalances};
 use super::offsets::{self, Changes, SavedOffsets};
 use super::topics::{self, DeadLetter, Refused};
-use super::transforms::{Rows, Transforms};
+use super::transforms::{Effects, Rows, Transforms};
 use super::worker::{Attempt, Patience, Worker};
 use crate::config::connector::{ConnectorSettings, Topics};
+use crate::metrics::RecordBalance;
 use crate::processor::error::FollowError;
 use crate::processor::output::{Batches, NewRecord, Output, OutputBatch};
 use crate::processor::producer::Producer;
@@ -13,6 +15,7 @@ use millrace_model::{PartitionId, Timestamp, partition_of_key};
 use millrace_plugin_host::RoutePartition;
 use millrace_plugin_host::connector::{ConnectorInstance, Failure, Polled, SourceOffset};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -92,6 +95,42 @@ impl Round {
     }
 }
 
+/// What a transaction has done with the records of its round so far.
+#[derive(Default)]
+struct Written {
+    /// Whether it has sent records.
+    is_open: bool,
+    /// The positions of the records that were refused and skipped.
+    skipped: BTreeSet<usize>,
+    /// The positions of those that the transforms have left out or refused.
+    without_results: Vec<usize>,
+    /// The number of records that the topics have accepted.
+    results: usize,
+    transforms: TransformBalances,
+}
+
+impl Written {
+    /// Notes the results of the transforms for the records at some positions.
+    fn transformed(&mut self, positions: Range<usize>, rows: &Rows) {
+        let mut next = positions.start;
+        for source in rows.sources.iter().chain([&positions.end]) {
+            self.without_results.extend(next..*source);
+            next = source + 1;
+        }
+    }
+
+    fn balance(&self, records: usize, has_dead_letters: bool) -> RecordBalance {
+        let filtered = self.without_results.iter().filter(|at| !self.skipped.contains(at)).count();
+        RecordBalance {
+            read: records as u64,
+            written: records.saturating_sub(filtered + self.skipped.len()) as u64,
+            filtered: filtered as u64,
+            results: self.results as u64,
+            ..RecordBalance::all_faulty(self.skipped.len() as u64, has_dead_letters)
+        }
+    }
+}
+
 /// Why a transaction was not committed.
 enum StoreError {
     /// The brokers did not accept it now. It can be repeated.
@@ -128,6 +167,8 @@ pub(super) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Fai
     let Attempt { mut instance, setup, settings, transforms } = attempt;
     let producer = worker.claim().await?;
     let saved = SavedOffsets::read(&worker.parts, &worker.connector.name).await?;
+    let is_saved = |(partition, offset): (&String, &Option<String>)| saved.entries.get(partition) == offset.as_ref();
+    worker.ledger.settle_round(|changes| !changes.is_empty() && changes.iter().all(is_saved));
     let offset = |(partition, offset): (&String, &String)| SourceOffset {
         partition: partition.clone(),
         offset: Some(offset.clone()),
@@ -174,38 +215,56 @@ impl SourceTask<'_> {
     }
 
     async fn transaction(&mut self, round: &Arc<Round>) -> Result<(), StoreError> {
-        let mut refused = round.rejected();
-        let batches = self.batches(round, &mut refused).await?;
-        let mut letters = self.tolerate(round, &mut refused).await?;
-        let by_output = self.producer.produce(batches).await?.into_iter();
-        let source = |index: i32| usize::try_from(index).unwrap_or_default();
-        let mut by_output: Vec<_> = by_output
-            .map(|it| Refused { source: source(it.index), stage: "KAFKA_PRODUCE", reason: it.reason })
-            .collect();
-        match self.tolerate(round, &mut by_output).await {
-            Ok(further) => letters.extend(further),
-            Err(failure) => return Err(self.abort(failure).await),
+        let mut written = Written::default();
+        if let Err(error) = self.write(round, &mut written).await {
+            // A new producer aborts the transaction, so that consumers do not wait for its timeout.
+            if written.is_open && matches!(error, StoreError::Failed(_)) {
+                drop(self.worker.claim().await);
+            }
+            return Err(error);
         }
-        // The offsets come last, because other sources that start wait for the end of this transaction from then on.
-        match self.saved.batches(&self.worker.parts, &round.offsets) {
-            Ok(offsets) => letters.extend(offsets),
-            Err(failure) => return Err(self.abort(failure).await),
-        }
-        if let Some(letter) = self.producer.produce(letters).await?.first() {
-            return Err(self.abort(topics::letter_refused(&letter.reason)).await);
-        }
+        let task = written.balance(round.records, self.settings.dead_letter_topic.is_some());
+        self.worker.ledger.committing(RoundBalance {
+            offsets: round.offsets.clone(),
+            task,
+            transforms: written.transforms,
+        });
         self.producer.commit_records().await.map_err(|_| StoreError::Unknown)?;
+        self.worker.ledger.settle_round(|_| true);
         round.offsets.clone().into_iter().for_each(|(partition, offset)| self.saved.set(partition, offset));
-        let skipped = refused.len() + by_output.len();
-        self.worker.metrics.records.inc_by(round.records.saturating_sub(skipped) as u64);
-        self.worker.metrics.skipped.inc_by(skipped as u64);
+        self.worker.metrics.records.inc_by(task.written + task.filtered);
+        self.worker.metrics.skipped.inc_by(task.dead_letters + task.dropped);
         Ok(())
     }
 
-    /// Aborts the open transaction, so that consumers do not wait for its timeout.
-    async fn abort(&self, failure: Failure) -> StoreError {
-        drop(self.worker.claim().await);
-        failure.into()
+    /// Produces the records of a round, its dead letters and its offsets. If transforms make the records very large, that takes several turns.
+    async fn write(&mut self, round: &Arc<Round>, written: &mut Written) -> Result<(), StoreError> {
+        let (mut refused, mut letters, mut next) = (round.rejected(), Vec::new(), Some(0));
+        written.skipped.extend(refused.iter().map(|it| it.source));
+        while let Some(from) = next {
+            let (batches, mut effects) = self.batches(round, from, written).await?;
+            next = effects.rest.filter(|rest| *rest < round.records);
+            written.transforms.append(&mut effects.balances);
+            refused.append(&mut effects.refused);
+            letters.extend(self.tolerate(round, &mut refused).await?);
+            written.is_open = true;
+            written.results +=
+                batches.iter().map(|it| it.batch.header().records_count.unsigned_abs() as usize).sum::<usize>();
+            let by_output = self.producer.produce(batches).await?.into_iter();
+            let source = |index: i32| usize::try_from(index).unwrap_or_default();
+            let mut by_output: Vec<_> = by_output
+                .map(|it| Refused { source: source(it.index), stage: "KAFKA_PRODUCE", reason: it.reason })
+                .collect();
+            written.results = written.results.saturating_sub(by_output.len());
+            letters.extend(self.tolerate(round, &mut by_output).await?);
+            written.skipped.extend(refused.drain(..).chain(by_output).map(|it| it.source));
+        }
+        // The offsets come last, because other sources that start wait for the end of this transaction from then on.
+        letters.extend(self.saved.batches(&self.worker.parts, &round.offsets)?);
+        match self.producer.produce(letters).await?.first() {
+            Some(letter) => Err(topics::letter_refused(&letter.reason).into()),
+            None => Ok(()),
+        }
     }
 
     async fn tolerate(&self, round: &Round, refused: &mut Vec<Refused>) -> Result<Vec<OutputBatch>, Failure> {
@@ -220,22 +279,28 @@ impl SourceTask<'_> {
         topics::tolerate(self.worker, &self.settings, &letters).await
     }
 
-    /// Returns the batches for the records that are not refused.
+    /// Returns the batches for the records from a position on that are not refused, up to [`Effects::rest`].
     async fn batches(
         &mut self,
         round: &Arc<Round>,
-        refused: &mut Vec<Refused>,
-    ) -> Result<Vec<OutputBatch>, StoreError> {
+        from: usize,
+        written: &mut Written,
+    ) -> Result<(Vec<OutputBatch>, Effects), StoreError> {
         let outputs = self.outputs(round).await?;
         let (parts, codec, round) = (&self.worker.parts, self.settings.codec, Arc::clone(round));
-        let rejected: BTreeSet<_> = refused.iter().map(|it| it.source).collect();
-        let mut transformed = None;
+        let rejected = written.skipped.clone();
+        let (mut transformed, mut effects) = (None, Effects::default());
         if !self.transforms.is_empty() {
-            let (round, rejected) = (Arc::clone(&round), rejected.clone());
+            let (all, rejected) = (Arc::clone(&round), rejected.clone());
             let collect = move || {
-                Rows::collect(round.records().map(|it| it.2).enumerate().filter(|(at, _)| !rejected.contains(at)))
+                Rows::collect(
+                    all.records().map(|it| it.2).enumerate().skip(from).filter(|(at, _)| !rejected.contains(at)),
+                )
             };
-            transformed = Some(self.transforms.apply(parts.compute(collect).await??, refused).await?);
+            let rows;
+            (rows, effects) = self.transforms.apply(parts.compute(collect).await??).await?;
+            written.transformed(from..effects.rest.unwrap_or(round.records), &rows);
+            transformed = Some(rows);
         }
         // Records without a key stay in order in one partition, which is not the same for all connectors.
         let first = partition_of_key(self.worker.connector.name.as_bytes(), 1 << 20);
@@ -255,7 +320,7 @@ impl SourceTask<'_> {
             }
             batches.close()
         };
-        Ok(parts.compute(distribute).await??)
+        Ok((parts.compute(distribute).await??, effects))
     }
 
     /// Returns the topics of a round. Checks that the source may write to them, and creates the missing ones.

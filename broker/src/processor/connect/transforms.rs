@@ -2,8 +2,10 @@
 
 use super::connector_subject;
 use super::convert::convert;
+use super::ledger::TransformBalances;
 use super::topics::Refused;
 use crate::config::connector::{ConnectorSettings, Converter, Step};
+use crate::metrics::RecordBalance;
 use crate::partition::StageContext;
 use crate::plugins::{Stores, TopicStage};
 use crate::processor::Parts;
@@ -89,6 +91,19 @@ pub(super) fn attachment(plugin: &PluginReference, step: &Step) -> Attachment {
 /// A transform, its predicate with the answer for which the transform applies, and its stage in dead letters if it is a converter.
 type Link = (Arc<TopicStage>, Option<(Arc<TopicStage>, bool)>, Option<&'static str>);
 
+/// Kafka Connect's name for the stage at which a transform refuses a record.
+const TRANSFORMATION: &str = "TRANSFORMATION";
+
+/// What the transforms have done with records, besides their results.
+#[derive(Debug, Default)]
+pub(super) struct Effects {
+    /// The records that a transform or a converter refuses.
+    pub refused: Vec<Refused>,
+    /// The source from which on the records are not handled, because the results of the earlier ones take all the room.
+    pub rest: Option<usize>,
+    pub balances: TransformBalances,
+}
+
 /// The transforms and converters of a task.
 pub(super) struct Transforms {
     parts: Arc<Parts>,
@@ -96,6 +111,7 @@ pub(super) struct Transforms {
     kind: ConnectorKind,
     converters: [Converter; 2],
     chain: Vec<Link>,
+    has_dead_letters: bool,
 }
 
 impl Transforms {
@@ -119,6 +135,7 @@ impl Transforms {
             kind: spec.kind,
             converters: settings.converters,
             chain,
+            has_dead_letters: settings.dead_letter_topic.is_some(),
         }
     }
 
@@ -127,39 +144,57 @@ impl Transforms {
         self.chain.is_empty() && self.converters == [Converter::Bytes; 2]
     }
 
-    /// Returns the records after all transforms and converters. Adds those that one of them refuses to `refused`.
-    pub async fn apply(&self, mut rows: Rows, refused: &mut Vec<Refused>) -> Result<Rows, FollowError> {
+    /// Returns the records after all transforms and converters. The caller must pass [`Effects::rest`] again. The first record is never part of it.
+    pub async fn apply(&self, mut rows: Rows) -> Result<(Rows, Effects), FollowError> {
+        let mut effects = Effects::default();
         if self.kind == ConnectorKind::Sink {
-            rows = self.convert(rows, refused).await?;
+            rows = self.convert(rows, &mut effects.refused).await?;
         }
         for link in &self.chain {
-            let mut of_link = Vec::new();
+            let mut of_link = Effects::default();
             let changed = self.run_link(link, rows.numbered(), &mut of_link).await?;
             let source = |at: usize| rows.sources.get(at).copied().unwrap_or_default();
             let of_rows = |it: Refused| Refused { source: source(it.source), stage: link.2.unwrap_or(it.stage), ..it };
-            refused.extend(of_link.into_iter().map(of_rows));
+            effects.refused.extend(of_link.refused.into_iter().map(of_rows));
+            effects.balances.append(&mut of_link.balances);
+            let (first, rest) = (source(0), of_link.rest.map(source));
             rows = Rows { sources: changed.sources.iter().copied().map(source).collect(), ..changed };
+            let Some(rest) = rest else { continue };
+            rows = rows.select(|at| rows.sources.get(at).is_some_and(|source| *source < rest))?;
+            // An earlier transform has made several records of this one, and their results alone are too large.
+            if rest == first {
+                let reason = "the results of its transforms are too large together".to_owned();
+                effects.refused.push(Refused { source: first, stage: TRANSFORMATION, reason });
+            }
+            let rest = rest.max(first + 1);
+            effects.refused.retain(|it| it.source < rest);
+            effects.rest = Some(rest);
         }
-        if self.kind == ConnectorKind::Source { self.convert(rows, refused).await } else { Ok(rows) }
+        if self.kind == ConnectorKind::Source {
+            rows = self.convert(rows, &mut effects.refused).await?;
+        }
+        Ok((rows, effects))
     }
 
     async fn run_link(
         &self,
         (transform, predicate, _): &Link,
         rows: Rows,
-        refused: &mut Vec<Refused>,
+        effects: &mut Effects,
     ) -> Result<Rows, FollowError> {
-        let Some((predicate, wanted)) = predicate else { return self.run(transform, rows, refused).await };
-        let kept: BTreeSet<_> = self.run(predicate, rows.clone(), refused).await?.sources.into_iter().collect();
-        let failed: BTreeSet<_> = refused.iter().map(|it| it.source).collect();
-        let applies = |at: usize| (!failed.contains(&at)).then(|| kept.contains(&at) == *wanted);
-        let changed = self.run(transform, rows.select(|at| applies(at) == Some(true))?, refused).await?;
+        let Some((predicate, wanted)) = predicate else { return self.run(transform, rows, effects).await };
+        let kept: BTreeSet<_> = self.run(predicate, rows.clone(), effects).await?.sources.into_iter().collect();
+        let (failed, end) = (BTreeSet::from_iter(effects.refused.iter().map(|it| it.source)), effects.rest);
+        let applies = |at: usize| {
+            (!failed.contains(&at) && end.is_none_or(|end| at < end)).then(|| kept.contains(&at) == *wanted)
+        };
+        let changed = self.run(transform, rows.select(|at| applies(at) == Some(true))?, effects).await?;
         let mut all: Vec<_> = rows.iter().filter(|(at, _)| applies(*at) == Some(false)).chain(changed.iter()).collect();
         all.sort_by_key(|(source, _)| *source);
         Rows::collect(all.into_iter())
     }
 
-    async fn run(&self, stage: &TopicStage, rows: Rows, refused: &mut Vec<Refused>) -> Result<Rows, FollowError> {
+    async fn run(&self, stage: &TopicStage, rows: Rows, effects: &mut Effects) -> Result<Rows, FollowError> {
         let Some(batch) = rows.batch.clone() else { return Ok(rows) };
         let context = StageContext {
             topic: Arc::clone(&self.subject),
@@ -172,11 +207,16 @@ impl Transforms {
         let source =
             |at: i32| usize::try_from(at).ok().and_then(|at| rows.sources.get(at)).copied().unwrap_or_default();
         let letters = processed.dead_letters.into_iter();
-        refused.extend(letters.map(|it| Refused {
-            source: source(it.index),
-            stage: "TRANSFORMATION",
-            reason: it.reason,
-        }));
+        let refused = letters.map(|it| Refused { source: source(it.index), stage: TRANSFORMATION, reason: it.reason });
+        effects.refused.extend(refused);
+        effects.rest = processed.deferred.and_then(|at| rows.sources.get(at).copied()).or(effects.rest);
+        let by_settings = |balance: RecordBalance| match self.has_dead_letters {
+            true => balance,
+            false => RecordBalance { dead_letters: 0, dropped: balance.dead_letters, ..balance },
+        };
+        effects
+            .balances
+            .extend(stage.plugin_metrics().cloned().zip(processed.balances.first().copied().map(by_settings)));
         let Some(batch) = processed.batch else { return Ok(rows) };
         // The offset delta of each record is the position of the one from which it was made.
         let section = batch.records_section();

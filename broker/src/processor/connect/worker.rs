@@ -1,5 +1,6 @@
 //! One run of a connector or of a task: its attempts, its reports to the controller, and its end.
 
+use super::ledger::Ledger;
 use super::transforms::Transforms;
 use super::{Connectors, connector_subject, mirror, sink, source};
 use crate::cluster::ProposeError;
@@ -93,6 +94,7 @@ pub(super) struct Worker {
     pub connector: Arc<Connector>,
     pub id: RunId,
     pub metrics: ConnectorMetrics,
+    pub ledger: Ledger,
     /// Limits the log lines about skipped records.
     pub skipped: LogLimiter,
     latest: watch::Receiver<Arc<Connector>>,
@@ -112,11 +114,15 @@ fn is_replaced(connector: &Connector, id: RunId) -> bool {
 impl Worker {
     pub fn new(connectors: &Connectors, id: RunId, latest: watch::Receiver<Arc<Connector>>) -> Self {
         let (parts, connector) = (Arc::clone(&connectors.parts), Arc::clone(&latest.borrow()));
-        let (metrics, closing) = (parts.metrics.connector(&connector.name), connectors.closing.subscribe());
+        let (metrics, closing) = (
+            parts.metrics.connector(&connector, connector_subject(&connector.name), id.task),
+            connectors.closing.subscribe(),
+        );
         Self {
             parts,
             connector,
             id,
+            ledger: Ledger::new(metrics.balance.clone()),
             metrics,
             skipped: LogLimiter::default(),
             latest,

@@ -18,9 +18,9 @@ pub(super) fn append(error: &AppendError) -> ErrorCode {
         AppendError::NotLeader => ErrorCode::NotLeaderOrFollower,
         AppendError::Corrupt(error) => batch(error),
         // The Java producer splits such a batch and sends the parts. The other clients report the error for its records.
-        AppendError::TooLarge { .. } | AppendError::Undecodable(CodecError::TooLarge { .. }) => {
-            ErrorCode::MessageTooLarge
-        }
+        AppendError::TooLarge { .. }
+        | AppendError::Outgrown { .. }
+        | AppendError::Undecodable(CodecError::TooLarge { .. }) => ErrorCode::MessageTooLarge,
         AppendError::Invalid { .. } | AppendError::Malformed { .. } => ErrorCode::InvalidRecord,
         // Kafka has no code for records that cannot be decompressed, and fails with an unexpected exception.
         AppendError::Undecodable(_) => ErrorCode::UnknownServerError,

@@ -197,8 +197,9 @@ async fn first_shown(asked: &Asked, view: &View, source: &PartitionHandle, mut f
             let (reader, start, time) = (source.reader().clone(), from.offset, from.timestamp);
             let read = move || Batch::split_from(&mut reader.read(start, end, 1, true).ok()?.to_bytes().ok()?).ok();
             let stored = asked.context.offload.call(read).await??;
-            let (epoch, next) = (stored.header().leader_epoch, stored.header().next_offset());
-            let shown = asked.context.views.outcome(view, source.index(), StoredBatch::Read(stored)).await.ok()?;
+            let shown =
+                asked.context.views.outcome(view, (source.index(), start), StoredBatch::Read(stored)).await.ok()?;
+            let (epoch, next) = (shown.header().leader_epoch, shown.header().next_offset());
             let find = move || match shown.header() {
                 header if header.attributes.is_control() || header.records_count == 0 => Ok(None),
                 header => {

@@ -102,7 +102,7 @@ impl Service for KafkaApi {
         let Some(api) = Api::of(key) else {
             return refuse(format!("{key} is not served"));
         };
-        self.0.metrics.received(call.body.len() as u64);
+        self.0.metrics.received(key, 1, call.body.len() as u64);
         let version = call.header.version;
         if !api.key.understood().contains(version) {
             return match key {
@@ -114,7 +114,10 @@ impl Service for KafkaApi {
     }
 
     fn call_batch(&self, calls: Vec<Call>) -> Vec<Answer> {
-        self.0.metrics.received(calls.iter().map(|call| call.body.len() as u64).sum());
+        if let Some(first) = calls.first() {
+            let bytes = calls.iter().map(|call| call.body.len() as u64).sum();
+            self.0.metrics.received(first.header.key, calls.len() as u64, bytes);
+        }
         let first = calls.first().and_then(|call| Api::of(call.header.key)?.pipelining);
         match first {
             Some(pipelining) => (pipelining.handle_batch)(&self.0, calls),

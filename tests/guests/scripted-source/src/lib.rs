@@ -1,4 +1,5 @@
-//! A source for tests. Each task writes the numbers below `count`, after it has done what `act` says.
+//! A source for tests. Each task writes the numbers below `count`, after it has done what `act` says. With `words A,B`, it writes
+//! these values in turn instead.
 
 use millrace::connector::http::Request;
 use millrace::connector::{Error, Field, Offsets, Polled, Problem, Settings, Source, SourceRecord, Task};
@@ -55,6 +56,9 @@ impl Source for Numbers {
         self.act(polled)?;
         for number in self.next..self.config.count.min(self.next + self.config.per_poll) {
             let (key, value) = (self.task.to_string(), json!({"task": self.task, "n": number}).to_string());
+            let words = self.config.act.strip_prefix("words ");
+            let word = words.and_then(|words| words.split(',').cycle().nth(number as usize));
+            let value = word.unwrap_or(&value);
             let record = SourceRecord { key: Some(key.as_bytes()), ..SourceRecord::value(value.as_bytes()) };
             match self.config.act == "reject-odd" && number % 2 == 1 {
                 true => polled.reject(&self.config.topic, record, "the number is odd"),

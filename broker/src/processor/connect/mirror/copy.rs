@@ -6,6 +6,7 @@ use super::endpoint::{EARLIEST, Endpoint, LATEST, TopicLayout, check_with};
 use super::progress::{PartitionName, Progress};
 use super::topics::Pair;
 use super::{MirrorTask, Subject, lock};
+use crate::metrics::RecordBalance;
 use crate::processor::error::FollowError;
 use crate::processor::producer::{check, text};
 use crate::processor::source;
@@ -147,6 +148,7 @@ impl Round {
             }
         }
         self.task.metrics.records.inc_by(self.records);
+        self.task.metrics.balance.add(RecordBalance::all_written(self.records));
         (self.leaders, self.records, failed)
     }
 

@@ -40,8 +40,9 @@ impl FetchOperation {
             let result = results.partitions.get_mut(at)?;
             results.useful_bytes -= result.useful_bytes();
             let read = std::mem::replace(result, PartitionResult::empty(result.head));
-            let most = self.session.entries.get(at)?.max_bytes.min(self.max_bytes);
-            Some(async move { (at, self.shown(&view, read, most as usize, until).await) })
+            let entry = self.session.entries.get(at)?;
+            let (from, most) = (entry.offset, entry.max_bytes.min(self.max_bytes));
+            Some(async move { (at, self.shown(&view, read, from, most as usize, until).await) })
         });
         let views: Vec<_> = views.collect();
         let mut bytes: u64 = results.partitions.iter().map(|result| u64::from(result.slice.len())).sum();
@@ -66,6 +67,7 @@ impl FetchOperation {
         &self,
         ViewPartition { view, source }: &ViewPartition,
         read: PartitionResult,
+        mut from: Offset,
         most: usize,
         until: Instant,
     ) -> Option<PartitionResult> {
@@ -81,7 +83,8 @@ impl FetchOperation {
                 // An error occurs again when the batches are read.
                 self.context.offload.call(move || drop(cold.warm())).await;
             }
-            let shown = self.context.views.show(view, head.partition, StoredBatch::all(slice), most, until).await;
+            let shown =
+                self.context.views.show(view, (head.partition, from), StoredBatch::all(slice), most, until).await;
             let ShownBatches { parts, end, emptied } = match shown {
                 Ok(shown) => shown,
                 // The client advances to this place first.
@@ -100,7 +103,7 @@ impl FetchOperation {
                 return Some(result);
             }
             let Some(next) = self.read_on(source, end, upto).await else { return Some(result) };
-            slice = next.slice;
+            (slice, from) = (next.slice, end);
             aborted = next.aborted.iter().map(to_wire).collect();
             skipped = Some(result);
         }

@@ -200,7 +200,9 @@ impl Failure {
             AppendError::Invalid { records, message } | AppendError::InvalidTimestamp { records, message } => {
                 Self { error: code, records, message: Some(message), log_start }
             }
-            AppendError::StageUnavailable { message } => Self::new(code, Some(&message)),
+            AppendError::StageUnavailable { message } | AppendError::Outgrown { message } => {
+                Self::new(code, Some(&message))
+            }
             // Kafka sends a message only if it names the records at fault.
             error => {
                 tracing::debug!(%error, "a batch is refused");
