@@ -45,7 +45,7 @@ pub async fn administrate(mut client: Client, has_two_disks: bool, is_operated: 
             }
             5..9 if has_two_disks => move_logs(&mut client).await,
             7..11 => elect_preferred(&mut client).await,
-            _ => alter(&mut client, changes).await,
+            _ => set_retention(&mut client, 1_000_000_000 + changes).await,
         };
         match answer.map(ErrorCode::from_code) {
             Ok(Some(ErrorCode::None | ErrorCode::TopicAlreadyExists | ErrorCode::NoReassignmentInProgress)) => {
@@ -68,14 +68,14 @@ pub async fn administrate(mut client: Client, has_two_disks: bool, is_operated: 
     Ok(())
 }
 
-async fn create(client: &mut Client, name: TopicName) -> Outcome<i16> {
+pub async fn create(client: &mut Client, name: TopicName) -> Outcome<i16> {
     let factor = i16::try_from(client.nodes.len().min(3)).unwrap();
     let topic = CreatableTopic::default().with_name(name).with_num_partitions(2).with_replication_factor(factor);
     let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS);
     Ok(client.ask(Role::Any, 7, &request).await?.topics[0].error_code)
 }
 
-async fn delete(client: &mut Client, name: TopicName) -> Outcome<i16> {
+pub async fn delete(client: &mut Client, name: TopicName) -> Outcome<i16> {
     let request = DeleteTopicsRequest::default().with_topic_names(vec![name]).with_timeout_ms(TIMEOUT_MS);
     Ok(client.ask(Role::Any, 5, &request).await?.responses[0].error_code)
 }
@@ -144,13 +144,14 @@ pub async fn set_vote(client: &mut Client, node: i32, wanted: Option<bool>) -> O
     Ok(client.ask(Role::Any, 0, &request).await?.error_code)
 }
 
-async fn alter(client: &mut Client, number: u64) -> Outcome<i16> {
+/// Sets `retention.ms` of the client's topic.
+pub async fn set_retention(client: &mut Client, ms: u64) -> Outcome<i16> {
     let config = AlterableConfig::default()
         .with_name(StrBytes::from_static_str("retention.ms"))
-        .with_value(Some(StrBytes::from_string((1_000_000_000 + number).to_string())));
+        .with_value(Some(StrBytes::from_string(ms.to_string())));
     let resource = AlterConfigsResource::default()
         .with_resource_type(TOPIC_RESOURCE)
-        .with_resource_name(StrBytes::from_static_str(TOPIC))
+        .with_resource_name(client.topic().0)
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     Ok(client.ask(Role::Any, 1, &request).await?.responses[0].error_code)

@@ -1,6 +1,5 @@
 //! The functions that all clients share: they find the node for a request, connect to it, and retry.
 
-use crate::groups::GROUP;
 use crate::history::History;
 use crate::network::{Network, SimStream};
 use crate::seeded::Seeded;
@@ -17,7 +16,7 @@ use millrace_protocol::messages::{
 };
 use millrace_protocol::{Request, StrBytes};
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -35,7 +34,7 @@ pub enum Role {
     Any,
     /// The leader of a partition of the topic.
     Leader(i32),
-    /// The coordinator of [`GROUP`].
+    /// The coordinator of the client's group.
     Groups,
     /// The coordinator of the transactional id with the client's name.
     Transactions,
@@ -49,7 +48,10 @@ pub struct Client {
     pub network: Network,
     pub address: IpAddr,
     /// The bootstrap addresses.
-    pub nodes: Vec<SocketAddr>,
+    pub nodes: Vec<String>,
+    /// True if the client requests metadata over a connection that is open. Others ask any node, and so see more stale answers.
+    pub is_loyal: bool,
+    pub group: &'static str,
     pub topic: &'static str,
     pub partitions: i32,
     /// The partition to which the client produces, if it uses only one.
@@ -61,8 +63,8 @@ pub struct Client {
     /// True if the client can read records that are not synced yet. They can be lost with the power.
     pub sees_unsynced: bool,
     /// The known nodes by role.
-    pub roles: BTreeMap<Role, SocketAddr>,
-    pub connections: BTreeMap<SocketAddr, Peer<SimStream>>,
+    pub roles: BTreeMap<Role, String>,
+    pub connections: BTreeMap<String, Peer<SimStream>>,
 }
 
 impl Client {
@@ -82,11 +84,11 @@ impl Client {
     /// Sends a request and waits for its response. After a failure, the next request finds the node again.
     pub async fn ask<R: Request>(&mut self, role: Role, version: i16, request: &R) -> Outcome<R::Response> {
         let node = match self.roles.get(&role) {
-            Some(node) => *node,
+            Some(node) => node.clone(),
             None => self.find(role).await?,
         };
-        self.roles.insert(role, node);
-        let answer = self.exchange(node, version, request).await;
+        self.roles.insert(role, node.clone());
+        let answer = self.exchange(&node, version, request).await;
         answer.inspect_err(|_| self.forget(role))
     }
 
@@ -95,8 +97,8 @@ impl Client {
         self.roles.remove(&role);
     }
 
-    async fn exchange<R: Request>(&mut self, node: SocketAddr, version: i16, request: &R) -> Outcome<R::Response> {
-        let mut connection = match self.connections.remove(&node) {
+    async fn exchange<R: Request>(&mut self, node: &str, version: i16, request: &R) -> Outcome<R::Response> {
+        let mut connection = match self.connections.remove(node) {
             Some(connection) => connection,
             None => self.connect(node).await?,
         };
@@ -108,11 +110,11 @@ impl Client {
             Ok(answer) => answer.map_err(|error| error.to_string())?,
             Err(_) => return Err("no answer in time".to_owned()),
         };
-        self.connections.insert(node, connection);
+        self.connections.insert(node.to_owned(), connection);
         Ok(answer)
     }
 
-    async fn connect(&self, node: SocketAddr) -> Outcome<Peer<SimStream>> {
+    async fn connect(&self, node: &str) -> Outcome<Peer<SimStream>> {
         let attempt = async {
             let stream = self.network.connect(self.address, node).await.map_err(|error| error.to_string())?;
             Peer::over(stream, &self.name).await.map_err(|error| error.to_string())
@@ -124,15 +126,16 @@ impl Client {
     }
 
     /// Requests the address of a role from any node.
-    async fn find(&mut self, role: Role) -> Outcome<SocketAddr> {
-        let any = self.random.one_of(&self.nodes);
-        let (host, port) = match role {
+    async fn find(&mut self, role: Role) -> Outcome<String> {
+        let open = Vec::from_iter(self.connections.keys().filter(|_| self.is_loyal));
+        let any = self.random.one_of(&if open.is_empty() { self.nodes.iter().collect() } else { open }).clone();
+        let found = match role {
             Role::Any => return Ok(any),
             Role::Leader(index) => {
                 let wanted = MetadataRequestTopic::default().with_name(Some(self.topic()));
                 let request =
                     MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(false);
-                let answer = self.exchange(any, 12, &request).await?;
+                let answer = self.exchange(&any, 12, &request).await?;
                 let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
                 let leader = partitions.filter(|it| it.partition_index == index).map(|it| it.leader_id).next();
                 let broker = answer.brokers.iter().find(|broker| Some(broker.node_id) == leader);
@@ -140,17 +143,22 @@ impl Client {
             }
             Role::Groups | Role::Transactions => {
                 let is_group = role == Role::Groups;
-                let key = if is_group { GROUP.to_owned() } else { self.name.clone() };
+                let key = if is_group { self.group.to_owned() } else { self.name.clone() };
                 let request = FindCoordinatorRequest::default()
                     .with_key_type(i8::from(!is_group))
                     .with_coordinator_keys(vec![StrBytes::from_string(key)]);
-                let answer = self.exchange(any, 4, &request).await?;
+                let answer = self.exchange(&any, 4, &request).await?;
                 let found = answer.coordinators.first().filter(|found| found.error_code == 0);
                 found.map(|found| (found.host.to_string(), found.port))
             }
-        }
-        .ok_or_else(|| format!("{any} knows no node for {role:?}"))?;
-        Ok(SocketAddr::new(host.parse().unwrap(), u16::try_from(port).unwrap()))
+        };
+        let Some((host, port)) = found else {
+            if self.is_loyal {
+                self.connections.remove(&any);
+            }
+            return Err(format!("{any} knows no node for {role:?}"));
+        };
+        Ok(format!("{host}:{port}"))
     }
 
     /// Waits before a retry.

@@ -11,7 +11,7 @@ use millrace::partition::PartitionHandle;
 use millrace_metadata::{CONSUMER_OFFSETS, Image};
 use millrace_model::control::Marker;
 use millrace_model::record::Records;
-use millrace_model::{Batch, PartitionId, ProducerId, rewrite};
+use millrace_model::{Batch, Offset, PartitionId, ProducerId, rewrite};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The topic to which the plugin writes. It has as many partitions as the other one.
@@ -106,6 +106,24 @@ fn check_positions(views: &[View], image: &Image) -> Outcome<()> {
     Ok(())
 }
 
+/// Returns the committed positions by group and partition, as far as the running nodes have them.
+pub fn positions(views: &[View], image: &Image) -> BTreeMap<(String, i32), i64> {
+    let mut positions = BTreeMap::new();
+    let Some(topic) = image.topic(CONSUMER_OFFSETS) else { return positions };
+    for (index, _) in topic.numbered() {
+        let replicas = views.iter().filter_map(|view| view.partitions.get(topic.at(index)));
+        let Some(replica) = replicas.max_by_key(PartitionHandle::high_watermark) else { continue };
+        for (open, (key, value, _)) in records(&replica, replica.high_watermark()).unwrap_or_default() {
+            if let (None, Ok(GroupRecord::Offset { group, partition, value: Some(position), .. })) =
+                (open, GroupRecord::decode(&key, value.as_deref()))
+            {
+                positions.insert((group.to_string(), partition), position.offset.get());
+            }
+        }
+    }
+    positions
+}
+
 fn read(views: &[View], image: &Image, topic: &str, index: PartitionId) -> Outcome<Vec<Stored>> {
     let at = image.locate(topic, index).ok_or("the topic does not exist")?;
     let leader = views.iter().find_map(|view| view.partitions.get(at));
@@ -120,11 +138,19 @@ fn equal(name: &str, found: &[String], expected: &[String]) -> Outcome<()> {
     Err(format!("{name} has {} of {} records; the first other one is {first:?}", found.len(), expected.len()))
 }
 
-/// Returns the committed records in order. The markers in the log decide which ones these are.
+/// Returns the committed records in order.
 fn committed(partition: &PartitionHandle) -> Outcome<Vec<Stored>> {
-    // The producer of each record in a transaction without a marker.
+    let records = records(partition, partition.reader().end_offset())?;
+    if records.iter().any(|(producer, _)| producer.is_some()) {
+        return Err(format!("{}-{} has an open transaction", partition.topic(), partition.index()));
+    }
+    Ok(records.into_iter().map(|(_, parts)| parts).collect())
+}
+
+/// Returns the records before an offset that no marker aborts. Those of open transactions have their producer.
+fn records(partition: &PartitionHandle, end: Offset) -> Outcome<Vec<(Option<ProducerId>, Stored)>> {
     let mut records: Vec<(Option<ProducerId>, Stored)> = Vec::new();
-    let (mut next, end) = (partition.log_start(), partition.reader().end_offset());
+    let (mut next, mut open_from) = (partition.log_start(), 0);
     while next < end {
         let read = partition.reader().read(next, end, 1 << 20, true).map_err(|error| error.to_string())?;
         for batch in Batch::all(read.to_bytes().map_err(|error| error.to_string())?) {
@@ -132,8 +158,11 @@ fn committed(partition: &PartitionHandle) -> Outcome<Vec<Stored>> {
             let header = batch.header();
             next = header.next_offset();
             if let Some(Marker { producer_id, committed, .. }) = Marker::read(header, &batch.records_section()) {
-                records.retain(|(producer, _)| committed || *producer != Some(producer_id));
-                records.iter_mut().filter(|(producer, _)| *producer == Some(producer_id)).for_each(|it| it.0 = None);
+                let mut recent = records.split_off(open_from);
+                recent.retain(|(producer, _)| committed || *producer != Some(producer_id));
+                recent.iter_mut().filter(|(producer, _)| *producer == Some(producer_id)).for_each(|it| it.0 = None);
+                open_from += recent.iter().take_while(|(producer, _)| producer.is_none()).count();
+                records.append(&mut recent);
             }
             if header.attributes.is_control() {
                 continue;
@@ -147,8 +176,5 @@ fn committed(partition: &PartitionHandle) -> Outcome<Vec<Stored>> {
             }
         }
     }
-    if records.iter().any(|(producer, _)| producer.is_some()) {
-        return Err(format!("{}-{} has an open transaction", partition.topic(), partition.index()));
-    }
-    Ok(records.into_iter().map(|(_, parts)| parts).collect())
+    Ok(records)
 }

@@ -1,8 +1,8 @@
 //! The faults of a run.
 //!
 //! A fault lasts until it has had an effect, such as a failed disk operation or a delayed segment. A run ends only
-//! after all of its faults. One without an effect does not count, and is replaced by a crash. `seeds.rs` checks that each kind
-//! has effects.
+//! after all of its faults. One without an effect fails the run. Those that [can miss](Fault::can_miss) are replaced by a crash instead, and
+//! `seeds.rs` checks that each of their kinds has effects.
 
 use crate::machine::Time;
 use crate::network::{Link, Network, Stop};
@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 /// The number of faults in each lane.
-pub const FAULTS: u32 = 6;
+const FAULTS: u32 = 6;
 
 /// The kinds of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +33,8 @@ pub enum Fault {
     FullDisk,
     /// The disk of a leader is full until other nodes lead all partitions.
     FullDiskOfLeader,
+    /// No disk has room for more than it holds. What a node deletes is free again.
+    AllDisksFull,
     /// The second disk of a node fails. The node is restarted when it works again.
     FailedDisk,
     /// A node crashes, and starts again with an empty second disk.
@@ -41,10 +43,26 @@ pub enum Fault {
     SlowDisk,
     /// Segments are not delivered between two machines, or between a node and all others, in one or both directions.
     CutLink,
+    /// A node is cut off from the other nodes, but not from its clients.
+    CutFromNodes,
+    /// Segments are not delivered between a node and clients, in one or both directions.
+    CutFromClients,
+    /// A firewall drops what arrives at a node's port for the other nodes. The node still connects to them.
+    BlockedPort,
+    /// The nodes wait for each look-up of a name.
+    SlowNames,
+    /// The name of a node has the address of another node, an address without a machine, or none.
+    WrongName,
+    /// Two nodes restart with each other's address, while their names are stale.
+    SwappedAddresses,
+    /// All nodes restart with new addresses. Their names are stale, or their files have the new seeds.
+    NewAddresses,
     /// A node is paused while its clock continues.
     Pause,
-    /// The wall clock of a node is wrong.
+    /// The wall clock of a node is wrong by up to an hour.
     WrongClock,
+    /// The wall clock of a node steps days ahead or back.
+    SteppedClock,
 }
 
 impl Fault {
@@ -52,13 +70,29 @@ impl Fault {
     pub const fn stops(self) -> bool {
         matches!(self, Self::Crash | Self::PowerLoss | Self::Shutdown | Self::EmptiedDisk)
     }
+
+    /// Returns true if the effect depends on what the node happens to do. For example, a link can be cut between two nodes that both follow a
+    /// third one, and a fenced node has no clients and writes nothing.
+    pub const fn can_miss(self) -> bool {
+        matches!(
+            self,
+            Self::CutLink
+                | Self::CutFromClients
+                | Self::Reset
+                | Self::Pause
+                | Self::FullDisk
+                | Self::FailedDisk
+                | Self::SlowDisk
+                | Self::WrongClock
+        )
+    }
 }
 
 /// A current fault.
 #[derive(Debug)]
 pub struct ActiveFault {
     pub fault: Fault,
-    /// The indexes of the affected nodes. Only a crash or a power loss can affect several.
+    /// The indexes of the affected nodes.
     pub victims: Vec<usize>,
     pub links: Vec<Link>,
     /// The number of effects that earlier faults of this kind had.
@@ -73,13 +107,22 @@ pub struct Lane {
     pub active_fault: Option<ActiveFault>,
 }
 
+impl Lane {
+    /// Returns a lane with only this fault.
+    pub const fn of(active_fault: ActiveFault) -> Self {
+        let schedule = Schedule { random: Seeded::new(0), longest_ms: 0, faults: 1, begun: 1, ended: 0, next_ms: 0 };
+        Self { kinds: &[], schedule, active_fault: Some(active_fault) }
+    }
+}
+
 /// The times at which faults begin and end.
 pub struct Schedule {
     random: Seeded,
     longest_ms: u64,
+    faults: u32,
     begun: u32,
     /// The number of faults that have ended. Each of them had an effect.
-    ended: u32,
+    pub ended: u32,
     next_ms: u64,
 }
 
@@ -93,12 +136,17 @@ impl Schedule {
     /// Creates a schedule. Each fault lasts for a random time of up to `longest_ms`, and until it has had an effect.
     pub fn new(random: Seeded, longest_ms: u64) -> Self {
         let next_ms = random.below(2_000);
-        Self { random, longest_ms, begun: 0, ended: 0, next_ms }
+        Self { random, longest_ms, faults: FAULTS, begun: 0, ended: 0, next_ms }
     }
 
     /// Returns true after the last fault.
     pub fn is_over(&self) -> bool {
-        self.ended == FAULTS
+        self.ended == self.faults
+    }
+
+    /// Lets no further fault begin.
+    pub fn close(&mut self) {
+        self.faults = self.begun;
     }
 
     /// Lets the next fault begin now. No fault may be active.
@@ -119,7 +167,7 @@ impl Schedule {
             self.next_ms = time.ms() + 50 + self.random.below(1_500);
             return Some(Turn::End);
         }
-        if self.begun == FAULTS {
+        if self.begun == self.faults {
             return None;
         }
         self.begun += 1;

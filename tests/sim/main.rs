@@ -14,27 +14,35 @@
 )]
 
 mod admin;
+mod ballast;
 mod cleaning;
 mod client;
 mod copies;
 mod faults;
+mod goals;
 mod groups;
 mod history;
+mod injection;
+mod liveness;
 mod machine;
+mod names;
 mod network;
 mod node;
 mod operator;
+mod probes;
 mod producers;
 mod referee;
 mod scale;
+mod scenario;
 mod seeded;
 mod transactions;
 mod world;
 
+use scenario::Scenario;
 use std::panic::AssertUnwindSafe;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
-use world::{Scenario, World};
+use world::World;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();

@@ -6,13 +6,15 @@
 //!
 //! - A link that is cut delivers nothing until it is mended. Each direction is a separate link. A flapping link is cut
 //!   and mended periodically.
-//! - A paused machine receives nothing.
+//! - A firewall can drop what arrives for one port. The machine's own connections to others are not affected.
+//! - A paused machine receives nothing. Nor does an address that no machine has.
 //! - When a process dies, its system closes the connections. The peer reads the end of the stream, or a reset if the
 //!   process had unread bytes.
 //! - A machine without power sends nothing. If a peer sends to it after it is back, the peer gets a reset.
 //!
 //! Connections are processed in the order in which they were opened, so that a seed always gives the same traffic.
 
+use crate::names::Names;
 use crate::seeded::Seeded;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use millrace::peer::{Dial, PeerStream};
@@ -21,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::future::poll_fn;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
@@ -33,6 +35,8 @@ const WINDOW: usize = 256 << 10;
 const SEGMENT: usize = 16 << 10;
 const MOST_LATENCY_MS: u64 = 8;
 const RETRANSMISSION_MS: u64 = 200;
+/// The machine behind all addresses that no machine has. It never has power.
+const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 /// The network. Clones refer to the same network.
 #[derive(Clone)]
@@ -57,7 +61,10 @@ struct State {
     without_power: BTreeSet<IpAddr>,
     still: BTreeSet<IpAddr>,
     cut: BTreeMap<Link, Cut>,
-    held_back: u64,
+    blocked: BTreeMap<SocketAddr, Block>,
+    /// The bytes that faults have delayed on each link.
+    held_back: BTreeMap<Link, u64>,
+    names: Names,
     /// The machines that have received something in this millisecond.
     reached: BTreeSet<IpAddr>,
     wake: Vec<Waker>,
@@ -72,6 +79,14 @@ pub enum Cut {
     Always,
     /// The link alternates between cut and mended. Each phase lasts this many milliseconds.
     Flapping(u64),
+}
+
+/// What a firewall drops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Block {
+    Everything,
+    /// Established connections go on. The firewall forgets about half of them.
+    NewConnections,
 }
 
 #[derive(Default)]
@@ -145,10 +160,12 @@ impl Network {
             next: 0,
             connections: BTreeMap::new(),
             listeners: BTreeMap::new(),
-            without_power: BTreeSet::new(),
+            without_power: BTreeSet::from([NOWHERE]),
             still: BTreeSet::new(),
             cut: BTreeMap::new(),
-            held_back: 0,
+            blocked: BTreeMap::new(),
+            held_back: BTreeMap::new(),
+            names: Names::default(),
             reached: BTreeSet::new(),
             wake: Vec::new(),
         })))
@@ -252,9 +269,30 @@ impl Network {
         self.lock().cut.remove(&link);
     }
 
-    /// Returns the number of bytes that cut links and paused machines have delayed.
-    pub fn held_back(&self) -> u64 {
-        self.lock().held_back
+    /// Returns true if a link between two machines is cut, in any direction.
+    pub fn are_separated(&self, one: IpAddr, other: IpAddr) -> bool {
+        let cut = &self.lock().cut;
+        cut.contains_key(&(one, other)) || cut.contains_key(&(other, one))
+    }
+
+    /// Sets what the firewall of a machine drops for a port.
+    pub fn block(&self, port: SocketAddr, block: Option<Block>) {
+        match block {
+            Some(block) => self.lock().blocked.insert(port, block),
+            None => self.lock().blocked.remove(&port),
+        };
+        if block == Some(Block::NewConnections) {
+            self.reset(port.ip());
+        }
+    }
+
+    /// Returns the number of bytes that cuts, firewalls and pauses have delayed on some links.
+    pub fn held_back(&self, counts: impl Fn(&Link) -> bool) -> u64 {
+        self.lock().held_back.iter().filter(|(link, _)| counts(link)).map(|(_, bytes)| bytes).sum()
+    }
+
+    pub fn names(&self) -> Names {
+        self.lock().names.clone()
     }
 
     /// Opens a listener.
@@ -264,8 +302,11 @@ impl Network {
         SimListener { network: self.clone(), address }
     }
 
-    /// Connects a machine to an address.
-    pub async fn connect(&self, from: IpAddr, to: SocketAddr) -> io::Result<SimStream> {
+    /// Connects a machine to `host:port`.
+    pub async fn connect(&self, from: IpAddr, to: &str) -> io::Result<SimStream> {
+        let names = self.names();
+        let mut to = names.resolve(to).await?;
+        to.set_ip(names.machine_at(to.ip()).unwrap_or(NOWHERE));
         let id = self.act(|state| {
             let id = state.next;
             state.next += 1;
@@ -307,9 +348,14 @@ pub struct Uplink {
 }
 
 impl Dial for Uplink {
+    fn resolve(&self, address: &str) -> Pin<Box<dyn Future<Output = io::Result<Vec<String>>> + Send>> {
+        let (names, address) = (self.network.names(), address.to_owned());
+        Box::pin(async move { Ok(vec![names.resolve(&address).await?.to_string()]) })
+    }
+
     fn dial(&self, address: &str) -> Pin<Box<dyn Future<Output = io::Result<Box<dyn PeerStream>>> + Send>> {
-        let (Self { network, machine }, to) = (self.clone(), address.parse().unwrap());
-        Box::pin(async move { Ok(Box::new(network.connect(machine, to).await?) as Box<dyn PeerStream>) })
+        let (Self { network, machine }, to) = (self.clone(), address.to_owned());
+        Box::pin(async move { Ok(Box::new(network.connect(machine, &to).await?) as Box<dyn PeerStream>) })
     }
 }
 
@@ -341,16 +387,24 @@ impl State {
     /// Removes and returns the next segment that is due at an end.
     fn due(&mut self, id: u64, to: usize) -> Option<Segment> {
         let link = (self.end(id, 1 - to).address.ip(), self.end(id, to).address.ip());
-        let (cut, now) = (self.is_cut(link), self.now_ms);
+        let (port, is_sender_open) = (self.end(id, to).address, self.end(id, 1 - to).open);
+        let (cut, block, now) = (self.is_cut(link), self.blocked.get(&port).copied(), self.now_ms);
         let coming = &mut self.end(id, to).coming;
         let (arrives, segment) = coming.front()?;
         if *arrives > now {
             return None;
         }
-        if cut {
+        let is_opening = to == 1 && matches!(segment, Segment::Syn);
+        if cut || block.is_some_and(|block| block == Block::Everything || is_opening) {
             // Each segment is counted once, at its regular time of arrival.
             let held = if *arrives == now { segment.len().max(1) as u64 } else { 0 };
-            self.held_back += held;
+            if is_opening && !is_sender_open {
+                // The sender has given up, so its system does not repeat the attempt.
+                coming.clear();
+            }
+            if held > 0 {
+                *self.held_back.entry(link).or_default() += held;
+            }
             return None;
         }
         coming.pop_front().map(|(_, segment)| segment)

@@ -5,6 +5,7 @@ use crate::copies::{CONDITION, COPIES, COUNTS, ENRICHED, GRACE_MS, ROUTED, TABLE
 use crate::faults::{Hardware, PlannedStop};
 use crate::history::History;
 use crate::machine::Machine;
+use crate::names::{machine, name_for_clients, name_for_nodes};
 use crate::network::{Network, Stop, Uplink};
 use crate::seeded::Seeded;
 use millrace::cluster::{ClusterHandle, StartProgress};
@@ -13,12 +14,13 @@ use millrace::config::topic::SourceFile;
 use millrace::config::{HostPort, NodeOptions, Overrides, Problems};
 use millrace::node::{Listeners, Node, Seams};
 use millrace::partition::Partitions;
-use millrace_model::Clock;
+use millrace::problems::Problem;
+use millrace_model::{Clock, NodeId};
 use millrace_plugin_host::{Compiler, InlineThreads, Interruption};
 use millrace_storage::io::Disk;
 use millrace_storage::io::sim::{Crash, SimDisk};
 use std::fmt::Write;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -33,6 +35,19 @@ pub const DATA_DIRS: [&str; 2] = ["/data", "/more"];
 const PORTS: [u16; 2] = [9092, 9192];
 /// The delay before a node that has ended is started again.
 const PAUSE_MS: u64 = 100;
+/// `min.insync.replicas` of a cluster.
+pub const MIN_IN_SYNC: usize = 2;
+/// The interval at which the console gets the problems of its node.
+const PROBLEMS_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Returns the id of the node with this index.
+pub fn node_at(index: usize) -> NodeId {
+    NodeId::new(i32::try_from(index).unwrap() + 1)
+}
+
+pub fn index_of(node: NodeId) -> usize {
+    usize::try_from(node.get() - 1).unwrap()
+}
 
 /// The options that all nodes of a run share.
 #[derive(Clone)]
@@ -45,18 +60,23 @@ pub struct Setup {
     pub copies: bool,
     pub has_two_disks: bool,
     pub is_operated: bool,
+    /// True if the nodes advertise names, and not addresses.
+    pub has_names: bool,
+    /// True if the consoles show the lists of problems.
+    pub lists_problems: bool,
     pub network: Network,
     pub history: History,
 }
 
 impl Setup {
-    pub fn machine(number: u8) -> IpAddr {
-        Ipv4Addr::new(10, 0, 0, number).into()
+    /// Returns the bootstrap addresses of the clients.
+    pub fn addresses(&self) -> Vec<String> {
+        (1..=self.nodes).map(|number| format!("{}:{}", name_for_clients(number), PORTS[0])).collect()
     }
 
-    /// Returns the addresses for clients.
-    pub fn addresses(&self) -> Vec<SocketAddr> {
-        (1..=self.nodes).map(|number| SocketAddr::new(Self::machine(number), PORTS[0])).collect()
+    /// Returns the host that a node advertises: this name, or the address that its machine has now.
+    fn host(&self, number: u8, name: fn(u8) -> String) -> String {
+        if self.has_names { name(number) } else { self.network.names().address_of(machine(number)).to_string() }
     }
 
     /// Returns the number of partitions of the topic.
@@ -72,11 +92,14 @@ impl Setup {
             config.push_str("\"log.flush.interval.messages\" = 1\n");
         }
         if self.nodes > 1 {
-            let address = |number| format!("\"{}\"", SocketAddr::new(Self::machine(number), PORTS[1]));
+            let address = |number| format!("\"{}:{}\"", self.host(number, name_for_nodes), PORTS[1]);
             let seeds: Vec<_> = (1..=self.nodes.min(5)).map(address).collect();
-            writeln!(text, "[cluster]\nlisten = {}\nseeds = [{}]", address(number), seeds.join(", ")).unwrap();
+            let listen = SocketAddr::new(self.network.names().address_of(machine(number)), PORTS[1]);
+            let (advertised, seeds) = (address(number), seeds.join(", "));
+            writeln!(text, "[cluster]\nlisten = \"{listen}\"\nadvertised = {advertised}\nseeds = [{seeds}]").unwrap();
+            writeln!(config, "\"min.insync.replicas\" = {MIN_IN_SYNC}").unwrap();
             config.push_str(
-                "\"min.insync.replicas\" = 2\n\"broker.session.timeout.ms\" = 3000\n\
+                "\"broker.session.timeout.ms\" = 3000\n\
                  \"group.consumer.min.session.timeout.ms\" = 3000\n\"group.consumer.session.timeout.ms\" = 3000\n\
                  \"group.consumer.min.heartbeat.interval.ms\" = 500\n\"group.consumer.heartbeat.interval.ms\" = 500\n\
                  \"log.cleaner.backoff.ms\" = 1000\n\"log.retention.check.interval.ms\" = 2000\n\
@@ -87,6 +110,10 @@ impl Setup {
             // The measurement with more nodes has no faults and uses the default.
             if self.nodes <= 5 {
                 config.push_str("\"replica.lag.time.max.ms\" = 4000\n");
+            }
+            // A deleted topic must make room within the bound for liveness.
+            if self.lists_problems {
+                config.push_str("\"log.segment.delete.delay.ms\" = 1000\n");
             }
             // The moves of an operator must end while clients write.
             config +=
@@ -156,6 +183,7 @@ pub struct View {
 #[derive(Clone)]
 pub struct Console {
     view: Arc<Mutex<Option<View>>>,
+    problems: Arc<Mutex<Option<Vec<Problem>>>>,
     /// False before the machine is added to the cluster, and after it is lost.
     pub is_member: Arc<AtomicBool>,
 }
@@ -164,6 +192,16 @@ impl Console {
     /// Returns the parts of the node, if it is running.
     pub fn view(&self) -> Option<View> {
         self.view.lock().unwrap().clone()
+    }
+
+    /// Returns the node's list of problems, if it serves.
+    pub fn problems(&self) -> Option<Vec<Problem>> {
+        self.problems.lock().unwrap().clone()
+    }
+
+    fn clear(&self) {
+        self.view.lock().unwrap().take();
+        self.problems.lock().unwrap().take();
     }
 }
 
@@ -184,6 +222,8 @@ pub struct Server {
     /// True if the process is to be killed and started at once.
     pub must_restart: bool,
     start_at_ms: Option<u64>,
+    /// The number of processes that were started.
+    pub starts: u64,
 }
 
 impl Server {
@@ -197,15 +237,25 @@ impl Server {
             planned_stop: PlannedStop::none(),
             shutdown: watch::Sender::new(false),
             machine: None,
-            console: Console { view: Arc::default(), is_member: Arc::new((number <= setup.nodes).into()) },
+            console: Console {
+                view: Arc::default(),
+                problems: Arc::default(),
+                is_member: Arc::new((number <= setup.nodes).into()),
+            },
             was_member: number <= setup.nodes,
             must_restart: false,
             start_at_ms: None,
+            starts: 0,
         }
     }
 
+    /// Returns the address by which the simulation knows the machine. It is its first one.
     pub fn address(&self) -> IpAddr {
-        Setup::machine(self.number)
+        machine(self.number)
+    }
+
+    pub fn port_for_nodes(&self) -> SocketAddr {
+        SocketAddr::new(self.address(), PORTS[1])
     }
 
     fn note(&self, line: &str) {
@@ -232,6 +282,7 @@ impl Server {
         if !self.was_member {
             return;
         }
+        self.starts += 1;
         self.setup.network.power_on(self.address());
         let history = self.setup.history.clone();
         self.planned_stop.watch(&self.disk, &self.setup.network, self.address(), self.hardware.clone(), move |line| {
@@ -243,7 +294,7 @@ impl Server {
             disk: self.disk.clone(),
             hardware: self.hardware.clone(),
             random: self.random.branch(),
-            view: Arc::clone(&self.console.view),
+            console: self.console.clone(),
             shutdown: self.shutdown.subscribe(),
         };
         self.machine = Some(Machine::start(start.serve()));
@@ -254,10 +305,7 @@ impl Server {
         let is_member = self.console.is_member.load(Ordering::Relaxed);
         let is_switched = std::mem::replace(&mut self.was_member, is_member) != is_member;
         if is_switched || self.must_restart && !self.is_stopping_or_down() {
-            self.setup.network.stop(self.address(), Stop::Process);
-            self.console.view.lock().unwrap().take();
-            self.disk = self.disk.restart(Crash::Process);
-            (self.machine, self.start_at_ms) = (None, Some(now_ms));
+            self.kill(now_ms);
         }
         if self.start_at_ms.is_some_and(|at| at <= now_ms) {
             self.start();
@@ -269,7 +317,7 @@ impl Server {
         if self.disk.is_crashed() || self.planned_stop.is_overdue(now_ms) {
             // The machine may have stopped without a disk operation.
             self.planned_stop.carry_out(&self.setup.network, self.address());
-            self.console.view.lock().unwrap().take();
+            self.console.clear();
             drop(machine);
             let crash = if self.planned_stop.stop() == Stop::Power { Crash::Power } else { Crash::Process };
             self.disk = self.disk.restart(crash);
@@ -283,7 +331,7 @@ impl Server {
                 return Err(format!("node {} ended: {reason:?}", self.number));
             }
             self.setup.network.stop(self.address(), Stop::Process);
-            self.console.view.lock().unwrap().take();
+            self.console.clear();
             // A node that has shut down in order has nothing to lose with its power, unless a failed disk could not be synced.
             let is_switched_off = reason.is_ok() && self.random.below(2) == 0 && !has_offline_disk;
             self.disk = self.disk.restart(if is_switched_off { Crash::Power } else { Crash::Process });
@@ -292,6 +340,37 @@ impl Server {
             self.machine = Some(machine);
         }
         Ok(())
+    }
+
+    fn kill(&mut self, start_at_ms: u64) {
+        self.setup.network.stop(self.address(), Stop::Process);
+        self.console.clear();
+        self.disk = self.disk.restart(Crash::Process);
+        (self.machine, self.start_at_ms) = (None, Some(start_at_ms));
+    }
+
+    /// Kills the process and plans the next one, unless another fault stops the node.
+    pub fn kill_and_start_at(&mut self, ms: u64) {
+        if !self.is_stopping_or_down() {
+            self.kill(ms);
+        }
+    }
+
+    /// Returns the paths and sizes of all files.
+    pub fn files(&self) -> Vec<(PathBuf, u64)> {
+        let (mut paths, mut files) = (vec![PathBuf::from("/")], Vec::new());
+        while let Some(path) = paths.pop() {
+            match self.disk.stat(&path).unwrap() {
+                stat if stat.is_dir => paths.extend(self.disk.list(&path).unwrap().iter().map(|name| path.join(name))),
+                stat => files.push((path, stat.len)),
+            }
+        }
+        files
+    }
+
+    /// Leaves only this many bytes free.
+    pub fn fill_disk(&self, room: u64) {
+        self.disk.set_capacity(Some(self.files().iter().map(|(_, len)| len).sum::<u64>() + room));
     }
 
     /// Replaces the second disk with an empty one. The machine must be down.
@@ -318,18 +397,18 @@ struct Start {
     disk: SimDisk,
     hardware: Hardware,
     random: Seeded,
-    view: Arc<Mutex<Option<View>>>,
+    console: Console,
     shutdown: watch::Receiver<bool>,
 }
 
 impl Start {
     /// Runs a node until its machine stops.
     async fn serve(self) -> Result<(), String> {
-        let Self { setup, number, disk, hardware, random, view, mut shutdown } = self;
+        let Self { setup, number, disk, hardware, random, console, mut shutdown } = self;
         let text = setup.node_file(number);
         let options = NodeOptions::from_text(Some(("node.toml", text.as_str(), "/".as_ref())), &Overrides::default())
             .map_err(|problems| problems.to_string())?;
-        let (network, machine) = (setup.network.clone(), Setup::machine(number));
+        let (network, machine) = (setup.network.clone(), machine(number));
         let seams = Seams {
             clock: Arc::new(hardware.clone()),
             random: Arc::new(random),
@@ -345,11 +424,11 @@ impl Start {
         let listen = |port| network.listen(SocketAddr::new(machine, port));
         let listeners = Listeners {
             clients: Some(listen(PORTS[0])),
-            advertised: HostPort { host: machine.to_string(), port: PORTS[0] },
+            advertised: HostPort { host: setup.host(number, name_for_clients), port: PORTS[0] },
             nodes: (setup.nodes > 1).then(|| listen(PORTS[1])),
         };
         let node = Node::start_on(&options, seams, listeners).await.map_err(|error| error.to_string())?;
-        *view.lock().unwrap() =
+        *console.view.lock().unwrap() =
             Some(View { cluster: node.cluster().clone(), partitions: node.partitions().clone(), disk });
         // The replicas of the topic need all brokers.
         let mut images = node.cluster().watch();
@@ -367,8 +446,19 @@ impl Start {
             tokio::time::sleep(Duration::from_millis(PAUSE_MS)).await;
         }
         setup.history.note(format!("{machine}: the node serves"));
-        drop(shutdown.wait_for(|is_due| *is_due).await);
-        view.lock().unwrap().take();
+        let list_problems = async {
+            while setup.lists_problems {
+                *console.problems.lock().unwrap() = Some(node.problems());
+                tokio::time::sleep(PROBLEMS_INTERVAL).await;
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            _ = shutdown.wait_for(|is_due| *is_due) => {}
+            () = list_problems => {}
+        }
+        console.clear();
         node.shutdown().await.map_err(|error| error.to_string())
     }
 }

@@ -4,7 +4,7 @@
 use crate::admin::set_vote;
 use crate::client::{Client, Outcome};
 use crate::copies::ROUTED;
-use crate::node::{Console, TOPIC, View};
+use crate::node::{Console, TOPIC, View, index_of};
 use millrace_metadata::{Command, FollowAction, Goal, Image, Topic};
 use millrace_model::NodeId;
 use std::sync::atomic::Ordering;
@@ -69,7 +69,7 @@ impl Operator {
 
     fn switch(&self, node: NodeId, on: bool) {
         self.client.note(format!("node {node} is a member: {on}"));
-        self.nodes[usize::try_from(node.get() - 1).unwrap()].is_member.store(on, Ordering::Relaxed);
+        self.nodes[index_of(node)].is_member.store(on, Ordering::Relaxed);
     }
 
     /// Returns the running node with the newest metadata.

@@ -90,7 +90,7 @@ fn card(n: u64) -> String {
     format!("{:016}", n * 7919 + 1)
 }
 
-fn batch(Client { name, partition, .. }: &Client, producer: ProducerId, first: u64, count: u64) -> Batch {
+pub fn batch(Client { name, partition, .. }: &Client, producer: ProducerId, first: u64, count: u64) -> Batch {
     let sequence = i32::try_from(first).unwrap();
     let mut builder = BatchBuilder::new().producer(producer, ProducerEpoch::new(0), sequence);
     for n in first..first + count {

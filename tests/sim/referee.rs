@@ -6,12 +6,14 @@
 //! - Committed records remain. Every new leader has all batches below the highest high watermark that any leader has
 //!   had, byte for byte.
 //! - Every replica that the controller may elect reaches that high watermark, also if it is never elected.
+//! - No replica deletes a record by its age, whatever its clock says. All records are less than an hour old.
 //! - A node's vote is on its disk before the node acts on it.
 
+use crate::ballast::BALLAST;
 use crate::cleaning::CLEANED;
 use crate::client::Outcome;
 use crate::copies::TABLE;
-use crate::node::View;
+use crate::node::{View, node_at};
 use millrace::partition::PartitionHandle;
 use millrace_metadata::{Image, Partition};
 use millrace_model::{Batch, LeaderEpoch, NodeId, Offset, TopicPartition};
@@ -65,6 +67,16 @@ impl Referee {
         views.iter().try_for_each(|view| self.watch_partitions(view))
     }
 
+    /// Returns the newest metadata that any node has had.
+    pub const fn newest(&self) -> &Arc<Image> {
+        &self.newest
+    }
+
+    /// Returns the highest high watermark that a leader of a partition has had.
+    pub fn committed_end(&self, at: TopicPartition) -> Offset {
+        self.committed.get(&at).and_then(|it| it.end).unwrap_or(Offset::ZERO)
+    }
+
     fn watch_metadata(&mut self, view: &View) -> Outcome<()> {
         let (image, node) = (view.cluster.image(), view.cluster.node_id());
         let index = image.index();
@@ -109,6 +121,10 @@ impl Referee {
                     }
                     Some(_) => {}
                 }
+            }
+            let start = partition.log_start();
+            if start > Offset::ZERO && ![CLEANED, BALLAST].contains(&&**partition.topic()) {
+                return Err(format!("{}: node {node} has deleted the fresh records before {start}", name(&partition)));
             }
             self.watch_commits(&partition, node, epoch)?;
             self.check_candidate(&partition, node)?;
@@ -203,7 +219,7 @@ impl Referee {
     /// Like [`Self::may_lose_records`]. All other replicas must be in sync: if the missing disk may have the only complete one, its
     /// partition waits for an operator.
     pub fn may_lose_disk(&mut self, victim: usize, views: &[View]) -> bool {
-        let node = NodeId::new(i32::try_from(victim).unwrap() + 1);
+        let node = node_at(victim);
         let has_others = |it: &Partition| it.replicas.iter().all(|other| *other == node || it.isr.contains(other));
         self.newest.topics().flat_map(|topic| &topic.partitions).all(has_others) && self.may_lose_records(victim, views)
     }
@@ -214,7 +230,7 @@ impl Referee {
         let Some(image) = views.iter().map(|view| view.cluster.image()).max_by_key(|image| image.index()) else {
             return false;
         };
-        let victim = NodeId::new(i32::try_from(victim).unwrap() + 1);
+        let victim = node_at(victim);
         let is_whole = self.lossy.is_none_or(|(lossy, epoch)| {
             let partitions = || image.topics().flat_map(|topic| &topic.partitions);
             lossy == victim
@@ -246,7 +262,7 @@ fn name(partition: &PartitionHandle) -> String {
 fn batches(partition: &PartitionHandle, from: Offset, upto: Offset) -> Outcome<BTreeMap<Offset, u32>> {
     let (mut found, mut next) = (BTreeMap::new(), from.max(partition.log_start()));
     // Each replica is cleaned at its own times. The client of this topic checks its records.
-    while next < upto && ![CLEANED, TABLE].contains(&&**partition.topic()) {
+    while next < upto && ![CLEANED, TABLE, BALLAST].contains(&&**partition.topic()) {
         let read = partition.reader().read(next, upto, READ, true).map_err(|error| error.to_string())?;
         let bytes = read.to_bytes().map_err(|error| error.to_string())?;
         if bytes.is_empty() {

@@ -1,0 +1,199 @@
+//! What must advance while a majority of the nodes is healthy, and when the list of problems excuses it.
+//!
+//! An entry of the list excuses only what it names, and only what cannot advance. The simulation decides that itself: a partition can advance
+//! if the core has `min.insync.replicas` of its replicas, and one of them may be elected. So an unreachable node excuses nothing, and neither
+//! does an entry for a partition that could have moved.
+
+use crate::copies;
+use crate::faults::Fault;
+use crate::node::{MIN_IN_SYNC, TOPIC, index_of, node_at};
+use crate::probes::{Probe, READERS};
+use crate::world::World;
+use millrace::problems::{Code, Problem};
+use millrace_metadata::{CONSUMER_OFFSETS, Image, Partition, Topic};
+use millrace_model::{NodeId, PartitionId, TopicPartition};
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Something that must advance, and the offset that it must reach.
+#[derive(Debug)]
+pub enum Goal {
+    /// The partition has a running leader with enough followers in sync, and what was committed can be read there.
+    Partition {
+        topic: String,
+        at: TopicPartition,
+        offset: i64,
+    },
+    Client {
+        probe: Probe,
+        offset: i64,
+    },
+    /// A plugin at the stage follow commits this position.
+    Plugin {
+        topic: String,
+        name: String,
+        group: String,
+        at: TopicPartition,
+        offset: i64,
+    },
+}
+
+impl Goal {
+    /// Returns the goals from this moment on. Clients and the plugins of their topic must get past a record that is not committed yet.
+    pub fn all(world: &World) -> Vec<Self> {
+        let commits = world.progress.of(Probe::Committer);
+        // The next commit may already be under way.
+        let mut goals = vec![Self::Client { probe: Probe::Committer, offset: commits + 2 }];
+        for topic in world.referee.newest().topics() {
+            for (index, _) in topic.numbered() {
+                let (at, is_probed) = (topic.at(index), topic.name == TOPIC);
+                let offset = world.referee.committed_end(at).get() + i64::from(is_probed);
+                goals.push(Self::Partition { topic: topic.name.clone(), at, offset });
+                let probes = [Probe::Writer(index.get()), Probe::Reader(index.get())];
+                goals.extend(probes.into_iter().filter(|_| is_probed).map(|probe| Self::Client { probe, offset }));
+                goals.extend(topic.followers().map(|(_, follow)| {
+                    let (name, group) = (follow.name.clone(), follow.group(&topic.name));
+                    Self::Plugin { topic: topic.name.clone(), name, group, at, offset }
+                }));
+            }
+        }
+        goals
+    }
+}
+
+/// The state of a run at one moment.
+pub struct Situation<'a> {
+    world: &'a World,
+    image: &'a Arc<Image>,
+    core: Vec<NodeId>,
+    /// The problems that the nodes of the core list.
+    problems: Vec<Problem>,
+    positions: OnceCell<BTreeMap<(String, i32), i64>>,
+}
+
+impl<'a> Situation<'a> {
+    pub fn of(world: &'a World) -> Self {
+        // Full disks are on all nodes, and each of them has room again.
+        let is_core = |at: &usize| !world.outsiders.contains(at) || world.scenario.lasting == [Fault::AllDisksFull];
+        let core: Vec<_> = (0..world.servers.len()).filter(is_core).collect();
+        let problems = core.iter().flat_map(|at| world.servers[*at].console.problems().unwrap_or_default()).collect();
+        let core = core.into_iter().map(node_at).collect();
+        Self { world, image: world.referee.newest(), core, problems, positions: OnceCell::new() }
+    }
+
+    /// Returns true if a goal is neither reached nor excused.
+    pub fn is_open(&self, goal: &Goal) -> bool {
+        if self.is_reached(goal) {
+            return false;
+        }
+        let Some(excuse) = self.excuse(goal) else { return true };
+        self.world.note(format!("{} is excused: {excuse}", self.name(goal)));
+        false
+    }
+
+    pub fn describe(&self, goals: &[Goal]) -> String {
+        let goals = Vec::from_iter(goals.iter().map(|goal| self.name(goal)));
+        let problems = Vec::from_iter(self.problems.iter().map(|it| format!("{} {}", it.code, it.subject)));
+        format!("these have not advanced: {}; the core lists {problems:?}", goals.join(", "))
+    }
+
+    fn name(&self, goal: &Goal) -> String {
+        match goal {
+            Goal::Partition { topic, at, .. } => match self.image.partition(*at) {
+                Some((_, it)) => format!("{topic}-{} (leader {}, in sync {:?})", at.partition, it.leader, it.isr),
+                None => format!("{topic}-{}", at.partition),
+            },
+            Goal::Client { probe, .. } => format!("{probe:?}"),
+            Goal::Plugin { topic, name, at, .. } => format!("{name} of {topic}-{}", at.partition),
+        }
+    }
+
+    fn is_reached(&self, goal: &Goal) -> bool {
+        match goal {
+            Goal::Partition { at, offset, .. } => self.image.partition(*at).is_none_or(|(_, partition)| {
+                partition.isr.len() >= partition.min_insync(MIN_IN_SYNC)
+                    && self.leader(*at).is_some_and(|leader| leader.high_watermark().get() >= *offset)
+            }),
+            Goal::Client { probe, offset } => self.world.progress.of(*probe) >= *offset,
+            Goal::Plugin { group, at, offset, .. } => {
+                // A client that waits for a partition that cannot advance keeps its transaction open on the others.
+                let stable = self.leader(*at).filter(|_| self.has_stuck_partition()).map(|it| it.last_stable_offset());
+                let positions = self.positions.get_or_init(|| copies::positions(&self.world.views(), self.image));
+                let position = positions.get(&(group.clone(), at.partition.get()));
+                position.is_some_and(|it| *it >= stable.map_or(*offset, |stable| stable.get().min(*offset)))
+            }
+        }
+    }
+
+    /// Returns the replica that leads a partition, if its machine runs.
+    fn leader(&self, at: TopicPartition) -> Option<millrace::partition::PartitionHandle> {
+        let (_, partition) = self.image.partition(at).filter(|(_, it)| it.replicas.contains(&it.leader))?;
+        let server = &self.world.servers[index_of(partition.leader)];
+        let view = server.view().filter(|_| !self.world.setup.network.is_still(server.address()))?;
+        view.partitions.get(at).filter(|replica| replica.assignment().is_leader())
+    }
+
+    fn excuse(&self, goal: &Goal) -> Option<String> {
+        let probed = |index| self.image.locate(TOPIC, PartitionId::new(index));
+        match goal {
+            Goal::Partition { at, .. } => self.excuse_of_partition(*at),
+            Goal::Client { probe: Probe::Writer(index), .. } => self.excuse_of_partition(probed(*index)?),
+            Goal::Client { probe: Probe::Reader(index), .. } => {
+                let at = probed(*index)?;
+                self.excuse_of_partition(at).or_else(|| self.excuse_of_reader(at))
+            }
+            Goal::Client { probe: Probe::Committer, .. } => {
+                let topic = self.image.topic(CONSUMER_OFFSETS)?;
+                topic.numbered().find_map(|(index, _)| self.excuse_of_partition(topic.at(index)))
+            }
+            Goal::Plugin { topic, name, at, .. } => self.excuse_of_partition(*at).or_else(|| {
+                let is_hindered = self.has_stuck_partition() || self.has_half_connected_broker();
+                self.entry(&[Code::PluginHalted, Code::LagGrowing], &[topic, name]).filter(|_| is_hindered)
+            }),
+        }
+    }
+
+    fn excuse_of_partition(&self, at: TopicPartition) -> Option<String> {
+        let (topic, _) = self.image.partition(at).filter(|(_, partition)| self.is_stuck(partition))?;
+        self.entry(&[Code::PartitionOffline, Code::UnderMinIsr], &[&topic.name])
+    }
+
+    /// No node can know that some clients do not reach a leader. The writers show that the partition advances.
+    fn excuse_of_reader(&self, at: TopicPartition) -> Option<String> {
+        self.leader(at)?;
+        let leader = self.world.servers[index_of(self.image.partition(at)?.1.leader)].address();
+        self.world.setup.network.are_separated(READERS, leader).then(|| "it cannot reach the leader".to_owned())
+    }
+
+    /// Returns an entry of the list with one of these codes whose subject has all of these words.
+    fn entry(&self, codes: &[Code], words: &[&String]) -> Option<String> {
+        let names = |problem: &&Problem| {
+            let subject = || problem.subject.split([' ', ',', '/', '@']);
+            codes.iter().any(|code| code.name() == problem.code)
+                && words.iter().all(|word| subject().any(|it| it == *word))
+        };
+        self.problems.iter().find(names).map(|problem| format!("{} {}", problem.code, problem.subject))
+    }
+
+    /// Returns true if the core alone cannot commit records of a partition.
+    fn is_stuck(&self, partition: &Partition) -> bool {
+        let replicas = || partition.replicas.iter().filter(|it| self.core.contains(it));
+        replicas().count() < partition.min_insync(MIN_IN_SYNC)
+            || !replicas().any(|it| partition.isr.contains(it) || partition.elr.contains(it))
+    }
+
+    fn has_stuck_partition(&self) -> bool {
+        self.image.topics().flat_map(|topic: &Arc<Topic>| &topic.partitions).any(|it| self.is_stuck(it))
+    }
+
+    /// Returns true if the links between an outsider and a part of the core are cut. It may then go on leading for the other part.
+    fn has_half_connected_broker(&self) -> bool {
+        let machine = |at: usize| self.world.servers[at].address();
+        self.world.outsiders.iter().any(|outsider| {
+            let network = &self.world.setup.network;
+            let is_cut = |node: &&NodeId| network.are_separated(machine(*outsider), machine(index_of(**node)));
+            (1..self.core.len()).contains(&self.core.iter().filter(is_cut).count())
+        })
+    }
+}

@@ -1,0 +1,129 @@
+//! The scenarios: how many nodes run, what their clients do, and which faults occur.
+
+use crate::faults::Fault;
+
+/// The work of the clients, and the faults that occur meanwhile.
+#[derive(Clone, Copy, Debug)]
+pub struct Scenario {
+    name: &'static str,
+    pub nodes: u8,
+    pub work: Work,
+    /// The faults of each lane. Faults of different lanes can overlap.
+    pub lanes: &'static [&'static [Fault]],
+    /// The faults that stay in place while liveness is checked. Without any, it is not checked.
+    pub lasting: &'static [Fault],
+    /// True if plugins copy records to other topics meanwhile.
+    pub copies: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Work {
+    Produce,
+    Transact,
+    CommitOffsets,
+    Administrate,
+    Clean,
+    /// Each client has different work.
+    Everything,
+    /// The same, while two more nodes join and leave.
+    Operate,
+}
+
+/// The work of the clients of a cluster, in the order in which they are started.
+pub const EVERYTHING: [Work; 7] = [
+    Work::Produce,
+    Work::Transact,
+    Work::CommitOffsets,
+    Work::Administrate,
+    Work::Clean,
+    Work::CommitOffsets,
+    Work::Transact,
+];
+
+/// One lane for crashes, and one for faults that delay or separate nodes.
+const CLUSTER: &[&[Fault]] = &[STOPS, DISTURBANCES];
+const STOPS: &[Fault] = &[Fault::Crash, Fault::Crash, Fault::Shutdown];
+const DISTURBANCES: &[Fault] = &[
+    Fault::CutLink,
+    Fault::Crash,
+    Fault::Reset,
+    Fault::CutLink,
+    Fault::Pause,
+    Fault::FullDisk,
+    Fault::FailedDisk,
+    Fault::SlowDisk,
+    Fault::WrongClock,
+];
+const MOVES: &[Fault] = &[Fault::Crash, Fault::Shutdown, Fault::SwappedAddresses, Fault::NewAddresses];
+const NAMES: &[Fault] = &[Fault::SlowNames, Fault::WrongName, Fault::Reset];
+const ONE_WAY: &[Fault] = &[Fault::BlockedPort, Fault::CutFromNodes, Fault::CutFromClients];
+/// Everything that can happen to a machine while its node runs.
+const AILMENTS: &[Fault] = &[
+    Fault::Crash,
+    Fault::Pause,
+    Fault::CutLink,
+    Fault::BlockedPort,
+    Fault::CutFromNodes,
+    Fault::CutFromClients,
+    Fault::WrongName,
+    Fault::FullDisk,
+    Fault::FailedDisk,
+    Fault::SlowDisk,
+    Fault::SteppedClock,
+];
+
+const fn alone(name: &'static str, work: Work, lanes: &'static [&'static [Fault]]) -> Scenario {
+    together(name, 1, work, lanes)
+}
+
+const fn together(name: &'static str, nodes: u8, work: Work, lanes: &'static [&'static [Fault]]) -> Scenario {
+    Scenario { name, nodes, work, lanes, lasting: &[], copies: false }
+}
+
+const fn live(name: &'static str, lanes: &'static [&'static [Fault]], lasting: &'static [Fault]) -> Scenario {
+    Scenario { lasting, ..together(name, 3, Work::Everything, lanes) }
+}
+
+const SCENARIOS: &[Scenario] = &[
+    alone("producers-crash", Work::Produce, &[&[Fault::Crash]]),
+    alone("producers-full-disk", Work::Produce, &[&[Fault::FullDisk]]),
+    alone("producers-cut-link", Work::Produce, &[&[Fault::CutLink]]),
+    alone("transactions-crash", Work::Transact, &[&[Fault::Crash]]),
+    alone("transactions-full-disk", Work::Transact, &[&[Fault::FullDisk]]),
+    alone("transactions-cut-link", Work::Transact, &[&[Fault::CutLink]]),
+    together("calm-cluster", 3, Work::Everything, &[]),
+    together("cluster", 3, Work::Everything, CLUSTER),
+    together("cluster-full-disk", 3, Work::Everything, &[&[Fault::FullDiskOfLeader]]),
+    together("cluster-emptied-disk", 3, Work::Everything, &[&[Fault::EmptiedDisk], DISTURBANCES]),
+    together("cluster-power-loss", 3, Work::Produce, &[&[Fault::PowerLoss]]),
+    together("operated-cluster", 3, Work::Operate, CLUSTER),
+    together("large-cluster", 5, Work::Everything, CLUSTER),
+    Scenario { copies: true, ..alone("copies-crash", Work::Transact, &[&[Fault::Crash]]) },
+    Scenario { copies: true, ..together("copies-calm", 3, Work::Everything, &[]) },
+    Scenario { copies: true, ..together("copies-cluster", 3, Work::Everything, CLUSTER) },
+    live("live-addresses", &[MOVES, NAMES], &[Fault::Crash, Fault::WrongName]),
+    live("live-one-way", &[STOPS, ONE_WAY], ONE_WAY),
+    live("live-clocks", &[STOPS, &[Fault::SteppedClock]], &[Fault::SteppedClock]),
+    live("live-full-disks", &[STOPS, &[Fault::FullDisk, Fault::AllDisksFull]], &[Fault::AllDisksFull]),
+    live("live-cluster", &[MOVES, AILMENTS], AILMENTS),
+    Scenario { nodes: 5, ..live("live-large-cluster", &[MOVES, AILMENTS], AILMENTS) },
+    Scenario { copies: true, ..live("live-copies", &[MOVES, AILMENTS], AILMENTS) },
+];
+
+impl Scenario {
+    pub fn parse(name: &str) -> Option<Self> {
+        SCENARIOS.iter().copied().find(|scenario| scenario.name == name)
+    }
+
+    pub fn has(&self, fault: Fault) -> bool {
+        self.lanes.iter().any(|lane| lane.contains(&fault))
+    }
+
+    pub const fn checks_liveness(&self) -> bool {
+        !self.lasting.is_empty()
+    }
+
+    pub fn names() -> Vec<&'static str> {
+        SCENARIOS.iter().map(|scenario| scenario.name).collect()
+    }
+}
