@@ -11,10 +11,17 @@ const LIMIT: std::ffi::c_int = 4 << 20;
 static ROUND: AtomicU64 = AtomicU64::new(0);
 
 /// Limits the free memory at the end of each thread's heap. By default the limit grows with the largest block that was ever freed, up to 64 MiB.
+/// If the address space is limited, this also limits the number of heaps.
 pub fn limit_free_memory() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     for parameter in [libc::M_MMAP_THRESHOLD, libc::M_TRIM_THRESHOLD] {
         glibc::mallopt(parameter, LIMIT);
+    }
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    if let Some(limit) = rustix::process::getrlimit(rustix::process::Resource::As).current {
+        // Each heap reserves 64 MiB, and by default there are eight for each processor. They get an eighth of the address space.
+        let heaps = (limit / 8 / (64 << 20)).clamp(1, 64);
+        glibc::mallopt(libc::M_ARENA_MAX, std::ffi::c_int::try_from(heaps).unwrap_or(1));
     }
 }
 

@@ -13,6 +13,7 @@
 use crate::answer::cut;
 use crate::cancel::CancelToken;
 use crate::error::{CompileLimit, LoadError};
+use crate::layout::Layout;
 use crate::plugin::compile_error;
 use crate::runtime::{RuntimeOptions, config};
 use rustix::process::{Resource, Rlimit, getrlimit, setpriority_process, setrlimit};
@@ -37,7 +38,7 @@ pub enum Compiler {
     ChildProcesses,
 }
 
-/// The argument with which the binary compiles a component and does nothing else.
+/// The argument with which the binary compiles a component and does nothing else. The name of the layout follows it.
 const ARGUMENT: &str = "compile-component";
 /// The exit code if the component does not compile.
 const REFUSED: u8 = 3;
@@ -87,7 +88,9 @@ fn compile_stdin() -> Result<(), String> {
     let mut component = Vec::new();
     io::stdin().read_to_end(&mut component).map_err(|error| format!("the component cannot be read: {error}"))?;
     let text = |error: wasmtime::Error| format!("{error:#}");
-    let engine = Engine::new(&config(&RuntimeOptions::default())).map_err(text)?;
+    let is_compact = std::env::args_os().nth(2).is_some_and(|name| name == Layout::Compact.name());
+    let layout = if is_compact { Layout::Compact } else { Layout::Reserved };
+    let engine = Engine::new(&config(&RuntimeOptions::default(), layout)).map_err(text)?;
     let code = engine.precompile_component(&component).map_err(text)?;
     let stdout = io::stdout().as_fd().try_clone_to_owned();
     let written = stdout.and_then(|stdout| File::from(stdout).write_all(&code));
@@ -102,7 +105,7 @@ fn restrict_this_process() -> io::Result<()> {
         drop(std::fs::write("/proc/self/oom_score_adj", "1000"));
     }
     setpriority_process(None, PRIORITY)?;
-    // The engine reserves terabytes of address space, which take no memory. So the writable memory is limited, not the address space.
+    // Address space that is only reserved takes no memory, so the writable memory is limited.
     let limits = [(Resource::Data, MEMORY), (Resource::Cpu, CPU_SECONDS), (Resource::Fsize, CODE), (Resource::Core, 0)];
     for (resource, most) in limits {
         let Rlimit { current, maximum } = getrlimit(resource);
@@ -112,10 +115,10 @@ fn restrict_this_process() -> io::Result<()> {
 }
 
 /// Compiles a component in a child process, which writes the code to this file. Blocks until the child has ended.
-pub(crate) fn compile(component: &[u8], code: &File, cancel: &CancelToken) -> Result<(), LoadError> {
+pub(crate) fn compile(component: &[u8], layout: Layout, code: &File, cancel: &CancelToken) -> Result<(), LoadError> {
     let failed = |error: io::Error| LoadError::Compiler(error.to_string());
     let _place = Place::take(cancel)?;
-    let mut child = start(code).map_err(failed)?;
+    let mut child = start(layout, code).map_err(failed)?;
     // A child that ends early does not read everything. Its exit status is the cause.
     drop(child.0.stdin.take().map(|mut stdin| stdin.write_all(component)));
     let status = child.wait(cancel)?;
@@ -129,11 +132,11 @@ pub(crate) fn compile(component: &[u8], code: &File, cancel: &CancelToken) -> Re
     Err(error_of(status, &String::from_utf8_lossy(&reason)))
 }
 
-fn start(code: &File) -> io::Result<RunningChild> {
+fn start(layout: Layout, code: &File) -> io::Result<RunningChild> {
     // On Linux this path remains valid if an upgrade replaces the file of the binary.
     let binary = if cfg!(target_os = "linux") { "/proc/self/exe".into() } else { std::env::current_exe()? };
     let mut command = Command::new(binary);
-    command.arg(ARGUMENT).stdin(Stdio::piped()).stdout(code.try_clone()?).stderr(Stdio::piped());
+    command.args([ARGUMENT, layout.name()]).stdin(Stdio::piped()).stdout(code.try_clone()?).stderr(Stdio::piped());
     command.spawn().map(RunningChild)
 }
 

@@ -4,6 +4,7 @@ use crate::budget::Budget;
 use crate::cache::Cache;
 use crate::compiler::Compiler;
 use crate::connector::ConnectorHost;
+use crate::layout::Layout;
 use crate::logs::WaitingLines;
 use crate::shortage::RunningCalls;
 use crate::ticker::{RunningGuard, Ticker};
@@ -15,6 +16,7 @@ use wasmtime::Engine;
 
 pub(crate) struct Host {
     pub engine: Engine,
+    pub layout: Layout,
     pub clock: Arc<dyn Clock>,
     pub random: Arc<dyn Random>,
     pub budget: Arc<Budget>,
@@ -53,7 +55,7 @@ impl Host {
         let mut started = self.connectors.lock().unwrap_or_else(PoisonError::into_inner);
         match &*started {
             Some(host) => Ok(Arc::clone(host)),
-            None => Ok(Arc::clone(started.insert(Arc::new(ConnectorHost::start(self.connector_memory)?)))),
+            None => Ok(Arc::clone(started.insert(Arc::new(ConnectorHost::start(self.connector_memory, self.layout)?)))),
         }
     }
 

@@ -303,7 +303,7 @@ pub(crate) fn fault(state: &mut State, error: &wasmtime::Error) -> Fault {
     if let Some(fault) = error.downcast_ref::<Fault>() {
         return fault.clone();
     }
-    if error.is::<PoolConcurrencyLimitError>() {
+    if error.is::<PoolConcurrencyLimitError>() || crate::layout::is_out_of_address_space(error) {
         return Fault::NoPlace(error.root_cause().to_string());
     }
     match error.downcast_ref::<Trap>() {

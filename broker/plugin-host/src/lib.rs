@@ -34,6 +34,7 @@ mod imports;
 mod instance;
 mod interfaces;
 mod keyed;
+mod layout;
 mod limits;
 mod logs;
 mod needs;

@@ -10,6 +10,7 @@ use crate::connector::{ConnectorInstance, ConnectorOptions, Failure, Granted, Gr
 use crate::error::{AttachError, LoadError, RuntimeError};
 use crate::host::{Host, Interrupt};
 use crate::interfaces::Interfaces;
+use crate::layout::Layout;
 use crate::limits::AttachmentOptions;
 use crate::plugin::{Linked, Plugin, check_bytes, check_nesting, compile, too_many_parts};
 use crate::shortage::RunningCalls;
@@ -19,7 +20,7 @@ use millrace_model::{Clock, ContentHash, Random};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use wasmtime::{Config, Enabled, Engine, InstanceAllocationStrategy, OptLevel, PoolingAllocationConfig};
+use wasmtime::{Config, Enabled, Engine, InstanceAllocationStrategy, PoolingAllocationConfig};
 
 /// How guests that run too long are stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +46,8 @@ pub struct RuntimeOptions {
     pub compiler: Compiler,
     /// How guests are stopped.
     pub interruption: Interruption,
-    /// The most instances of all plugins. Each reserves 4 GiB of address space, not of memory.
+    /// The most instances of all plugins. Each reserves 4 GiB of address space, not of memory. If the process cannot have that much, only
+    /// `memory` limits their number.
     pub instances: u32,
     /// The most bytes of linear memory that all instances may use together.
     pub memory: u64,
@@ -97,7 +99,7 @@ impl Runtime {
         if options.memory < RuntimeOptions::LEAST_MEMORY {
             return Err(RuntimeError::Memory { given: options.memory });
         }
-        let engine = Engine::new(&config(&options)).map_err(|error| RuntimeError::Engine(format!("{error:#}")))?;
+        let (engine, layout) = start_engine(&options)?;
         let cache = match &options.cache {
             None => None,
             Some(dir) => {
@@ -113,6 +115,7 @@ impl Runtime {
         };
         Ok(Self(Arc::new(Host {
             engine,
+            layout,
             clock,
             random,
             budget: Arc::new(Budget::new(options.memory)),
@@ -160,7 +163,7 @@ impl Runtime {
         check_nesting(bytes)?;
         will_take_long();
         if let (Compiler::ChildProcesses, Some(cache)) = (self.0.compiler, cache) {
-            return compile_in_child(engine, cache, bytes, hash, cancel);
+            return compile_in_child((engine, self.0.layout), cache, bytes, hash, cancel);
         }
         let component = compile(engine, bytes)?;
         let plugin = Plugin::inspect(&component, hash)?;
@@ -241,14 +244,14 @@ impl Runtime {
 
 /// Compiles a component in a child process, and maps the code.
 fn compile_in_child(
-    engine: &Engine,
+    (engine, layout): (&Engine, Layout),
     cache: &Cache,
     bytes: &[u8],
     hash: ContentHash,
     cancel: &CancelToken,
 ) -> Result<Plugin, LoadError> {
     let new = cache.new_file(hash).map_err(|error| LoadError::Compiler(error.to_string()))?;
-    compiler::compile(bytes, &new.file, cancel)?;
+    compiler::compile(bytes, layout, &new.file, cancel)?;
     let mapped = new.map(engine).map_err(|error| format!("{error:#}"));
     let component = mapped.map_err(|reason| too_many_parts(&reason).unwrap_or(LoadError::Compiler(reason)))?;
     let plugin = Plugin::inspect(&component, hash)?;
@@ -258,19 +261,24 @@ fn compile_in_child(
     Ok(plugin)
 }
 
-/// Returns the options that both engines share. So they can load the same compiled code.
-pub(crate) fn compile_config() -> Config {
-    let mut config = Config::new();
-    config
-        .cranelift_opt_level(OptLevel::Speed)
-        .max_wasm_stack(512 << 10)
-        .generate_address_map(false)
-        .native_unwind_info(false)
-        .wasm_memory64(false);
-    config
+/// Starts the engine with the fastest layout for which the process has the address space.
+fn start_engine(options: &RuntimeOptions) -> Result<(Engine, Layout), RuntimeError> {
+    let mut pooled = config(options, Layout::Reserved);
+    let refused = match Engine::new(pooled.allocation_strategy(InstanceAllocationStrategy::Pooling(pool(options)))) {
+        Ok(engine) => return Ok((engine, Layout::Reserved)),
+        Err(error) => error,
+    };
+    let engine = Engine::new(&config(options, Layout::Compact));
+    let engine = engine.map_err(|error| RuntimeError::Engine(format!("{error:#}")))?;
+    tracing::warn!(
+        reason = format!("{refused:#}"),
+        "the address space for the pool of instances cannot be reserved, so plugins get their memory on demand and run more slowly; \
+         for full speed, remove the limit (ulimit -v, LimitAS)",
+    );
+    Ok((engine, Layout::Compact))
 }
 
-pub(crate) fn config(options: &RuntimeOptions) -> Config {
+fn pool(options: &RuntimeOptions) -> PoolingAllocationConfig {
     let mut pool = PoolingAllocationConfig::new();
     // A component has several core instances: the guest's module and the adapters that the tools generate.
     pool.total_component_instances(options.instances)
@@ -286,8 +294,12 @@ pub(crate) fn config(options: &RuntimeOptions) -> Config {
         .linear_memory_keep_resident(64 << 10)
         .table_keep_resident(8 << 10)
         .pagemap_scan(Enabled::Auto);
-    let mut config = compile_config();
-    config.allocation_strategy(InstanceAllocationStrategy::Pooling(pool));
+    pool
+}
+
+/// Returns the options of the engine, without its pool.
+pub(crate) fn config(options: &RuntimeOptions, layout: Layout) -> Config {
+    let mut config = layout.config();
     match options.interruption {
         Interruption::Epochs { .. } => config.epoch_interruption(true),
         Interruption::Fuel { .. } => {

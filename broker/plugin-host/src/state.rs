@@ -5,6 +5,7 @@ use crate::budget::Budget;
 use crate::cancel::CancelToken;
 use crate::host::Host;
 use crate::keyed::Stores;
+use crate::layout::is_out_of_address_space;
 use crate::limits::AttachmentOptions;
 use crate::logs::{LogLine, LogRate, WaitingLines};
 use crate::runtime::{MOST_CORE_INSTANCES, MOST_MEMORIES, MOST_TABLES};
@@ -266,6 +267,11 @@ impl ResourceLimiter for Memory {
         }
         self.used += more;
         Ok(true)
+    }
+
+    fn memory_grow_failed(&mut self, error: wasmtime::Error) -> Result<()> {
+        // The guest would take this for its own limit, and the fault policy would apply to a record.
+        if is_out_of_address_space(&error) { Err(Fault::NoPlace(format!("{error:#}")).into()) } else { Ok(()) }
     }
 
     fn table_growing(&mut self, _: usize, desired: usize, _: Option<usize>) -> Result<bool> {

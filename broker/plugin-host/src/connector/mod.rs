@@ -27,8 +27,8 @@ pub(crate) use granted::Granted;
 pub(crate) use store::{ConnectorState, link};
 
 use crate::budget::Budget;
+use crate::layout::Layout;
 use crate::priority::{self, Priority};
-use crate::runtime::compile_config;
 use crate::ticker::Ticker;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -55,9 +55,9 @@ pub(crate) struct ConnectorHost {
 
 impl ConnectorHost {
     /// Starts the engine and the threads. `memory` is the limit for all instances, in bytes.
-    pub(crate) fn start(memory: u64) -> Result<Self, String> {
+    pub(crate) fn start(memory: u64, layout: Layout) -> Result<Self, String> {
         // Instances live long, so a pool would save nothing and only limit their number.
-        let engine = Engine::new(compile_config().epoch_interruption(true)).map_err(|error| format!("{error:#}"))?;
+        let engine = Engine::new(layout.config().epoch_interruption(true)).map_err(|error| format!("{error:#}"))?;
         let ticker = Ticker::start(&engine, [TICK; 2]).map_err(|error| error.to_string())?;
         let runtime = Builder::new_multi_thread()
             .enable_all()
