@@ -51,6 +51,7 @@ mod jobs;
 mod kcat;
 mod languages;
 mod large;
+mod machine;
 mod main_job;
 mod metrics;
 mod monitoring;

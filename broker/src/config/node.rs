@@ -60,6 +60,11 @@ pub struct HostPort {
 }
 
 impl HostPort {
+    /// Creates the address of a broker from the fields of a response. A port that is out of range becomes 0.
+    pub fn new(host: &str, port: impl TryInto<u16>) -> Self {
+        Self { host: host.trim_matches(['[', ']']).to_owned(), port: port.try_into().unwrap_or_default() }
+    }
+
     /// Returns true for an address like `0.0.0.0`, which means all addresses of the machine. Clients cannot connect to
     /// it.
     pub fn is_unspecified(&self) -> bool {
@@ -86,7 +91,8 @@ impl FromStr for HostPort {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is not an address; write it as \"127.0.0.1:9092\"");
+        let ipv6 = if text.matches(':').count() > 1 && !text.contains('/') { " or \"[::1]:9092\"" } else { "" };
+        let wrong = || format!("{text:?} is not an address; write it as \"127.0.0.1:9092\"{ipv6}");
         let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
         let port = port.parse().map_err(|_| wrong())?;
         let host = match host.strip_prefix('[') {

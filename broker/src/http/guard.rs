@@ -51,7 +51,7 @@ fn same(a: &[u8], b: &[u8]) -> bool {
 /// them for a web page of any origin, but then they have the Host or Origin header of that page.
 fn check_host(headers: &HeaderMap) -> Option<ErrorAnswer> {
     let host = headers.get(header::HOST).and_then(|value| value.to_str().ok()).unwrap_or("localhost");
-    let host = if host.contains(':') { host.to_owned() } else { format!("{host}:80") };
+    let host = if host.contains(':') && !host.ends_with(']') { host.to_owned() } else { format!("{host}:80") };
     if host.parse::<HostPort>().is_ok_and(|host| host.is_loopback()) && !headers.contains_key(header::ORIGIN) {
         return None;
     }

@@ -10,7 +10,7 @@ use crate::cluster::StartProgress;
 use crate::config::ApplyRequest;
 use crate::config::bundle::MAX_COMPONENT;
 use crate::config::connector::shown;
-use crate::config::secrets;
+use crate::config::{HostPort, secrets};
 use crate::plugins::ShadowReport;
 use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, JsonRejection, QueryRejection};
@@ -143,7 +143,7 @@ async fn status(State(context): State<HttpContext>) -> Json<StatusAnswer> {
     let image = context.applier.image();
     let broker = |broker: &millrace_metadata::Broker| BrokerInfo {
         id: broker.id().get(),
-        address: format!("{}:{}", broker.host(), broker.port()),
+        address: HostPort::new(broker.host(), broker.port()).to_string(),
         fenced: broker.fenced,
         drained: broker.drained,
     };

@@ -15,6 +15,7 @@ use super::output::{Output, Paint};
 use super::problems;
 use super::remote::DIFFERS;
 use crate::cluster::NodeVersion;
+use crate::config::HostPort;
 use crate::config::units::show_bytes;
 use crate::http::{StatusAnswer, VersionsAnswer};
 use crate::problems::Problem;
@@ -183,7 +184,7 @@ async fn read_status(kafka: &mut Kafka) -> Result<Status, CliError> {
     }
     for broker in cluster.brokers {
         let Some(node) = nodes.get_mut(&broker.broker_id.0) else { continue };
-        node.address = Some(format!("{}:{}", broker.host, broker.port));
+        node.address = Some(HostPort::new(&broker.host, broker.port).to_string());
         node.rack = broker.rack.map(|rack| rack.to_string());
         node.state = if broker.is_fenced { "fenced" } else { "running" };
     }

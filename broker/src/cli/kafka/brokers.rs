@@ -212,7 +212,7 @@ fn refused(code: ErrorCode) -> KafkaError {
 }
 
 fn address(host: &str, port: i32) -> String {
-    HostPort { host: host.to_owned(), port: u16::try_from(port).unwrap_or_default() }.to_string()
+    HostPort::new(host, port).to_string()
 }
 
 /// Sends a request and waits for its response. Opens a connection if `peer` is `None`.

@@ -350,7 +350,7 @@ pub(super) fn overrides(text: &str) -> Result<Vec<(String, u32)>, KeyError> {
         let (host, most) = pair.ok_or_else(|| {
             refuse(format!("{OVERRIDES}: {item:?} is not an address and a number, as in 127.0.0.1:200"))
         })?;
-        found.push((host.to_owned(), most));
+        found.push((host.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(host).to_owned(), most));
     }
     let legal = |c: char| c.is_ascii_alphanumeric() || "-%._:".contains(c);
     let wrong: Vec<_> = found

@@ -1,6 +1,7 @@
 //! The paths below `/connectors`.
 
 use super::{Answer, Body, RestError, path_segment};
+use crate::config::HostPort;
 use crate::config::connector::{CLASS, shown};
 use crate::processor::{ConnectorOffset, Connectors};
 use axum::Json;
@@ -36,7 +37,8 @@ fn info_with(connector: &Connector, tasks: usize) -> Value {
 }
 
 fn state_of(image: &Image, connector: &Connector, task: Option<u32>, run: &Run) -> Value {
-    let broker = run.broker.and_then(|it| image.broker(it.id)).map(|it| format!("{}:{}", it.host(), it.port()));
+    let broker =
+        run.broker.and_then(|it| image.broker(it.id)).map(|it| HostPort::new(it.host(), it.port()).to_string());
     let always =
         [("state", json!(run.state)), ("worker_id", json!(broker)), ("version", json!(connector.spec.plugin.version))];
     let others = [task.map(|task| ("id", json!(task))), run.trace.as_ref().map(|trace| ("trace", json!(trace)))];

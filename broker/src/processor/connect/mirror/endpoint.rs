@@ -1,6 +1,7 @@
 //! The two clusters of a mirror. Both get Kafka's requests, so most of the mirror does not know its direction.
 
 use super::lock;
+use crate::config::HostPort;
 use crate::peer::Peer;
 use crate::processor::error::FollowError;
 use crate::processor::producer::{check, text};
@@ -160,7 +161,10 @@ impl Endpoint {
         let brokers: Vec<_> = answer.brokers.iter().map(|broker| NodeId::new(broker.node_id.0)).collect();
         if let Self::Other(other) = self {
             let addresses = answer.brokers.iter().filter_map(|broker| {
-                Some((NodeId::new(broker.node_id.0), format!("{}:{}", broker.host, broker.port).parse().ok()?))
+                Some((
+                    NodeId::new(broker.node_id.0),
+                    HostPort::new(&broker.host, broker.port).to_string().parse().ok()?,
+                ))
             });
             let controller = brokers.iter().find(|id| id.get() == answer.controller_id.0).or(brokers.first());
             *lock(&other.brokers) = (addresses.collect(), controller.copied());
