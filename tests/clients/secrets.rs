@@ -1,4 +1,4 @@
-//! Configs of plugins that refer to secrets in files.
+//! Configs of plugins that have secrets, or refer to secrets in files.
 
 use crate::aggregates::files;
 use crate::commands::{done, run};
@@ -79,6 +79,37 @@ fn a_secret_reaches_its_plugin_and_nothing_else_and_no_record_passes_without_it(
     write();
     until(|| produce(&broker, r#"{"name":"Ada"}"#), |code| *code == 0);
     assert_eq!(done(&broker, &["consume", "in", "--values"], ""), format!("{{\"name\":\"{HASH}\"}}\n").repeat(2));
+}
+
+#[test]
+fn no_command_shows_a_secret_of_any_type() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let broker = Broker::start();
+    let plugin = |name: &str, config: &str| {
+        files(&[("in", &format!("[[plugin]]\n{name}\nstage = 'produce'\nconfig = {config}"))])
+    };
+    let config = "{ password = 424242, credentials = { name = 'x424242' }, db.tokens = [[424242.5]], plain = 171717 }";
+    let dir = plugin("path = 'dynamic.wasm'\nlimits.time = '5s'", config);
+    let path = dir.path().to_str().unwrap();
+    for command in [
+        &["plan", path][..],
+        &["apply", path],
+        &["topics", "--json"],
+        &["topic", "describe", "in"],
+        &["metadata", "dump"],
+    ] {
+        let (_, shown, error) = run(&broker, command, "");
+        assert!(shown.contains("171717") && !shown.contains("424242"), "{command:?}: {shown}{error}");
+    }
+    // The plugin, its parser and that of the file would quote the secret.
+    let (_, _, rejected) = run(&broker, &["produce", "in"], "reject it is 424242\n");
+    let [refused, unread] = ["{ fields = ['a'], with.hash = 424242 }", "{ password = 424242x }"]
+        .map(|config| run(&broker, &["apply", plugin("use = 'mask-fields'", config).path().to_str().unwrap()], "").2);
+    for error in [rejected, refused, unread, broker.log()] {
+        assert!(error.contains("(hidden)") && !error.contains("424242"), "{error}");
+    }
 }
 
 #[test]

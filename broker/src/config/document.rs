@@ -61,7 +61,7 @@ impl<'a> Document<'a> {
                 let line = error.span().map_or(0, |span| self.line(span.start));
                 let place = Place { file: self.file.to_owned(), line, key: String::new() };
                 let text = self.text.lines().nth(line.saturating_sub(1)).unwrap_or_default().trim();
-                let text: String = text.chars().take(MAX_QUOTE).collect();
+                let text: String = super::secrets::hide_in_line(text).chars().take(MAX_QUOTE).collect();
                 let reason = error.message().replace('\n', ", ");
                 self.add(place.problem(format!("this line cannot be read as TOML: {text} ({reason})")));
                 None

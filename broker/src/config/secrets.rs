@@ -1,16 +1,34 @@
 //! Secrets in plugin configs. Their values are stored, and replaced in everything that is shown.
 //!
-//! The broker does not know the schema of a plugin's config, so the name of a field decides. A string is a secret if
+//! The broker does not know the schema of a plugin's config, so the name of a field decides. A value is a secret if
 //! the last word of its field's name is in [`SECRET`], as in `api-key`, `clientSecret` or the `hash` key of
-//! `mask-fields`.
+//! `mask-fields`. That holds for texts, numbers, and everything in lists and tables, but not for `true` and `false`.
 //!
 //! A reference such as `${file:PATH:KEY}` is shown, because it is a grant. Its secret is never stored: each node reads it when it starts the plugin.
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 /// The last words of the names of secret fields.
-const SECRET: [&str; 11] =
-    ["secret", "password", "passwd", "passphrase", "token", "credential", "key", "apikey", "hash", "salt", "pepper"];
+const SECRET: [&str; 14] = [
+    "secret",
+    "password",
+    "passwd",
+    "passphrase",
+    "token",
+    "credential",
+    "apikey",
+    "authorization",
+    "key",
+    "hash",
+    "salt",
+    "pepper",
+    "pass",
+    "pwd",
+];
+/// This many of them also count at the end of a longer word, as in `PGPASSWORD`. The others would match `monkey` and `bypass`.
+const UNMISTAKABLE: usize = 8;
+/// The keywords of JSON Schema whose tables have the names of fields or of types.
+const SCHEMA_TABLES: [&str; 4] = ["properties", "patternProperties", "$defs", "definitions"];
 /// What is shown instead of a secret.
 pub const HIDDEN: &str = "(hidden)";
 const CHANGED: &str = "(hidden, changed)";
@@ -31,7 +49,25 @@ fn is_reference(text: &str) -> bool {
 /// Returns a config without its secrets. `replaced` is the previous config; secrets that differ from it are marked as
 /// changed.
 pub fn hide(config: &str, replaced: Option<&str>) -> Value {
-    hidden(&parse(config), replaced.map(parse).as_ref())
+    hidden(&parse(config), replaced.map(parse).as_ref(), Scope::Config, &mut Vec::new())
+}
+
+/// Returns the secrets that are written in a config, so that they can be removed from what its plugin logs or answers.
+pub fn written_in(config: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    hidden(&parse(config), None, Scope::Config, &mut found);
+    // One may be a part of another.
+    found.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+    found
+}
+
+/// Returns a line that is not valid TOML up to its first secret.
+pub fn hide_in_line(line: &str) -> String {
+    let mut fronts = line.match_indices(['=', ':']).filter_map(|(at, _)| line.get(..at));
+    match fronts.find(|front| names_a_secret(front.trim_end_matches([' ', '\t', '"', '\'']))) {
+        Some(front) => format!("{} {HIDDEN}", line.get(..=front.len()).unwrap_or(front)),
+        None => line.to_owned(),
+    }
 }
 
 /// Replaces the configs of plugins in a value by configs without secrets. They are texts in the field `config`, and objects
@@ -42,7 +78,7 @@ pub fn hide_in(value: &mut Value) {
             for (name, value) in fields {
                 match value.as_str().filter(|_| name == "config") {
                     Some(config) => *value = hide(config, None),
-                    None if name == "env" => *value = hidden(value, None),
+                    None if name == "env" => *value = hidden(value, None, Scope::Config, &mut Vec::new()),
                     None => hide_in(value),
                 }
             }
@@ -76,30 +112,78 @@ fn parse(config: &str) -> Value {
     serde_json::from_str(config).unwrap_or_default()
 }
 
-fn hidden(value: &Value, replaced: Option<&Value>) -> Value {
+/// The place of a value in a config.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Scope {
+    Config,
+    /// At or below the name of a secret.
+    Secret,
+    /// At or below the name `schema`.
+    Schema,
+    /// One of the [`SCHEMA_TABLES`]. A table in it describes a field, which may well be called `password`.
+    SchemaTable,
+}
+
+impl Scope {
+    /// Returns the scope of a field of a table in this scope.
+    fn of_field(self, table: &Map<String, Value>, name: &str, value: &Value) -> Self {
+        match self {
+            Self::Secret if is_id_of_key(table, name) => Self::Config,
+            Self::Secret => Self::Secret,
+            Self::SchemaTable if value.is_object() => Self::Schema,
+            _ if names_a_secret(name) => Self::Secret,
+            Self::Schema if SCHEMA_TABLES.contains(&name) => Self::SchemaTable,
+            Self::Config if name != "schema" => Self::Config,
+            _ => Self::Schema,
+        }
+    }
+}
+
+/// The `id` beside a `key` only names that key, as in the `keys` of `encrypt-fields`.
+fn is_id_of_key(table: &Map<String, Value>, name: &str) -> bool {
+    name == "id" && table.contains_key("key")
+}
+
+/// Returns true if a part of a secret must be shown: a reference in a table, or the id of a key.
+fn has_public_part(value: &Value) -> bool {
+    let is_public = |value: &Value| value.as_str().is_some_and(is_reference) || has_public_part(value);
     match value {
-        Value::Object(fields) => {
+        Value::Object(table) => table.iter().any(|(name, value)| is_id_of_key(table, name) || is_public(value)),
+        Value::Array(items) => items.iter().all(is_public) || items.iter().any(has_public_part),
+        _ => false,
+    }
+}
+
+/// Returns a value without its secrets, and adds these to `found`.
+fn hidden(value: &Value, replaced: Option<&Value>, scope: Scope, found: &mut Vec<String>) -> Value {
+    let shown = match value {
+        Value::Object(table) => {
             let field = |(name, value): (&String, &Value)| {
                 let replaced = replaced.map(|replaced| replaced.get(name).unwrap_or(&Value::Null));
-                let texts = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-                let is_secret =
-                    texts.iter().all(Value::is_string) && !texts.iter().filter_map(Value::as_str).all(is_reference);
-                let shown = if is_secret && names_a_secret(name) {
-                    let changed = replaced.is_some_and(|replaced| replaced != value);
-                    Value::from(if changed { CHANGED } else { HIDDEN })
-                } else {
-                    hidden(value, replaced)
-                };
-                (name.clone(), shown)
+                (name.clone(), hidden(value, replaced, scope.of_field(table, name, value), found))
             };
-            Value::Object(fields.iter().map(field).collect())
+            Value::Object(table.iter().map(field).collect())
         }
         Value::Array(items) => {
-            let item = |(at, value)| hidden(value, replaced.map(|replaced| replaced.get(at).unwrap_or(&Value::Null)));
+            let item = |(at, item)| {
+                hidden(item, replaced.map(|replaced| replaced.get(at).unwrap_or(&Value::Null)), scope, found)
+            };
             Value::Array(items.iter().enumerate().map(item).collect())
         }
-        other => other.clone(),
+        Value::Null | Value::Bool(_) => return value.clone(),
+        Value::String(text) if is_reference(text) => return value.clone(),
+        other => {
+            found.extend(
+                (scope == Scope::Secret).then(|| other.as_str().map_or_else(|| other.to_string(), str::to_owned)),
+            );
+            other.clone()
+        }
+    };
+    // A table is hidden as a whole if possible, because its names may be secrets, too.
+    if scope != Scope::Secret || has_public_part(value) {
+        return shown;
     }
+    Value::from(if replaced.is_some_and(|replaced| replaced != value) { CHANGED } else { HIDDEN })
 }
 
 /// Returns true if the last word of a name is in [`SECRET`]. The name can have any of the usual spellings, and be
@@ -109,8 +193,9 @@ pub fn names_a_secret(name: &str) -> bool {
     // The last word of `clientSecret` begins with its last capital letter. `TOKEN` is one word.
     let camel =
         word.rfind(|c: char| c.is_ascii_uppercase()).filter(|_| word.contains(|c: char| c.is_ascii_lowercase()));
-    let word = word.get(camel.unwrap_or(0)..).unwrap_or(word).to_lowercase();
+    let (whole, word) = (word.to_lowercase(), word.get(camel.unwrap_or(0)..).unwrap_or(word).to_lowercase());
     SECRET.iter().any(|secret| word == *secret || word.strip_suffix('s') == Some(secret))
+        || SECRET.iter().take(UNMISTAKABLE).any(|secret| whole.trim_end_matches('s').ends_with(secret))
 }
 
 #[cfg(test)]
@@ -127,10 +212,39 @@ mod tests {
         });
         let expected = json!({
             "fields": ["email", {"path": "card", "with": {"hash": "(hidden)"}}],
-            "api-key": "(hidden)", "clientSecret": "(hidden)", "API_TOKENS": "(hidden)", "keys": 3, "monkey": "shown",
+            "api-key": "(hidden)", "clientSecret": "(hidden)", "API_TOKENS": "(hidden)", "keys": "(hidden)", "monkey": "shown",
             "schema": {"properties": {"password": {"type": "string"}}},
         });
         assert_eq!(hide(&config.to_string(), None), expected);
+    }
+
+    #[test]
+    fn numbers_lists_and_tables_under_the_name_of_a_secret_are_hidden() {
+        for secret in [
+            json!(123_456),
+            json!(1.5),
+            json!([1, "a"]),
+            json!([["a"]]),
+            json!({"user": {"abc": true}}),
+            json!([{"a": 1}]),
+        ] {
+            let config = |secret: &Value| json!({"PGPASSWORD": secret, "a": [{"properties": {"credentials": secret}}], "record-key": true});
+            assert_eq!(hide(&config(&secret).to_string(), None), config(&json!(HIDDEN)));
+        }
+    }
+
+    #[test]
+    fn references_and_the_ids_of_keys_are_shown_within_a_secret() {
+        let config = |[key, pin]: [Value; 2]| json!({"keys": [{"id": "new", "key": "${env:A}"}, {"id": "old", "key": key}], "credentials": {"a": "${env:B}", "pin": pin}});
+        let written = config([json!("abcde"), json!(1234)]).to_string();
+        assert_eq!(hide(&written, None), config([json!(HIDDEN), json!(HIDDEN)]));
+        assert_eq!(written_in(&written), ["abcde", "1234"]);
+    }
+
+    #[test]
+    fn a_line_with_a_syntax_error_ends_before_its_first_secret() {
+        assert_eq!(hide_in_line("config = { a = 1, 'api-key' = 12x }"), "config = { a = 1, 'api-key' = (hidden)");
+        assert_eq!(hide_in_line("name = \"password"), "name = \"password");
     }
 
     #[test]

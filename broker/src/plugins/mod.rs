@@ -407,7 +407,7 @@ impl PluginsInner {
             stage: attachment.stage.name(),
             outputs: attachment.outputs.clone(),
             config: attachment.config.clone(),
-            secrets: Vec::new(),
+            secrets: crate::config::secrets::written_in(&attachment.config),
             limits: Limits {
                 memory: attachment.limits.memory_bytes,
                 time: Duration::from_millis(attachment.limits.time_ms.into()),

@@ -161,7 +161,8 @@ pub fn take_misplaced_secrets(settings: &mut Settings) -> Vec<FieldProblem> {
 pub fn may_have_password(key: &str, text: &str) -> bool {
     let both = format!("{key}={text}").to_lowercase();
     secrets::names_a_secret(key)
-        || ["jaas", "user.info", "password", "secret"].iter().any(|word| both.contains(word))
+        || ["jaas", "user.info", "password", "secret", "credential"].iter().any(|word| both.contains(word))
+        || !secrets::written_in(text).is_empty()
         || text.split_once("://").is_some_and(|(_, rest)| rest.contains('@'))
 }
 
@@ -170,7 +171,9 @@ pub fn shown(spec: &ConnectorSpec) -> Settings {
     let value = |key: &String, text: &String| {
         let is_reference = text.starts_with("${") && text.find('}') == Some(text.len() - 1);
         let is_of_step = is_of_step(key);
-        if !is_reference && (spec.passwords.contains(key) || is_of_step && secrets::names_a_secret(key)) {
+        // The first two parts are `transforms` and the name of the step.
+        let is_secret_of_step = is_of_step && key.split('.').skip(2).any(secrets::names_a_secret);
+        if !is_reference && (spec.passwords.contains(key) || is_secret_of_step) {
             return HIDDEN.to_owned();
         }
         // The config of a transform may be JSON with secrets in it.

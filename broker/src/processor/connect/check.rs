@@ -116,7 +116,7 @@ impl Connectors {
         }
         let mut resolvable = stored.clone();
         let misplaced = take_misplaced_secrets(&mut resolvable);
-        let Resolved { settings, secrets, problems: of_node, .. } = self.parts.resolve(&resolvable).await?;
+        let Resolved { settings, mut secrets, problems: of_node, .. } = self.parts.resolve(&resolvable).await?;
         let class = stored.get(CLASS).map_or("", String::as_str);
         let (Described { plugin, kind, fields }, instance) = self.start(image, class, secrets.clone()).await?;
         let (common, mut problems) = ConnectorSettings::read(kind, &settings);
@@ -155,6 +155,7 @@ impl Connectors {
                 || !is_known(key) && stored.get(*key).is_some_and(|text| may_have_password(key, text))
                 || before.is_some_and(|it| it.passwords.contains(*key) && it.settings.get(*key) == stored.get(*key))
         };
+        secrets.extend(stored.keys().filter(is_password).filter_map(|key| settings.get(key)).cloned());
         let (unknown, passwords) = (
             stored.keys().filter(|key| !is_known(key)).cloned().collect(),
             stored.keys().filter(is_password).cloned().collect(),
