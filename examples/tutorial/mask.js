@@ -8,13 +8,17 @@ export const { lifecycle, transform } = plugin({
     return keep;
   },
 
-  transform(record, keep) {
+  // Only what this generator yields is stored.
+  *transform(record, keep) {
     // A record without a value is a tombstone: on a compacted topic it deletes the key.
-    if (record.value === null) return;
+    if (record.value === null) {
+      yield record;
+      return;
+    }
     const { text } = record;
     // Regular expressions need a text. A value that cannot be searched must not be stored.
     if (text === null) throw new Reject("the value is not UTF-8");
     const masked = text.replace(/\d{13,}/g, (digits) => digits.substring(digits.length - keep).padStart(digits.length, "*"));
-    if (masked !== text) record.value = masked;
+    yield masked === text ? record : record.copy({ value: masked });
   },
 });

@@ -13,14 +13,15 @@ def configure(config: dict) -> int:
     return config["keep"]
 
 
-def mask(record: millrace.Record, keep: int) -> None:
+def mask(record: millrace.Record, keep: int) -> millrace.Results:
+    """Only what this generator yields is stored."""
+
     def hide(match: re.Match) -> bytes:
         hidden = max(len(match[0]) - keep, 0)
         return b"*" * hidden + match[0][hidden:]
 
     # A record without a value is a tombstone: on a compacted topic it deletes the key.
-    if record.value is not None:
-        record.value = NUMBER.sub(hide, record.value)
+    yield record if record.value is None else record.copy(value=NUMBER.sub(hide, record.value))
 
 
 Lifecycle, Transform = millrace.transform_plugin(mask, configure)

@@ -31,7 +31,7 @@ const char *plugin_configure(const char *config);
 bool plugin_filter(const millrace_record *record);
 // Changes or drops the record with the functions below.
 void plugin_transform(const millrace_record *record);
-// Calls millrace_write for each copy of the record. A record without a copy is dropped.
+// Calls millrace_write for each copy of the record. A record without a copy is dropped. A tombstone needs every output that may have its key.
 void plugin_route(const millrace_record *record);
 // Updates the state. For each result, it changes the record and calls millrace_emit.
 void plugin_aggregate(const millrace_record *record);
@@ -60,7 +60,8 @@ void millrace_set_value(millrace_bytes value);
 void millrace_set_timestamp(int64_t timestamp);
 void millrace_remove_headers(void);
 void millrace_add_header(millrace_bytes name, millrace_bytes value);
-// Stores a copy of the record with the changes so far. If a transform does this, only the copies are stored.
+// Stores a copy of the record with the changes so far, instead of the record. A transform that does not get here stores the record itself, so
+// one that emits in a loop must call millrace_drop before the loop. That does not affect the copies.
 void millrace_emit(void);
 
 // For aggregates: the keys and values of the record's partition. They are committed together with the emitted records. A rejection undoes the

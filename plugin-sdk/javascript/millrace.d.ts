@@ -28,11 +28,23 @@ export class Record {
   set headers(headers: readonly { name: string; value: Content }[]);
   /** The timestamp in milliseconds since 1970, or -1 if there is none. */
   timestamp: number;
-  /** Does not store the record. */
+  /** Returns a result that has these parts, and all others as the record has them now. */
+  copy(parts?: { key?: Content; value?: Content; headers?: readonly { name: string; value: Content }[]; timestamp?: number }): Copy;
+  /** Does not store the record. This is for a function that returns nothing. */
   drop(): void;
-  /** Stores a copy of the record as it is now. If a transform does this, only the copies are stored. */
+  /** Stores a copy of the record as it is now. **A transform that returns nothing and does not get here stores the record itself**, so prefer `yield`. */
   emit(): void;
 }
+
+/** A result of `Record.copy`. It is valid until the plugin has finished with the record. */
+declare class Copy {
+  private constructor();
+  #private;
+}
+export type { Copy };
+
+/** The records that are stored for one record: what a generator yields, or an array has. Without any, nothing is stored. */
+export type Results = Generator<Record | Copy, void> | readonly (Record | Copy)[];
 
 /** A topic in the `outputs` of the attachment. By default, the key of the record chooses the partition. */
 export class Output {
@@ -51,12 +63,12 @@ export interface Functions<Config> {
   configure?(config: { [key: string]: any }): Config;
   /** Returns true if the record is kept. */
   filter?(record: Record, config: Config): boolean;
-  /** Changes the record, or drops it with `record.drop()`. If it returns a new value instead of assigning it, the record is rejected. */
-  transform?(record: Record, config: Config): void | Record;
-  /** Returns the outputs to which the record is written. An empty array drops it. */
+  /** Yields the records that are stored instead of this one. A function that returns nothing stores the record with what it has assigned. */
+  transform?(record: Record, config: Config): Results | void | Record;
+  /** Returns the outputs to which the record is written. An empty array drops it. A tombstone needs every output that may have its key. */
   route?(record: Record, config: Config): Output | Output[];
-  /** Updates the `state` of state.js. For each result, it changes the record and calls `record.emit()`. An exception undoes all of that. */
-  aggregate?(record: Record, config: Config): void | Record;
+  /** Updates the `state` of state.js. It yields the records for its output. An exception undoes all of that. */
+  aggregate?(record: Record, config: Config): Results | void | Record;
 }
 
 /** Makes the exports of a plugin from its functions. A plugin exports `lifecycle`, and the one that wit/world.wit demands. */

@@ -23,6 +23,9 @@ const SEVERAL = 5;
 const BY_KEY = 0xffffffff;
 const SAME_PARTITION = 0xfffffffe;
 
+const RETURNED = "the plugin must yield its results or return a list of them, and must not be async";
+const TWICE = "the list has the record twice; use record.copy() for each result";
+
 /** The topics in the `outputs` of the attachment. */
 let topics = [];
 
@@ -130,8 +133,7 @@ export class Record {
   }
 
   set timestamp(timestamp) {
-    if (!Number.isInteger(timestamp)) throw new Reject("a timestamp must be an integer");
-    (changes ??= {}).timestamp = assigned = timestamp;
+    (changes ??= {}).timestamp = assigned = checkTimestamp(timestamp);
   }
 
   drop() {
@@ -139,10 +141,49 @@ export class Record {
   }
 
   emit() {
-    const copy = { ...changes };
-    for (const part of ["key", "value"]) copy[part] &&= copy[part].slice();
-    (emitted ??= []).push(copy);
+    (emitted ??= []).push(snapshot());
   }
+
+  copy(parts = {}) {
+    if (parts?.constructor !== Object) throw new Reject("copy needs an object, such as { value }");
+    const copy = snapshot();
+    for (const name in parts) {
+      const part = parts[name];
+      if (name === "key" || name === "value") copy[name] = part instanceof Uint8Array ? part.slice() : bytes(part);
+      else if (name === "headers") copy.headers = writeHeaders(part);
+      else if (name === "timestamp") copy.timestamp = checkTimestamp(part);
+      else throw new Reject("the parts of a copy are key, value, headers and timestamp");
+    }
+    return new Copy(copy);
+  }
+}
+
+/** A result of `Record.copy`. A plain object is no result, because one without a value would store the original value. */
+class Copy {
+  #parts;
+
+  constructor(parts) {
+    this.#parts = parts;
+  }
+
+  /** Returns the changed parts of something that a plugin has yielded, or returned in an array. */
+  static partsOf(result) {
+    if (result instanceof Copy) return result.#parts;
+    if (result === record) return snapshot();
+    throw new Reject("each result must be the record or a record.copy()");
+  }
+}
+
+/** Returns the changes so far. The plugin may reuse its arrays afterwards. */
+function snapshot() {
+  if (changes === undefined) return {};
+  const { key, value, headers, timestamp } = changes;
+  return { key: key && key.slice(), value: value && value.slice(), headers, timestamp };
+}
+
+function checkTimestamp(timestamp) {
+  if (!Number.isInteger(timestamp)) throw new Reject("a timestamp must be an integer");
+  return timestamp;
 }
 
 /** One object stands for each record in turn. */
@@ -186,7 +227,7 @@ function transformBatch(count, transform, config) {
     changes = assigned = emitted = isDropped = undefined;
     try {
       const result = transform(record, config);
-      if (result !== undefined) checkResult(result);
+      if (result !== undefined) collect(result);
       verdicts[i] = verdict(changed, spans);
     } catch (error) {
       verdicts[i] = REJECT;
@@ -216,7 +257,7 @@ function routeBatch(count, route, config) {
 
 function aggregateBatch(count, aggregate, config) {
   const [changed, spans, rejected] = [new Writer(), [], []];
-  const call = (record) => checkResult(aggregate(record, config));
+  const call = (record) => collect(aggregate(record, config));
   for (let i = 0; i < count; i++) {
     at = i * WORDS;
     changes = assigned = emitted = undefined;
@@ -233,23 +274,37 @@ function aggregateBatch(count, aggregate, config) {
   return { data: changed.bytes(), spans: new Uint32Array(spans), rejected };
 }
 
-/** A result would be lost, and the record stored as it was. An arrow function returns what it has assigned. */
-function checkResult(result) {
-  if (result === undefined || result === assigned || result === record) return;
-  throw new Reject("the plugin returned a result: it must assign to the record, and be neither async nor a generator");
+/** Adds what a generator yields, or an array has, to `emitted`. Then only these are stored, also if there are none. */
+function collect(results) {
+  // An arrow function returns what it has assigned.
+  if (results === undefined || results === assigned || results === record) return;
+  emitted ??= [];
+  if (Array.isArray(results)) {
+    // Both would have the changes that were made last.
+    if (results.indexOf(record) !== results.lastIndexOf(record)) throw new Reject(TWICE);
+    for (const result of results) emitted.push(Copy.partsOf(result));
+    return;
+  }
+  if (typeof results?.next !== "function" || !(Symbol.iterator in results)) throw new Reject(RETURNED);
+  let step;
+  while (!(step = results.next()).done) emitted.push(Copy.partsOf(step.value));
+  if (step.value !== undefined) throw new Reject("a generator must yield its results, not return them");
 }
 
 /** Returns the verdict for the current record, and appends its changes to the answer for the batch. */
 function verdict(data, spans) {
-  if (emitted) {
+  if (emitted?.length === 0) return DROP;
+  if (emitted?.length > 1) {
     spans.push(emitted.length);
     for (const copy of emitted) writeChanges(copy, data, spans);
     return SEVERAL;
   }
-  if (isDropped) return DROP;
+  if (emitted) changes = emitted[0];
+  else if (isDropped) return DROP;
   if (changes === undefined) return KEEP;
   const { key, value, headers, timestamp } = changes;
-  if (key === undefined && headers === undefined && timestamp === undefined && value) {
+  if (key === undefined && headers === undefined && timestamp === undefined && value !== null) {
+    if (value === undefined) return KEEP;
     spans.push(data.append(value), value.length);
     return VALUE;
   }

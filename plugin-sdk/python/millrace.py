@@ -11,7 +11,8 @@ The component contains only the modules that are imported when it is built. So i
 import json
 from dataclasses import dataclass
 from struct import Struct
-from typing import Any, Callable, Iterator, Optional, Union
+from types import GeneratorType
+from typing import Any, Callable, Iterable, Iterator, Optional, Union
 
 from componentize_py_types import Err
 from wit_world.imports import packed
@@ -25,8 +26,9 @@ _UNCHANGED = 0xFFFFFFFE
 _KEEP, _DROP, _REJECT, _VALUE, _CHANGE, _SEVERAL = 0, 1, 2, 3, 4, 5
 _BY_KEY, _SAME_PARTITION = 0xFFFFFFFF, 0xFFFFFFFE
 
-# A result would be lost, and the record stored as it was.
-_RETURNED = "the plugin returned a result: it must assign to the record, and be neither async nor a generator"
+_RETURNED = "the plugin must yield its results or return a list of them, and must not be async"
+# The default of a part that may be None.
+_AS_IT_IS: Any = object()
 
 Headers = list[tuple[str, Optional[bytes]]]
 Configure = Callable[[dict], Any]
@@ -67,6 +69,15 @@ class Output:
         return Output(self._topic, _SAME_PARTITION)
 
 
+class Copy:
+    """A result of `Record.copy`. It is valid until the plugin has finished with the record."""
+
+    __slots__ = ("_parts",)
+
+    def __init__(self, parts: tuple) -> None:
+        self._parts = parts
+
+
 class Record:
     """A record. What a transform assigns to `key`, `value`, `headers` or `timestamp` is stored.
 
@@ -97,9 +108,7 @@ class Record:
 
     @timestamp.setter
     def timestamp(self, timestamp: int) -> None:
-        if not isinstance(timestamp, int):
-            raise Reject("a timestamp must be an integer")
-        self._change().timestamp = timestamp
+        self._change().timestamp = _checked_timestamp(timestamp)
 
     @property
     def headers(self) -> Headers:
@@ -111,16 +120,53 @@ class Record:
 
     @headers.setter
     def headers(self, headers: Headers) -> None:
-        encoded = b"".join(_with_length(part) for name, value in headers for part in (name.encode(), value))
-        self._change().headers = encoded
+        self._change().headers = _write_headers(headers)
+
+    def copy(
+        self,
+        *,
+        key: Optional[bytes] = _AS_IT_IS,
+        value: Optional[bytes] = _AS_IT_IS,
+        headers: Headers = _AS_IT_IS,
+        timestamp: int = _AS_IT_IS,
+    ) -> Copy:
+        """Returns a result that has these parts, and all others as the record has them now."""
+        changes = self._changes
+        return Copy(
+            (
+                _frozen(self.key if key is _AS_IT_IS else key),
+                _frozen(self.value if value is _AS_IT_IS else value),
+                (changes and changes.headers) if headers is _AS_IT_IS else _write_headers(headers),
+                (changes and changes.timestamp) if timestamp is _AS_IT_IS else _checked_timestamp(timestamp),
+            )
+        )
 
     def drop(self) -> None:
-        """Does not store the record."""
+        """Does not store the record. This is for a function that returns None."""
         self._change().is_dropped = True
 
     def emit(self) -> None:
-        """Stores a copy of the record as it is now. If a transform does this, only the copies are stored."""
-        self._change().emitted.append(tuple(bytes(it) if isinstance(it, bytearray) else it for it in self._parts()))
+        """Stores a copy of the record as it is now.
+
+        A transform that returns None and does not get here stores the record itself, so prefer `yield`.
+        """
+        self._change().emitted.append(self.copy()._parts)
+
+    def _collect(self, results: Any) -> None:
+        """Emits what a generator yields or a list has. Then only these are stored, also if there are none."""
+        if type(results) is GeneratorType:
+            results = _yielded(results)
+        elif not isinstance(results, (list, tuple, Iterator)):
+            raise Reject(_RETURNED)
+        elif not isinstance(results, Iterator) and results.count(self) > 1:
+            # Both would have the changes that were made last.
+            raise Reject("the list has the record twice; use record.copy() for each result")
+        changes = self._change()
+        changes.is_dropped = True
+        for result in results:
+            if result is not self and type(result) is not Copy:
+                raise Reject("each result must be the record or a record.copy()")
+            changes.emitted.append((self.copy() if result is self else result)._parts)
 
     def _change(self) -> "_Changes":
         self._changes = self._changes or _Changes()
@@ -133,6 +179,8 @@ class Record:
     def _answer(self, key: Optional[bytes], value: Optional[bytes], data: bytearray, spans: list[int]) -> int:
         """Returns the verdict for the record, which had this key and value, and appends its changes to the answer for the batch."""
         changes = self._change()
+        if changes.emitted == [(key, value, None, None)]:
+            return _KEEP
         if changes.emitted:
             spans += [len(changes.emitted), *(word for it in changes.emitted for word in _words(it, key, value, data))]
             return _SEVERAL
@@ -140,6 +188,26 @@ class Record:
             return _DROP
         spans += _words(self._parts(), key, value, data)
         return _CHANGE
+
+
+#: The records that are stored for one record: what a generator yields, or a list has. Without any, nothing is stored.
+Results = Iterable[Union[Record, Copy]]
+
+
+def _yielded(generator: Any) -> Iterator[Any]:
+    if (yield from generator) is not None:
+        raise Reject("a generator must yield its results, not return them")
+
+
+def _frozen(part: Any) -> Any:
+    """The plugin may reuse its buffer."""
+    return bytes(part) if isinstance(part, (bytearray, memoryview)) else part
+
+
+def _checked_timestamp(timestamp: int) -> int:
+    if not isinstance(timestamp, int):
+        raise Reject("a timestamp must be an integer")
+    return timestamp
 
 
 class _Changes:
@@ -240,13 +308,13 @@ def filter_plugin(keep: Callable[[Record, Any], bool], configure: Configure = la
 
 
 def transform_plugin(
-    change: Callable[[Record, Any], Optional[Record]], configure: Configure = lambda config: config
+    change: Callable[[Record, Any], Union[Results, Record, None]], configure: Configure = lambda config: config
 ) -> tuple:
     """Makes the exports `Lifecycle, Transform` of a plugin.
 
     `configure` checks the `config` of the topic file and returns what `change` gets. An exception refuses the topic file.
-    `change` changes the record, or drops it with `record.drop()`. If it returns a new value instead of assigning it, the record
-    is rejected. So it is after an exception: see `Reject`.
+    `change` yields the records that are stored instead of this one, or returns a list of them. A function that returns None stores
+    the record with what it has assigned. An exception rejects the record: see `Reject`.
     """
     from wit_world.exports.transform import Changes
 
@@ -259,7 +327,7 @@ def transform_plugin(
                 try:
                     result = change(record, _config)
                     if result is not None and result is not record:
-                        raise Reject(_RETURNED)
+                        record._collect(result)
                     new, is_rest_unchanged = record.value, record._changes is None and record.key == key
                     if is_rest_unchanged and new == value:
                         verdicts.append(_KEEP)
@@ -284,6 +352,7 @@ def router_plugin(
 
     `configure` checks the `config` of the topic file and returns what `choose` gets. An exception refuses the topic file.
     `choose` returns the outputs to which the record is written. An empty list drops the record, and an exception rejects it.
+    A tombstone needs every output that may have its key.
     """
     from wit_world.exports.route import Routes
 
@@ -308,13 +377,12 @@ def router_plugin(
 
 
 def aggregate_plugin(
-    add: Callable[[Record, State, Any], Optional[Record]], configure: Configure = lambda config: config
+    add: Callable[[Record, State, Any], Union[Results, Record, None]], configure: Configure = lambda config: config
 ) -> tuple:
     """Makes the exports `Lifecycle, Aggregate` of a plugin.
 
     `configure` checks the `config` of the topic file and returns what `add` gets. An exception refuses the topic file.
-    `add` updates the state. For each result, it changes the record and calls `record.emit()`. An exception rejects the record, and
-    undoes its changes of the state.
+    `add` updates the state, and yields the records for its output. An exception rejects the record, and undoes its changes of the state.
     """
     from wit_world.exports.aggregate import Emitted
     from wit_world.imports import state as host
@@ -328,7 +396,7 @@ def aggregate_plugin(
                 try:
                     result = add(record, state, _config)
                     if result is not None and result is not record:
-                        raise Reject(_RETURNED)
+                        record._collect(result)
                     index, copies = record._at, record._change().emitted
                     spans += [word for it in copies for word in (index, *_words(it, key, value, data))]
                 except Exception as error:
@@ -355,8 +423,10 @@ def _lifecycle(configure: Configure) -> type:
 
 def _rejection(record: Record, error: Exception) -> Rejection:
     reason = str(error) if isinstance(error, Reject) else type(error).__name__
-    # The first frame is that of this file, and the second that of the plugin's function. Its last line in that file is the most useful one.
-    frame = error.__traceback__.tb_next if error.__traceback__ else None
+    # The frames of this file are followed by that of the plugin's function. Its last line in that file is the most useful one.
+    frame = error.__traceback__
+    while frame and frame.tb_frame.f_globals is globals():
+        frame = frame.tb_next
     if frame and not isinstance(error, Reject):
         file, line = frame.tb_frame.f_code.co_filename, frame.tb_lineno
         while frame := frame.tb_next:
@@ -383,6 +453,10 @@ def _read_headers(data: bytes) -> Iterator[tuple[str, Optional[bytes]]]:
 
     while at < len(data):
         yield (part() or b"").decode(errors="replace"), part()
+
+
+def _write_headers(headers: Headers) -> bytes:
+    return b"".join(_with_length(part) for name, value in headers for part in (name.encode(), value))
 
 
 def _with_length(part: Optional[bytes]) -> bytes:

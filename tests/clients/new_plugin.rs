@@ -222,6 +222,7 @@ fn check_sdk(language: &str) {
     }
     if ["js", "python"].contains(&language) {
         pairs.extend(mistakes(language));
+        pairs.extend(yielded(language));
     }
     let (records, expected): (Vec<_>, Vec<_>) = pairs.into_iter().unzip();
     let attachment = format!(
@@ -238,9 +239,29 @@ fn check_sdk(language: &str) {
     }
 }
 
+/// Returns records for which the plugin is a generator or returns a list, with the results.
+fn yielded(language: &str) -> Vec<(Value, Value)> {
+    let record = |timestamp: i64, value: &str| json!({"value": value, "timestamp": timestamp});
+    let keyed = |value: &str| json!({"key": "k", "value": value, "timestamp": 1});
+    let unparsed = if language == "js" { "SyntaxError at plugin.js:15" } else { "JSONDecodeError at plugin.py:27" };
+    vec![
+        (record(16, "[]"), json!({"dropped": true})),
+        (record(16, r#"["a"]"#), record(16, "a")),
+        (record(16, r#"["a",""]"#), json!({"emitted": [record(16, "a"), record(16, "")]})),
+        (record(16, "no JSON"), json!({"rejected": unparsed})),
+        (record(17, "[]"), json!({"dropped": true})),
+        (record(17, r#"["a","b"]"#), json!({"emitted": [keyed("a"), keyed("b")]})),
+        (record(18, "once"), record(18, "once")),
+        (record(18, "twice"), json!({"emitted": [record(18, "twice"), {"timestamp": 18}]})),
+        (record(18, "returns"), json!({"rejected": "a generator must yield its results, not return them"})),
+        (record(18, "object"), json!({"rejected": "each result must be the record or a record.copy()"})),
+        (record(19, ""), json!({"rejected": "the list has the record twice; use record.copy() for each result"})),
+    ]
+}
+
 /// Returns records for which the plugin makes a mistake that its language does not prevent, with the results.
 fn mistakes(language: &str) -> Vec<(Value, Value)> {
-    let returned = "the plugin returned a result: it must assign to the record, and be neither async nor a generator";
+    let returned = "the plugin must yield its results or return a list of them, and must not be async";
     let (unexpected, frozen) = match language {
         "js" => ("SyntaxError at plugin.js:11", json!({"rejected": "TypeError at plugin.js:13"})),
         _ => ("ValueError at plugin.py:24", json!({"value": "4111-1111", "timestamp": 15})),
@@ -346,6 +367,34 @@ fn the_results_of_a_router_have_the_topics_to_which_each_record_is_written() {
     write("test/expected.jsonl", expected.as_bytes());
     let (code, said) = run(&["plugin", "test"], dir.path());
     assert!(code == Some(0) && said.contains("3 results are as expected"), "{said}");
+}
+
+#[test]
+fn a_test_warns_of_emit_beside_stored_originals_and_of_lost_tombstones() {
+    let warnings = |name: &str, attachment: &str, (file, source): (&str, &str), input: &str| {
+        let dir = project_of(&plugin(name), attachment);
+        std::fs::write(dir.path().join(file), source).expect("a file");
+        std::fs::write(dir.path().join("test/input.jsonl"), input).expect("a file");
+        let (code, said) = run(&["plugin", "test", "--update"], dir.path());
+        assert_eq!(code, Some(0), "{said}");
+        said.lines().filter(|line| line.starts_with("warning: ")).collect::<String>()
+    };
+    // The component stands for one that was built from these sources.
+    let split = |source, input| warnings("split", "stage = 'produce'\nconfig.invalid = 'keep'", source, input);
+    let (several, unchanged) = (r#"{"value":"[1,2]"}"#, r#"{"value":"4111"}"#);
+    let said = split(("plugin.js", "// record.emit()\nfor (const item of items) record.emit();"), several);
+    assert!(said.starts_with("warning: plugin.js:2 calls emit") && said.contains("`yield`"), "{said}");
+    let dropping = ("plugin.go", "record.Drop()\nrecord.Emit()");
+    assert!(split(dropping, unchanged).contains("line 1 keeps its value"));
+    assert_eq!([split(dropping, several), split(("plugin.py", "yield record"), unchanged)], ["", ""]);
+
+    let router = |config: &str| {
+        let attachment =
+            format!("stage = 'follow'\noutputs = ['a', 'b']\nconfig = {{ field = 'f', routes.a = 'a'{config} }}");
+        warnings("route-by-field", &attachment, ("plugin.py", ""), r#"{"key":"k"}"#)
+    };
+    assert!(router("").contains("the tombstone in line 1 is not written to b"));
+    assert_eq!(router(", otherwise = 'b'"), "");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-// Keeps the records whose value contains the text `contains` of the config.
+// Keeps the records whose value contains the text `contains` of the config, and tombstones.
 
 #include <string.h>
 
@@ -14,5 +14,7 @@ const char *plugin_configure(const char *config) {
 
 // Runs for each record.
 bool plugin_filter(const millrace_record *record) {
+    // A record without a value is a tombstone. Without it, a compacted topic would have its key for ever.
+    if (!record->value.data) return true;
     return millrace_contains(record->value, contains, strlen(contains));
 }

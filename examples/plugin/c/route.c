@@ -18,6 +18,12 @@ const char *plugin_configure(const char *config) {
 
 // Runs for each record.
 void plugin_route(const millrace_record *record) {
+    // A record without a value is a tombstone. It deletes its key, which either topic may have.
+    if (!record->value.data) {
+        millrace_write(then, MILLRACE_BY_KEY);
+        millrace_write(otherwise, MILLRACE_BY_KEY);
+        return;
+    }
     bool is_found = millrace_contains(record->value, contains, strlen(contains));
     millrace_write(is_found ? then : otherwise, MILLRACE_BY_KEY);
 }

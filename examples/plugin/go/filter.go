@@ -1,4 +1,4 @@
-// Keeps the records whose value contains the text `contains` of the config.
+// Keeps the records whose value contains the text `contains` of the config, and tombstones.
 
 package main
 
@@ -23,7 +23,8 @@ func (c *config) Validate() error {
 
 // keep runs for each record.
 func keep(record *millrace.Record, c *config) (bool, error) {
-	return bytes.Contains(record.Value(), []byte(c.Contains)), nil
+	// A record without a value is a tombstone. Without it, a compacted topic would have its key for ever.
+	return record.Value() == nil || bytes.Contains(record.Value(), []byte(c.Contains)), nil
 }
 
 func init() { millrace.Filter(keep) }

@@ -24,6 +24,10 @@ func (c *config) Validate() error {
 
 // choose runs for each record.
 func choose(record *millrace.Record, c *config) ([]millrace.Output, error) {
+	// A record without a value is a tombstone. It deletes its key, which either topic may have.
+	if record.Value() == nil {
+		return []millrace.Output{c.Then, c.Otherwise}, nil
+	}
 	if bytes.Contains(record.Value(), []byte(c.Contains)) {
 		return []millrace.Output{c.Then}, nil
 	}

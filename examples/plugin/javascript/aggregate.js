@@ -10,15 +10,14 @@ export const { lifecycle, aggregate } = plugin({
     return Math.floor(seconds) * 1000;
   },
 
-  // Runs for each record.
-  aggregate(record, size) {
+  // Runs for each record. What it yields is written to the output.
+  *aggregate(record, size) {
     if (record.key === null) throw new Reject("the record has no key");
     const start = state.time - (state.time % size);
     if (record.timestamp < start) return;
     const count = String(Number(state.text(record.key)) + 1);
     // The count is deleted when a record of a later window arrives.
     state.put(record.key, count, start + size);
-    record.value = count;
-    record.emit();
+    yield record.copy({ value: count });
   },
 });

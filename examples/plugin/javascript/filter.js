@@ -1,4 +1,4 @@
-// Keeps the records whose value contains the text `contains` of the config.
+// Keeps the records whose value contains the text `contains` of the config, and tombstones.
 
 import { plugin } from "./millrace.js";
 
@@ -11,6 +11,7 @@ export const { lifecycle, filter } = plugin({
 
   // Runs for each record.
   filter(record, contains) {
-    return record.text?.includes(contains) ?? false;
+    // A record without a value is a tombstone. Without it, a compacted topic would have its key for ever.
+    return record.text?.includes(contains) ?? record.value === null;
   },
 });

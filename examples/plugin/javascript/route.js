@@ -11,6 +11,8 @@ export const { lifecycle, route } = plugin({
 
   // Runs for each record.
   route(record, { contains, then, otherwise }) {
+    // A record without a value is a tombstone. It deletes its key, which either topic may have.
+    if (record.value === null) return [then, otherwise];
     return record.text?.includes(contains) ? then : otherwise;
   },
 });

@@ -9,14 +9,17 @@ export const { lifecycle, transform } = plugin({
     return suffix;
   },
 
-  // Runs for each record.
-  transform(record, suffix) {
+  // Runs for each record. Only what it yields is stored: one record, several, or none.
+  *transform(record, suffix) {
     // A record without a value is a tombstone: on a compacted topic it deletes the key.
-    if (record.value === null) return;
+    if (record.value === null) {
+      yield record;
+      return;
+    }
     const { text } = record;
     // The producer gets the reason.
     if (text === null) throw new Reject("the value is not UTF-8");
     if (text.endsWith(suffix)) throw new Reject("the value already has the suffix");
-    record.value = text + suffix;
+    yield record.copy({ value: text + suffix });
   },
 });

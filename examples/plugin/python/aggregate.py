@@ -10,16 +10,16 @@ def configure(config: dict) -> int:
     return int(config["seconds"]) * 1000
 
 
-def count(record: millrace.Record, state: millrace.State, size: int) -> None:
-    """Runs for each record."""
+def count(record: millrace.Record, state: millrace.State, size: int) -> millrace.Results:
+    """Runs for each record. What it yields is written to the output."""
     if record.key is None:
         raise millrace.Reject("the record has no key")
     start = state.time // size * size
     if record.timestamp >= start:
-        record.value = b"%d" % (int(state.get(record.key) or 0) + 1)
+        total = b"%d" % (int(state.get(record.key) or 0) + 1)
         # The count is deleted when a record of a later window arrives.
-        state.put(record.key, record.value, expires=start + size)
-        record.emit()
+        state.put(record.key, total, expires=start + size)
+        yield record.copy(value=total)
 
 
 Lifecycle, Aggregate = millrace.aggregate_plugin(count, configure)

@@ -1,4 +1,4 @@
-"""Keeps the records whose value contains the text `contains` of the config."""
+"""Keeps the records whose value contains the text `contains` of the config, and tombstones."""
 
 import millrace
 
@@ -10,7 +10,8 @@ def configure(config: dict) -> bytes:
 
 def keep(record: millrace.Record, contains: bytes) -> bool:
     """Runs for each record."""
-    return record.value is not None and contains in record.value
+    # A record without a value is a tombstone. Without it, a compacted topic would have its key for ever.
+    return record.value is None or contains in record.value
 
 
 Lifecycle, Filter = millrace.filter_plugin(keep, configure)

@@ -11,9 +11,12 @@ class Config:
         self.otherwise = millrace.Output.named(config["otherwise"])
 
 
-def choose(record: millrace.Record, config: Config) -> millrace.Output:
+def choose(record: millrace.Record, config: Config) -> millrace.Output | list[millrace.Output]:
     """Runs for each record."""
-    return config.then if config.contains in (record.value or b"") else config.otherwise
+    # A record without a value is a tombstone. It deletes its key, which either topic may have.
+    if record.value is None:
+        return [config.then, config.otherwise]
+    return config.then if config.contains in record.value else config.otherwise
 
 
 Lifecycle, Route = millrace.router_plugin(choose, Config)

@@ -8,15 +8,16 @@ def configure(config: dict) -> bytes:
     return config["suffix"].encode()
 
 
-def append(record: millrace.Record, suffix: bytes) -> None:
-    """Runs for each record."""
+def append(record: millrace.Record, suffix: bytes) -> millrace.Results:
+    """Runs for each record. Only what it yields is stored: one record, several, or none."""
     # A record without a value is a tombstone: on a compacted topic it deletes the key.
     if record.value is None:
-        return
-    if record.value.endswith(suffix):
+        yield record
+    elif record.value.endswith(suffix):
         # The producer gets the reason.
         raise millrace.Reject("the value already has the suffix")
-    record.value += suffix
+    else:
+        yield record.copy(value=record.value + suffix)
 
 
 Lifecycle, Transform = millrace.transform_plugin(append, configure)

@@ -40,6 +40,7 @@ func Transform[Config any](change func(*Record, *Config) error) {
 }
 
 // Route registers a function that returns the outputs to which a record is written. A record without outputs is dropped.
+// A tombstone needs every output that may have its key.
 func Route[Config any](choose func(*Record, *Config) ([]Output, error)) {
 	config := configured[Config]()
 	plugin.route = func(record *Record) ([]Output, error) { return choose(record, config) }

@@ -81,13 +81,14 @@ func (r *Record) SetHeaders(headers []Header) {
 	r.set(headersPart, encoded)
 }
 
-// Drop does not store the record.
+// Drop does not store the record itself. The copies that Emit makes, before or afterwards, are stored.
 func (r *Record) Drop() { r.dropped = true }
 
 // IsDropped returns true after Drop.
 func (r *Record) IsDropped() bool { return r.dropped }
 
-// Emit stores a copy of the record as it is now. If a transform does this, only the copies are stored.
+// Emit stores a copy of the record as it is now. A transform that does not get here stores the record itself, so one that emits in a
+// loop must call Drop before the loop.
 func (r *Record) Emit() {
 	copied := Record{parts: r.parts, timestamp: r.timestamp, changed: r.changed}
 	for part := range r.parts {

@@ -34,6 +34,7 @@ static void add_reversed(millrace_bytes rest) {
 
 void plugin_transform(const millrace_record *record) {
     if (record->timestamp == 1) return;
+    if (record->timestamp == 5) millrace_drop();
     if (record->timestamp == 5) millrace_emit();
     millrace_remove_headers();
     if (record->timestamp == 2) return;

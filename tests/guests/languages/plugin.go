@@ -20,6 +20,7 @@ func init() {
 		case 1:
 			return nil
 		case 5:
+			record.Drop()
 			record.Emit()
 			defer record.Emit()
 		case 2:

@@ -7,10 +7,21 @@ const reused = new Uint8Array(4);
 const others = {
   10: (record) => record.text.replace(/\d/g, "*"),
   11: async (record) => (record.value = await "masked"),
-  12: function* () {},
+  12: async function* () {},
   13: (record) => JSON.parse(record.text),
   14: (record) => (reused.set(record.value.map((byte) => byte - 32)), (record.value = reused)),
   15: (record) => void record.headers.push({ name: "lost", value: null }),
+  16: function* (record) {
+    for (const value of JSON.parse(record.text)) yield record.copy({ value });
+  },
+  17: (record) => JSON.parse(record.text).map((value) => record.copy({ value, key: "k", headers: [], timestamp: 1 })),
+  18: function* (record) {
+    yield record;
+    if (record.text === "returns") return record;
+    if (record.text === "object") yield {};
+    if (record.text === "twice") yield ((record.value = null), record);
+  },
+  19: (record) => [record, record],
   20: (record) => (record.value = String(Math.random())),
 };
 

@@ -1,6 +1,6 @@
 """Swaps key and value, reverses the headers and adds one, and increments the timestamp. The timestamps 1 to 5 ask for other answers."""
 
-import random
+import json, random
 
 import millrace
 
@@ -20,12 +20,31 @@ def reuse(record):
 OTHERS = {
     10: lambda record: b"masked",
     11: later,
-    12: lambda record: (yield),
+    12: lambda record: iter_later(),
     13: lambda record: int(record.value),
     14: reuse,
     15: lambda record: record.headers.append(("to a copy", None)),
+    16: lambda record: (record.copy(value=it.encode()) for it in json.loads(record.value)),
+    17: lambda record: [record.copy(value=it.encode(), key=b"k", headers=[], timestamp=1) for it in json.loads(record.value)],
+    18: lambda record: generate(record),
+    19: lambda record: [record, record],
     20: lambda record: setattr(record, "value", str(random.random()).encode()),
 }
+
+
+async def iter_later():
+    yield
+
+
+def generate(record):
+    yield record
+    if record.value == b"returns":
+        return record
+    if record.value == b"object":
+        yield {}
+    if record.value == b"twice":
+        record.value = None
+        yield record
 
 
 def swap(record: millrace.Record, config: dict) -> None:

@@ -5,6 +5,7 @@ mod cost;
 mod dev;
 mod inspect;
 mod new;
+mod pitfalls;
 mod project;
 mod properties;
 mod records;

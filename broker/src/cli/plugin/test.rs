@@ -7,7 +7,7 @@
 //! `test/table.jsonl` has the records of a plugin's table.
 
 use super::records::JsonRecord;
-use super::{Project, cost, load, properties};
+use super::{Project, cost, load, pitfalls, properties};
 use crate::cli::arguments::TestPluginOptions;
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, Paint};
@@ -49,6 +49,9 @@ pub fn test(options: &TestPluginOptions, output: &mut Output) -> Result<(), CliE
     }
     let attached = attach(&project)?;
     let (results, time) = run(&attached, &stores(&project)?, &records)?;
+    for warning in pitfalls::warnings(&project, attached.kind(), &records, &results) {
+        output.note(format!("warning: {warning}"));
+    }
     if options.update {
         let lines: String = results.iter().map(|result| format!("{result}\n")).collect();
         fs::write(&expected, lines).map_err(|error| CliError::new(format!("{}: {error}", expected.display())))?;

@@ -1,4 +1,4 @@
-//! Keeps the records whose value contains the text `contains` of the config.
+//! Keeps the records whose value contains the text `contains` of the config, and tombstones.
 
 use memchr::memmem;
 use millrace::Record;
@@ -10,7 +10,8 @@ struct Config {
 
 #[millrace::filter]
 fn keep(record: &Record, config: &Config) -> bool {
-    record.value().is_some_and(|value| memmem::find(value, config.contains.as_bytes()).is_some())
+    // A record without a value is a tombstone. Without it, a compacted topic would have its key for ever.
+    record.value().is_none_or(|value| memmem::find(value, config.contains.as_bytes()).is_some())
 }
 
 #[cfg(test)]

@@ -11,9 +11,11 @@ struct Config {
 }
 
 #[millrace::route]
-fn choose(record: &Record, config: &Config) -> Output {
-    let found = record.value().and_then(|value| memmem::find(value, config.contains.as_bytes()));
-    if found.is_some() { config.then } else { config.otherwise }
+fn choose(record: &Record, config: &Config) -> Vec<Output> {
+    // A record without a value is a tombstone. It deletes its key, which either topic may have.
+    let Some(value) = record.value() else { return vec![config.then, config.otherwise] };
+    let found = memmem::find(value, config.contains.as_bytes());
+    vec![if found.is_some() { config.then } else { config.otherwise }]
 }
 
 #[cfg(test)]
@@ -27,7 +29,8 @@ mod tests {
         let [then, otherwise] = ["errors", "others"].map(|topic| Output::named(topic).unwrap());
         let config = Config { contains: "error".to_owned(), then, otherwise };
         let batch = TestBatch::from([TestRecord::new().value("an error"), TestRecord::new().value("all is well")]);
-        assert_eq!(choose(&batch.record(0), &config), then);
-        assert_eq!(choose(&batch.record(1), &config), otherwise);
+        assert_eq!(choose(&batch.record(0), &config), [then]);
+        assert_eq!(choose(&batch.record(1), &config), [otherwise]);
+        assert_eq!(choose(&TestBatch::from([TestRecord::new().key("deleted")]).record(0), &config), [then, otherwise]);
     }
 }
