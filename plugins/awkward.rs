@@ -5,12 +5,17 @@ pub const CONTENT: &str = "1234567891";
 /// A field that no plugin may change.
 pub const NUMBERS: &str = r#""n":[123456789012345678901234567890,1e999,-0,1.10]"#;
 
+/// Returns all values with their descriptions.
+pub fn all() -> Vec<(&'static str, Vec<u8>)> {
+    [invalid(), ambiguous(), objects()].concat()
+}
+
 /// Returns JSON objects with their descriptions.
 pub fn objects() -> Vec<(&'static str, Vec<u8>)> {
     let a = format!(r#""a":"{CONTENT}""#);
     let with = |other: &str| format!("{{{a},{other}}}");
     let objects = [
-        ("a repeated name", with(&a)),
+        ("the same name in other objects", with(r#""b":[{"c":{"c":0}},{"c":0}]"#)),
         ("an escaped name", format!(r#"{{"\u0061":"{CONTENT}"}}"#)),
         ("escapes", with(r#""\"\\\n":"\ud83d\ude00 \ud800 \u0000","":{"":"{["}"#)),
         ("white space", format!(" {{\r\n\t\"a\" : \"{CONTENT}\" , \"b\" : [ {{ }} , [ ] ] }}\n")),
@@ -19,9 +24,27 @@ pub fn objects() -> Vec<(&'static str, Vec<u8>)> {
         ("deep arrays", with(&format!(r#""b":{}{}"#, "[".repeat(127), "]".repeat(127)))),
         ("a string of 1 MB", with(&format!(r#""b":"{}""#, "é".repeat(500_000)))),
         ("1 MB of elements", with(&format!(r#""b":[{}0]"#, "0,".repeat(500_000)))),
-        ("1 MB of fields", with(&vec![r#""b":0"#; 166_000].join(","))),
+        ("1 MB of fields", with(&(many_fields() + r#""b":0"#))),
     ];
     objects.map(|(name, value)| (name, value.into_bytes())).into()
+}
+
+/// Returns JSON in which an object has a name twice, with the descriptions.
+pub fn ambiguous() -> Vec<(&'static str, Vec<u8>)> {
+    let a = format!(r#""a":"{CONTENT}""#);
+    let values = [
+        ("a repeated name", format!(r#"{{{a},"b":0,"a":"7","b":1}}"#)),
+        ("a repeated name with an escape", format!(r#"{{"\u0061":null,{a}}}"#)),
+        ("a repeated name in another field", format!(r#"{{{a},"x":[{{"{CONTENT}":0,"{CONTENT}":0}}]}}"#)),
+        ("a repeated name in a list", format!("[{{{a},{a}}}]")),
+        ("a repeated name after 1 MB", format!("{{{a},{}{a}}}", many_fields())),
+    ];
+    values.map(|(name, value)| (name, value.into_bytes())).into()
+}
+
+/// Returns 1 MB of fields with different names, each followed by a comma.
+fn many_fields() -> String {
+    (0..90_000).map(|number| format!(r#""f{number}":0,"#)).collect()
 }
 
 /// Returns values that are not JSON, with their descriptions.

@@ -25,6 +25,7 @@ impl<T: DeserializeOwned> ConfigCell<T> {
     pub fn set(&self, config: &str, context: &[(String, String)]) -> Result<(), String> {
         let outputs = context.iter().filter(|(name, _)| name == "outputs");
         crate::route::set_outputs(outputs.flat_map(|(_, topics)| topics.split(',').map(str::to_owned)));
+        context.iter().filter(|(name, _)| name == "stage").for_each(|(_, stage)| crate::host::set_stage(stage));
         std::panic::set_hook(Box::new(|info| crate::log(crate::Level::Error, &info.to_string())));
         self.0.set(read_config(config)?).map_err(|_| "the host called `configure` twice".to_owned())
     }

@@ -3,6 +3,10 @@
 //! Outside a component, which is where a plugin's unit tests run, there is no broker: the log is stderr, the clock and the
 //! random numbers are the operating system's.
 
+use std::sync::OnceLock;
+
+static STAGE: OnceLock<String> = OnceLock::new();
+
 /// The severity of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
@@ -28,6 +32,15 @@ pub fn log(level: Level, message: &str) {
 /// Returns the time of the broker's clock, in milliseconds since the Unix epoch.
 pub fn now() -> i64 {
     imports::now()
+}
+
+/// Returns the stage of the attachment: `produce`, `fetch` or `follow`. In a unit test it is `produce`.
+pub fn stage() -> &'static str {
+    STAGE.get().map_or("produce", String::as_str)
+}
+
+pub(crate) fn set_stage(stage: &str) {
+    STAGE.get_or_init(|| stage.to_owned());
 }
 
 /// Returns 64 random bits.

@@ -98,7 +98,7 @@ pub mod window;
 
 pub use aggregate::IntoEmitted;
 pub use answer::{Change, Changes, IntoChange, IntoKeep, Keep, NewRecord};
-pub use host::{Level, log, now, random};
+pub use host::{Level, log, now, random, stage};
 pub use millrace_macros::{aggregate, filter, route, transform};
 pub use reads::Reads;
 pub use record::{Batch, Header, Headers, Record};

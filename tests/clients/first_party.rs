@@ -3,6 +3,7 @@
 #[path = "../../plugins/awkward.rs"]
 pub mod awkward;
 
+use crate::agreement::{BEYOND_JSON_SCHEMA, check_json_plugin, with_awkward_values};
 use crate::connect_transforms::compare_with_connect;
 use crate::guests::plugin;
 use crate::new_plugin::{Author, results};
@@ -37,62 +38,6 @@ pub fn text_or_hex(bytes: &[u8]) -> Value {
     str::from_utf8(bytes).map_or_else(|_| hex(), Value::from)
 }
 
-/// Runs the awkward values and a tombstone through a plugin, and checks that none is a fault. Returns the descriptions with the results.
-fn with_awkward_values(name: &str, run: impl Fn(&[Value]) -> Vec<Value>) -> Vec<(&'static str, Value)> {
-    let (mut values, mut records) = (vec!["a tombstone"], vec![json!({"key": "k"})]);
-    for (description, value) in [awkward::invalid(), awkward::objects()].concat() {
-        values.push(description);
-        records.push(json!({"key": "k", "value": text_or_hex(&value)}));
-    }
-    let results = Vec::from_iter(values.into_iter().zip(run(&records)));
-    for (value, result) in &results {
-        assert_eq!(result["fault"], Value::Null, "{name} with {value}");
-        assert!(!result["rejected"].to_string().contains(awkward::CONTENT), "{name} with {value}: {result}");
-    }
-    results
-}
-
-/// Checks that a plugin reports invalid JSON for the invalid values, and of the valid ones only for `unsupported`.
-fn check_json_plugin(name: &str, unsupported: &[&str], run: impl Fn(&[Value]) -> Vec<Value>) {
-    let invalid = Vec::from_iter(awkward::invalid().into_iter().map(|(description, _)| description));
-    for (value, result) in with_awkward_values(name, run) {
-        let reason = result["rejected"].as_str().unwrap_or_default();
-        let is_invalid = invalid.contains(&value) || unsupported.contains(&value);
-        assert_eq!(reason.starts_with("invalid JSON"), is_invalid, "{name} with {value}: {reason}");
-    }
-}
-
-/// The valid values that the plugins for JSON Schema refuse, as the page of validate-json says.
-const BEYOND_JSON_SCHEMA: [&str; 4] = ["escapes", "huge numbers", "deep objects", "deep arrays"];
-
-#[test]
-fn no_awkward_value_makes_a_plugin_fail() {
-    let keys = format!(r#"{{ fields = ["a", "b"], keys = [{{ id = "1", key = "{}=" }}] }}"#, "A".repeat(43));
-    for (name, config) in [
-        ("add-headers", r#"{ fields = { b = "b" } }"#),
-        ("cast-fields", r#"{ fields = { b = "string" } }"#),
-        ("dedupe", r#"{ within = "1h", by.field = "b" }"#),
-        ("encrypt-fields", &keys),
-        ("enrich", r#"{ field = "b", into = "c" }"#),
-        ("filter-fields", r#"{ where = "b == 1" }"#),
-        ("flatten", "{}"),
-        ("hash-fields", r#"{ fields = ["a", "b"], algorithm = "sha256" }"#),
-        ("mask-fields", r#"{ fields = ["a", "b"] }"#),
-        ("project-fields", r#"{ remove = ["a", "b.c"] }"#),
-        ("rename-fields", r#"{ fields = { "b.b" = "c" } }"#),
-        ("route-by-field", r#"{ field = "b", routes = { 0 = "o" } }"#),
-        ("sample", r#"{ fraction = 0.5, by = "b" }"#),
-        ("set-key", r#"{ fields = ["a", "b"] }"#),
-        ("split", r#"{ field = "b" }"#),
-        ("timestamp", r#"{ field = "b", from = "unix-s", to = "rfc3339" }"#),
-        ("unwrap-debezium", "{}"),
-    ] {
-        check_json_plugin(name, &[], |records| run(name, config, records));
-    }
-    let name = "validate-json";
-    check_json_plugin(name, &BEYOND_JSON_SCHEMA, |records| run(name, r#"{ schema.required = ["a"] }"#, records));
-}
-
 #[test]
 fn aggregates_that_do_not_parse_values_count_every_awkward_one() {
     let emitted = |name: &str, config: &str| {
@@ -102,7 +47,7 @@ fn aggregates_that_do_not_parse_values_count_every_awkward_one() {
         results.iter().filter(|(_, result)| result["emitted"].is_array()).count()
     };
     // These are the results for the second copy of each record. dedupe and rate-limit always copy the tombstone.
-    let values = awkward::invalid().len() + awkward::objects().len();
+    let values = awkward::all().len();
     assert_eq!(emitted("dedupe", r#"{ within = "1h", by = "value" }"#), 1);
     assert_eq!(emitted("rate-limit", &format!(r#"{{ records = {}, per = "1h" }}"#, values + 2)), 3);
     assert_eq!(emitted("count-by-window", r#"{ window.tumbling = "1h", updates = true }"#), values + 1);
@@ -144,7 +89,7 @@ fn the_optional_plugins_are_built_pushed_and_attached_as_their_pages_say() {
         author.types(&line, dir.path());
         assert_eq!(author.types(&format!("millrace consume {name} --values"), dir.path()), format!("{stored}\n"));
     }
-    check_json_plugin("jq", &[], |records| run("jq", "{ filter = '.b' }", records));
+    check_json_plugin("jq", &["escapes"], |records| run("jq", "{ filter = '.b' }", records));
     let schema = r#"{ json = '{"required":["a"]}' }"#;
     check_json_plugin("validate-schema", &BEYOND_JSON_SCHEMA, |records| run("validate-schema", schema, records));
     compare_with_connect(&[

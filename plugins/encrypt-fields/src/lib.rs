@@ -5,7 +5,7 @@ use aes_gcm::aead::{Aead, Payload};
 use aes_gcm::{Aes256Gcm, KeyInit};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use millrace::{Change, Record};
-use toolkit::{Fallbacks, Json, Paths, Table};
+use toolkit::{Fallbacks, Json, JsonError, Paths, Table, check};
 
 const PREFIX: &str = "enc:v1:";
 /// The bytes of a nonce.
@@ -82,8 +82,11 @@ impl Config {
         let bytes = BASE64_STANDARD.decode(encoded).or(Err(FAILED))?;
         let (nonce, encrypted) = bytes.split_at_checked(NONCE).ok_or(FAILED)?;
         let plain = cipher.decrypt(nonce.into(), Payload { msg: encrypted, aad: path.as_bytes() }).or(Err(FAILED))?;
-        // Another program may have encrypted it.
-        out.extend_from_slice(Json::parse(&plain).or(Err("does not contain JSON"))?.text);
+        // Another program may have encrypted it. A repeated name is restored, because nothing else could get the content back.
+        if let Err(JsonError::Syntax { .. }) = check(&plain) {
+            return Err("does not contain JSON");
+        }
+        out.extend_from_slice(plain.trim_ascii());
         Ok(())
     }
 }

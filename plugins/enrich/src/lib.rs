@@ -42,8 +42,12 @@ fn enrich(record: &Record, config: &Config) -> Change {
             None => record.key().and_then(millrace::look_up),
         };
         let Some(found) = found else { return Ok(config.missing.clone()) };
-        let found =
-            Json::parse(&found).map_err(|_| ValueError::Rejected("the value in the table is not JSON".to_owned()))?;
+        let found = Json::parse(&found).map_err(|error| {
+            ValueError::Rejected(match error {
+                ValueError::Invalid(_) => "the value in the table is not JSON".to_owned(),
+                ValueError::Rejected(reason) => format!("the value in the table is {reason}"),
+            })
+        })?;
         Ok(Change::Value(Reader::new(object.text)?.with_fields(&[(&config.into, found.text)])?))
     })
 }

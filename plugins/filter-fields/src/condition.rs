@@ -57,10 +57,10 @@ pub(crate) enum Literal {
     Null,
 }
 
-/// A number: exact if it is a 64-bit integer, otherwise the nearest double.
+/// A number: exact if it is an integer of up to 128 bits, otherwise the nearest double.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Number {
-    Whole(i64),
+    Whole(i128),
     Other(f64),
 }
 

@@ -178,7 +178,7 @@ fn neighbours(number: Number, fractions: bool, add: &mut impl FnMut(Value<'_>)) 
     let double = number.as_double();
     let whole = match number {
         Number::Whole(whole) => whole,
-        Number::Other(other) => other as i64,
+        Number::Other(other) => other as i128,
     };
     for whole in [whole.saturating_sub(1), whole, whole.saturating_add(1)] {
         add(Value::Number(Number::Whole(whole)));

@@ -4,14 +4,14 @@ use crate::condition::{Number, Operand, Value};
 use crate::config::Filter;
 use crate::scan::action::TOMBSTONE;
 use crate::scan::path::Fields;
-use crate::scan::{Kind, Scanner, SyntaxError};
+use crate::scan::{JsonError, Kind, Scanner};
 use millrace::Record;
 
 impl Filter {
     /// Returns whether the record is kept.
     ///
     /// # Errors
-    /// Fails if the config rejects the record because it has no value, or because its value is not JSON.
+    /// Fails if the config rejects the record because it has no value, or because its value is not JSON or is ambiguous.
     pub fn keeps(&self, record: &Record<'_>) -> Result<bool, String> {
         let Some(json) = record.value() else { return self.tombstones.apply(TOMBSTONE.to_owned()) };
         let mut results = vec![false; self.tests.len()];
@@ -20,7 +20,7 @@ impl Filter {
                 Operand::Field(_) => false,
                 Operand::Key => test.check.holds(record.key().map_or(Value::NoKey, Value::Bytes)),
                 Operand::Value => test.check.holds(Value::Bytes(json)),
-                Operand::Timestamp => test.check.holds(Value::Number(Number::Whole(record.timestamp()))),
+                Operand::Timestamp => test.check.holds(Value::Number(Number::Whole(record.timestamp().into()))),
                 Operand::Header(name) => record
                     .headers()
                     .filter(|header| header.name == name)
@@ -28,14 +28,14 @@ impl Filter {
             };
         }
         if !self.fields.is_leaf()
-            && let Err(invalid) = self.test_fields(json, &mut results)
+            && let Err(error) = self.test_fields(json, &mut results)
         {
-            return self.invalid.apply(invalid.to_string());
+            return self.invalid.for_error(error).apply(error.to_string());
         }
         Ok(self.condition.holds(&results))
     }
 
-    fn test_fields(&self, json: &[u8], results: &mut [bool]) -> Result<(), SyntaxError> {
+    fn test_fields(&self, json: &[u8], results: &mut [bool]) -> Result<(), JsonError> {
         let mut scanner = Scanner::new(json)?;
         self.test_value(json, &mut scanner, &self.fields, 0, results)?;
         scanner.end()
@@ -48,7 +48,7 @@ impl Filter {
         fields: &Fields<Vec<usize>>,
         depth: u32,
         results: &mut [bool],
-    ) -> Result<(), SyntaxError> {
+    ) -> Result<(), JsonError> {
         let kind = scanner.kind()?;
         let from = scanner.offset();
         match kind {
@@ -96,7 +96,7 @@ mod tests {
         serde_json::from_value(serde_json::json!({ "where": condition })).unwrap()
     }
 
-    const JSON: &str = r#"{"carrier":"UA","distance":1400,"delay":-2.5,"ok":true,"gone":null,"big":9007199254740993,
+    const JSON: &str = r#"{"carrier":"UA","distance":1400,"delay":-2.5,"ok":true,"gone":null,"big":9007199254740993,"unsigned":18446744073709551615,
         "at":{"origin":"EWR","ta\u0067":"x y"},"legs":[{"to":"IAH"},{"to":"MIA"}],"codes":[1,2],"q\"":1}"#;
 
     fn holds(condition: &str) -> bool {
@@ -126,6 +126,7 @@ mod tests {
             "not missing < 1",
             "big == 9007199254740993",
             "big != 9007199254740992",
+            "unsigned == 18446744073709551615 and unsigned != 18446744073709551614",
             "at.origin starts-with 'EW'",
             "at.tag ends-with ' y'",
             "at.origin contains 'W'",

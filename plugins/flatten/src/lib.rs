@@ -1,7 +1,7 @@
 //! The plugin `flatten`: moves the fields of nested JSON objects to the top level. `README.md` is its reference.
 
 use millrace::{Change, Record};
-use toolkit::{Fallbacks, Kind, Reader, Table, ValueError, check_growth, push_name, push_string};
+use toolkit::{Fallbacks, Kind, Reader, Table, ValueError, check_growth, check_names, push_name, push_string};
 
 #[derive(serde::Deserialize)]
 #[serde(try_from = "Table")]
@@ -29,6 +29,8 @@ fn flatten(record: &Record, config: &Config) -> Change {
         out.push(b'{');
         write_fields(reader, &config.delimiter, &mut Vec::new(), &mut out)?;
         out.push(b'}');
+        let collision = "two fields would get the same name; choose a delimiter that no name contains";
+        check_names(&out).map_err(|_| ValueError::Rejected(collision.to_owned()))?;
         Ok(Change::Value(out))
     })
 }
@@ -72,7 +74,11 @@ mod tests {
 
     #[test]
     fn a_long_name_above_many_fields_is_rejected() {
-        let value = format!(r#"{{"{}":{{{}}}}}"#, "a".repeat(100_000), vec![r#""b":0"#; 100_000].join(","));
+        let value = format!(
+            r#"{{"{}":{{{}}}}}"#,
+            "a".repeat(100_000),
+            Vec::from_iter((0..100_000).map(|at| format!(r#""{at}":0"#))).join(",")
+        );
         assert!(Tested(flatten).run("{}", &value).starts_with("rejected: the value would grow"));
     }
 }

@@ -1,5 +1,6 @@
 //! The config of all first-party plugins for records that they cannot examine.
 
+use super::JsonError;
 use serde::Deserialize;
 
 /// The answer for a record without a JSON value: a tombstone, or a value that is not JSON.
@@ -24,6 +25,16 @@ impl Action {
             Self::Keep => Ok(true),
             Self::Drop => Ok(false),
             Self::Reject => Err(reason),
+        }
+    }
+
+    /// Returns the action for a value with this error, if `self` is the config's `invalid`. That applies only to values which are not JSON:
+    /// consumers can read one with a repeated name, so it must not pass unmasked or unchecked.
+    #[must_use]
+    pub fn for_error(self, error: JsonError) -> Self {
+        match error {
+            JsonError::Syntax { .. } => self,
+            JsonError::RepeatedName { .. } => Self::Reject,
         }
     }
 }

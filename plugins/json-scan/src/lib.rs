@@ -1,15 +1,20 @@
 //! The code that the first-party plugins share: a JSON scanner, paths to fields, and the answer for records without JSON.
 //!
-//! The scanner validates a text (RFC 8259) and reports where each value begins and ends. It builds no tree and copies
-//! nothing. The caller decides for each value whether to enter it or to skip it:
+//! The scanner validates a text (RFC 8259), refuses objects that have a name twice, and reports where each value begins and ends. It builds
+//! no tree and copies nothing. The caller decides for each value whether to enter it or to skip it:
 //!
 //! ```text
 //! scanner.kind()?  Object ─▶ enter, then key / (value) / more …   String, Number, … ─▶ skip
 //! ```
 
 pub mod action;
+mod names;
+pub mod number;
 pub mod path;
 
+pub use names::check_names;
+
+use names::Names;
 use std::borrow::Cow;
 use std::fmt;
 use std::ops::Range;
@@ -17,22 +22,35 @@ use std::ops::Range;
 /// The maximum depth of nested objects and arrays. It bounds the stack that a recursive walk needs.
 pub const MAX_DEPTH: u32 = 128;
 
-/// A syntax error.
+/// The reason why a text is refused. It has no part of the text, because it is logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SyntaxError {
-    /// The offset of the byte at which the text stops being JSON.
-    pub offset: usize,
-    /// The reason.
-    pub reason: &'static str,
+pub enum JsonError {
+    /// The text is not JSON.
+    Syntax {
+        /// The offset of the byte at which the text stops being JSON.
+        offset: usize,
+        /// The reason.
+        reason: &'static str,
+    },
+    /// The text is JSON, but an object has a name twice. No config of a plugin lets such a record pass.
+    RepeatedName {
+        /// The offset of the second one.
+        offset: usize,
+    },
 }
 
-impl fmt::Display for SyntaxError {
+impl fmt::Display for JsonError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "invalid JSON at byte {}: {}", self.offset, self.reason)
+        match self {
+            Self::Syntax { offset, reason } => write!(f, "invalid JSON at byte {offset}: {reason}"),
+            Self::RepeatedName { offset } => {
+                write!(f, "ambiguous JSON at byte {offset}: the object has this name twice; send each name once")
+            }
+        }
     }
 }
 
-impl std::error::Error for SyntaxError {}
+impl std::error::Error for JsonError {}
 
 /// The kind of a JSON value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,11 +71,22 @@ pub enum Kind {
     Null,
 }
 
-/// A cursor in a JSON text.
+/// Checks a whole text.
+///
+/// # Errors
+/// Fails if it is not JSON, or if an object has a name twice.
+pub fn check(text: &[u8]) -> Result<(), JsonError> {
+    let mut scanner = Scanner::new(text)?;
+    scanner.skip(0)?;
+    scanner.end()
+}
+
+/// A cursor in a JSON text. What it has read counts only after [`Scanner::end`] has succeeded.
 #[derive(Clone, Debug)]
 pub struct Scanner<'a> {
     text: &'a [u8],
     at: usize,
+    names: Names,
 }
 
 impl<'a> Scanner<'a> {
@@ -65,11 +94,15 @@ impl<'a> Scanner<'a> {
     ///
     /// # Errors
     /// Fails if the text is not valid UTF-8.
-    pub fn new(text: &'a [u8]) -> Result<Self, SyntaxError> {
+    pub fn new(text: &'a [u8]) -> Result<Self, JsonError> {
         match str::from_utf8(text) {
-            Ok(_) => Ok(Self { text, at: 0 }),
-            Err(error) => Err(SyntaxError { offset: error.valid_up_to(), reason: "not valid UTF-8" }),
+            Ok(_) => Ok(Self::at(text, 0)),
+            Err(error) => Err(JsonError::Syntax { offset: error.valid_up_to(), reason: "not valid UTF-8" }),
         }
+    }
+
+    fn at(text: &'a [u8], at: usize) -> Self {
+        Self { text, at, names: Names::new() }
     }
 
     /// Returns the offset of the next byte.
@@ -78,7 +111,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Skips white space and returns the kind of the next value.
-    pub fn kind(&mut self) -> Result<Kind, SyntaxError> {
+    pub fn kind(&mut self) -> Result<Kind, JsonError> {
         self.space();
         Ok(match self.peek() {
             Some(b'{') => Kind::Object,
@@ -97,7 +130,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Enters an object or an array. Returns false if it is empty; then the scanner is behind it.
-    pub fn enter(&mut self) -> Result<bool, SyntaxError> {
+    pub fn enter(&mut self) -> Result<bool, JsonError> {
         let close = if self.peek() == Some(b'{') { b'}' } else { b']' };
         self.at += 1;
         self.space();
@@ -105,28 +138,21 @@ impl<'a> Scanner<'a> {
             self.at += 1;
             return Ok(false);
         }
+        if close == b'}' {
+            self.names.begin_object();
+        }
         Ok(true)
     }
 
     /// Reads the next key of an object and the colon. Escapes in the key are resolved.
-    pub fn key(&mut self) -> Result<Cow<'a, [u8]>, SyntaxError> {
-        self.space();
-        if self.peek() != Some(b'"') {
-            return Err(self.error("expected a key in quotes"));
-        }
-        let from = self.at;
-        let escaped = self.string()?;
-        let raw = &self.text[from + 1..self.at - 1];
-        self.space();
-        if self.peek() != Some(b':') {
-            return Err(self.error("expected a colon"));
-        }
-        self.at += 1;
-        Ok(if escaped { Cow::Owned(unescape(raw)) } else { Cow::Borrowed(raw) })
+    #[inline]
+    pub fn key(&mut self) -> Result<Cow<'a, [u8]>, JsonError> {
+        self.written_key().map(|(raw, escaped)| if escaped { Cow::Owned(unescape(raw)) } else { Cow::Borrowed(raw) })
     }
 
     /// Returns true if another value follows in an object (`close` is `}`) or in an array (`close` is `]`).
-    pub fn more(&mut self, close: u8) -> Result<bool, SyntaxError> {
+    #[inline]
+    pub fn more(&mut self, close: u8) -> Result<bool, JsonError> {
         self.space();
         match self.peek() {
             Some(b',') => {
@@ -135,6 +161,9 @@ impl<'a> Scanner<'a> {
             }
             Some(byte) if byte == close => {
                 self.at += 1;
+                if close == b'}' {
+                    self.names.end_object(self.text);
+                }
                 Ok(false)
             }
             _ => Err(self.error("expected a comma or the end of the object or array")),
@@ -142,7 +171,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Skips a value and returns its range. `depth` is the number of objects and arrays around the value.
-    pub fn skip(&mut self, depth: u32) -> Result<Range<usize>, SyntaxError> {
+    pub fn skip(&mut self, depth: u32) -> Result<Range<usize>, JsonError> {
         let kind = self.kind()?;
         let from = self.at;
         match kind {
@@ -150,7 +179,7 @@ impl<'a> Scanner<'a> {
                 self.check_depth(depth)?;
                 let mut more = self.enter()?;
                 while more {
-                    self.skip_key()?;
+                    self.written_key()?;
                     self.skip(depth + 1)?;
                     more = self.more(b'}')?;
                 }
@@ -175,28 +204,37 @@ impl<'a> Scanner<'a> {
     }
 
     /// Fails if an object or array at this depth is nested too deeply.
-    pub fn check_depth(&self, depth: u32) -> Result<(), SyntaxError> {
+    pub fn check_depth(&self, depth: u32) -> Result<(), JsonError> {
         if depth < MAX_DEPTH { Ok(()) } else { Err(self.error("nested deeper than 128 objects and arrays")) }
     }
 
-    /// Fails if anything but white space is left.
-    pub fn end(mut self) -> Result<(), SyntaxError> {
+    /// Fails if anything but white space is left, or if an object had a name twice.
+    pub fn end(mut self) -> Result<(), JsonError> {
         self.space();
-        if self.at == self.text.len() { Ok(()) } else { Err(self.error("expected the end after the value")) }
+        if self.at == self.text.len() {
+            self.names.check()
+        } else {
+            Err(self.error("expected the end after the value"))
+        }
     }
 
-    fn skip_key(&mut self) -> Result<(), SyntaxError> {
+    /// Reads a key and the colon. Returns the text between its quotes, and whether that has escapes.
+    #[inline(always)]
+    fn written_key(&mut self) -> Result<(&'a [u8], bool), JsonError> {
         self.space();
         if self.peek() != Some(b'"') {
             return Err(self.error("expected a key in quotes"));
         }
-        self.string()?;
+        let from = self.at;
+        let escaped = self.string()?;
+        let raw = &self.text[from + 1..self.at - 1];
+        self.names.add(raw, escaped, from);
         self.space();
         if self.peek() != Some(b':') {
             return Err(self.error("expected a colon"));
         }
         self.at += 1;
-        Ok(())
+        Ok((raw, escaped))
     }
 
     #[inline]
@@ -212,7 +250,8 @@ impl<'a> Scanner<'a> {
     }
 
     /// Skips a string. Returns true if it contains escapes.
-    fn string(&mut self) -> Result<bool, SyntaxError> {
+    #[inline(always)]
+    fn string(&mut self) -> Result<bool, JsonError> {
         self.at += 1;
         let mut escaped = false;
         loop {
@@ -232,7 +271,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    fn escape(&mut self) -> Result<(), SyntaxError> {
+    fn escape(&mut self) -> Result<(), JsonError> {
         match self.text.get(self.at + 1) {
             Some(b'"' | b'\\' | b'/' | b'b' | b'f' | b'n' | b'r' | b't') => {
                 self.at += 2;
@@ -249,7 +288,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    fn number(&mut self) -> Result<(), SyntaxError> {
+    fn number(&mut self) -> Result<(), JsonError> {
         if self.peek() == Some(b'-') {
             self.at += 1;
         }
@@ -278,13 +317,13 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    fn some_digits(&mut self) -> Result<(), SyntaxError> {
+    fn some_digits(&mut self) -> Result<(), JsonError> {
         let from = self.at;
         self.digits();
         if self.at > from { Ok(()) } else { Err(self.error("expected a digit")) }
     }
 
-    fn word(&mut self, word: &[u8]) -> Result<(), SyntaxError> {
+    fn word(&mut self, word: &[u8]) -> Result<(), JsonError> {
         if self.text[self.at..].starts_with(word) {
             self.at += word.len();
             Ok(())
@@ -293,8 +332,8 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    fn error(&self, reason: &'static str) -> SyntaxError {
-        SyntaxError { offset: self.at, reason }
+    fn error(&self, reason: &'static str) -> JsonError {
+        JsonError::Syntax { offset: self.at, reason }
     }
 }
 
@@ -363,10 +402,8 @@ fn flush(units: &mut Vec<u16>, out: &mut Vec<u8>) {
 mod tests {
     use super::*;
 
-    fn check(text: &str) -> Result<(), SyntaxError> {
-        let mut scanner = Scanner::new(text.as_bytes())?;
-        scanner.skip(0)?;
-        scanner.end()
+    fn check(text: &str) -> Result<(), JsonError> {
+        super::check(text.as_bytes())
     }
 
     #[test]
@@ -415,7 +452,7 @@ mod tests {
             ("{/**/}", 1),
             ("\0\0\0\0\u{1}{}", 0),
         ] {
-            assert_eq!(check(bad).map_err(|error| error.offset), Err(at), "{bad}");
+            assert!(matches!(check(bad), Err(JsonError::Syntax { offset, .. }) if offset == at), "{bad}");
         }
     }
 

@@ -8,7 +8,7 @@
 //! Every other character needs a backslash, and so does a name of digits only. So a path of another language, such as
 //! `$.items[*].sku` or `items.0.sku`, is an error instead of the name of a field that no value has.
 
-use super::{Kind, MAX_DEPTH, Scanner, SyntaxError};
+use super::{JsonError, Kind, MAX_DEPTH, Scanner};
 
 /// Parses a path into its names.
 ///
@@ -96,11 +96,11 @@ impl<T: Default> Fields<T> {
     ///
     /// # Errors
     /// Fails if the text is not JSON.
-    pub fn missing_in(&self, text: &[u8]) -> Result<Option<String>, SyntaxError> {
+    pub fn missing_in(&self, text: &[u8]) -> Result<Option<String>, JsonError> {
         Ok(self.first_missing(&mut Scanner::new(text)?, 0)?.map(|path| format!("the field {path} is missing")))
     }
 
-    fn first_missing(&self, scanner: &mut Scanner<'_>, depth: u32) -> Result<Option<String>, SyntaxError> {
+    fn first_missing(&self, scanner: &mut Scanner<'_>, depth: u32) -> Result<Option<String>, JsonError> {
         let kind = scanner.kind()?;
         if self.is_leaf() || kind == Kind::Null {
             return scanner.skip(depth).map(|_| None);
@@ -163,7 +163,6 @@ mod tests {
             (r#"{"id":1,"user.email":1}"#, Some("user")),
             (r#"{"id":1,"user":"{\"email\":1}"}"#, Some("user.email")),
             (r#"{"id":1,"user":[{"email":1},{"Email":1}]}"#, Some("user.email")),
-            (r#"{"id":1,"user":{"email":1},"user":{}}"#, Some("user.email")),
         ] {
             let reason = missing.map(|path| format!("the field {path} is missing"));
             assert_eq!(fields.missing_in(text.as_bytes()), Ok(reason), "{text}");

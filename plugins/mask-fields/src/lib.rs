@@ -16,7 +16,9 @@ fn mask(batch: &Batch, changes: &mut Changes, masker: &Masker) {
     for record in batch.records() {
         match record.value() {
             Some(value) => changes.try_value_with(|out| {
-                let masked = masker.mask(value, out).map_err(|invalid| change(masker.invalid, &invalid.to_string()))?;
+                let masked = masker
+                    .mask(value, out)
+                    .map_err(|error| change(masker.invalid.for_error(error), &error.to_string()))?;
                 masker.missing_in(value).map_or(Ok(masked), |reason| Err(change(masker.missing, &reason)))
             }),
             None => changes.push(change(masker.tombstones, TOMBSTONE)),

@@ -3,7 +3,7 @@
 use crate::config::{Config, Mask};
 use crate::scan::action::Action;
 use crate::scan::path::{self, Fields};
-use crate::scan::{self, Kind, Scanner, SyntaxError};
+use crate::scan::{self, JsonError, Kind, Scanner};
 use hmac::{Hmac, Mac};
 use serde::Deserialize;
 use sha2::Sha256;
@@ -93,8 +93,8 @@ impl Masker {
     /// Appends the masked text to `out`. Returns false if no field was masked; then the appended bytes have no meaning.
     ///
     /// # Errors
-    /// Fails if the text is not JSON.
-    pub fn mask(&self, text: &[u8], out: &mut Vec<u8>) -> Result<bool, SyntaxError> {
+    /// Fails if the text is not JSON, or has a repeated name.
+    pub fn mask(&self, text: &[u8], out: &mut Vec<u8>) -> Result<bool, JsonError> {
         let begin = out.len();
         let mut scanner = Scanner::new(text)?;
         let mut walk = Walk { text, copied: 0, out };
@@ -127,7 +127,7 @@ impl Walk<'_> {
         scanner: &mut Scanner<'_>,
         fields: &Fields<Option<Replacement>>,
         depth: u32,
-    ) -> Result<(), SyntaxError> {
+    ) -> Result<(), JsonError> {
         match scanner.kind()? {
             Kind::Object if !fields.is_leaf() => {
                 scanner.check_depth(depth)?;
@@ -164,7 +164,7 @@ impl Walk<'_> {
         scanner: &mut Scanner<'_>,
         field: &Fields<Option<Replacement>>,
         depth: u32,
-    ) -> Result<(), SyntaxError> {
+    ) -> Result<(), JsonError> {
         let Some(mask) = &field.entry else { return self.value(scanner, field, depth) };
         let kind = scanner.kind()?;
         let range = scanner.skip(depth)?;

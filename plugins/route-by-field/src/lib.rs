@@ -4,13 +4,15 @@
 #[path = "../../readme.rs"]
 mod readme;
 
-use json_scan::action::TOMBSTONE;
-use json_scan::{Kind, Scanner, SyntaxError, path, unescape};
-use millrace::{Output, Record};
+use json_scan::action::{self, Action, TOMBSTONE};
+use json_scan::number::Decimal;
+use json_scan::{JsonError, Kind, Scanner, path, unescape};
+use millrace::{Batch, Output, Record, Routes};
 use serde::{Deserialize, Deserializer, de::Error};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+/// The config as it is in the topic file.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Config {
@@ -21,44 +23,101 @@ struct Config {
     routes: BTreeMap<String, Output>,
     /// The topic for all other records.
     otherwise: Option<Output>,
+    /// The answer for a record without a value.
+    #[serde(default = "action::keep")]
+    tombstones: Action,
 }
 
 fn parse_path<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Vec<u8>>, D::Error> {
     path::parse(&String::deserialize(deserializer)?).map_err(D::Error::custom)
 }
 
-#[millrace::route]
-fn route(record: &Record, config: &Config) -> Result<Output, String> {
-    find_route(record, config).or_else(|reason| config.otherwise.ok_or(reason))
+#[derive(Debug, Deserialize)]
+#[serde(from = "Config")]
+struct Router {
+    config: Config,
+    /// The routes whose values are numbers.
+    numbers: Vec<(Decimal, Output)>,
+    /// Each topic of the config once.
+    all: Vec<Output>,
 }
 
-fn find_route(record: &Record, config: &Config) -> Result<Output, String> {
-    let json = record.value().ok_or(TOMBSTONE)?;
-    let found = Scanner::new(json).and_then(|mut scanner| {
-        let found = find(json, &mut scanner, &config.field, 0)?;
-        scanner.end()?;
-        Ok(found)
-    });
-    let value = found.map_err(|invalid| invalid.to_string())?.ok_or("the field does not exist")?;
-    let output = std::str::from_utf8(&value).ok().and_then(|value| config.routes.get(value));
-    output.copied().ok_or_else(|| "no topic belongs to the value of the field".to_owned())
+impl From<Config> for Router {
+    fn from(config: Config) -> Self {
+        let numbers =
+            config.routes.iter().filter_map(|(text, output)| Some((Decimal::parse(text)?, *output))).collect();
+        let mut all = Vec::new();
+        for output in config.routes.values().chain(&config.otherwise) {
+            if !all.contains(output) {
+                all.push(*output);
+            }
+        }
+        Self { config, numbers, all }
+    }
 }
 
-/// Returns the first value at a path: the content of a string, or the text of any other value. Reads to the end of the value at the scanner.
+#[millrace::route(batch)]
+fn route(batch: &Batch, routes: &mut Routes, router: &Router) {
+    for record in batch.records() {
+        match record.value() {
+            Some(json) => routes.push(router.route_value(json)),
+            None => routes.push(router.route_tombstone(&record)),
+        }
+    }
+}
+
+impl Router {
+    fn route_value(&self, json: &[u8]) -> Result<Output, String> {
+        let found = Scanner::new(json).and_then(|mut scanner| {
+            let found = find(json, &mut scanner, &self.config.field, 0)?;
+            scanner.end().map(|()| found)
+        });
+        match found {
+            Ok(Some((kind, text))) => self
+                .topic_of(kind, text)
+                .map_or_else(|| self.otherwise("no topic belongs to the value of the field"), Ok),
+            Ok(None) => self.otherwise("the field does not exist"),
+            Err(error @ JsonError::Syntax { .. }) => self.otherwise(&error.to_string()),
+            Err(error @ JsonError::RepeatedName { .. }) => Err(error.to_string()),
+        }
+    }
+
+    /// A tombstone has no field, and any of the topics may have its key.
+    fn route_tombstone(&self, record: &Record) -> Result<Vec<Output>, String> {
+        match (self.config.tombstones.apply(TOMBSTONE)?, record.key()) {
+            (false, _) => Ok(Vec::new()),
+            (true, Some(_)) => Ok(self.all.clone()),
+            (true, None) => self.otherwise(TOMBSTONE).map(|output| vec![output]),
+        }
+    }
+
+    fn topic_of(&self, kind: Kind, written: &[u8]) -> Option<Output> {
+        let content = match kind {
+            Kind::String if written.contains(&b'\\') => Cow::Owned(unescape(&written[1..written.len() - 1])),
+            Kind::String => Cow::Borrowed(&written[1..written.len() - 1]),
+            _ => Cow::Borrowed(written),
+        };
+        let content = str::from_utf8(&content).ok()?;
+        self.config.routes.get(content).copied().or_else(|| {
+            let number = (kind == Kind::Number).then(|| Decimal::parse(content))??;
+            self.numbers.iter().find(|(other, _)| *other == number).map(|(_, output)| *output)
+        })
+    }
+
+    fn otherwise(&self, reason: &str) -> Result<Output, String> {
+        self.config.otherwise.ok_or_else(|| reason.to_owned())
+    }
+}
+
+/// Returns the kind and the text of the value at a path. Reads to the end of the value at the scanner.
 fn find<'a>(
     json: &'a [u8],
     scanner: &mut Scanner<'a>,
     path: &[Vec<u8>],
     depth: u32,
-) -> Result<Option<Cow<'a, [u8]>>, SyntaxError> {
+) -> Result<Option<(Kind, &'a [u8])>, JsonError> {
     let kind = scanner.kind()?;
-    let Some((name, rest)) = path.split_first() else {
-        let value = &json[scanner.skip(depth)?];
-        return Ok(Some(match kind {
-            Kind::String => Cow::Owned(unescape(&value[1..value.len() - 1])),
-            _ => Cow::Borrowed(value),
-        }));
-    };
+    let Some((name, rest)) = path.split_first() else { return Ok(Some((kind, &json[scanner.skip(depth)?]))) };
     if kind != Kind::Object {
         scanner.skip(depth)?;
         return Ok(None);
@@ -67,7 +126,7 @@ fn find<'a>(
     let (mut found, mut more) = (None, scanner.enter()?);
     while more {
         let key = scanner.key()?;
-        if found.is_none() && *key == **name {
+        if *key == **name {
             found = find(json, scanner, rest, depth + 1)?;
         } else {
             scanner.skip(depth + 1)?;
@@ -84,37 +143,33 @@ mod tests {
 
     const TOPICS: [&str; 3] = ["orders-eu", "orders-us", "orders-other"];
 
+    /// Returns the result for a record, as the table of examples shows it.
+    fn result(config: serde_json::Value, record: TestRecord) -> String {
+        set_outputs(&TOPICS);
+        let router: Router = serde_json::from_value(config).unwrap();
+        let name = |output| TOPICS.into_iter().find(|topic| Output::named(topic) == Some(output)).unwrap();
+        match TestBatch::from([record]).route(|batch, routes| route(batch, routes, &router)).remove(0) {
+            Err(reason) => format!("rejected: {reason}"),
+            Ok(outputs) if outputs.is_empty() => "dropped".to_owned(),
+            Ok(outputs) => Vec::from_iter(outputs.into_iter().map(name)).join(", "),
+        }
+    }
+
     #[test]
     fn the_examples_of_the_readme_are_true() {
-        set_outputs(&TOPICS);
         readme::check(include_str!("../README.md"), |config, value| {
-            let config: Config = serde_json::from_value(config).unwrap();
-            let batch = TestBatch::from([TestRecord::new().value(value)]);
-            match route(&batch.record(0), &config) {
-                Err(reason) => format!("rejected: {reason}"),
-                Ok(output) => {
-                    let name = TOPICS.into_iter().find(|topic| Output::named(topic) == Some(output));
-                    name.unwrap().to_owned()
-                }
-            }
+            let record = TestRecord::new().key("k");
+            result(config, if value == "(tombstone)" { record } else { record.value(value) })
         });
     }
 
     #[test]
-    fn values_that_are_not_json_and_tombstones_have_no_field() {
-        set_outputs(&TOPICS);
-        let config = serde_json::json!({ "field": "a.b", "routes": { "1": "orders-eu" } });
-        let mut config: Config = serde_json::from_value(config).unwrap();
-        let batch: TestBatch = ["{\"a\":{\"b\":1}", "{\"a\":{\"b\":1}} 2", "{\"a\":[{\"b\":1}]}"]
-            .iter()
-            .map(|value| TestRecord::new().value(value))
-            .collect();
-        for record in batch.batch().records() {
-            assert!(route(&record, &config).is_err(), "{record:?}");
-        }
-        let tombstone = TestBatch::from([TestRecord::new()]);
-        assert_eq!(route(&tombstone.record(0), &config), Err(TOMBSTONE.to_owned()));
-        config.otherwise = Output::named("orders-other");
-        assert_eq!(route(&tombstone.record(0), &config).ok(), config.otherwise);
+    fn values_that_are_not_json_and_tombstones_without_a_key_have_no_field() {
+        let mut config = serde_json::json!({ "field": "a.b", "routes": { "1": "orders-eu" } });
+        let values = ["{\"a\":{\"b\":1}", "{\"a\":{\"b\":1}} 2", "{\"a\":[{\"b\":1}]}"];
+        let records = || values.iter().map(|value| TestRecord::new().value(value)).chain([TestRecord::new()]);
+        assert!(records().all(|record| result(config.clone(), record).starts_with("rejected: ")));
+        config["otherwise"] = "orders-other".into();
+        assert!(records().all(|record| result(config.clone(), record) == "orders-other"));
     }
 }

@@ -1,12 +1,17 @@
 //! The plugin `set-key`: makes the key of a record from fields of its value. `README.md` is its reference.
 
 use millrace::{Change, NewRecord, Record};
-use toolkit::{Fallbacks, Kind, Path, Table, push_string, separate};
+use toolkit::{Fallbacks, Json, Kind, Path, Table, ValueError, push_string, separate};
+
+const NO_NEW_KEY: &str = "a tombstone has no fields for its new key, and with the old one it may delete nothing or another record; \
+                          set `tombstones` to \"keep\" or \"drop\"";
 
 #[derive(serde::Deserialize)]
 #[serde(try_from = "Table")]
 struct Config {
     key: Key,
+    /// Whether a tombstone is rejected if its new key is not known.
+    needs_new_key: bool,
     fallbacks: Fallbacks,
 }
 
@@ -27,33 +32,45 @@ impl TryFrom<Table> for Config {
             (None, Some(fields)) => Key::Object(fields.paths()?.list),
             _ => return Err("give either `field` or `fields`".to_owned()),
         };
-        Ok(Self { key, fallbacks: Fallbacks::take(&mut table)? })
+        // A producer knows the keys that its topic stores, and has no other way to delete one.
+        let needs_new_key = !table.has("tombstones") && millrace::stage() != "produce";
+        Ok(Self { key, needs_new_key, fallbacks: Fallbacks::take(&mut table)? })
     }
 }
 
 #[millrace::transform]
 fn set_key(record: &Record, config: &Config) -> Change {
-    config.fallbacks.with_object(record, &|reader| {
-        let (object, mut key) = (reader.value()?, Vec::new());
-        match &config.key {
-            Key::Field(path) => key.extend_from_slice(path.require(object)?.content().as_bytes()),
-            Key::Object(paths) => {
-                key.push(b'{');
-                for path in paths {
-                    separate(&mut key);
-                    push_string(&mut key, &path.names.join("."));
-                    key.push(b':');
-                    match path.require(object)? {
-                        // Equal texts must give equal keys, whichever escapes the producer chose.
-                        value if value.kind == Kind::String => push_string(&mut key, &value.content()),
-                        value => key.extend_from_slice(value.text),
-                    }
-                }
-                key.push(b'}');
+    let with_key = |key| Change::Record(NewRecord::new().key(Some(key)));
+    let change = config.fallbacks.with_object(record, &|reader| config.key.of(reader.value()?).map(with_key));
+    let (Change::Keep, Some(old), None) = (&change, record.key(), record.value()) else { return change };
+    // The keys of change events are objects with the columns of the primary key.
+    match Json::parse(old).and_then(|old| config.key.of(old)) {
+        Ok(key) => with_key(key),
+        Err(_) if config.needs_new_key => Change::Reject(NO_NEW_KEY.to_owned()),
+        Err(_) => Change::Keep,
+    }
+}
+
+impl Key {
+    fn of(&self, object: Json) -> Result<Vec<u8>, ValueError> {
+        let paths = match self {
+            Self::Field(path) => return Ok(path.require(object)?.content().into_owned().into_bytes()),
+            Self::Object(paths) => paths,
+        };
+        let mut key = vec![b'{'];
+        for path in paths {
+            separate(&mut key);
+            push_string(&mut key, &path.names.join("."));
+            key.push(b':');
+            match path.require(object)? {
+                // Equal texts must give equal keys, whichever escapes the producer chose.
+                value if value.kind == Kind::String => push_string(&mut key, &value.content()),
+                value => key.extend_from_slice(value.text),
             }
         }
-        Ok(Change::Record(NewRecord::new().key(Some(key))))
-    })
+        key.push(b'}');
+        Ok(key)
+    }
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ pub struct Json<'a> {
 }
 
 impl<'a> Json<'a> {
-    /// Validates a text.
+    /// Validates a text. An object must not have a name twice.
     pub fn parse(text: &'a [u8]) -> Result<Self, ValueError> {
         let mut reader = Reader::new(text)?;
         let value = reader.value()?;

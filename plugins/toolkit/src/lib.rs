@@ -11,10 +11,9 @@ pub mod testing;
 
 pub use config::{Setting, Table};
 pub use json::{Json, Name, Reader, push_name, push_string, separate};
-pub use json_scan::Kind;
+pub use json_scan::{JsonError, Kind, check, check_names};
 pub use paths::{Node, Path, Paths};
 
-use json_scan::SyntaxError;
 use json_scan::action::{Action, TOMBSTONE};
 use millrace::{Change, Record};
 
@@ -27,9 +26,12 @@ pub enum ValueError {
     Rejected(String),
 }
 
-impl From<SyntaxError> for ValueError {
-    fn from(error: SyntaxError) -> Self {
-        Self::Invalid(error.to_string())
+impl From<JsonError> for ValueError {
+    fn from(error: JsonError) -> Self {
+        match error {
+            JsonError::Syntax { .. } => Self::Invalid(error.to_string()),
+            JsonError::RepeatedName { .. } => Self::Rejected(error.to_string()),
+        }
     }
 }
 
@@ -74,10 +76,13 @@ impl Fallbacks {
         self.with_value(record, &|value| {
             let mut reader = Reader::new(value)?;
             if reader.kind()? != Kind::Object {
+                if let Err(repeated @ JsonError::RepeatedName { .. }) = check(value) {
+                    return Err(repeated.into());
+                }
                 return Err(ValueError::Invalid("the value is not a JSON object".to_owned()));
             }
             let change = process(&mut reader).or_else(|error| {
-                // A syntax error after a rejected field still makes the value invalid.
+                // A syntax error or a repeated name after a rejected field comes first.
                 Json::parse(value)?;
                 Err(error)
             })?;
@@ -106,6 +111,12 @@ impl Fallbacks {
             }
         })
     }
+}
+
+/// Parses a value into a tree, for plugins that need one. It accepts no text that the other plugins refuse.
+pub fn parse_tree(value: &[u8]) -> Result<serde_json::Value, ValueError> {
+    check(value)?;
+    serde_json::from_slice(value).map_err(|error| ValueError::Rejected(format!("unsupported JSON: {error}")))
 }
 
 /// Converts the answer of a [`Fallbacks`] method to that of a filter.

@@ -24,7 +24,7 @@ impl Path {
         self.names.last().map_or("", String::as_str)
     }
 
-    /// Returns the value at this path, which does not pass through arrays. If an object repeats a name, its last value counts.
+    /// Returns the value at this path, which does not pass through arrays.
     pub fn find<'a>(&self, mut value: Json<'a>) -> Option<Json<'a>> {
         for name in &self.names {
             value = value.field(name)?;
@@ -44,7 +44,7 @@ impl Path {
 }
 
 impl Json<'_> {
-    /// Returns the last field with this name, if this value is an object.
+    /// Returns the field with this name, if this value is an object.
     pub fn field(self, wanted: &str) -> Option<Self> {
         if self.kind != Kind::Object {
             return None;

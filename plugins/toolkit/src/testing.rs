@@ -3,7 +3,7 @@
 #[path = "../../awkward.rs"]
 mod awkward;
 
-pub use awkward::{CONTENT, objects};
+pub use awkward::{CONTENT, all, objects};
 
 use crate::Json;
 use millrace::testing::{TestBatch, TestRecord};
@@ -68,7 +68,7 @@ impl<C: DeserializeOwned> Tested<C> {
         self.check_invalid(config);
     }
 
-    /// Checks that `invalid` and `tombstones` decide about the records without JSON.
+    /// Checks that `invalid` and `tombstones` decide about the records without JSON, and not about those with a repeated name.
     pub fn check_invalid(&self, config: &str) {
         let run = |setting: Option<(&str, &str)>, value: Option<&[u8]>| {
             let mut config = table(config);
@@ -82,6 +82,12 @@ impl<C: DeserializeOwned> Tested<C> {
             assert!(result.starts_with("rejected: invalid JSON") && !result.contains(CONTENT), "{name}: {result:.200}");
             assert_eq!(run(Some(("invalid", "keep")), Some(&value)), "unchanged", "{name}");
             assert_eq!(run(Some(("invalid", "drop")), Some(&value)), "dropped", "{name}");
+        }
+        for (name, value) in awkward::ambiguous() {
+            for action in ["reject", "keep", "drop"] {
+                let result = run(Some(("invalid", action)), Some(&value));
+                assert!(result.starts_with("rejected: ambiguous JSON"), "{name}: {result:.200}");
+            }
         }
         assert_eq!(run(None, None), "unchanged");
         assert_eq!(run(Some(("tombstones", "drop")), None), "dropped");

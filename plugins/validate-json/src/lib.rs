@@ -60,10 +60,11 @@ impl TryFrom<Config> for Schema {
 #[millrace::filter]
 fn validate(record: &Record, schema: &Schema) -> Result<bool, String> {
     let Some(value) = record.value() else { return schema.tombstones.apply(TOMBSTONE.to_owned()) };
-    let value: Value = match serde_json::from_slice(value) {
-        Ok(value) => value,
-        Err(error) => return schema.invalid.apply(format!("invalid JSON: {error}")),
-    };
+    if let Err(error) = json_scan::check(value) {
+        return schema.invalid.for_error(error).apply(error.to_string());
+    }
+    // The other plugins read this value, so `invalid` must not let it pass unchecked.
+    let value: Value = serde_json::from_slice(value).map_err(|error| format!("unsupported JSON: {error}"))?;
     schema.validator.validate(&value).map(|()| true).map_err(|error| violation(&error, &value))
 }
 
@@ -225,7 +226,7 @@ mod tests {
         let nested = |depth: usize| "[".repeat(depth) + &"]".repeat(depth);
         assert_eq!(check(nested(127).as_bytes(), &schema), Ok(true));
         let error = check(nested(1_000_000).as_bytes(), &schema).unwrap_err();
-        assert!(error.contains("recursion limit"), "{error}");
+        assert!(error.contains("nested deeper"), "{error}");
     }
 
     #[test]

@@ -35,11 +35,16 @@ impl fmt::Display for Pointer {
 }
 
 impl Pointer {
-    /// Returns the value at this pointer.
-    pub fn find<'a>(&self, json: &'a RawValue) -> Option<&'a RawValue> {
-        self.tokens.iter().try_fold(json, |parent, token| {
-            Deserializer::from_str(parent.get()).deserialize_any(Child(token)).ok().flatten()
-        })
+    /// Returns the value at this pointer. Fails if an object has a name of the pointer twice.
+    pub fn find<'a>(&self, mut json: &'a RawValue) -> Result<Option<&'a RawValue>, String> {
+        for token in &self.tokens {
+            match Deserializer::from_str(json.get()).deserialize_any(Child(token)).unwrap_or_default() {
+                [None, _] => return Ok(None),
+                [Some(child), None] => json = child,
+                _ => return Err(format!("ambiguous JSON at {self}: an object has the name {token} twice")),
+            }
+        }
+        Ok(Some(json))
     }
 }
 
@@ -76,21 +81,23 @@ impl<'a> Visitor<'a> for Elements {
     }
 }
 
-/// Finds the member with a name, or the element with an index.
+/// Finds the first two members with a name, or the element with an index.
 struct Child<'t>(&'t str);
 
 impl<'a> Visitor<'a> for Child<'_> {
-    type Value = Option<&'a RawValue>;
+    type Value = [Option<&'a RawValue>; 2];
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object or an array")
     }
 
     fn visit_map<A: MapAccess<'a>>(self, mut object: A) -> Result<Self::Value, A::Error> {
-        let mut found = None;
+        let mut found = [None; 2];
         while let Some(is_wanted) = object.next_key_seed(NameEquals(self.0))? {
             let value = object.next_value()?;
-            found = if is_wanted { Some(value) } else { found };
+            if is_wanted && let Some(free) = found.iter_mut().find(|place| place.is_none()) {
+                *free = Some(value);
+            }
         }
         Ok(found)
     }
@@ -101,7 +108,7 @@ impl<'a> Visitor<'a> for Child<'_> {
             found = if wanted == Some(index) { Some(element) } else { found };
             index += 1;
         }
-        Ok(found)
+        Ok([found, None])
     }
 }
 
@@ -134,7 +141,7 @@ mod tests {
 
     fn found(json: &str, pointer: &str) -> Option<String> {
         let pointer = Pointer::try_from(pointer.to_owned()).unwrap();
-        pointer.find(serde_json::from_str(json).unwrap()).and_then(text).map(Cow::into_owned)
+        pointer.find(serde_json::from_str(json).unwrap()).unwrap().and_then(text).map(Cow::into_owned)
     }
 
     #[test]
@@ -145,6 +152,13 @@ mod tests {
         for pointer in ["/z", "/missing", "/n/0", "/a~1b/~0/2", "/a~1b/~0/x"] {
             assert_eq!(found(json, pointer), None, "{pointer}");
         }
+    }
+
+    #[test]
+    fn a_pointer_does_not_choose_between_two_members() {
+        let json = serde_json::from_str(r#"{"a": {"next": 1}, "\u0061": {"next": 2}}"#).unwrap();
+        let error = Pointer::try_from("/a/next".to_owned()).unwrap().find(json).unwrap_err();
+        assert_eq!(error, r#"ambiguous JSON at "/a/next": an object has the name a twice"#);
     }
 
     #[test]

@@ -79,12 +79,16 @@ impl<'a> Page<'a> {
         if key_json_pointer.is_none() && cursor_pointer.is_none() && *http_response_format != Format::JsonLines {
             return Ok((None, None));
         }
-        let record = serde_json::from_slice(record).map_err(|error| format!("the line is not JSON: {error}"))?;
+        let record: &RawValue =
+            serde_json::from_slice(record).map_err(|error| format!("the line is not JSON: {error}"))?;
+        if key_json_pointer.is_some() || cursor_pointer.is_some() {
+            json_scan::check_names(record.get().as_bytes()).map_err(|error| error.to_string())?;
+        }
         let key = key_json_pointer.as_ref().map(|pointer| {
-            pointer.find(record).ok_or_else(|| format!("the record has no key at {pointer}; check `key.json.pointer`"))
+            pointer.find(record)?.ok_or_else(|| format!("the record has no key at {pointer}; check `key.json.pointer`"))
         });
         let cursor = cursor_pointer.map(|pointer| {
-            let cursor = pointer.find(record).and_then(json::text).filter(|text| text.len() <= cursor::LONGEST);
+            let cursor = pointer.find(record)?.and_then(json::text).filter(|text| text.len() <= cursor::LONGEST);
             cursor.ok_or_else(|| format!("the record has no usable cursor at {pointer}; check `cursor.json.pointer`"))
         });
         Ok((key.transpose()?.and_then(json::text), cursor.transpose()?))
@@ -93,7 +97,12 @@ impl<'a> Page<'a> {
     /// Returns a cursor, a token or a URL in the body. Servers write null, `false` or the empty text if there is none.
     fn text_at(&self, pointer: Option<&Pointer>) -> Result<Text<'a>, Error> {
         let Some((pointer, body)) = pointer.zip(self.body) else { return Ok(None) };
-        match pointer.find(body).filter(|found| !matches!(found.get(), "false" | "\"\"")).and_then(json::text) {
+        match pointer
+            .find(body)
+            .map_err(Error::fatal)?
+            .filter(|found| !matches!(found.get(), "false" | "\"\""))
+            .and_then(json::text)
+        {
             Some(text) if text.len() > cursor::LONGEST => Err(Error::fatal(format!(
                 "the value at {pointer} has more than {} bytes; check the pointer",
                 cursor::LONGEST
@@ -136,7 +145,7 @@ type Text<'a> = Option<Cow<'a, str>>;
 fn records_of<'a>(config: &Config, body: &'a RawValue) -> Result<Vec<&'a [u8]>, Error> {
     let whole = Pointer::default();
     let pointer = config.http_response_data_json_pointer.as_ref().unwrap_or(&whole);
-    let records = match pointer.find(body) {
+    let records = match pointer.find(body).map_err(Error::fatal)? {
         None => config.http_response_data_optional.then(Vec::new),
         Some(data) if data.get() == "null" => Some(Vec::new()),
         Some(data) if data.get().starts_with('{') => Some(vec![data]),

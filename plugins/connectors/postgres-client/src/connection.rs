@@ -107,7 +107,7 @@ impl Connection {
     /// Connects and logs in. The error names the server.
     pub fn open(options: &Options, protocol: Protocol) -> Result<Self, Error> {
         let Options { user, host, port, database, .. } = options;
-        let subject = format!("PostgreSQL at {user}@{host}:{port}/{database}");
+        let subject = format!("PostgreSQL at {user}@{}/{database}", socket::address(host, *port));
         Self::log_in(options, protocol).map_err(|error| Error::from(error).about(subject))
     }
 

@@ -19,7 +19,7 @@ pub(crate) struct Socket {
 
 impl Socket {
     pub(crate) fn connect(host: &str, port: u16) -> Result<Self, PostgresError> {
-        let grant = format!("`grants.network` must contain {host}:{port}");
+        let grant = format!("`grants.network` must contain {}", address(host, port));
         let addresses = (host, port).to_socket_addrs();
         let unresolved = |error| PostgresError::Network(format!("the name cannot be resolved ({error}); {grant}"));
         let mut failure = io::Error::other("the name has no address");
@@ -71,6 +71,11 @@ impl Socket {
         }
         Ok(())
     }
+}
+
+/// Returns an address in the form that `grants.network` has.
+pub(crate) fn address(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 fn is_temporary(error: &io::Error) -> bool {

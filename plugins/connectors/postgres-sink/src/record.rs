@@ -141,10 +141,17 @@ impl<'a> Parsed<'a> {
     ) -> Result<Operation, String> {
         (self.key, self.is_event) = (key, false);
         [&mut self.before, &mut self.after, &mut self.envelope].into_iter().for_each(Vec::clear);
+        if let Some(key) = key
+            && let Err(error) = json_scan::check_names(key)
+            && serde_json::from_slice::<&RawValue>(key).is_ok()
+        {
+            return Err(format!("the key is {error}"));
+        }
         let Some(value) = value else { return Ok(Operation::Delete) };
         let value = str::from_utf8(value).map_err(|error| format!("the value is no JSON object: {error}"))?;
         parse_object(value, &mut self.envelope)
             .map_err(|error| format!("the value is no JSON object: {:.200}", error.to_string()))?;
+        json_scan::check_names(value.as_bytes()).map_err(|error| error.to_string())?;
         let field = |name| self.envelope.iter().find(|field| field.0 == name).map_or("null", |field| field.1.0);
         let is_event = || field("op").starts_with('"') && field("source").starts_with('{');
         if format == ValueFormat::Plain || (format == ValueFormat::Auto && !is_event()) {
@@ -207,6 +214,16 @@ mod tests {
         let deep = format!("{}{}", "[".repeat(100_000), "]".repeat(100_000));
         assert!(parse(&format!("{{\"a\":{deep}}}"), ValueFormat::Auto).is_ok());
         assert!(Json(&deep).text(true).is_ok());
+    }
+
+    #[test]
+    fn a_value_or_a_key_with_a_repeated_name_is_refused() {
+        for value in [r#"{"op":"c","op":"d","source":{},"after":{"a":1}}"#, r#"{"doc":{"a":1,"\u0061":2}}"#] {
+            assert!(parse(value, ValueFormat::Auto).unwrap_err().starts_with("ambiguous JSON at byte"), "{value}");
+        }
+        let delete = |key: &'static str| Parsed::default().parse(Some(key.as_bytes()), None, ValueFormat::Auto);
+        assert!(delete(r#"{"id":1,"id":2}"#).unwrap_err().starts_with("the key is ambiguous JSON"));
+        assert_eq!(delete(r#"} no "JSON"#), Ok(Operation::Delete));
     }
 
     #[test]

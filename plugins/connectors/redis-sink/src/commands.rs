@@ -134,6 +134,7 @@ impl Commands {
 fn write_hash(out: &mut Pipeline, key: &[u8], value: &[u8]) -> Result<(), String> {
     let invalid = |error| format!("the value is no JSON object: {error}");
     let members: BTreeMap<String, &RawValue> = serde_json::from_slice(value).map_err(invalid)?;
+    json_scan::check_names(value).map_err(|error| error.to_string())?;
     let (mut set, mut deleted) = (Vec::new(), Vec::new());
     for (name, value) in &members {
         match value.get() {
@@ -224,6 +225,7 @@ mod tests {
         for value in ["[1]", "{", r#"{"a": "\ud800"}"#, &format!("{{\"a\":{}", "[".repeat(100_000))] {
             assert!(written("HASH", &[], record(value)).starts_with("the value is no JSON object"));
         }
+        assert!(written("HASH", &[], record(r#"{"a": null, "a": 1}"#)).starts_with("ambiguous JSON at byte 12"));
         assert!(written("STRING", &[], TestRecord::new().value("v")).contains("has no key"));
         assert!(written("LIST", &[], TestRecord::new()).contains("tombstone"));
         assert!(written("STREAM", &[], TestRecord::new()).contains("neither key nor value"));

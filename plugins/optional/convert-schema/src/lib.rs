@@ -8,7 +8,7 @@ use avro::Avro;
 use millrace::{Change, NewRecord, Record};
 use protobuf::Protobuf;
 use std::collections::BTreeMap;
-use toolkit::{Setting, Table};
+use toolkit::{Setting, Table, ValueError, parse_tree};
 
 #[derive(serde::Deserialize)]
 #[serde(try_from = "Table")]
@@ -99,7 +99,7 @@ impl Conversion {
             }
             (Self::ToJson(_), _) => Err("it does not begin with a zero and the id of a schema".to_owned()),
             (Self::FromJson(id, schema), _) => {
-                let json = serde_json::from_slice(bytes).map_err(|error| format!("invalid JSON: {error}"))?;
+                let json = parse_tree(bytes).map_err(|(ValueError::Invalid(why) | ValueError::Rejected(why))| why)?;
                 let mut out = [&[0][..], &id.to_be_bytes()].concat();
                 match schema {
                     Schema::Avro(schema) => schema.encode(&json, &mut out)?,

@@ -60,7 +60,7 @@ fn run(record: &Record, config: &Config) -> Change {
     config.fallbacks.with_value(record, &|value| {
         // jaq reads and writes more than JSON, and does not limit the depth.
         let input = read::parse_single(Json::parse(value)?.text);
-        let input = input.map_err(|_| ValueError::Invalid("a string has a lone surrogate".to_owned()))?;
+        let input = input.map_err(|_| rejected("unsupported JSON: a string has a lone surrogate"))?;
         let key = record.key().map_or(Val::Null, |key| Val::from(String::from_utf8_lossy(key).into_owned()));
         let timestamp = read::parse_single(record.timestamp().to_string().as_bytes()).unwrap_or_default();
         let context = Ctx::<JustLut<Val>>::new(&config.filter.lut, Vars::new([key, timestamp]));

@@ -28,6 +28,7 @@ impl LineFormat {
     pub fn write(&self, line: &mut Vec<u8>, record: Record<'_>, partition: i32, offset: i64) -> Result<(), String> {
         let value = record.value().ok_or("the record is a tombstone; `behavior.on.null.values` can skip those")?;
         let json: &RawValue = serde_json::from_slice(value).map_err(|why| format!("the value is not JSON: {why}"))?;
+        json_scan::check_names(value).map_err(|error| error.to_string())?;
         line.clear();
         // In valid JSON, these bytes occur only between tokens.
         line.extend(json.get().bytes().map(|byte| if matches!(byte, b'\n' | b'\r') { b' ' } else { byte }));

@@ -10,7 +10,7 @@ mod references;
 use millrace::{Change, Record, serde_json};
 use references::References;
 use std::collections::BTreeMap;
-use toolkit::{Fallbacks, Table, ValueError, is_kept};
+use toolkit::{Fallbacks, Table, ValueError, is_kept, parse_tree};
 
 #[derive(serde::Deserialize)]
 #[serde(try_from = "Table")]
@@ -78,27 +78,29 @@ impl Schema {
         schema.map_err(|reason| setting.error(&reason))
     }
 
-    fn check(&self, value: &[u8], has_prefix: bool) -> Result<(), String> {
-        match self {
+    fn check(&self, value: &[u8], has_prefix: bool) -> Result<(), ValueError> {
+        let checked = match self {
             Self::Avro(schema) => schema.check(value),
             Self::Protobuf(schema) => schema.check(value, has_prefix),
             Self::Json(schema) => {
-                let value = serde_json::from_slice(value).map_err(|error| format!("invalid JSON: {error}"))?;
+                let value = parse_tree(value)?;
                 schema.validate(&value).map_err(|error| reason::violation(&error, &value))
             }
-        }
+        };
+        checked.map_err(ValueError::Invalid)
     }
 }
 
 impl Schemas {
-    fn check(&self, value: &[u8]) -> Result<(), String> {
+    fn check(&self, value: &[u8]) -> Result<(), ValueError> {
         match (self, value.split_first_chunk::<5>()) {
             (Self::One(schema), _) => schema.check(value, false),
             (Self::ById(schemas), Some(([0, id @ ..], rest))) => {
                 let id = u32::from_be_bytes(*id);
-                schemas.get(&id).ok_or_else(|| format!("the topic does not accept the schema {id}"))?.check(rest, true)
+                let unknown = || ValueError::Invalid(format!("the topic does not accept the schema {id}"));
+                schemas.get(&id).ok_or_else(unknown)?.check(rest, true)
             }
-            _ => Err("the value does not begin with a zero and the id of a schema".to_owned()),
+            _ => Err(ValueError::Invalid("the value does not begin with a zero and the id of a schema".to_owned())),
         }
     }
 }
@@ -109,9 +111,7 @@ fn keep(record: &Record, config: &Config) -> Result<bool, String> {
 }
 
 fn validate(record: &Record, config: &Config) -> Change {
-    config
-        .fallbacks
-        .with_value(record, &|value| config.schemas.check(value).map(|()| Change::Keep).map_err(ValueError::Invalid))
+    config.fallbacks.with_value(record, &|value| config.schemas.check(value).map(|()| Change::Keep))
 }
 
 /// Reads a zigzag varint.

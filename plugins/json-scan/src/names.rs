@@ -1,0 +1,209 @@
+//! Finds the names that an object has twice.
+//!
+//! Parsers disagree about such an object (RFC 8259, section 4): some take the first value, others the last. So a plugin could check one value
+//! while a consumer reads the other. Names are compared without their escapes.
+//!
+//! Each name costs a hash and eight bytes on a stack. Texts are compared only if their hashes are equal.
+
+use super::{JsonError, Scanner, unescape};
+use std::cell::Cell;
+use std::cmp::Ordering;
+
+/// The names of a larger object are sorted, so that the time does not grow with the square of their number.
+const FEW: usize = 64;
+
+thread_local! {
+    /// The stack of the last text. With it, the next one needs no allocation.
+    static SPARE: Cell<Vec<Name>> = const { Cell::new(Vec::new()) };
+}
+
+/// A name in a text of at most 4 GiB.
+#[derive(Clone, Copy, Debug)]
+struct Name {
+    hash: u32,
+    /// The offset of its opening quote.
+    offset: u32,
+}
+
+/// The names of the objects that have begun and not ended.
+#[derive(Clone, Debug)]
+pub(super) struct Names {
+    /// The names of each object follow an entry whose offset is `first` of the object around it.
+    stack: Vec<Name>,
+    /// The position in `stack` of the first name of the innermost object.
+    first: usize,
+    /// The offset of a name that an object had before.
+    repeated: Option<u32>,
+}
+
+impl Names {
+    pub(super) fn new() -> Self {
+        Self { stack: SPARE.take(), first: 0, repeated: None }
+    }
+
+    #[inline]
+    pub(super) fn begin_object(&mut self) {
+        self.stack.push(Name { hash: 0, offset: self.first as u32 });
+        self.first = self.stack.len();
+    }
+
+    /// Adds a name to the innermost object.
+    #[inline(always)]
+    pub(super) fn add(&mut self, written: &[u8], escaped: bool, offset: usize) {
+        let hash = if escaped { hash_of_escaped(written) } else { hash(written) };
+        self.stack.push(Name { hash, offset: offset as u32 });
+    }
+
+    pub(super) fn end_object(&mut self, text: &[u8]) {
+        let Some(begin) = self.first.checked_sub(1) else { return };
+        if self.repeated.is_none() {
+            let names = &mut self.stack[self.first..];
+            self.repeated = if names.len() <= FEW { among_few(names, text) } else { among_many(names, text) };
+        }
+        self.first = self.stack[begin].offset as usize;
+        self.stack.truncate(begin);
+    }
+
+    /// Fails if an object that has ended had a name twice.
+    pub(super) fn check(&self) -> Result<(), JsonError> {
+        self.repeated.map_or(Ok(()), |offset| Err(JsonError::RepeatedName { offset: offset as usize }))
+    }
+}
+
+impl Drop for Names {
+    fn drop(&mut self) {
+        self.stack.clear();
+        SPARE.set(std::mem::take(&mut self.stack));
+    }
+}
+
+#[inline]
+fn among_few(names: &[Name], text: &[u8]) -> Option<u32> {
+    // One bit for each value of the highest byte of a hash.
+    let mut seen = [0_u64; 4];
+    for (at, name) in names.iter().enumerate() {
+        let (word, bit) = (&mut seen[(name.hash >> 30) as usize], 1 << (name.hash >> 24 & 63));
+        if *word & bit != 0 && names[..at].iter().any(|other| compare(*other, *name, text).is_eq()) {
+            return Some(name.offset);
+        }
+        *word |= bit;
+    }
+    None
+}
+
+fn among_many(names: &mut [Name], text: &[u8]) -> Option<u32> {
+    names.sort_unstable_by(|one, other| compare(*one, *other, text).then(one.offset.cmp(&other.offset)));
+    names.windows(2).filter(|pair| compare(pair[0], pair[1], text).is_eq()).map(|pair| pair[1].offset).min()
+}
+
+#[inline]
+fn compare(one: Name, other: Name, text: &[u8]) -> Ordering {
+    one.hash.cmp(&other.hash).then_with(|| plain(one, text).cmp(&plain(other, text)))
+}
+
+#[cold]
+fn plain(name: Name, text: &[u8]) -> Vec<u8> {
+    Scanner::at(text, name.offset as usize).key().unwrap_or_default().into_owned()
+}
+
+#[cold]
+fn hash_of_escaped(written: &[u8]) -> u32 {
+    hash(&unescape(written))
+}
+
+#[inline(always)]
+fn hash(name: &[u8]) -> u32 {
+    let mix = |hash: u64, word: u64| (hash.rotate_left(26) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let length = name.len();
+    let last = match (name.last_chunk::<8>(), name.first_chunk::<4>().zip(name.last_chunk::<4>())) {
+        (Some(last), _) => {
+            let words = name.as_chunks::<8>().0.iter().map(|word| u64::from_le_bytes(*word));
+            words.fold(0, mix).rotate_left(26) ^ u64::from_le_bytes(*last)
+        }
+        (_, Some((first, last))) => u64::from(u32::from_le_bytes(*first)) << 32 | u64::from(u32::from_le_bytes(*last)),
+        _ if length > 0 => u64::from(u32::from_le_bytes([name[0], name[length / 2], name[length - 1], 0])),
+        _ => 0,
+    };
+    (mix(length as u64, last) >> 32) as u32
+}
+
+/// Checks the names of a text that is known to be JSON, for example because another parser has read it. It may be nested to any depth.
+///
+/// # Errors
+/// Fails if an object has a name twice.
+pub fn check_names(json: &[u8]) -> Result<(), JsonError> {
+    let mut scanner = Scanner::at(json, 0);
+    while let Some(byte) = scanner.peek() {
+        let offset = scanner.at;
+        match byte {
+            b'"' => {
+                scanner.string()?;
+                scanner.space();
+                if scanner.peek() == Some(b':') {
+                    scanner.at = offset;
+                    scanner.written_key()?;
+                }
+                continue;
+            }
+            b'{' => scanner.names.begin_object(),
+            b'}' => scanner.names.end_object(json),
+            _ => {}
+        }
+        scanner.at += 1;
+    }
+    scanner.names.check()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::check;
+    use super::*;
+
+    #[track_caller]
+    fn repeats_at(text: &str, offset: Option<usize>) {
+        let expected = offset.map_or(Ok(()), |offset| Err(JsonError::RepeatedName { offset }));
+        assert_eq!([check(text.as_bytes()), check_names(text.as_bytes())], [expected; 2], "{text:.200}");
+    }
+
+    #[test]
+    fn a_name_is_repeated_only_within_one_object_however_it_is_spelt() {
+        for (text, offset) in [
+            (r#"{"a":1,"a":1}"#, Some(7)),
+            (r#"{"":1, "" :2}"#, Some(7)),
+            (r#"{"a":1,"\u0061":2}"#, Some(7)),
+            (r#"{"\ud83d\ude00":1,"😀":2}"#, Some(18)),
+            (r#"{"\/":1,"/":2}"#, Some(8)),
+            (r#"{"a":{"b":{}},"a":2}"#, Some(14)),
+            (r#"[{"a":[{"b":1,"b":2}]}]"#, Some(14)),
+            (r#"{"a":{"a":{"a":1},"b":{}},"b":[{"a":1},{"a":1}]}"#, None),
+            (r#"{"a":"a","A":"{\"a\":1,\"a\":2}","a ":["a","a"]}"#, None),
+        ] {
+            repeats_at(text, offset);
+        }
+    }
+
+    #[test]
+    fn a_repetition_is_found_in_objects_of_any_size() {
+        for count in (1..2 * FEW).chain([100_000]) {
+            let field = |at: usize| format!(r#""{}{at}":0,"#, "x".repeat(at % 20));
+            let fields = format!("{{{}", (0..count).map(field).collect::<String>());
+            repeats_at(&format!(r#"{fields}"z":0}}"#), None);
+            repeats_at(&format!(r#"{fields}{}"z":0}}"#, field(count / 2)), Some(fields.len()));
+        }
+    }
+
+    #[test]
+    fn names_with_the_same_hash_are_different() {
+        let mut seen = std::collections::BTreeMap::new();
+        let mut names = (0..u64::MAX).map(|number| number.to_string());
+        let (one, other) =
+            names.find_map(|name| Some((seen.insert(hash(name.as_bytes()), name.clone())?, name))).unwrap();
+        repeats_at(&format!(r#"{{"{one}":0,"{other}":0}}"#), None);
+    }
+
+    #[test]
+    fn a_syntax_error_comes_before_a_repetition_and_leaves_no_names_behind() {
+        assert!(matches!(check(br#"{"b":{"a":1,"a":2},"#), Err(JsonError::Syntax { offset: 19, .. })));
+        repeats_at(r#"{"b":1}"#, None);
+    }
+}
