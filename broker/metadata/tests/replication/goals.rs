@@ -279,7 +279,8 @@ fn only_a_rebalance_or_a_new_broker_raises_the_replicas_of_internal_topics() {
     let names = [CONSUMER_OFFSETS, TRANSACTION_STATE, CONNECTOR_OFFSETS, PLUGIN_LOGS];
     for (number, name) in (2..).zip(names) {
         let (id, name) = (TopicId::new(Uuid::from_u128(number)), name.to_owned());
-        let topic = NewTopic { id, name, ..new_topic(&[&[1], &[1]], config("min.insync.replicas", "1")) };
+        let configs = config("min.insync.replicas", "1").into_iter().chain(config("cleanup.policy", "compact"));
+        let topic = NewTopic { id, name, ..new_topic(&[&[1], &[1]], configs.collect()) };
         cluster.run(Command::CreateTopics { topics: vec![topic] });
     }
     let factors = InternalFactors { offsets: 4, transactions: 2, transactions_in_sync: 3 };
