@@ -1,7 +1,8 @@
 //! Records that are posted to the HTTP port.
 
-use crate::support::{command, committed};
+use crate::support::{command, committed, deploy};
 use millrace_tests::broker::Broker;
+use millrace_tests::patience::until;
 use serde_json::{Value, json};
 
 const TOPIC: &str = r#"[topic]
@@ -51,4 +52,37 @@ fn posted_records_pass_the_plugins_and_are_stored_together_or_not_at_all() {
         json!({"topic": "orders", "partition": stored[0].record.partition, "offset": stored[0].offset, "records": 2})
     );
     assert_eq!(second["offset"], stored[2].offset);
+}
+
+#[test]
+fn a_refusal_that_would_recur_has_a_status_below_500_and_says_that_nothing_is_stored_and_what_to_do() {
+    let (original, broker) = (Broker::start(), Broker::start());
+    let (http, from) = (broker.http(), original.bootstrap());
+    assert!(command(original.http(), &["topic", "create", "copied"]).0);
+    let mirror = json!({
+        "connector.class": "mirror", "source.cluster.bootstrap.servers": from, "grants.network": from,
+        "replication.policy.class": "IdentityReplicationPolicy",
+    });
+    deploy(http, "mirror", mirror);
+    until(|| command(http, &["topics"]).1, |topics| topics.contains("mirror of copied"));
+    assert!(command(http, &["topic", "create", "small", "--config", "max.message.bytes=100"]).0);
+    assert!(command(http, &["topic", "create", "keyed", "--config", "cleanup.policy=compact"]).0);
+    let large = format!("{:?}", "x".repeat(200));
+    let refusals = [
+        ("copied/records", "{}", 409, "`millrace topic promote copied`"),
+        ("missing/records", "{}", 404, "`millrace topic create`"),
+        ("small/records?partition=1", "{}", 404, "choose one from 0 to 0"),
+        ("small/records?partitoin=1", "{}", 400, "expected `key` or `partition`"),
+        ("small/records", "{", 400, "correct it"),
+        ("small/records", &large, 422, "max.message.bytes"),
+        ("keyed/records", "{}", 422, "correct or remove"),
+    ];
+    for (path, body, expected, advice) in refusals {
+        let (status, answer) = post(http, path, "application/json", body);
+        let error = answer["error"].as_str().unwrap();
+        assert!(
+            status == expected && error.contains(advice) && error.ends_with("nothing is stored"),
+            "{status}: {error}"
+        );
+    }
 }

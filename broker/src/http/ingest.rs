@@ -1,10 +1,12 @@
 //! `POST /v1/topics/NAME/records`: stores one record, or one for each line of JSON. Status 200 means that all in-sync replicas have them.
+//!
+//! After a status from 400 to 499 nothing is stored, and the same request would fail again. Status 503 says whether the records may be stored.
 
-use super::{ErrorAnswer, ErrorKind, HttpContext};
+use super::{ErrorAnswer, ErrorKind, HttpContext, MAX_REQUEST};
 use crate::processor::IngestError;
 use axum::Json;
 use axum::body::Bytes;
-use axum::extract::rejection::{BytesRejection, QueryRejection};
+use axum::extract::rejection::{BytesRejection, PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -51,27 +53,48 @@ fn values(headers: &HeaderMap, body: Bytes) -> Result<(Vec<usize>, Vec<Bytes>), 
         }
     };
     if !(1..=MOST).contains(&records.len()) {
-        return Err(invalid(format!("a request has 1 to {MOST} records")));
+        return Err(invalid(format!(
+            "a request has 1 to {MOST} records; send at least one, and divide more among several requests"
+        )));
     }
     for (line, value) in &records {
         let checked = serde_json::from_slice::<IgnoredAny>(value);
-        checked
-            .map_err(|error| invalid(format!("the record in line {line} is not JSON ({error}); nothing is stored")))?;
+        checked.map_err(|error| {
+            invalid(format!(
+                "the record in line {line} is not JSON ({error}); correct it, or post it as application/octet-stream"
+            ))
+        })?;
     }
     Ok(records.into_iter().unzip())
 }
 
+/// Adds to the error of a request that has not reached a log.
+fn unstored(answer: ErrorAnswer) -> ErrorAnswer {
+    ErrorAnswer { error: format!("{}; nothing is stored", answer.error), ..answer }
+}
+
+fn unread(rejection: BytesRejection) -> ErrorAnswer {
+    match ErrorAnswer::from(rejection) {
+        ErrorAnswer { kind: kind @ ErrorKind::TooLarge, error, .. } => {
+            ErrorAnswer::new(kind, format!("{error}; post at most {MAX_REQUEST} bytes at a time"))
+        }
+        other => other,
+    }
+}
+
 pub(super) async fn store(
     State(context): State<HttpContext>,
-    Path(topic): Path<String>,
+    topic: Result<Path<String>, PathRejection>,
     destination: Result<Query<Destination>, QueryRejection>,
     headers: HeaderMap,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, ErrorAnswer> {
-    let to = destination.map_err(|error| ErrorAnswer::new(ErrorKind::InvalidRequest, error.body_text()))?;
-    let (lines, values) = values(&headers, body?)?;
+    let refused = |kind, reason: String| unstored(ErrorAnswer::new(kind, reason));
+    let Path(topic) = topic.map_err(|error| refused(ErrorKind::InvalidRequest, error.body_text()))?;
+    let to = destination.map_err(|error| refused(ErrorKind::InvalidRequest, error.body_text()))?;
+    let (lines, values) = body.map_err(unread).and_then(|body| values(&headers, body)).map_err(unstored)?;
     let processor =
-        context.processor.ok_or_else(|| ErrorAnswer::new(ErrorKind::Unavailable, "this node stores no records"))?;
+        context.processor.ok_or_else(|| refused(ErrorKind::Unavailable, "this node stores no records".to_owned()))?;
     match processor.ingest(&topic, to.partition, to.key.as_deref().map(str::as_bytes), &values).await {
         Ok((partition, offset)) => {
             Ok(Json(json!({"topic": topic, "partition": partition, "offset": offset, "records": values.len()}))
@@ -81,11 +104,15 @@ pub(super) async fn store(
             let line = |index: i32| lines.get(usize::try_from(index).ok()?);
             let records: Vec<_> =
                 records.iter().map(|it| json!({"line": line(it.index), "reason": it.reason})).collect();
+            let advice =
+                if records.is_empty() { "" } else { "; correct or remove the refused lines, and post all again" };
             let answer =
-                json!({"kind": "refused", "error": format!("{reason}; nothing is stored"), "refused": records});
+                json!({"kind": "refused", "error": format!("{reason}{advice}; nothing is stored"), "refused": records});
             Ok((StatusCode::UNPROCESSABLE_ENTITY, Json(answer)).into_response())
         }
-        Err(IngestError::NotFound(reason)) => Err(ErrorAnswer::new(ErrorKind::NotFound, reason)),
+        Err(IngestError::NotFound(reason)) => Err(refused(ErrorKind::NotFound, reason)),
+        Err(IngestError::Closed(reason)) => Err(refused(ErrorKind::Conflict, reason)),
+        Err(IngestError::NotNow(reason)) => Err(refused(ErrorKind::Unavailable, format!("{reason}; try again later"))),
         Err(IngestError::Unavailable(reason)) => {
             Err(ErrorAnswer::new(ErrorKind::Unavailable, format!("{reason}; the records may be stored")))
         }
