@@ -104,17 +104,16 @@ fn dead_letters_are_sent_back_as_they_were_after_a_rollback() {
     assert!(millrace(&broker, "dead-letters show in-dead-letters 0:0").contains("forged"));
     fails(&broker, "dead-letters show in-dead-letters 0:1", "no committed record at 0:1");
     assert_eq!(millrace(&broker, "dead-letters redrive in-dead-letters"), "records sent back: 1\n");
-    until(list, |listed| listed.starts_with("0:2\tin 1:1\t"));
+    until(list, |listed| listed.starts_with("0:2\tin 1:0\t"));
 
     assert!(millrace(&broker, "plugin rollback in").contains("plugin[0].config"));
     for count in [1, 0] {
         assert_eq!(millrace(&broker, "dead-letters redrive in-dead-letters"), format!("records sent back: {count}\n"));
         expect_values(&broker, "unique", "a");
     }
-    let stored = millrace(&broker, "consume in --json");
-    let mut stored: Vec<Value> = stored.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    stored.iter_mut().for_each(|record| record["offset"] = Value::Null);
-    assert_eq!(stored, vec![stored[0].clone(); 3]);
+    let [stored, copied] = ["in", "unique"].map(|topic| millrace(&broker, &format!("consume {topic} --json")));
+    let [stored, copied] = [stored, copied].map(|line| serde_json::from_str::<Value>(&line).unwrap());
+    assert!(["key", "value", "headers", "timestamp"].iter().all(|part| stored[part] == copied[part]), "{copied}");
 
     millrace(&broker, "produce in-dead-letters stray");
     let (_, _, error) = run(&broker, &["dead-letters", "redrive", "in-dead-letters"], "");
@@ -132,7 +131,6 @@ fn dead_letters_are_sent_back_as_they_were_after_a_rollback() {
     apply(&broker, &[("in", &format!("{hash}{}", dedupe("key")))]);
     millrace(&broker, r#"produce in {"card":1}"#);
     until(list, |listed| !listed.is_empty());
-    fails(&broker, "dead-letters redrive in-dead-letters", "would process it a second time");
     fails(&broker, "plugin rollback in", "that would remove hash-fields");
     apply(&broker, &[("in", &format!("{mask}{}", dedupe("value")))]);
     assert_eq!(millrace(&broker, "dead-letters redrive in-dead-letters --reprocess"), "records sent back: 1\n");

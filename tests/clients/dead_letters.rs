@@ -79,7 +79,7 @@ fn a_letter_has_the_time_of_the_broker_and_is_sent_back_with_that_of_its_record(
     expect_values(&broker, LETTERS, "trap trap");
     assert!(times(LETTERS).iter().all(|time| *time >= now.get()));
     apply(&broker, &[("in", kept)]);
-    done(&broker, &["dead-letters", "redrive", LETTERS], "");
+    done(&broker, &["dead-letters", "redrive", LETTERS, "--reprocess"], "");
     assert_eq!(times("in"), [2, 1, 2]);
 }
 

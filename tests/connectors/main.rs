@@ -30,6 +30,7 @@ mod object;
 mod positions;
 mod postgres;
 mod redis;
+mod redrive;
 mod rest;
 mod runtime;
 mod secrets;

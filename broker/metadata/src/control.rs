@@ -1,6 +1,6 @@
 //! What operators change about attachments at the stage follow. Topic files do not describe it, so applying them does not undo it.
 
-use crate::{ApplyError, Image, Response, StartAt, Topic};
+use crate::{ApplyError, Image, MetadataVersion, Response, StartAt, Topic};
 use millrace_model::TopicId;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -15,6 +15,9 @@ pub enum FollowAction {
     Resume,
     /// It begins anew at this record, without state. It remains paused if it is.
     Reset(StartAt),
+    /// It continues with the position and the state that it had before it was removed. They are stored under this index, which is that of the command
+    /// that had added or reset it. Needs metadata version 9.
+    Continue(u64),
 }
 
 /// The result of the commands for an attachment.
@@ -51,6 +54,10 @@ impl Image {
             FollowAction::Pause => control.paused = true,
             FollowAction::Resume => control.paused = false,
             FollowAction::Reset(start) => (control.reset, *since) = (Some((start, topic.partitions.len())), self.index),
+            FollowAction::Continue(earlier) if self.version >= MetadataVersion::V9 => *since = earlier.min(*since),
+            FollowAction::Continue(_) => {
+                return Err(ApplyError::Request { reason: "the command needs metadata version 9".to_owned() });
+            }
         }
         self.put_topic(Arc::new(topic));
         Ok(Response::Done)

@@ -16,6 +16,10 @@ pub const PLUGIN_LOGS: &str = "__plugin_logs";
 pub const CONNECTOR_OFFSETS: &str = "__connector_offsets";
 /// The names of the topics that store the state of plugins begin with this.
 pub(crate) const CHANGELOGS: &str = "__state.";
+/// The names of the topics with the dead letters that were given back to a plugin or a sink begin with this.
+pub const INBOXES: &str = "__redrive.";
+/// The names of the consumer groups and transactional ids of redrives begin with this.
+const REDRIVES: &str = "millrace-redrive/";
 
 /// The names of the topics between a plugin that changes keys and the next one begin with this.
 pub const REPARTITION_PREFIX: &str = "__repartition.";
@@ -28,9 +32,9 @@ pub fn is_internal_topic(name: &str) -> bool {
     matches!(name, CONSUMER_OFFSETS | TRANSACTION_STATE | SHARE_GROUP_STATE)
 }
 
-/// Returns true if only the nodes may write to the topic, because it has the state, the offsets or the logs of plugins.
+/// Returns true if only the nodes may write to the topic, because it has the state, the offsets, the logs or the redriven records of plugins.
 pub fn is_plugin_topic(name: &str) -> bool {
-    matches!(name, PLUGIN_LOGS | CONNECTOR_OFFSETS) || is_changelog(name)
+    matches!(name, PLUGIN_LOGS | CONNECTOR_OFFSETS) || is_changelog(name) || name.starts_with(INBOXES)
 }
 
 /// Returns true if the topic has the state of a plugin.
@@ -38,9 +42,19 @@ pub fn is_changelog(name: &str) -> bool {
     name.starts_with(CHANGELOGS)
 }
 
-/// Returns true if only the nodes may use the transactional id, because it is that of a plugin at the stage follow or of a connector.
+/// Returns true if only the nodes may use the transactional id, because it is that of a plugin at the stage follow, of a connector or of a redrive.
 pub fn is_plugin_transaction(id: &str) -> bool {
-    id.starts_with("millrace-follow/") || id.starts_with("millrace-connect/")
+    id.starts_with("millrace-follow/") || id.starts_with("millrace-connect/") || is_redrive_group(id)
+}
+
+/// Returns the consumer group whose offsets say which letters of a dead-letter topic were sent back. It is also the transactional id that moves them.
+pub fn redrive_group(topic: &str) -> String {
+    format!("{REDRIVES}{topic}")
+}
+
+/// Returns true if [`redrive_group`] returns this name for some topic.
+pub fn is_redrive_group(group: &str) -> bool {
+    group.starts_with(REDRIVES)
 }
 
 /// Why a topic name is not valid, in the words of Kafka's own messages.

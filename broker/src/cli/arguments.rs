@@ -9,6 +9,7 @@ use super::cluster::{DrainOptions, ReassignOptions, RebalanceOptions, RecoverOpt
 use super::connector::ConnectorCommand;
 use super::plugin::replay::ReplayOptions;
 use super::plugin::shadow::ShadowOptions;
+use super::preview::DryRun;
 use crate::config::node::{DEFAULT_DATA_DIR, DEFAULT_HTTP, DEFAULT_LISTEN};
 use crate::config::topic::check_plugin_version;
 use crate::config::{Overrides, units};
@@ -485,6 +486,9 @@ pub struct ApplyOptions {
     /// Topic files, connector files, and directories with such files (*.toml)
     #[arg(required = true, value_name = "PATH")]
     pub paths: Vec<PathBuf>,
+    /// Only show what would change, as `millrace plan` does
+    #[arg(long)]
+    pub dry_run: bool,
     /// How to reach the broker.
     #[command(flatten)]
     pub connection: Connection,
@@ -667,6 +671,9 @@ pub struct DeleteTopicOptions {
     /// The topics' names
     #[arg(required = true, value_name = "NAME")]
     pub names: Vec<String>,
+    /// Whether it only counts.
+    #[command(flatten)]
+    pub preview: DryRun,
     /// How to reach the broker.
     #[command(flatten)]
     pub connection: KafkaConnection,

@@ -14,6 +14,7 @@ mod groups;
 mod kafka;
 mod output;
 mod plugin;
+mod preview;
 mod problems;
 mod produce;
 pub mod quickstart;

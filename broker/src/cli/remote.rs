@@ -4,10 +4,10 @@ use super::arguments::{ApplyOptions, Connection, DeletePluginOptions, PlanOption
 use super::client::Client;
 use super::error::CliError;
 use super::output::{Output, Paint};
-use super::problems;
+use super::{preview, problems};
 use crate::config::bundle::read_component;
 use crate::config::units::{show_age, show_bytes};
-use crate::config::{Bundle, Problems};
+use crate::config::{ApplyRequest, Bundle, Problems};
 use crate::http::{BrokerInfo, PlanAnswer, PluginInfo, RefusalInfo, RefusalsAnswer, StatusAnswer, TopicInfo};
 use crate::plugins::Effect;
 use crate::problems::Problem;
@@ -23,7 +23,8 @@ pub(super) const DIFFERS: u8 = 3;
 
 /// `millrace plan PATH`
 pub fn plan(options: &PlanOptions, output: &mut Output) -> Result<ExitCode, CliError> {
-    let answer = ask("/v1/plan", &options.paths, &options.connection, output)?;
+    let answer =
+        ask(&options.paths, &options.connection, output, |client, request, _, _| client.post("/v1/plan", request))?;
     let differs = !answer.differences.is_empty();
     if options.connection.json {
         output.json(&answer)?;
@@ -36,6 +37,7 @@ pub fn plan(options: &PlanOptions, output: &mut Output) -> Result<ExitCode, CliE
                 start.topic, start.name
             ));
         }
+        answer.impacts.iter().for_each(|impact| output.line(preview::describe(impact)));
         let differences = count(&answer, "difference");
         output.line(format!("\n{differences}; apply them with: millrace apply {}", shown(&options.paths)));
     } else {
@@ -47,7 +49,16 @@ pub fn plan(options: &PlanOptions, output: &mut Output) -> Result<ExitCode, CliE
 
 /// `millrace apply PATH`
 pub fn apply(options: &ApplyOptions, output: &mut Output) -> Result<(), CliError> {
-    let answer = ask("/v1/apply", &options.paths, &options.connection, output)?;
+    let ApplyOptions { paths, dry_run, connection } = options.clone();
+    if dry_run {
+        return plan(&PlanOptions { paths, exit_code: false, connection }, output).map(drop);
+    }
+    let answer = ask(&paths, &connection, output, |client, request, working, output| {
+        // The apply reports the errors of the files.
+        let impacts = client.post::<PlanAnswer>("/v1/plan", request).map(|plan| plan.impacts).unwrap_or_default();
+        working.suspend(|| preview::warn(&impacts, output));
+        Ok(PlanAnswer { impacts, ..client.post("/v1/apply", request)? })
+    })?;
     if options.connection.json {
         return output.json(&answer);
     }
@@ -265,12 +276,17 @@ pub fn status(connection: &Connection, output: &mut Output) -> Result<(), CliErr
 }
 
 /// Uploads the components that the files name by path, and then sends the files.
-fn ask(path: &str, from: &[PathBuf], connection: &Connection, output: &mut Output) -> Result<PlanAnswer, CliError> {
+fn ask(
+    from: &[PathBuf],
+    connection: &Connection,
+    output: &mut Output,
+    send: impl FnOnce(&Client, &ApplyRequest, &ProgressBar, &mut Output) -> Result<PlanAnswer, CliError>,
+) -> Result<PlanAnswer, CliError> {
     let bundle = Bundle::read(from)?;
     let client = Client::new(connection)?;
     let text = "compiling plugins on the broker";
     let working = if bundle.components.is_empty() { progress(text.to_owned()) } else { compiling(text, output) };
-    let answer = upload(&bundle, &client).and_then(|()| client.post(path, &bundle.request));
+    let answer = upload(&bundle, &client).and_then(|()| send(&client, &bundle.request, &working, output));
     working.finish_and_clear();
     answer
 }

@@ -8,7 +8,7 @@ use super::error::CliError;
 use super::kafka::{EARLIEST, LATEST, TIMEOUT_MS, check, name};
 use super::output::{Output, Paint, printable};
 use super::remote;
-use crate::http::{TopicInfo, path_segment};
+use crate::http::{PreviewRequest, TopicInfo, path_segment};
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use millrace_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest};
 use millrace_protocol::{ErrorCode, StrBytes};
@@ -75,6 +75,13 @@ fn promote(names: &[String], connection: &Connection, output: &mut Output) -> Re
 fn delete(options: &DeleteTopicOptions, output: &mut Output) -> Result<ExitCode, CliError> {
     if let Some(internal) = options.names.iter().find(|name| millrace_metadata::is_internal_topic(name)) {
         return Err(CliError::new(format!("{internal} is an internal topic, and the broker needs its records")));
+    }
+    if !options.preview.announce(
+        &PreviewRequest::DeleteTopics(options.names.clone()),
+        &options.connection.http,
+        output,
+    )? {
+        return Ok(ExitCode::SUCCESS);
     }
     let names = options.names.iter().map(|topic| name(topic)).collect();
     let request = DeleteTopicsRequest::default().with_topic_names(names).with_timeout_ms(TIMEOUT_MS);

@@ -7,6 +7,7 @@ use crate::config::secrets;
 use crate::metrics::PluginUsage;
 use crate::plugins::{Effect, Refusal};
 use crate::problems::Problem;
+use crate::processor::Impact;
 use millrace_metadata::{Attachment, FaultPolicy, Follow, HostGrants, Image, Plugin, Stage, Topic};
 use millrace_model::{NodeId, Offset};
 use serde::{Deserialize, Serialize};
@@ -28,6 +29,9 @@ pub struct PlanAnswer {
     /// Consequences that the differences do not show.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// The records that plugins and connectors would repeat or skip. Only a plan and a preview have them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub impacts: Vec<Impact>,
 }
 
 /// The first records of a plugin at the stage follow.
@@ -50,6 +54,7 @@ impl PlanAnswer {
             unnamed: plan.unnamed,
             starts: Vec::new(),
             warnings: plan.warnings,
+            impacts: Vec::new(),
         }
     }
 }

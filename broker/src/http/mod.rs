@@ -15,8 +15,10 @@
 //! GET  /v1/topics/NAME/plugins/NAME/state   its committed state; see `state`
 //! POST /v1/topics/NAME/records       stores records; see `ingest`
 //! POST /v1/topics/NAME/rollback      attaches the earlier plugins again; the body is `{}`
+//! POST /v1/topics/NAME/redrive       sends the letters of a dead-letter topic back (`RedriveRequest`, `RedriveReport`)
 //! POST /v1/topics/NAME/shadow        compares plugins at the stage produce on arriving batches (`ShadowRequest`, `ShadowReport`)
 //! POST /v1/plan  /v1/apply           compares or applies topic files (`ApplyRequest`, `PlanAnswer`)
+//! POST /v1/preview                   the records that another command would repeat or skip (`PreviewRequest`, `PlanAnswer`)
 //! POST /v1/moves                     plans or begins moves of replicas (`MovesRequest`, `MovesAnswer`)
 //! GET  /v1/usage                     time, records, memory and lag of each attached plugin, over all brokers
 //! GET  /v1/plugins                   the registry
@@ -43,6 +45,7 @@ mod error;
 mod guard;
 mod ingest;
 mod moves;
+mod preview;
 mod routes;
 mod state;
 #[cfg(test)]
@@ -58,6 +61,7 @@ pub use connect::{LogLevels, path_segment};
 pub use connections::{HttpPort, serve};
 pub use error::{ControlError, ErrorAnswer, ErrorKind};
 pub use moves::{MoveInfo, MovesAnswer, MovesRequest};
+pub use preview::PreviewRequest;
 pub use state::{as_json, from_hex};
 
 use crate::problems::Problem;

@@ -5,6 +5,7 @@ use super::answer::{
     TopicInfo, UsageAnswer, VersionsAnswer,
 };
 use super::error::{ErrorAnswer, ErrorKind};
+use super::preview::{self, PreviewRequest};
 use super::{HttpContext, MAX_REQUEST, MovesAnswer, MovesRequest, connect, connections, guard, ingest, state, uploads};
 use crate::cluster::StartProgress;
 use crate::config::ApplyRequest;
@@ -12,6 +13,7 @@ use crate::config::bundle::MAX_COMPONENT;
 use crate::config::connector::shown;
 use crate::config::{HostPort, secrets};
 use crate::plugins::ShadowReport;
+use crate::processor::{RedriveReport, RedriveRequest};
 use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, JsonRejection, QueryRejection};
 use axum::extract::{DefaultBodyLimit, Path, Query, Request, State};
@@ -56,6 +58,7 @@ pub(super) fn router(context: HttpContext) -> Router {
         .route("/v1/topics/{name}/plugins/{plugin}", post(control))
         .route("/v1/topics/{name}/plugins/{plugin}/state", get(state::read))
         .route("/v1/topics/{name}/rollback", post(roll_back))
+        .route("/v1/topics/{name}/redrive", post(redrive))
         .route("/v1/topics/{name}/shadow", post(shadow))
         .route("/v1/topics/{name}/promote", post(promote))
         .route("/v1/topics/{name}/records", post(ingest::store))
@@ -63,6 +66,7 @@ pub(super) fn router(context: HttpContext) -> Router {
         .route("/v1/usage", get(usage))
         .route("/v1/plugins", get(plugins))
         .route("/v1/plan", post(plan))
+        .route("/v1/preview", post(preview))
         .route("/v1/apply", post(apply))
         .route("/v1/moves", post(moves))
         .layer(DefaultBodyLimit::max(MAX_REQUEST))
@@ -241,7 +245,12 @@ async fn plan(State(context): State<HttpContext>, request: JsonBody<ApplyRequest
             starts.push(StartInfo { topic: topic.name.clone(), name: follow.name.clone(), offsets });
         }
     }
-    Ok(Json(PlanAnswer { starts, ..PlanAnswer::new(plan, false) }))
+    let impacts = preview::impacts(&context, &plan).await;
+    Ok(Json(PlanAnswer { starts, impacts, ..PlanAnswer::new(plan, false) }))
+}
+
+async fn preview(State(context): State<HttpContext>, request: JsonBody<PreviewRequest>) -> Answer<PlanAnswer> {
+    Ok(Json(preview::of_request(&context, request?.0).await?))
 }
 
 async fn apply(State(context): State<HttpContext>, request: JsonBody<ApplyRequest>) -> Answer<PlanAnswer> {
@@ -272,9 +281,21 @@ async fn roll_back(
 ) -> Answer<PlanAnswer> {
     // A web page can post a form to this port, but not JSON.
     drop(body?);
-    let plan = within_limit(context.applier.roll_back(&topic)).await?;
+    let plan = within_limit(context.applier.roll_back(&topic, context.processor.as_ref())).await?;
     tracing::info!(topic, "plugins rolled back");
     Ok(Json(PlanAnswer::new(plan, true)))
+}
+
+async fn redrive(
+    State(context): State<HttpContext>,
+    Path(name): Path<String>,
+    request: JsonBody<RedriveRequest>,
+) -> Answer<RedriveReport> {
+    let (request, unavailable) = (request?.0, |reason: String| ErrorAnswer::new(ErrorKind::Unavailable, reason));
+    let topic = context.applier.image().topic(&name).filter(|topic| topic.view_of.is_none()).cloned();
+    let topic = topic.ok_or_else(|| ErrorAnswer::new(ErrorKind::NotFound, format!("there is no topic {name:.250}")))?;
+    let processor = context.processor.ok_or_else(|| unavailable("this node runs no plugins".to_owned()))?;
+    Ok(Json(processor.redrive(topic, request).await.map_err(unavailable)?))
 }
 
 async fn shadow(

@@ -1,7 +1,8 @@
 //! Dead letters of the stage produce. It is a trait, because this module cannot write to topics.
 //!
 //! The outcome of a batch is returned only after its letters are stored. So every acknowledged record that a plugin has refused is in the
-//! dead-letter topic. The batch can still fail afterwards, and its retry then repeats the letters.
+//! dead-letter topic. The batch can still fail afterwards, and its retry then repeats the letters. A letter names its batch, so that a redrive
+//! can tell.
 
 use crate::partition::{RecordRejection, StageContext};
 use futures::future::BoxFuture;

@@ -5,6 +5,7 @@
 //! At the stage follow, the task writes them in its transaction. At the stage produce, [`ProduceStageWriter`] does so without one.
 
 use super::error::FollowError;
+use super::marks::{ATTACHMENT_HEADER, AttachmentMark, BATCH_HEADER, BatchMark};
 use super::output::{NewRecord, Output};
 use super::producer::{addressed, refusal};
 use super::{Brokers, Parts};
@@ -25,7 +26,7 @@ use tokio::sync::Semaphore;
 /// The most bytes of the letters for one batch of a producer, before compression. A letter can be a hundred times as large as its record.
 const MOST_BYTES: usize = 64 << 20;
 /// The bytes that the headers add to a letter, roughly.
-const HEADER_BYTES: usize = 400;
+const HEADER_BYTES: usize = 500;
 /// How long a leader waits for the in-sync replicas of the dead-letter topic.
 const TIMEOUT_MS: i32 = 8_000;
 /// The offset in the letter of a record that was never stored.
@@ -55,13 +56,12 @@ pub(super) struct Origin {
     /// The offset of each record.
     pub offsets: Arc<[Offset]>,
     pub plugin: PluginReference,
+    pub mark: AttachmentMark,
 }
 
-impl Origin {
-    /// Returns the values of the headers that all letters have in common.
-    fn common(&self) -> [String; 4] {
-        [self.topic.to_string(), self.partition.to_string(), self.plugin.to_string(), self.plugin.hash.to_string()]
-    }
+/// Returns the values of the headers that all letters of a plugin and a partition have in common.
+fn common(topic: &str, partition: PartitionId, plugin: &PluginReference) -> [String; 4] {
+    [topic.to_owned(), partition.to_string(), plugin.to_string(), plugin.hash.to_string()]
 }
 
 /// Returns [`DEAD_LETTER_HEADERS`] with their values.
@@ -79,19 +79,23 @@ fn letter_headers<'a>(
     record: &RecordView<'a>,
     common: &'a [String; 4],
     [offset, timestamp, reason]: [&'a str; 3],
+    (mark_header, mark): (&'static str, &'a str),
 ) -> Vec<(&'a [u8], Option<&'a [u8]>)> {
     let own = record.headers().iter().map(|header| (header.key, header.value));
     let mut all: Vec<_> = own.chain(headers(common, offset, reason)).collect();
     all.insert(all.len() - 1, (TIMESTAMP_HEADER.as_bytes(), Some(timestamp.as_bytes())));
+    all.insert(all.len() - 1, (mark_header.as_bytes(), Some(mark.as_bytes())));
     all
 }
 
 /// Returns a batch with letters that only name their records, because these cannot be read or the dead-letter topic refuses them.
 pub(super) fn reference(now: Timestamp, reason: &str, from: &Origin) -> Result<Batch, FollowError> {
-    let (mut letters, common) = (BatchBuilder::new(), from.common());
+    let (mut letters, common) = (BatchBuilder::new(), common(&from.topic, from.partition, &from.plugin));
+    let mark = from.mark.to_string();
+    let more = [(ATTACHMENT_HEADER, mark.as_str()), (OMITTED_HEADER, "true")]
+        .map(|(name, text)| (name.as_bytes(), Some(text.as_bytes())));
     for offset in from.offsets.iter().map(Offset::to_string) {
-        let headers: Vec<_> =
-            headers(&common, &offset, reason).chain([(OMITTED_HEADER.as_bytes(), Some(&b"true"[..]))]).collect();
+        let headers: Vec<_> = headers(&common, &offset, reason).chain(more).collect();
         letters.append(now, None, None, HeaderSource::Pairs(&headers)).map_err(FollowError::new)?;
     }
     letters.build().map_err(FollowError::new)
@@ -104,7 +108,8 @@ pub(super) fn collect(
     refused: &[RecordRejection],
     from: &Origin,
 ) -> Result<Batch, FollowError> {
-    let (header, common) = (records.header(), from.common());
+    let (header, common) = (records.header(), common(&from.topic, from.partition, &from.plugin));
+    let mark = from.mark.to_string();
     let mut refused = refused.iter().peekable();
     let mut letters = BatchBuilder::new();
     let section = records.records_section();
@@ -112,7 +117,8 @@ pub(super) fn collect(
         let Some(refusal) = refused.next_if(|refusal| refusal.index == at) else { continue };
         let record = record.map_err(FollowError::new)?;
         let (offset, timestamp) = (offset.to_string(), NewRecord::of(header, &record).timestamp.get().to_string());
-        let headers = letter_headers(&record, &common, [&offset, &timestamp, &refusal.reason]);
+        let headers =
+            letter_headers(&record, &common, [&offset, &timestamp, &refusal.reason], (ATTACHMENT_HEADER, &mark));
         let appended = letters.append(now, record.key(), record.value(), HeaderSource::Pairs(&headers));
         appended.map_err(FollowError::new)?;
     }
@@ -145,7 +151,12 @@ impl ProduceStageWriter {
         let output = Output::find(&topic, &image, &keys)?;
         let partition = PartitionId::new(letters.context.partition.get() % output.partitions.max(1));
         let at = TopicPartition { topic: output.topic, partition };
-        let batches = parts.compute(move || in_batches(&letters, output.batch_bytes())).await?;
+        let source = image.locate(&letters.context.topic, letters.context.partition);
+        let (source, log) = source
+            .and_then(|source| Some((source, parts.partitions.get(source)?)))
+            .ok_or_else(|| FollowError::new("this node no longer leads the partition"))?;
+        let mark = BatchMark::new(source.topic, log.reader().end_offset(), letters.batch.header());
+        let batches = parts.compute(move || in_batches(&letters, mark, output.batch_bytes())).await?;
         for batch in batches.map_err(|error| DeadLetterError::Refused(error.to_string()))? {
             let (leader, data) = addressed(&image, at, &batch)?;
             let request =
@@ -181,11 +192,9 @@ impl From<FollowError> for DeadLetterError {
 }
 
 /// Returns the letters in batches with the producer's codec. Each has at most `batch_bytes` before compression, or only one letter.
-fn in_batches(letters: &DeadLetters, batch_bytes: usize) -> Result<Vec<Batch>, FollowError> {
+fn in_batches(letters: &DeadLetters, mark: BatchMark, batch_bytes: usize) -> Result<Vec<Batch>, FollowError> {
     let DeadLetters { batch, context, plugin, refused, .. } = letters;
-    let (topic, header) = (Arc::clone(&context.topic), batch.header());
-    let common =
-        Origin { topic, partition: context.partition, offsets: Arc::default(), plugin: plugin.clone() }.common();
+    let (header, common) = (batch.header(), common(&context.topic, context.partition, plugin));
     let codec = Compression::of(header.attributes).map_err(FollowError::new)?;
     let plain = rewrite::plain_records(batch, DECOMPRESSED_LIMIT).map_err(FollowError::new)?;
     let empty = || BatchBuilder::new().compression(codec, None);
@@ -194,8 +203,8 @@ fn in_batches(letters: &DeadLetters, batch_bytes: usize) -> Result<Vec<Batch>, F
         let Some(refusal) = refused.next_if(|refusal| refusal.index == at) else { continue };
         let record = record.map_err(FollowError::new)?;
         let original = NewRecord::of(header, &record);
-        let timestamp = original.timestamp.get().to_string();
-        let headers = letter_headers(&record, &common, [NO_OFFSET, &timestamp, &refusal.reason]);
+        let (timestamp, mark) = (original.timestamp.get().to_string(), mark.at(at).to_string());
+        let headers = letter_headers(&record, &common, [NO_OFFSET, &timestamp, &refusal.reason], (BATCH_HEADER, &mark));
         let letter = NewRecord { timestamp: context.now, headers: HeaderSource::Pairs(&headers), ..original };
         bytes += letter.bytes();
         if bytes > MOST_BYTES {

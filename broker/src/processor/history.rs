@@ -34,6 +34,11 @@ impl VersionHistory {
         self.0.iter().rfind(|(first, _)| *first <= offset)?.1.rsplit_once(':')
     }
 
+    /// Returns the first offset for which the version is known.
+    pub(super) fn first(&self) -> Option<Offset> {
+        self.0.first().map(|(first, _)| *first)
+    }
+
     pub(super) const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -17,6 +17,8 @@ use std::sync::Arc;
 const RECORDS: usize = 8192;
 /// The isolation level of consumers that get only committed records.
 const READ_COMMITTED: i8 = 1;
+/// The replica id for which ListOffsets returns the end of the log.
+const DEBUGGING: i32 = -2;
 
 /// An offset that the leader of a partition knows.
 #[derive(Clone, Copy, Debug)]
@@ -24,6 +26,8 @@ pub(super) enum Boundary {
     LogStart,
     LastStable,
     HighWatermark,
+    /// The end of the leader's log, with the records that are not replicated yet.
+    LogEnd,
     /// The first committed record with at least this timestamp, or -1 if there is none.
     Time(i64),
 }
@@ -43,7 +47,7 @@ pub(super) async fn offsets(
     let (timestamp, isolation) = match boundary {
         Boundary::LogStart => (-2, 0),
         Boundary::LastStable => (-1, READ_COMMITTED),
-        Boundary::HighWatermark => (-1, 0),
+        Boundary::HighWatermark | Boundary::LogEnd => (-1, 0),
         Boundary::Time(time) => (time.max(0), READ_COMMITTED),
     };
     let mut leaders = BTreeMap::<NodeId, Vec<_>>::new();
@@ -51,10 +55,10 @@ pub(super) async fn offsets(
         let asked = ListOffsetsPartition::default().with_partition_index(partition.get()).with_timestamp(timestamp);
         leaders.entry(leader(topic, *partition)?).or_default().push(asked);
     }
-    let mut found = BTreeMap::new();
+    let (mut found, replica) = (BTreeMap::new(), if matches!(boundary, Boundary::LogEnd) { DEBUGGING } else { -1 });
     for (leader, asked) in leaders {
         let asked = ListOffsetsTopic::default().with_name(TopicName(text(&topic.name))).with_partitions(asked);
-        let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_isolation_level(isolation);
+        let request = ListOffsetsRequest::default().with_replica_id(BrokerId(replica)).with_isolation_level(isolation);
         let answer = parts.brokers.ask(leader, &request.with_topics(vec![asked])).await?;
         for partition in answer.topics.into_iter().flat_map(|topic| topic.partitions) {
             check("ListOffsets", partition.error_code)?;
@@ -111,15 +115,7 @@ pub(super) async fn read(
             log.ok_or_else(|| FollowError::new(format!("partition {partition} of {} is not open", topic.name)))?;
         parts.compute(move || source::read(log.reader(), range, log.last_stable_offset(), RECORDS)).await??
     } else {
-        let request = fetch_request(&[(topic.name.as_str().into(), topic.at(partition), from)]);
-        let answer = parts.brokers.ask(leader, &request).await?;
-        check("Fetch", answer.error_code)?;
-        let data = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
-        let data = data.ok_or_else(|| FollowError::new("the response to Fetch has no partition"))?;
-        check("Fetch", data.error_code)?;
-        let aborted = AbortedProducers::of_response(&data);
-        // The last batch of a response may be incomplete.
-        let batches = Batch::all(data.records.unwrap_or_default()).map_while(Result::ok).collect();
+        let (batches, aborted) = batches(parts, topic, partition, from).await?;
         parts.compute(move || source::merge(batches, aborted, range, RECORDS)).await??
     };
     if chunk.next <= from {
@@ -132,6 +128,24 @@ pub(super) async fn read(
         return Err(FollowError::new(format!("offset {from} of {}-{partition} is not committed yet", topic.name)));
     }
     Ok(chunk)
+}
+
+/// Fetches the stable batches from the one with an offset on, and the transactions among them that were aborted.
+pub(super) async fn batches(
+    parts: &Parts,
+    topic: &Topic,
+    partition: PartitionId,
+    from: Offset,
+) -> Result<(Vec<Batch>, AbortedProducers), FollowError> {
+    let request = fetch_request(&[(topic.name.as_str().into(), topic.at(partition), from)]);
+    let answer = parts.brokers.ask(leader(topic, partition)?, &request).await?;
+    check("Fetch", answer.error_code)?;
+    let data = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
+    let data = data.ok_or_else(|| FollowError::new("the response to Fetch has no partition"))?;
+    check("Fetch", data.error_code)?;
+    let aborted = AbortedProducers::of_response(&data);
+    // The last batch of a response may be incomplete.
+    Ok((Batch::all(data.records.unwrap_or_default()).map_while(Result::ok).collect(), aborted))
 }
 
 /// Returns a request for the committed records of partitions, each with the name of its topic and the first offset.

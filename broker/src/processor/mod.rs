@@ -29,13 +29,16 @@ mod connect;
 mod dead_letters;
 mod error;
 mod history;
+mod impact;
 mod ingest;
 mod lag;
 mod leaders;
 mod logs;
+mod marks;
 mod output;
 mod positions;
 mod producer;
+mod redrive;
 mod source;
 mod state_file;
 mod table;
@@ -46,9 +49,12 @@ pub use changelog::{ENTRY_PREFIX, EXPIRES_HEADER};
 pub use connect::{Checked, ConnectError, ConnectorOffset, Connectors, Described, connector_subject};
 pub use dead_letters::{DEAD_LETTER_HEADERS, OMITTED_HEADER, TIMESTAMP_HEADER};
 pub use history::VersionHistory;
+pub use impact::Impact;
 pub use ingest::IngestError;
 pub use logs::PluginLog;
+pub use marks::{BATCH_HEADER, is_without_transaction};
 pub use positions::Positions;
+pub use redrive::{RedriveReport, RedriveRequest, RedriveStop};
 pub use source::AbortedProducers;
 pub use state_file::StateFiles;
 
@@ -124,6 +130,8 @@ pub struct Processor {
     parts: Arc<Parts>,
     positions: Positions,
     reading: Arc<tokio::sync::Mutex<()>>,
+    /// Held by a redrive, which would fence another one of its topic.
+    redriving: Arc<tokio::sync::Mutex<()>>,
     /// The plugins have only a weak reference to it.
     _dead_letters: Arc<dyn DeadLetterWriter>,
 }
@@ -134,7 +142,7 @@ impl Processor {
         let parts = Arc::new(parts);
         let dead_letters: Arc<dyn DeadLetterWriter> = Arc::new(ProduceStageWriter::new(Arc::clone(&parts)));
         parts.plugins.set_dead_letter_writer(&dead_letters);
-        Self { parts, positions, reading: Arc::default(), _dead_letters: dead_letters }
+        Self { parts, positions, reading: Arc::default(), redriving: Arc::default(), _dead_letters: dead_letters }
     }
 
     /// Returns the connectors, without tasks. They use the same parts of the node.

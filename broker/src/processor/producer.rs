@@ -315,6 +315,12 @@ impl Producer {
         if offsets.is_empty() {
             return self.commit_records().await;
         }
+        self.add_offsets(group, offsets).await?;
+        self.end().await
+    }
+
+    /// Adds offsets of a group to the transaction.
+    pub async fn add_offsets(&self, group: &str, offsets: &[GroupOffset]) -> Result<(), FollowError> {
         let partition = |it: &GroupOffset| {
             TxnOffsetCommitRequestPartition::default()
                 .with_partition_index(it.partition)
@@ -340,8 +346,7 @@ impl Producer {
             let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
             partitions.try_for_each(|partition| check("TxnOffsetCommit", partition.error_code))
         };
-        self.repeat(send).await?;
-        self.end().await
+        self.repeat(send).await.map(drop)
     }
 
     /// Commits the transaction without a new position. Without records, there is none to commit.

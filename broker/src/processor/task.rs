@@ -1,11 +1,14 @@
 //! The task of one attachment for one partition: reads committed records, runs the plugin, and commits what it returns with the new position.
 
+mod redriven;
+
 use super::Parts;
 use super::backoff::{Attempt, Backoff};
 use super::changelog::{self, Changelog, StateCopy};
 use super::dead_letters::{self, Origin};
 use super::error::FollowError;
 use super::leaders::{self, Boundary};
+use super::marks::AttachmentMark;
 use super::output::{self, Output, Outputs};
 use super::producer::{Claim, PositionKey, Producer};
 use super::source::{self, Chunk};
@@ -15,6 +18,7 @@ use crate::partition::{PartitionHandle, RecordOffsets, RecordRejection, StageCon
 use crate::plugins::{Effect, Processed, Stores, TopicStage};
 use millrace_metadata::{Attachment, FaultPolicy, Follow, FollowControl, Grants, MetadataVersion, StartAt};
 use millrace_model::{Batch, Compression, LeaderEpoch, LogLimiter, Offset, TopicPartition};
+use redriven::InboxWatch;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::ops::Range;
@@ -160,10 +164,20 @@ impl Task {
         }
         // After an error the whole state has to be restored, so it is better to wait for new leaders of the outputs and the coordinators.
         claim.producer.is_patient = changelog.is_some();
-        let mut took = Duration::ZERO;
+        let (mut took, mut inbox) = (Duration::ZERO, InboxWatch::default());
         loop {
             attempt.has_advanced |= partition.last_stable_offset() <= position;
-            wait_for_records(&partition, position).await;
+            tokio::select! {
+                biased;
+                arrival = inbox.next(self) => {
+                    self.check_epoch(&partition)?;
+                    let processed = self.process_redriven(arrival?, &mut claim, changelog.as_ref(), position).await;
+                    attempt.has_advanced = processed.is_ok();
+                    processed?;
+                    continue;
+                }
+                () = wait_for_records(&partition, position) => {}
+            }
             let turn = self.follower.turns.acquire().await.map_err(FollowError::new)?;
             let began = Instant::now();
             // The record at which the plugin stopped gets a transaction of its own, after one with the records before it.
@@ -469,7 +483,12 @@ impl Task {
 
     fn origin(&self, offsets: Arc<[Offset]>) -> Origin {
         let (topic, plugin) = (Arc::clone(&self.position.topic), self.follower.attachment.plugin.clone());
-        Origin { topic, partition: self.at.partition, offsets, plugin }
+        let mark = AttachmentMark {
+            topic: self.at.topic,
+            since: self.position.since,
+            name: self.follower.follow.name.clone(),
+        };
+        Origin { topic, partition: self.at.partition, offsets, plugin, mark }
     }
 }
 

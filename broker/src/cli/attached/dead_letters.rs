@@ -1,23 +1,29 @@
-//! `millrace dead-letters`: shows the records of a dead-letter topic, and sends them back.
+//! `millrace dead-letters`: shows the records of a dead-letter topic. `redrive` sends them back.
 //!
 //! The offsets of the consumer group `millrace-redrive/TOPIC` say which ones were sent back.
 
+use super::redrive::{self, RedriveOptions};
 use crate::cli::arguments::KafkaConnection;
-use crate::cli::client::Client;
 use crate::cli::consume::{on_one_line, record_as_json};
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};
 use crate::cli::output::Output;
-use crate::http::TopicInfo;
 use crate::processor::{DEAD_LETTER_HEADERS, OMITTED_HEADER, TIMESTAMP_HEADER};
 use clap::{Args, Subcommand};
-use millrace_metadata::Stage;
-use millrace_model::builder::BatchBuilder;
-use millrace_model::record::encode::HeaderSource;
-use millrace_model::{Compression, Offset, Timestamp};
-use serde_json::json;
+use millrace_metadata::redrive_group;
+use millrace_model::{Offset, Timestamp};
 use std::collections::BTreeMap;
 use std::ops::Range;
+
+/// The headers of the letter of a connector that correspond to [`DEAD_LETTER_HEADERS`].
+const CONNECTOR_HEADERS: [&str; 6] = [
+    "__connect.errors.topic",
+    "__connect.errors.partition",
+    "__connect.errors.offset",
+    "__connect.errors.connector.name",
+    "__connect.errors.class.name",
+    "__connect.errors.exception.message",
+];
 
 /// `millrace dead-letters …`
 #[derive(Debug, Subcommand)]
@@ -33,28 +39,23 @@ pub enum DeadLettersCommand {
         #[arg(value_name = "PARTITION:OFFSET", value_parser = position)]
         at: (i32, Offset),
     },
-    /// Append the listed records to the partitions from which they came.
+    /// Give the listed records back to the plugins and connectors that have failed on them.
     #[command(after_help = "\
-All consumers and plugins of that topic get the records again. If the command is interrupted, the next run may send its last
-record a second time.
+A record that a topic has stored goes only to the plugin or sink that has failed on it. One that was never stored is appended to its
+topic, unless its transaction was aborted. The command says how many records go where before it sends them. It sends none twice,
+also if it is interrupted or run again.
 
-Example:
+Examples:
+  millrace dead-letters redrive orders-dead-letters --dry-run
   millrace dead-letters redrive orders-dead-letters")]
-    Redrive {
-        /// The topic.
-        #[command(flatten)]
-        of: DeadLetterTopic,
-        /// Also send records that the plugins at the stage produce have already processed. They process them a second time
-        #[arg(long)]
-        reprocess: bool,
-    },
+    Redrive(RedriveOptions),
 }
 
 /// A dead-letter topic.
 #[derive(Clone, Debug, Args)]
 pub struct DeadLetterTopic {
     /// The dead-letter topic
-    topic: String,
+    pub topic: String,
     /// How to reach the broker.
     #[command(flatten)]
     pub connection: KafkaConnection,
@@ -80,32 +81,31 @@ pub async fn record_at(kafka: &mut Kafka, topic: &str, (partition, offset): (i32
 impl DeadLettersCommand {
     /// Returns the topic.
     pub const fn topic(&self) -> &DeadLetterTopic {
-        let (Self::List(of) | Self::Show { of, .. } | Self::Redrive { of, .. }) = self;
+        let (Self::List(of) | Self::Show { of, .. } | Self::Redrive(RedriveOptions { of, .. })) = self;
         of
     }
 }
 
 /// Runs one of the commands.
 pub fn run(command: &DeadLettersCommand, output: &mut Output) -> Result<(), CliError> {
-    command.topic().connection.run(async |mut kafka| {
-        kafka.read_committed();
-        match command {
-            DeadLettersCommand::List(of) => of.list(&mut kafka, output).await,
-            DeadLettersCommand::Show { of, at } => of.show(&record_at(&mut kafka, &of.topic, *at).await?, output),
-            DeadLettersCommand::Redrive { of, reprocess } => of.redrive(&mut kafka, *reprocess, output).await,
-        }
-    })
+    match command {
+        DeadLettersCommand::List(of) => of.connection.run(async |mut kafka| {
+            kafka.read_committed();
+            of.list(&mut kafka, output).await
+        }),
+        DeadLettersCommand::Show { of, at } => of.connection.run(async |mut kafka| {
+            kafka.read_committed();
+            of.show(&record_at(&mut kafka, &of.topic, *at).await?, output)
+        }),
+        DeadLettersCommand::Redrive(options) => redrive::run(options, output),
+    }
 }
 
 impl DeadLetterTopic {
-    fn group(&self) -> String {
-        format!("millrace-redrive/{}", self.topic)
-    }
-
     /// Returns the offsets that were not sent back. They end where the partitions end now, so a record that fails again is not sent in circles.
-    async fn waiting(&self, kafka: &mut Kafka) -> Result<BTreeMap<i32, Range<Offset>>, CliError> {
+    pub(super) async fn waiting(&self, kafka: &mut Kafka) -> Result<BTreeMap<i32, Range<Offset>>, CliError> {
         let mut ranges = kafka.ranges(&self.topic, None).await?;
-        for ((topic, partition), sent) in kafka.committed(&self.group()).await? {
+        for ((topic, partition), sent) in kafka.committed(&redrive_group(&self.topic)).await? {
             if let Some(range) = ranges.get_mut(&partition).filter(|_| topic == self.topic) {
                 range.start = range.start.max(sent);
             }
@@ -118,9 +118,12 @@ impl DeadLetterTopic {
         for (at, range) in self.waiting(kafka).await? {
             let print = |record: Record| {
                 count += 1;
-                others += usize::from(record.header(DEAD_LETTER_HEADERS[0]).is_none());
+                let is_first = |key: &str| key == DEAD_LETTER_HEADERS[0] || key == CONNECTOR_HEADERS[0];
+                let first = record.headers.iter().map(|(key, _)| key.as_str()).rfind(|key| is_first(key));
+                others += usize::from(first.is_none());
+                let names = if first == Some(CONNECTOR_HEADERS[0]) { CONNECTOR_HEADERS } else { DEAD_LETTER_HEADERS };
                 let [topic, partition, offset, plugin, _, reason] =
-                    DEAD_LETTER_HEADERS.map(|name| on_one_line(record.header(name).unwrap_or("-").as_bytes()));
+                    names.map(|name| on_one_line(record.header(name).unwrap_or("-").as_bytes()));
                 match self.connection.http.json {
                     true => output.line(record_as_json(&record)),
                     false => {
@@ -150,53 +153,6 @@ impl DeadLetterTopic {
         output.table(&["part", "content"], rows.chain(record.headers.iter().map(|(name, value)| row(name, value))));
         Ok(())
     }
-
-    async fn redrive(&self, kafka: &mut Kafka, reprocess: bool, output: &mut Output) -> Result<(), CliError> {
-        let (topic, group, mut sent) = (&self.topic, self.group(), 0);
-        let advice =
-            "name the HTTP port with --broker, or add --reprocess to skip the check for plugins at the stage produce";
-        let topics: Vec<TopicInfo> = match reprocess {
-            true => Vec::new(),
-            false => Client::new(&self.connection.http)?.get("/v1/topics").map_err(|error| error.next(advice))?,
-        };
-        for (partition, range) in self.waiting(kafka).await? {
-            let mut reading = BTreeMap::from([(partition, range.start)]);
-            while reading.get(&partition) < Some(&range.end) {
-                for record in kafka.fetch(topic, &mut reading).await?.iter().filter(|record| record.offset < range.end)
-                {
-                    check_unprocessed(record, &topics)?;
-                    send_back(kafka, record).await.map_err(|CliError { error, .. }| {
-                        let offset = record.offset;
-                        let skip = format!(
-                            "millrace consume {topic} --group {group} --partition {partition} --from {offset} -n 1"
-                        );
-                        CliError::new(format!(
-                            "{partition}:{offset} cannot be sent back ({sent} before it were): {error}"
-                        ))
-                        .next(format!("correct the cause, or skip the record with `{skip}`"))
-                    })?;
-                    kafka.commit(&group, topic, &BTreeMap::from([(partition, record.offset.next())])).await?;
-                    sent += 1;
-                }
-            }
-        }
-        if self.connection.http.json {
-            return output.json(&json!({"topic": topic, "records": sent}));
-        }
-        output.line(format!("records sent back: {sent}"));
-        Ok(())
-    }
-}
-
-/// Refuses a letter that would pass the plugins at the stage produce twice. A hashed or encrypted field would get a wrong value.
-fn check_unprocessed(letter: &Record, topics: &[TopicInfo]) -> Result<(), CliError> {
-    let [topic, _, offset, ..] = DEAD_LETTER_HEADERS.map(|name| letter.header(name).unwrap_or_default());
-    let mut plugins = topics.iter().filter(|it| it.name == topic).flat_map(|it| &it.plugins);
-    let Some(plugin) = plugins.find(|it| it.stage == Stage::Produce && offset != "-1") else { return Ok(()) };
-    let (at, plugin) = (format!("{}:{}", letter.partition, letter.offset), &plugin.plugin);
-    Err(CliError::new(format!("{at} was stored in {topic}, so {plugin} would process it a second time")).next(
-        "add --reprocess if that leaves a record as it is, as masks and filters do; hashes and encryption do not",
-    ))
 }
 
 /// Returns the topic from which a dead letter came, and the record as it was there.
@@ -216,16 +172,4 @@ pub async fn original(kafka: &mut Kafka, letter: &Record) -> Result<(String, Rec
     let time = time.and_then(|(_, value)| String::from_utf8(value?).ok()?.parse().ok());
     record.timestamp = time.map_or(letter.timestamp, Timestamp::new);
     Ok((topic.to_owned(), record))
-}
-
-/// Produces a record as it was before it became a dead letter.
-async fn send_back(kafka: &mut Kafka, letter: &Record) -> Result<(), CliError> {
-    let (topic, record) = original(kafka, letter).await?;
-    let headers: Vec<_> = record.headers.iter().map(|(name, value)| (name.as_bytes(), value.as_deref())).collect();
-    let mut batch = BatchBuilder::new().compression(Compression::Lz4, None);
-    let appended =
-        batch.append(record.timestamp, record.key.as_deref(), record.value.as_deref(), HeaderSource::Pairs(&headers));
-    let batch = appended.and_then(|()| batch.build()).map_err(|error| CliError::new(error.to_string()))?;
-    kafka.produce(&topic, record.partition, &batch).await?;
-    Ok(())
 }

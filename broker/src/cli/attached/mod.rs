@@ -3,6 +3,7 @@
 pub mod dead_letters;
 pub mod logs;
 pub mod operate;
+pub mod redrive;
 pub mod state;
 pub mod top;
 

@@ -5,8 +5,9 @@ use crate::cli::arguments::Connection;
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
+use crate::cli::preview::DryRun;
 use crate::config::follow::start_at;
-use crate::http::{ErrorKind, PlanAnswer};
+use crate::http::{ErrorKind, PlanAnswer, PreviewRequest};
 use clap::{Args, Subcommand};
 use millrace_metadata::{FollowAction, StartAt};
 use serde_json::{Value, json};
@@ -20,7 +21,8 @@ pub enum OperateCommand {
     Resume(FollowerOptions),
     /// Move a plugin at the stage follow to another position, and delete its state.
     #[command(after_help = "\
-The outputs keep their records, so they get a second copy of what is processed again.
+The outputs keep their records, so they get a second copy of what is processed again. The command first says how many records
+it repeats and skips.
 
 Example:
   millrace plugin reset orders --to 2026-12-17T08:30")]
@@ -31,11 +33,17 @@ Example:
         /// The position in every partition: beginning, now, an offset, or a time in UTC
         #[arg(long, value_name = "WHERE", value_parser = start_at)]
         to: StartAt,
+        /// Whether it only counts.
+        #[command(flatten)]
+        preview: DryRun,
     },
     /// Give a topic the plugins that it had before their last change. A second rollback undoes the first.
     Rollback {
         /// The topic
         topic: String,
+        /// Whether it only counts.
+        #[command(flatten)]
+        preview: DryRun,
         /// How to reach the broker.
         #[command(flatten)]
         connection: Connection,
@@ -66,8 +74,8 @@ pub fn run(command: &OperateCommand, output: &mut Output) -> Result<(), CliError
     let outcome = match command {
         OperateCommand::Pause(of) => control(of, FollowAction::Pause, "is paused", output),
         OperateCommand::Resume(of) => control(of, FollowAction::Resume, "continues", output),
-        OperateCommand::Reset { of, to } => control(of, FollowAction::Reset(*to), &format!("is reset to {to}"), output),
-        OperateCommand::Rollback { topic, connection } => roll_back(topic, connection, output),
+        OperateCommand::Reset { of, to, preview } => reset(of, *to, *preview, output),
+        OperateCommand::Rollback { topic, preview, connection } => roll_back(topic, *preview, connection, output),
     };
     // The usual advice is to repeat the command, but a second reset or rollback has an effect of its own.
     outcome.map_err(|error| match error.kind {
@@ -76,6 +84,15 @@ pub fn run(command: &OperateCommand, output: &mut Output) -> Result<(), CliError
         }
         _ => error,
     })
+}
+
+fn reset(of: &FollowerOptions, to: StartAt, preview: DryRun, output: &mut Output) -> Result<(), CliError> {
+    let topic = find_topic(&of.plugin.topic, &of.connection)?;
+    let name = of.plugin.find(&topic.plugins, "at the stage follow", |_| true)?.name;
+    if !preview.announce(&PreviewRequest::Reset { topic: topic.name, name, to }, &of.connection, output)? {
+        return Ok(());
+    }
+    control(of, FollowAction::Reset(to), &format!("is reset to {to}"), output)
 }
 
 fn control(of: &FollowerOptions, action: FollowAction, result: &str, output: &mut Output) -> Result<(), CliError> {
@@ -93,8 +110,11 @@ fn control(of: &FollowerOptions, action: FollowAction, result: &str, output: &mu
     Ok(())
 }
 
-fn roll_back(topic: &str, connection: &Connection, output: &mut Output) -> Result<(), CliError> {
+fn roll_back(topic: &str, preview: DryRun, connection: &Connection, output: &mut Output) -> Result<(), CliError> {
     let topic = find_topic(topic, connection)?;
+    if !preview.announce(&PreviewRequest::Rollback(topic.name.clone()), connection, output)? {
+        return Ok(());
+    }
     let path = format!("/v1/topics/{}/rollback", topic.name);
     let answer: PlanAnswer = Client::new(connection)?.post(&path, &json!({}))?;
     if connection.json {

@@ -10,6 +10,7 @@ use super::attached::logs::{self, TailOptions};
 use super::client::Client;
 use super::error::CliError;
 use super::output::Output;
+use super::preview::DryRun;
 use super::remote;
 use crate::http::{ErrorKind, path_segment};
 use crate::processor::connector_subject;
@@ -88,7 +89,14 @@ A new connector with the same name continues at the offsets. To avoid that, stop
 
 Example:
   millrace connector delete app-log")]
-    Delete(ConnectorOptions),
+    Delete {
+        /// The connector.
+        #[command(flatten)]
+        of: ConnectorOptions,
+        /// Whether it only counts.
+        #[command(flatten)]
+        preview: DryRun,
+    },
     /// List the plugins that are sources or sinks, or show the settings of one.
     #[command(after_help = "Examples:\n  millrace connector plugins\n  millrace connector plugins file-source")]
     Plugins {
@@ -118,7 +126,7 @@ impl ConnectorCommand {
             Self::Status { connection, .. } => &connection.http,
             Self::Apply(options) => &options.connection,
             Self::Logs { tail, .. } => &tail.connection.http,
-            Self::Pause(of) | Self::Stop(of) | Self::Resume(of) | Self::Delete(of) => &of.connection,
+            Self::Pause(of) | Self::Stop(of) | Self::Resume(of) | Self::Delete { of, .. } => &of.connection,
             Self::Restart(RestartOptions { of, .. }) | Self::Offsets(OffsetsOptions { of, .. }) => &of.connection,
         }
     }
@@ -139,7 +147,7 @@ pub fn run(command: &ConnectorCommand, output: &mut Output) -> Result<ExitCode, 
         ConnectorCommand::Resume(of) => operate::set_target(of, "/resume", output),
         ConnectorCommand::Restart(options) => operate::restart(options, output),
         ConnectorCommand::Offsets(options) => offsets::run(options, output),
-        ConnectorCommand::Delete(of) => operate::delete(of, output),
+        ConnectorCommand::Delete { of, preview } => operate::delete(of, *preview, output),
         ConnectorCommand::Plugins { plugin: None, connection } => plugins::list(connection, output),
         ConnectorCommand::Plugins { plugin: Some(plugin), connection } => plugins::settings(plugin, connection, output),
     }

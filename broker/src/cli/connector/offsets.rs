@@ -4,6 +4,8 @@ use super::status::{Status, word};
 use super::{ConnectorOptions, RemoteConnector};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
+use crate::cli::preview::DryRun;
+use crate::http::PreviewRequest;
 use crate::processor::ConnectorOffset;
 use clap::Args;
 use millrace_metadata::{ConnectorKind, RunState};
@@ -22,6 +24,8 @@ pub struct OffsetsOptions {
     /// Delete all offsets, so that the connector begins like a new one
     #[arg(long, conflicts_with = "set")]
     reset: bool,
+    #[command(flatten)]
+    preview: DryRun,
 }
 
 /// Parses `TOPIC/NUMBER=OFFSET` or `{…}={…}`. Also returns the kind of connector that has such offsets.
@@ -64,7 +68,17 @@ pub(super) fn run(options: &OffsetsOptions, output: &mut Output) -> Result<(), C
     let connector = RemoteConnector::new(name, connection)?;
     let (status, changes) = (connector.get::<Status>("/status")?, options.reset || !options.set.is_empty());
     if changes {
-        change(&connector, &status, options)?;
+        check(&connector, &status, options)?;
+        let offsets =
+            (!options.reset).then(|| options.set.iter().map(|(_, offset)| offset.clone()).collect::<Vec<_>>());
+        let request = PreviewRequest::Offsets { connector: name.clone(), offsets: offsets.clone() };
+        if !options.preview.announce(&request, connection, output)? {
+            return Ok(());
+        }
+        match offsets {
+            Some(offsets) => connector.send("PATCH", "/offsets", Some(&json!({"offsets": offsets})))?,
+            None => connector.send("DELETE", "/offsets", None)?,
+        }
     }
     let saved = saved(&connector)?;
     if connection.json {
@@ -85,21 +99,18 @@ pub(super) fn run(options: &OffsetsOptions, output: &mut Output) -> Result<(), C
     Ok(())
 }
 
-fn change(connector: &RemoteConnector<'_>, status: &Status, options: &OffsetsOptions) -> Result<(), CliError> {
+/// Fails if the offsets cannot be changed. A dry run does not need a stopped connector.
+fn check(connector: &RemoteConnector<'_>, status: &Status, options: &OffsetsOptions) -> Result<(), CliError> {
     let name = connector.name;
     if let Some((other, _)) = options.set.iter().find(|(kind, _)| *kind != status.kind) {
         let error = format!("{name} is a {}, but --set has the offset of a {}", word(status.kind), word(other));
         return Err(CliError::new(error).next("`millrace connector offsets --help` shows both notations"));
     }
-    if status.connector.state != RunState::Stopped {
+    if status.connector.state != RunState::Stopped && !options.preview.dry_run {
         let error = format!("{name} must be stopped before its offsets can be changed");
         return Err(CliError::new(error).next(format!("stop it with {}", connector.command("stop NAME"))));
     }
-    if options.reset {
-        return connector.send("DELETE", "/offsets", None);
-    }
-    let offsets: Vec<_> = options.set.iter().map(|(_, offset)| offset).collect();
-    connector.send("PATCH", "/offsets", Some(&json!({"offsets": offsets})))
+    Ok(())
 }
 
 #[cfg(test)]

@@ -4,6 +4,8 @@ use super::status::{RunStatus, Status, advice, painted};
 use super::{ConnectorOptions, RemoteConnector};
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, printable};
+use crate::cli::preview::DryRun;
+use crate::http::PreviewRequest;
 use clap::Args;
 use millrace_metadata::RunState;
 use serde_json::json;
@@ -49,8 +51,12 @@ pub(super) fn restart(options: &RestartOptions, output: &mut Output) -> Result<(
     report(&connector, of, output)
 }
 
-pub(super) fn delete(of: &ConnectorOptions, output: &mut Output) -> Result<(), CliError> {
-    RemoteConnector::new(&of.name, &of.connection)?.send("DELETE", "", None)?;
+pub(super) fn delete(of: &ConnectorOptions, preview: DryRun, output: &mut Output) -> Result<(), CliError> {
+    let connector = RemoteConnector::new(&of.name, &of.connection)?;
+    if !preview.announce(&PreviewRequest::DeleteConnector(of.name.clone()), &of.connection, output)? {
+        return Ok(());
+    }
+    connector.send("DELETE", "", None)?;
     if of.connection.json {
         return output.json(&json!({"deleted": of.name}));
     }

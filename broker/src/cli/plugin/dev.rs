@@ -93,7 +93,7 @@ impl Session<'_> {
                 .into_keys()
                 .filter(|file| file.extension() == Some("toml".as_ref())),
         );
-        apply(&ApplyOptions { paths, connection: http.clone() }, output)?;
+        apply(&ApplyOptions { paths, dry_run: false, connection: http.clone() }, output)?;
 
         let client = Client::new(http)?;
         let mut plugins = client.get::<Vec<PluginInfo>>("/v1/plugins")?.into_iter();

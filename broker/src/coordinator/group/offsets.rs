@@ -219,10 +219,13 @@ impl GroupMachine {
         self.timers.set(Key::Expiry, now.tick.saturating_add(interval), Due::Expiry);
         let image = self.images.image();
         let mut records = Vec::new();
-        // If the position of a plugin at the stage follow expired, it would begin anew.
-        for (id, group) in
-            self.groups.iter().filter(|(id, _)| !image.is_group_of_follower(id) && image.sink_of_group(id).is_none())
-        {
+        // If the position of a plugin at the stage follow expired, it would begin anew. A redrive would send its letters again.
+        let is_kept = |id: &str| {
+            image.is_group_of_follower(id)
+                || image.sink_of_group(id).is_some()
+                || millrace_metadata::is_redrive_group(id)
+        };
+        for (id, group) in self.groups.iter().filter(|(id, _)| !is_kept(id)) {
             let before = records.len();
             let total = group.offsets.all().count();
             let expired = group.offsets.all().filter(|(topic, partition, stored)| {

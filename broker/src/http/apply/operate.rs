@@ -8,7 +8,8 @@ use crate::config::topic::parse_all;
 use crate::http::ShadowRequest;
 use crate::http::error::ControlError;
 use crate::plugins::ShadowReport;
-use millrace_metadata::{Command, FollowAction, MirrorSource, Stage, Topic};
+use crate::processor::Processor;
+use millrace_metadata::{Command, FollowAction, Image, MirrorSource, Stage, Topic};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ impl Applier {
     ///
     /// # Errors
     /// Fails if it had none, or if they cannot run any more. With [`ControlError::Unconfirmed`], the change was made.
-    pub async fn roll_back(&self, name: &str) -> Result<Plan, ControlError> {
+    pub async fn roll_back(&self, name: &str, processor: Option<&Processor>) -> Result<Plan, ControlError> {
         let refused = |reason: String| ControlError::Rollback { topic: name.to_owned(), reason };
         let topic = self.topic(name)?;
         // Compiling can take minutes. Other changes do not wait for it.
@@ -46,10 +47,34 @@ impl Applier {
         if image.topic(name).is_none_or(|now| now.generation != topic.generation) {
             return Err(refused("somebody has changed them in the meantime".to_owned()));
         }
-        let plan = Plan::rollback(&topic, &image, self.state_limits).map_err(refused)?;
+        let plan = self.rollback_of(&topic, &image, processor).await?;
         self.metadata.propose(plan.command(&image, self.state_limits)).await?;
         drop(one);
         self.confirm(&topic).await.map(|()| plan)
+    }
+
+    /// Returns what [`Self::roll_back`] would do. It does not start the plugins.
+    ///
+    /// # Errors
+    /// Fails if the topic has no earlier plugins, or if they cannot be attached any more.
+    pub async fn plan_rollback(&self, name: &str, processor: Option<&Processor>) -> Result<Plan, ControlError> {
+        self.rollback_of(&*self.topic(name)?, &self.image(), processor).await
+    }
+
+    /// Plans a rollback after which the plugins that return continue at their positions.
+    async fn rollback_of(
+        &self,
+        topic: &Topic,
+        image: &Image,
+        processor: Option<&Processor>,
+    ) -> Result<Plan, ControlError> {
+        let refused = |reason: String| ControlError::Rollback { topic: topic.name.clone(), reason };
+        let mut plan = Plan::rollback(topic, image, self.state_limits).map_err(refused)?;
+        if let Some(processor) = processor {
+            let unknown = |reason| refused(format!("their positions cannot be read now, so try again: {reason}"));
+            plan.commands.extend(processor.continuations(topic).await.map_err(unknown)?);
+        }
+        Ok(plan)
     }
 
     /// Compares the plugins at the stage produce in the file of a topic with those in force, over the batches that producers send within a time.

@@ -11,8 +11,8 @@ use crate::processor::output::OutputBatch;
 use crate::processor::producer::{GroupOffset, Pending, check, group_offsets, text};
 use millrace_metadata::RunId;
 use millrace_metadata::{
-    ApplyError, CONNECTOR_OFFSETS, Command, Connector, ConnectorChange, ConnectorKind, Image, RunState, Settings,
-    TargetState,
+    ApplyError, CONNECTOR_OFFSETS, Command, Connector, ConnectorChange, ConnectorKind, INBOXES, Image, RunState,
+    Settings, TargetState,
 };
 use millrace_model::{LeaderEpoch, PartitionId};
 use millrace_plugin_host::connector::{Failure, FieldProblem, SourceOffset};
@@ -190,7 +190,9 @@ impl Connectors {
             partition: object(json!({"kafka_topic": &*it.topic, "kafka_partition": it.partition})),
             offset: object(json!({"kafka_offset": it.offset})),
         };
-        Ok(self.positions(&connector.group()).await?.iter().map(shown).collect())
+        // If a reset deleted the positions in the inboxes, the sink would get their records twice.
+        let saved = self.positions(&connector.group()).await?;
+        Ok(saved.iter().filter(|it| !it.topic.starts_with(INBOXES)).map(shown).collect())
     }
 
     /// Returns the committed offsets of a sink's group. Waits while a transaction with offsets is being completed.

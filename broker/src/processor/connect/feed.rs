@@ -5,6 +5,7 @@ use crate::config::connector::{ConnectorSettings, Topics};
 use crate::processor::error::FollowError;
 use crate::processor::leaders::{self, Boundary};
 use crate::processor::producer::{GroupOffset, Pending, check, group_offsets};
+use crate::processor::redrive::inbox;
 use crate::processor::source::{self, AbortedProducers, Chunk};
 use crate::processor::{Brokers, Parts};
 use millrace_metadata::Image;
@@ -36,6 +37,8 @@ const TENTATIVE: &str = "tentative-topic-id=";
 #[derive(Debug)]
 pub(super) struct Assigned {
     pub topic: Arc<str>,
+    /// The topic from which the records come, if this is a partition of an inbox.
+    pub inbox_of: Option<Arc<str>>,
     /// The offset of the next record for the sink.
     pub next: Offset,
     /// The offset before which the target has all records, as of the last flush.
@@ -48,6 +51,17 @@ pub(super) struct Assigned {
     is_at_end: bool,
     /// Since when its fetches fail, and the last error.
     error: Option<(Instant, FollowError)>,
+}
+
+impl Assigned {
+    /// Returns the topic and the partition that the sink knows it by. The records of an inbox are those of their topic, in a partition with a
+    /// negative number. A target that stores its position would take a record with an old offset for one that it has, or go back to that offset.
+    pub fn for_sink(&self, at: TopicPartition) -> (Arc<str>, i32) {
+        match &self.inbox_of {
+            Some(source) => (Arc::clone(source), -1 - at.partition.get()),
+            None => (Arc::clone(&self.topic), at.partition.get()),
+        }
+    }
 }
 
 /// The next records of a partition.
@@ -80,9 +94,12 @@ pub(super) struct Feed {
     /// Connections of its own, because other requests would wait behind a fetch.
     brokers: Brokers,
     topics: Topics,
+    /// The consumer group with the positions.
+    group: String,
     /// The number of the task, and that of all tasks.
     share: (u32, u32),
-    ids: BTreeMap<Arc<str>, TopicId>,
+    /// The partitions by what the sink knows them by.
+    ids: BTreeMap<(Arc<str>, i32), TopicPartition>,
     /// The most records of a partition at a time.
     most: usize,
     /// The index of the metadata for which the partitions were last compared.
@@ -99,8 +116,11 @@ pub(super) fn is_of_task(topic: &str, partition: PartitionId, (task, tasks): (u3
     partition_of_key(topic.as_bytes(), 1 << 20).wrapping_add(partition.get()).unsigned_abs() % tasks.max(1) == task
 }
 
-/// Returns the partitions of a task.
-fn share_of(image: &Image, topics: &Topics, task: (u32, u32)) -> BTreeMap<TopicPartition, Arc<str>> {
+/// The name of a topic, and that of its source if it is an inbox.
+type Names = (Arc<str>, Option<Arc<str>>);
+
+/// Returns the partitions of a task. That of an inbox belongs to the task that has the partition of its source.
+fn share_of(image: &Image, topics: &Topics, group: &str, task: (u32, u32)) -> BTreeMap<TopicPartition, Names> {
     let wanted: Vec<_> = match topics {
         Topics::Named(names) => names.iter().filter_map(|name| image.topic(name)).collect(),
         _ => image.topics().filter(|topic| topics.contains(&topic.name)).collect(),
@@ -108,8 +128,12 @@ fn share_of(image: &Image, topics: &Topics, task: (u32, u32)) -> BTreeMap<TopicP
     let mut share = BTreeMap::new();
     for topic in wanted {
         let name = Arc::<str>::from(topic.name.as_str());
-        let own = image.source(topic).numbered().filter(|(at, _)| is_of_task(&name, *at, task));
-        share.extend(own.map(|(partition, _)| (topic.at(partition), Arc::clone(&name))));
+        let inbox =
+            image.topic(&inbox::name(&name, group)).map(|it| (it, (it.name.as_str().into(), Some(Arc::clone(&name)))));
+        for (topic, names) in inbox.into_iter().chain([(topic, (Arc::clone(&name), None))]) {
+            let own = image.source(topic).numbered().filter(|(at, _)| is_of_task(&name, *at, task));
+            share.extend(own.map(|(partition, _)| (topic.at(partition), names.clone())));
+        }
     }
     share
 }
@@ -125,6 +149,11 @@ fn metadata(at: TopicPartition, is_tentative: bool) -> String {
     format!("{}{}", if is_tentative { TENTATIVE } else { TOPIC_ID }, at.topic.get())
 }
 
+/// Returns true if a position is the progress of a task, and not the choice of an operator or the place at which a task would begin.
+pub(super) fn is_saved_by_task(position: &GroupOffset) -> bool {
+    position.metadata.starts_with(TOPIC_ID)
+}
+
 impl Feed {
     /// Finds the partitions of a task and their saved positions.
     pub async fn open(worker: &Worker, settings: &ConnectorSettings, setup: &TaskSetup) -> Result<Self, Failure> {
@@ -133,6 +162,7 @@ impl Feed {
             brokers: parts.brokers.separate(),
             parts,
             topics: settings.topics.clone(),
+            group: worker.connector.group(),
             share: (setup.index, setup.count),
             most: settings.rate.map_or(usize::MAX, |rate| rate.div_ceil(10) as usize),
             ids: BTreeMap::new(),
@@ -142,21 +172,20 @@ impl Feed {
             asked: BTreeMap::new(),
             turn: 0,
         };
-        while let Err(error) = feed.assign(&worker.connector.group(), settings.begins_at_end).await {
+        while let Err(error) = feed.assign(settings.begins_at_end).await {
             patience.after(error).await?;
         }
         Ok(feed)
     }
 
-    async fn assign(&mut self, group: &str, begins_at_end: bool) -> Result<(), FollowError> {
+    async fn assign(&mut self, begins_at_end: bool) -> Result<(), FollowError> {
         let image = self.parts.cluster.image();
-        let share = share_of(&image, &self.topics, self.share);
-        let wanted: Vec<_> = share.iter().map(|(at, topic)| (Arc::clone(topic), at.partition.get())).collect();
-        let saved = group_offsets(&self.parts, group, Some(&wanted), Pending::Fail).await?;
+        let share = share_of(&image, &self.topics, &self.group, self.share);
+        let wanted: Vec<_> = share.iter().map(|(at, (topic, _))| (Arc::clone(topic), at.partition.get())).collect();
+        let saved = group_offsets(&self.parts, &self.group, Some(&wanted), Pending::Fail).await?;
         let saved: BTreeMap<_, _> = saved.into_iter().map(|it| ((Arc::clone(&it.topic), it.partition), it)).collect();
-        (self.index, self.partitions) = (image.index(), BTreeMap::new());
-        self.ids = share.iter().map(|(at, topic)| (Arc::clone(topic), at.topic)).collect();
-        for (at, topic) in share {
+        (self.index, self.partitions, self.ids) = (image.index(), BTreeMap::new(), BTreeMap::new());
+        for (at, (topic, inbox_of)) in share {
             // A task may have saved a position just when its topic was deleted and created anew. One that an operator has set has no id.
             let is_of_topic =
                 |it: &&GroupOffset| !it.metadata.contains(TOPIC_ID) || it.metadata.ends_with(&metadata(at, false));
@@ -164,11 +193,13 @@ impl Feed {
             let found = found.filter(|it| it.offset >= 0);
             let next = match found {
                 Some(it) => Offset::new(it.offset),
-                None if begins_at_end => boundary(&self.parts, at, Boundary::LastStable).await?,
+                None if begins_at_end && inbox_of.is_none() => boundary(&self.parts, at, Boundary::LastStable).await?,
                 None => boundary(&self.parts, at, Boundary::LogStart).await?,
             };
             let (saved, is_tentative) = found.map_or((-1, true), |it| (it.offset, it.metadata.starts_with(TENTATIVE)));
-            let assigned = Assigned { topic, next, durable: saved, saved, is_tentative, is_at_end: false, error: None };
+            let assigned =
+                Assigned { topic, inbox_of, next, durable: saved, saved, is_tentative, is_at_end: false, error: None };
+            self.ids.insert(assigned.for_sink(at), at);
             self.partitions.insert(at, assigned);
         }
         Ok(())
@@ -214,7 +245,7 @@ impl Feed {
     pub fn is_outdated(&mut self) -> bool {
         let image = self.parts.cluster.image();
         std::mem::replace(&mut self.index, image.index()) != image.index()
-            && !share_of(&image, &self.topics, self.share).keys().eq(self.partitions.keys())
+            && !share_of(&image, &self.topics, &self.group, self.share).keys().eq(self.partitions.keys())
     }
 
     /// Returns true if no partition has further records.
@@ -228,8 +259,7 @@ impl Feed {
     }
 
     fn entry(&mut self, position: &Position) -> Option<(TopicPartition, &mut Assigned)> {
-        let topic = *self.ids.get(position.topic.as_str())?;
-        let at = TopicPartition { topic, partition: PartitionId::new(position.partition) };
+        let at = *self.ids.get(&(position.topic.as_str().into(), position.partition))?;
         Some((at, self.partitions.get_mut(&at)?))
     }
 

@@ -19,6 +19,7 @@ mod feed;
 mod ledger;
 mod mirror;
 mod offsets;
+pub(super) mod redrive;
 mod sink;
 mod source;
 mod topics;

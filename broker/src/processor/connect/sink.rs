@@ -8,6 +8,7 @@ use super::worker::{Attempt, FIRST_PAUSE, Patience, Worker};
 use crate::config::connector::ConnectorSettings;
 use crate::processor::output::OutputBatch;
 use crate::processor::producer::{GroupOffset, Producer};
+use crate::processor::redrive::inbox;
 use crate::processor::source::Chunk;
 use millrace_metadata::{ConnectorChange, RunState};
 use millrace_model::{Offset, TopicPartition};
@@ -30,7 +31,11 @@ const MOST_WAITING: usize = 16;
 
 /// Fetched records of a partition on their way to the sink.
 struct Delivery {
+    /// The topic and the partition as the sink knows them.
     topic: Arc<str>,
+    partition: i32,
+    /// The offsets that the records have in their topic, if they were fetched from the inbox.
+    origins: Option<Vec<Offset>>,
     /// The records as they were fetched, their offsets, and the offset after them.
     fetched: Rows,
     offsets: Vec<Offset>,
@@ -110,10 +115,9 @@ pub(super) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Fai
 impl SinkTask<'_> {
     /// Opens the sink. Afterwards each partition has a saved position.
     async fn open(&mut self, setup: TaskSetup) -> Result<(), Failure> {
-        let position = |(at, it): (&TopicPartition, &Assigned)| Position {
-            topic: it.topic.to_string(),
-            partition: at.partition.get(),
-            offset: if it.is_tentative { -1 } else { it.saved },
+        let position = |(at, it): (&TopicPartition, &Assigned)| {
+            let (topic, partition) = it.for_sink(*at);
+            Position { topic: topic.to_string(), partition, offset: if it.is_tentative { -1 } else { it.saved } }
         };
         let assigned: Vec<_> = self.feed.partitions.iter().map(position).collect();
         // Otherwise each attempt would begin at a later end.
@@ -132,12 +136,17 @@ impl SinkTask<'_> {
 
     /// Runs the next records of a partition through the transforms, and delivers them.
     async fn receive(&mut self, Fetched { at, chunk, missing }: Fetched) -> Result<(), Failure> {
-        let (Chunk { records, mut offsets, mut next, .. }, began) = (chunk, Instant::now());
         let assigned =
             self.feed.partitions.get(&at).filter(|_| !self.worker.must_stop() && self.waiting.len() < MOST_WAITING);
-        let Some((topic, from)) = assigned.map(|it| (Arc::clone(&it.topic), it.next)) else { return Ok(()) };
+        let Some(assigned) = assigned else { return Ok(()) };
+        let ((topic, partition), name, from) = (assigned.for_sink(at), Arc::clone(&assigned.topic), assigned.next);
+        let (chunk, origins) = match assigned.inbox_of {
+            Some(_) => inbox::restore(chunk, |_, _| true).map(|(chunk, origins)| (chunk, Some(origins)))?,
+            None => (chunk, None),
+        };
+        let (Chunk { records, mut offsets, mut next, .. }, began) = (chunk, Instant::now());
         if let Some(missing) = missing {
-            self.pass_over(missing, &format!("{topic}-{}", at.partition), from..next).await?;
+            self.pass_over(missing, &format!("{name}-{}", at.partition), from..next).await?;
             self.worker.ledger.passed(at, from..next, Fate::Skipped { is_dead_letter: false });
         }
         let image = self.worker.parts.cluster.image();
@@ -161,6 +170,8 @@ impl SinkTask<'_> {
         let (skipped, waited) = (BTreeSet::new(), None);
         let delivery = Delivery {
             topic,
+            partition,
+            origins,
             fetched,
             offsets,
             next,
@@ -209,7 +220,7 @@ impl SinkTask<'_> {
 
     /// Makes one attempt, and moves the position over the records that are confirmed or skipped. The others wait for the next attempt.
     async fn deliver(&mut self, at: TopicPartition, mut delivery: Delivery) -> Result<(), Failure> {
-        let again = self.put(at, &mut delivery).await?;
+        let again = self.put(&mut delivery).await?;
         delivery.keep(again, &self.settings)?;
         let open = delivery.rows.sources.first().copied();
         // A sink that has rejected a record may store a position after it when it flushes. So dead letters are committed before the next
@@ -230,8 +241,8 @@ impl SinkTask<'_> {
     }
 
     /// Passes the open records to the sink. Returns those that it wants again.
-    async fn put(&mut self, at: TopicPartition, delivery: &mut Delivery) -> Result<Vec<Unconfirmed>, Failure> {
-        let Delivery { topic, offsets, rows, refused, .. } = delivery;
+    async fn put(&mut self, delivery: &mut Delivery) -> Result<Vec<Unconfirmed>, Failure> {
+        let Delivery { topic, partition, offsets, rows, refused, .. } = delivery;
         let Some(batch) = &rows.batch else { return Ok(Vec::new()) };
         let (mut records, header) = (Records::default(), batch.header());
         records
@@ -240,7 +251,7 @@ impl SinkTask<'_> {
         let of_rows =
             rows.sources.iter().filter_map(|source| offsets.get(*source)).map(|offset| offset.get()).collect();
         self.buffers = true;
-        let unconfirmed = self.instance.put((Arc::clone(topic), at.partition.get()), of_rows, records).await?;
+        let unconfirmed = self.instance.put((Arc::clone(topic), *partition), of_rows, records).await?;
         let (metrics, confirmed) = (&self.worker.metrics, rows.sources.len().saturating_sub(unconfirmed.len()));
         let (rejected, again): (Vec<_>, Vec<_>) =
             unconfirmed.into_iter().partition(|it| it.outcome == Outcome::Rejected);
@@ -262,8 +273,11 @@ impl SinkTask<'_> {
         refused.sort();
         refused.dedup_by_key(|it| it.source);
         let (mut rest, topic) = (refused.iter().peekable(), &*delivery.topic);
-        let records =
-            delivery.fetched.iter().zip(&delivery.offsets).take(refused.last().map_or(0, |last| last.source + 1));
+        let records = delivery
+            .fetched
+            .iter()
+            .zip(delivery.origins.as_ref().unwrap_or(&delivery.offsets))
+            .take(refused.last().map_or(0, |last| last.source + 1));
         let letter = |((source, record), offset): ((usize, _), &Offset)| {
             Some(DeadLetter {
                 refused: rest.next_if(|it| it.source == source)?,

@@ -1,0 +1,171 @@
+//! `millrace dead-letters redrive`. The broker counts the letters, and then sends those that it has counted.
+
+use super::dead_letters::{DeadLetterTopic, original};
+use crate::cli::client::Client;
+use crate::cli::error::CliError;
+use crate::cli::kafka::{Kafka, Record};
+use crate::cli::output::{Output, printable};
+use crate::http::{ErrorKind, StatusAnswer, path_segment};
+use crate::processor::{BATCH_HEADER, RedriveReport, RedriveRequest, RedriveStop, is_without_transaction};
+use clap::Args;
+use millrace_metadata::redrive_group;
+use millrace_model::builder::BatchBuilder;
+use millrace_model::record::encode::HeaderSource;
+use millrace_model::{Compression, Offset};
+use serde_json::json;
+use std::collections::BTreeMap;
+
+/// `millrace dead-letters redrive`
+#[derive(Clone, Debug, Args)]
+pub struct RedriveOptions {
+    /// The topic.
+    #[command(flatten)]
+    pub of: DeadLetterTopic,
+    /// Only say how many records would go where
+    #[arg(long)]
+    dry_run: bool,
+    /// The plugin at the stage follow that gets the letters of one that was renamed
+    #[arg(long, value_name = "NAME")]
+    to: Option<String>,
+    /// Append the records whose plugin or sink is gone to their topic. All its plugins and consumers get them a second time
+    #[arg(long)]
+    reprocess: bool,
+    /// Also send records for which the log no longer shows whether their transaction was committed
+    #[arg(long)]
+    unverified: bool,
+    /// Pass over letters that cannot be sent back, instead of stopping at the first
+    #[arg(long)]
+    skip: bool,
+}
+
+/// Runs the command.
+pub fn run(options: &RedriveOptions, output: &mut Output) -> Result<(), CliError> {
+    let RedriveOptions { of, dry_run, to, reprocess, unverified, skip } = options.clone();
+    let (client, path) = (Client::new(&of.connection.http)?, format!("/v1/topics/{}/redrive", path_segment(&of.topic)));
+    if reprocess && of.connection.kafka.is_some() && client.get::<StatusAnswer>("/v1/status").is_err() {
+        return of.connection.run(async |mut kafka| append_to_topics(options, &mut kafka, output).await);
+    }
+    let request = RedriveRequest { dry_run: true, to, reprocess, unverified, skip, ends: BTreeMap::new() };
+    let ask = |request: &RedriveRequest| client.post::<RedriveReport>(&path, request).map_err(advised);
+    let mut report = ask(&request)?;
+    for line in forecast(&report) {
+        if dry_run && !of.connection.http.json { output.line(line) } else { output.note(line) }
+    }
+    if !dry_run {
+        report = ask(&RedriveRequest { dry_run: false, ends: report.ends, ..request })?;
+    }
+    for RedriveStop { partition, offset, remaining, reason, .. } in report.stops.iter().filter(|it| it.next.is_none()) {
+        let reason = printable(reason);
+        output.note(format!(
+            "note: {remaining} letters from {partition}:{offset} on wait, because {reason}; run the command again later"
+        ));
+    }
+    let failure = failure(&report);
+    match (of.connection.http.json, dry_run) {
+        (true, _) if dry_run || failure.is_none() => output.json(&report)?,
+        (true, _) => {}
+        (false, true) => output.line(format!("records that would be sent back: {}", report.records)),
+        (false, false) => output.line(format!("records sent back: {}", report.records)),
+    }
+    match failure {
+        Some(error) if !dry_run => return Err(error),
+        Some(CliError { error, next, .. }) => {
+            output.note(format!("warning: {}; {}", printable(&error), next.unwrap_or_default()))
+        }
+        None => {}
+    }
+    Ok(())
+}
+
+fn advised(error: CliError) -> CliError {
+    match error.kind {
+        Some(ErrorKind::NotFound) => {
+            error.next("list topics with `millrace topics`; a node of an earlier release has no such path")
+        }
+        Some(ErrorKind::Unavailable) => error.next("run the command again; it sends no record twice"),
+        _ => error,
+    }
+}
+
+/// Returns the lines that say what a redrive is about to do.
+fn forecast(report: &RedriveReport) -> Vec<String> {
+    let sent = report.to.iter().map(|(recipient, count)| format!("{count} for {recipient}"));
+    let left_out = report.left_out.iter().map(|(reason, count)| format!("{count} left out: {reason}"));
+    let notes = report.notes.iter().map(|note| format!("note: {note}"));
+    sent.chain(left_out).chain(notes).map(|line| printable(&line)).collect()
+}
+
+/// Returns the error for the first letter that needs a person.
+fn failure(report: &RedriveReport) -> Option<CliError> {
+    let RedriveReport { topic, records, .. } = report;
+    if let Some((stop, next)) = report.stops.iter().find_map(|stop| Some((stop, stop.next.as_ref()?))) {
+        let RedriveStop { partition, offset, remaining, reason, .. } = stop;
+        let error = format!(
+            "{partition}:{offset} cannot be sent back ({records} others are, and {remaining} remain in its partition): {reason}"
+        );
+        return Some(CliError::new(error).next(format!(
+            "{next}; or pass over all such letters with --skip, or {}",
+            skip(topic, *partition, *offset)
+        )));
+    }
+    let (reason, refused) = (report.refused.keys().next()?, report.refused.values().sum::<u64>());
+    let error = format!("{refused} records are refused again ({records} others are sent back): {reason}");
+    Some(
+        CliError::new(error)
+            .next(format!("correct the cause, and run the command again; their letters are at the end of {topic}")),
+    )
+}
+
+fn skip(topic: &str, partition: i32, offset: i64) -> String {
+    let group = redrive_group(topic);
+    format!(
+        "skip the record with `millrace consume {topic} --group {group} --partition {partition} --from {offset} -n 1`"
+    )
+}
+
+/// What `--reprocess` can do with only the Kafka port: it appends the records to their topics, one at a time.
+async fn append_to_topics(options: &RedriveOptions, kafka: &mut Kafka, output: &mut Output) -> Result<(), CliError> {
+    kafka.read_committed();
+    let (topic, waiting, mut count) = (&options.of.topic, options.of.waiting(kafka).await?, 0);
+    for (partition, range) in &waiting {
+        kafka.read(topic, *partition, range.clone(), |_| count += 1).await?;
+    }
+    output.note(format!(
+        "warning: the HTTP port does not answer, so {count} records are appended to their topics; all readers get those again that were stored"
+    ));
+    for (partition, range) in waiting.into_iter().filter(|_| !options.dry_run) {
+        let mut reading = BTreeMap::from([(partition, range.start)]);
+        while reading.get(&partition) < Some(&range.end) {
+            for letter in kafka.fetch(topic, &mut reading).await?.iter().filter(|letter| letter.offset < range.end) {
+                append(kafka, letter, options.unverified).await.map_err(|CliError { error, .. }| {
+                    let skip = skip(topic, partition, letter.offset.get());
+                    CliError::new(format!("{partition}:{} cannot be sent back: {error}", letter.offset))
+                        .next(format!("name the HTTP port with --broker, or {skip}"))
+                })?;
+                kafka
+                    .commit(&redrive_group(topic), topic, &BTreeMap::from([(partition, letter.offset.next())]))
+                    .await?;
+            }
+        }
+    }
+    if options.of.connection.http.json {
+        return output.json(&json!({"topic": topic, "records": count}));
+    }
+    output.line(format!("records {}sent back: {count}", if options.dry_run { "that would be " } else { "" }));
+    Ok(())
+}
+
+/// Produces a record as it was before it became a dead letter.
+async fn append(kafka: &mut Kafka, letter: &Record, unverified: bool) -> Result<(), CliError> {
+    let (topic, record) = original(kafka, letter).await?;
+    if record.offset < Offset::ZERO && !unverified && !letter.header(BATCH_HEADER).is_some_and(is_without_transaction) {
+        return Err(CliError::new("only a broker can tell whether its transaction was committed"));
+    }
+    let headers: Vec<_> = record.headers.iter().map(|(name, value)| (name.as_bytes(), value.as_deref())).collect();
+    let mut batch = BatchBuilder::new().compression(Compression::Lz4, None);
+    let appended =
+        batch.append(record.timestamp, record.key.as_deref(), record.value.as_deref(), HeaderSource::Pairs(&headers));
+    let batch = appended.and_then(|()| batch.build()).map_err(|error| CliError::new(error.to_string()))?;
+    kafka.produce(&topic, record.partition, &batch).await?;
+    Ok(())
+}

@@ -1,0 +1,159 @@
+//! Counts the records that a change would repeat or skip, before it is made. It compares the metadata before and after the change with the
+//! positions of plugins and sinks, and changes nothing.
+
+mod connectors;
+mod followers;
+
+use super::error::FollowError;
+use super::leaders::{self, Boundary};
+use super::producer::{GroupOffset, Pending, group_offsets};
+use super::redrive::inbox;
+use super::{ConnectorOffset, Parts, Processor};
+use millrace_metadata::{CONSUMER_OFFSETS, Connector, Image, StartAt, Topic};
+use millrace_model::{Offset, PartitionId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// The time for which records are read and counted. After it, offsets count in their place.
+const READING: Duration = Duration::from_secs(2);
+/// The time after which a change does without the numbers.
+const LIMIT: Duration = Duration::from_secs(5);
+
+/// What a change does to the records of one plugin or connector.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Impact {
+    /// The plugin or the connector.
+    pub subject: String,
+    /// The number of records that it would process a second time, if that is known.
+    pub repeated: Option<u64>,
+    /// The number of stored records that it would not process, if that is known.
+    pub skipped: Option<u64>,
+    /// False if the numbers are upper bounds.
+    pub exact: bool,
+    /// Why, and how to avoid it.
+    pub reason: String,
+}
+
+/// A number of committed records.
+#[derive(Clone, Copy, Debug, Default)]
+struct Count {
+    records: u64,
+    is_bound: bool,
+}
+
+impl std::ops::Add for Count {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self { records: self.records + other.records, is_bound: self.is_bound || other.is_bound }
+    }
+}
+
+/// The repeated and the skipped records.
+type Counts = Result<[Count; 2], FollowError>;
+/// An offset for some partitions of a topic.
+type Offsets = BTreeMap<PartitionId, Offset>;
+
+/// Counts for one change.
+struct Counter<'a> {
+    parts: &'a Parts,
+    /// The metadata in force.
+    image: &'a Image,
+    began: Instant,
+}
+
+impl Processor {
+    /// Returns the impacts of a change of the metadata on plugins at the stage follow and on connectors.
+    pub async fn impacts(&self, before: &Image, after: &Image) -> Vec<Impact> {
+        let counter = Counter { parts: &self.parts, image: before, began: Instant::now() };
+        let mut impacts = counter.of_followers(after).await;
+        impacts.extend(counter.of_connectors(after).await);
+        impacts
+    }
+
+    /// Returns the impacts of other offsets of a connector. Without `wanted`, all are deleted.
+    pub async fn impacts_of_offsets(&self, connector: &Connector, wanted: Option<&[ConnectorOffset]>) -> Vec<Impact> {
+        let image = self.parts.cluster.image();
+        Counter { parts: &self.parts, image: &image, began: Instant::now() }.of_offsets(connector, wanted).await
+    }
+}
+
+impl Counter<'_> {
+    /// Waits for the numbers of an impact. If a leader or a coordinator does not answer, the impact says so.
+    async fn impact(&self, subject: String, reason: String, counts: impl Future<Output = Counts>) -> Impact {
+        let counts = timeout_at(self.began + LIMIT, counts).await;
+        match counts.unwrap_or_else(|_| Err(FollowError::new("a broker does not answer"))) {
+            Ok([repeated, skipped]) => {
+                let exact = !(repeated + skipped).is_bound;
+                Impact { subject, repeated: Some(repeated.records), skipped: Some(skipped.records), exact, reason }
+            }
+            Err(error) => {
+                let reason = format!("{reason} (they cannot be counted now: {error})");
+                Impact { subject, repeated: None, skipped: None, exact: false, reason }
+            }
+        }
+    }
+
+    /// Returns the offsets that a group has committed in a topic.
+    async fn saved(&self, group: &str, topic: &str) -> Result<Vec<GroupOffset>, FollowError> {
+        // The request would create this topic.
+        if self.image.topic(CONSUMER_OFFSETS).is_none() {
+            return Ok(Vec::new());
+        }
+        let mut saved = group_offsets(self.parts, group, None, Pending::Ignore).await?;
+        saved.retain(|it| *it.topic == *topic);
+        Ok(saved)
+    }
+
+    /// Returns the offsets at which a reader of a topic or a view would begin.
+    async fn starts(&self, topic: &Topic, from: StartAt) -> Result<Offsets, FollowError> {
+        let source = self.image.source(topic);
+        let partitions: Vec<_> = source.numbered().map(|(partition, _)| partition).collect();
+        let starts = leaders::starts(self.parts, source, &partitions, from).await?;
+        Ok(partitions.into_iter().zip(starts).collect())
+    }
+
+    /// Counts the committed records from some offsets to others. A partition without both does not count.
+    async fn between(&self, topic: &Topic, from: &Offsets, to: &Offsets) -> Result<Count, FollowError> {
+        let ranges = from.iter().filter_map(|(partition, from)| Some((*partition, *from..*to.get(partition)?)));
+        let ranges: BTreeMap<_, Range<Offset>> = ranges.filter(|(_, range)| !range.is_empty()).collect();
+        let (source, partitions) = (self.image.source(topic), Vec::from_iter(ranges.keys().copied()));
+        let starts = leaders::offsets(self.parts, source, &partitions, Boundary::LogStart).await?;
+        let ends = leaders::offsets(self.parts, source, &partitions, Boundary::LastStable).await?;
+        // The plugins of a view may drop records.
+        let mut count = Count { records: 0, is_bound: topic.view_of.is_some() && !ranges.is_empty() };
+        for (((partition, range), start), end) in ranges.into_iter().zip(starts.into_values()).zip(ends.into_values()) {
+            let mut rest = range.start.max(start)..range.end.min(end);
+            while !rest.is_empty() && self.began.elapsed() < READING {
+                let Ok(chunk) = leaders::read(self.parts, source, partition, rest.clone()).await else { break };
+                (rest.start, count.records) = (chunk.next, count.records + chunk.offsets.len() as u64);
+            }
+            count =
+                count + Count { records: rest.end.since(rest.start).max(0).unsigned_abs(), is_bound: !rest.is_empty() };
+        }
+        Ok(count)
+    }
+
+    /// Counts the records from these positions to the end of a topic, and those in the reader's inbox.
+    async fn unread(&self, topic: &Topic, group: &str, positions: &Offsets) -> Result<Count, FollowError> {
+        let count = self.between(topic, positions, &self.starts(topic, StartAt::Now).await?).await?;
+        let Some(inbox) = self.image.topic(&inbox::name(&topic.name, group)) else { return Ok(count) };
+        let mut positions = self.starts(inbox, StartAt::Beginning).await?;
+        positions.extend(offsets(&self.saved(group, &inbox.name).await?));
+        Ok(count + self.between(inbox, &positions, &self.starts(inbox, StartAt::Now).await?).await?)
+    }
+}
+
+fn offsets(saved: &[GroupOffset]) -> Offsets {
+    saved.iter().map(|it| (PartitionId::new(it.partition), Offset::new(it.offset))).collect()
+}
+
+impl Impact {
+    /// Returns true if it is known that no record is repeated or skipped.
+    fn is_nothing(&self) -> bool {
+        (self.repeated, self.skipped) == (Some(0), Some(0))
+    }
+}

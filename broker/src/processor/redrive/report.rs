@@ -1,0 +1,60 @@
+//! The request for a redrive and its result, as the HTTP port and the command line exchange them.
+
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The options of a redrive.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RedriveRequest {
+    /// Only count what would happen.
+    pub dry_run: bool,
+    /// The plugin at the stage follow that gets the letters whose own plugin is not found.
+    pub to: Option<String>,
+    /// Append the letters whose plugin or sink is not found to their topic, so that all its readers get them again.
+    pub reprocess: bool,
+    /// Also send letters for which the log no longer shows whether their transaction was committed.
+    pub unverified: bool,
+    /// Pass over letters that cannot be sent back, instead of stopping at the first.
+    pub skip: bool,
+    /// The offsets at which it ends, by partition. With those of a dry run, it sends no letter that was not counted.
+    pub ends: BTreeMap<i32, i64>,
+}
+
+/// What a redrive has done, or would do.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RedriveReport {
+    /// The dead-letter topic.
+    pub topic: String,
+    /// The number of records that are sent back.
+    pub records: u64,
+    /// Their numbers by recipient.
+    pub to: BTreeMap<String, u64>,
+    /// How many of them the readers of their topic get a second time.
+    pub repeated: u64,
+    /// The numbers of letters that are passed over, by reason. They remain in the dead-letter topic.
+    pub left_out: BTreeMap<String, u64>,
+    /// The numbers of records that a topic or a transform has refused again, by reason. Their letters are appended to the dead-letter topic.
+    pub refused: BTreeMap<String, u64>,
+    /// The letters before which it stops, at most one in each partition.
+    pub stops: Vec<RedriveStop>,
+    /// The offsets up to which it has looked, by partition.
+    pub ends: BTreeMap<i32, i64>,
+    /// Consequences that the numbers do not show.
+    pub notes: BTreeSet<String>,
+}
+
+/// A letter that cannot be sent back now.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RedriveStop {
+    /// Its partition in the dead-letter topic.
+    pub partition: i32,
+    /// Its offset there.
+    pub offset: i64,
+    /// The number of letters that remain in the partition, with this one.
+    pub remaining: u64,
+    /// Why it is not sent.
+    pub reason: String,
+    /// What a person can do. Without it, the cause ends by itself.
+    pub next: Option<String>,
+}
