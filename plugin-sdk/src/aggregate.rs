@@ -34,12 +34,13 @@ impl<R: IntoEmitted, E: Display> IntoEmitted for Result<R, E> {
     }
 }
 
-/// Calls an aggregate for one record. If it rejects the record, the state does not change.
+/// Calls an aggregate for the next record of a batch. If it rejects the record, the state does not change.
 pub(crate) fn process<R: IntoEmitted>(
     record: Record<'_>,
     state: &mut State,
     aggregate: impl FnOnce(Record<'_>, &mut State) -> R,
 ) -> Result<Vec<NewRecord>, String> {
+    state.index = Some(state.index.map_or(0, |before| before + 1));
     state.begin_record(record.timestamp());
     aggregate(record, state).into_emitted().inspect_err(|_| state.undo_record())
 }

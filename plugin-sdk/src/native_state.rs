@@ -1,4 +1,4 @@
-//! `wit/state.wit` and `wit/table.wit` for unit tests, which have no broker. Nothing limits their sizes.
+//! `wit/state.wit`, `wit/event-time.wit` and `wit/table.wit` for unit tests, which have no broker. Nothing limits their sizes.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,6 +10,12 @@ type Entry = (Vec<u8>, Option<i64>);
 struct Store {
     entries: BTreeMap<Vec<u8>, Entry>,
     time: i64,
+    /// Whether records leave the stream time as it is.
+    is_held: bool,
+    /// The stream time, or the timestamp of the current record if that is later.
+    record_time: i64,
+    wake_at: Option<i64>,
+    late: usize,
     /// The stream time before the current record, and the entries that were replaced since.
     time_before: i64,
     replaced: Vec<(Vec<u8>, Option<Entry>)>,
@@ -30,7 +36,7 @@ impl Store {
     }
 
     fn value(&self, (value, expires): &Entry) -> Option<Vec<u8>> {
-        expires.is_none_or(|expires| expires > self.time).then(|| value.clone())
+        expires.is_none_or(|expires| expires > self.record_time).then(|| value.clone())
     }
 }
 
@@ -41,7 +47,10 @@ pub(crate) fn clear() {
 pub(crate) fn begin_record(timestamp: i64) -> i64 {
     STATE.with_borrow_mut(|store| {
         store.replaced.clear();
-        (store.time_before, store.time) = (store.time, store.time.max(timestamp));
+        (store.time_before, store.record_time) = (store.time, store.time.max(timestamp));
+        if !store.is_held {
+            store.time = store.record_time;
+        }
         store.time
     })
 }
@@ -61,7 +70,44 @@ pub(crate) fn get(key: &[u8]) -> Option<Vec<u8>> {
 }
 
 pub(crate) fn put(key: &[u8], value: &[u8], expires: Option<i64>) {
-    STATE.with_borrow_mut(|store| store.set(key, Some((value.to_vec(), expires))));
+    STATE.with_borrow_mut(|store| {
+        // Before the stream time has begun, a time after the record cannot be meant as a duration.
+        let is_exact = |expires| store.time == 0 && expires > store.record_time;
+        let expires =
+            expires.map(|at| if is_exact(at) { at } else { at.saturating_add(store.record_time - store.time) });
+        store.set(key, Some((value.to_vec(), expires)));
+    });
+}
+
+pub(crate) fn keep(key: &[u8], value: &[u8], until: i64) {
+    STATE.with_borrow_mut(|store| store.set(key, Some((value.to_vec(), Some(until)))));
+}
+
+pub(crate) fn kept(key: &[u8]) -> Option<Entry> {
+    STATE.with_borrow(|store| {
+        store.entries.get(key).filter(|(_, until)| until.is_none_or(|it| it > store.time)).cloned()
+    })
+}
+
+pub(crate) fn wake_at(time: i64) {
+    STATE.with_borrow_mut(|store| store.wake_at = Some(store.wake_at.map_or(time, |earlier| earlier.min(time))));
+}
+
+pub(crate) fn late(_index: u32) {
+    STATE.with_borrow_mut(|store| store.late += 1);
+}
+
+pub(crate) fn late_records() -> usize {
+    STATE.with_borrow(|store| store.late)
+}
+
+/// Holds the stream time, and advances it to the next request up to `until`. Returns false if there is none; it is then at `until`.
+pub(crate) fn advance(until: i64) -> bool {
+    STATE.with_borrow_mut(|store| {
+        let due = store.wake_at.take_if(|time| *time <= until);
+        (store.is_held, store.time) = (true, store.time.max(due.unwrap_or(until)));
+        due.is_some()
+    })
 }
 
 pub(crate) fn delete(key: &[u8]) {

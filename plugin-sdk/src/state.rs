@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 #[cfg(target_arch = "wasm32")]
-use crate::bindings::{state as host, table::get as get_from_table};
+use crate::bindings::{event_time, state as host, table::get as get_from_table};
 #[cfg(not(target_arch = "wasm32"))]
-use crate::native_state::{self as host, get_from_table};
+use crate::native_state::{self as host, self as event_time, get_from_table};
 
 /// The number of entries that a scan requests at a time.
 const PAGE: u32 = 128;
@@ -23,6 +23,12 @@ pub fn look_up(key: impl AsRef<[u8]>) -> Option<Vec<u8>> {
 #[derive(Debug)]
 pub struct State {
     time: i64,
+    /// The timestamp of the current record.
+    timestamp: i64,
+    /// The index of the current record in its batch, or `None` in a call without records.
+    pub(crate) index: Option<u32>,
+    /// The earliest time for which this call has asked to be woken.
+    wakes_at: i64,
     /// The number of windows that were closed in this call.
     pub(crate) closed_windows: usize,
     /// The stream time at which this call last found no closed window.
@@ -31,20 +37,42 @@ pub struct State {
 
 impl State {
     pub(crate) const fn new() -> Self {
-        Self { time: 0, closed_windows: 0, none_closed_at: None }
+        Self { time: 0, timestamp: 0, index: None, wakes_at: i64::MAX, closed_windows: 0, none_closed_at: None }
     }
 
     pub(crate) fn begin_record(&mut self, timestamp: i64) {
-        self.time = host::begin_record(timestamp);
+        (self.time, self.timestamp) = (host::begin_record(timestamp), timestamp);
     }
 
     pub(crate) fn undo_record(&mut self) {
         host::undo_record();
     }
 
-    /// Returns the stream time: the largest timestamp of the partition's records so far, including the current one.
+    /// Returns the stream time: the largest timestamp of the partition's records so far, including the current one. In a topic to
+    /// which other plugins write, it is the time of the slowest of their partitions, so the current record can be ahead of it.
     pub const fn time(&self) -> i64 {
         self.time
+    }
+
+    /// Returns the timestamp of the current record, or the stream time if that is later. Entries that expire up to this time are invisible.
+    pub fn record_time(&self) -> i64 {
+        self.time.max(self.timestamp)
+    }
+
+    /// Asks for a call of the function that `wake` names in [`aggregate`](macro@crate::aggregate), when the stream time has reached `time`.
+    /// Only the earliest request is kept, so that function must make the next one.
+    pub fn wake_at(&mut self, time: i64) {
+        if time < self.wakes_at {
+            self.wakes_at = time;
+            event_time::wake_at(time);
+        }
+    }
+
+    /// Reports that the current record is left out because it is late. The broker counts it, and can write it to the dead-letter topic.
+    pub fn report_late(&mut self) {
+        if let Some(index) = self.index {
+            event_time::late(index);
+        }
     }
 
     /// Returns the value of a key.
@@ -57,15 +85,32 @@ impl State {
         host::put(key.as_ref(), value.as_ref(), None);
     }
 
-    /// Like [`Self::put`], but the key is deleted when the stream time has advanced by `ttl`.
+    /// Like [`Self::put`], but the key expires `ttl` after [`Self::record_time`].
     pub fn put_with_ttl(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, ttl: Duration) {
         let expires = self.time.saturating_add(i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX));
         self.put_until(key, value, expires);
     }
 
-    /// Like [`Self::put`], but the key is deleted when the stream time reaches `expires`.
+    /// Like [`Self::put`], but the key is deleted when the stream time reaches `expires`. If the current record is ahead of
+    /// the stream time, its lead is added.
     pub fn put_until(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, expires: i64) {
         host::put(key.as_ref(), value.as_ref(), Some(expires));
+    }
+
+    /// Like [`Self::put_until`], but the lead of the current record is not added.
+    pub fn keep_until(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, expires: i64) {
+        event_time::keep(key.as_ref(), value.as_ref(), expires);
+    }
+
+    /// Returns the value of a key and the time at which it expires. Unlike [`Self::get`], it also returns an entry that expires between
+    /// the stream time and the current record. Records of a slower partition may still need that.
+    pub fn kept(&self, key: impl AsRef<[u8]>) -> Option<(Vec<u8>, Option<i64>)> {
+        event_time::kept(key.as_ref())
+    }
+
+    /// Returns the first key from `start` on and before `end`.
+    pub(crate) fn first_key(&self, start: &[u8], end: &[u8]) -> Option<Vec<u8>> {
+        host::scan(start, Some(end), 1).pop().map(|(key, _)| key)
     }
 
     /// Deletes a key if it exists.

@@ -59,6 +59,29 @@ pub fn clear_state() {
     crate::native_state::clear();
 }
 
+/// Advances the stream time of this thread, as the slowest partition of an upstream plugin does. From then on, records do not advance it.
+/// Calls `wake` at each time for which the plugin has asked, and returns what it emits.
+///
+/// # Errors
+/// Fails with the first error of `wake`.
+#[cfg(not(target_arch = "wasm32"))]
+pub fn advance_time<R: IntoEmitted>(
+    time: i64,
+    mut wake: impl FnMut(&mut State) -> R,
+) -> Result<Vec<NewRecord>, String> {
+    let mut emitted = Vec::new();
+    while crate::native_state::advance(time) {
+        emitted.extend(wake(&mut state()).into_emitted()?);
+    }
+    Ok(emitted)
+}
+
+/// Returns the number of records that were reported as late on this thread.
+#[cfg(not(target_arch = "wasm32"))]
+pub fn late_records() -> usize {
+    crate::native_state::late_records()
+}
+
 /// A record to build a [`TestBatch`] from. It starts with a null key, a null value, no headers and timestamp 0.
 #[derive(Clone, Debug, Default)]
 pub struct TestRecord {

@@ -10,10 +10,15 @@
 //!     window: Windows,
 //! }
 //!
-//! #[millrace::aggregate]
+//! #[millrace::aggregate(wake = close)]
 //! fn sum(record: &Record, state: &mut State, config: &Config) -> Result<Vec<NewRecord>, String> {
 //!     let amount: u64 = record.json().map_err(|_| "the value is not a number")?;
 //!     config.window.add(state, record.key().unwrap_or_default(), record.timestamp(), amount, |a, b| a + b)?;
+//!     close(state, config)
+//! }
+//!
+//! /// The broker also calls this when the stream time advances without a record.
+//! fn close(state: &mut State, config: &Config) -> Result<Vec<NewRecord>, String> {
 //!     let closed = config.window.take_closed::<u64>(state)?.into_iter();
 //!     Ok(closed.map(|sum| NewRecord::new().key(Some(sum.key)).value(Some(sum.value.to_string().into()))).collect())
 //! }
@@ -21,7 +26,7 @@
 //! ```
 //!
 //! A window includes its start and excludes its end. It closes when the [stream time](State::time) reaches its end plus the grace period. A record
-//! is late if all of its windows are closed.
+//! is late if all of its windows are closed. It is then [reported](State::report_late) to the broker.
 //!
 //! The windows use these keys of the state, so a plugin can have one [`Windows`]. Times have 19 digits, and values are JSON.
 //!
@@ -184,13 +189,19 @@ impl Windows {
                 "the record is late: it is {behind} ms behind the stream time, and its windows are closed"
             ));
         }
+        if !is_counted {
+            addition.state.report_late();
+        }
+        if let Some(end) = addition.changed.iter().map(|window| window.end).min() {
+            addition.state.wake_at(end + self.grace);
+        }
         // Otherwise the windows of small records could open faster than they close, until the state is full.
         addition.state.closed_windows = addition.state.closed_windows.saturating_sub(addition.changed.len());
         Ok(addition.changed)
     }
 
     /// Removes the closed windows of all keys from the state, and returns them in the order of their ends. If more than 10,000 close in one call
-    /// of the plugin, the others are returned for later records.
+    /// of the plugin, the others are returned in later calls.
     ///
     /// # Errors
     /// Fails if the state has values of another type.
@@ -209,7 +220,14 @@ impl Windows {
             let (end, start) = (read_time(parts.next())?, read_time(parts.next())?);
             Ok(Window { key: parts.next().unwrap_or_default().to_vec(), start, end, value: decode(&value)? })
         };
-        entries.into_iter().map(take).collect()
+        let closed = entries.into_iter().map(take).collect();
+        // The broker has forgotten the earlier requests before a call without records.
+        if state.index.is_none()
+            && let Some(next) = state.first_key(b"window/", b"window0")
+        {
+            state.wake_at(read_time(next.split(|byte| *byte == b'/').nth(1))? + self.grace);
+        }
+        closed
     }
 }
 
@@ -255,13 +273,13 @@ impl<T: Clone + Serialize + DeserializeOwned, M: Fn(T, T) -> T> Addition<'_, T, 
         }
         later.into_iter().try_for_each(|last| self.update(start(last), last + 1))?;
         let at_this_time = self.merged(&name(time), self.value.clone())?;
-        self.state.put_until(name(time), encode(&at_this_time)?, time + size + self.grace);
+        self.state.keep_until(name(time), encode(&at_this_time)?, time + size + self.grace);
         Ok(true)
     }
 
     fn session(&mut self, gap: i64) -> Result<bool, String> {
         let list = [b"sessions/", self.key].concat();
-        let mut sessions: Vec<(i64, i64)> = self.state.get(&list).map_or(Ok(Vec::new()), |list| decode(&list))?;
+        let mut sessions: Vec<(i64, i64)> = self.state.kept(&list).map_or(Ok(Vec::new()), |(list, _)| decode(&list))?;
         sessions.retain(|(_, end)| *end > self.closed);
         let (time, mut value) = (self.time, self.value.clone());
         let (mut start, mut end) = (time, time + gap);
@@ -276,7 +294,7 @@ impl<T: Clone + Serialize + DeserializeOwned, M: Fn(T, T) -> T> Addition<'_, T, 
         }
         let last_end = sessions.iter().map(|(_, end)| *end).fold(end, i64::max);
         sessions.push((start, end));
-        self.state.put_until(list, encode(&sessions)?, last_end + self.grace);
+        self.state.keep_until(list, encode(&sessions)?, last_end + self.grace);
         self.store(start, end, value).map(|()| true)
     }
 

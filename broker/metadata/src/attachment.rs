@@ -182,7 +182,9 @@ impl Attachment {
     /// Returns the first metadata version that has its options, and the names of those. Older nodes would ignore them.
     pub(crate) fn version(&self) -> (MetadataVersion, &'static str) {
         let has = |option: fn(&Follow) -> bool| self.follow.as_ref().is_some_and(option);
-        if self.dead_letter_topic.is_some() {
+        if has(|it| !it.time.is_default()) {
+            (MetadataVersion::V9, "late, idle-timeout and upstream-idle")
+        } else if self.dead_letter_topic.is_some() {
             (MetadataVersion::V7, "dead letters at the stage produce")
         } else if self.host_grants.is_some() {
             (MetadataVersion::V7, "the grants clock and random")
@@ -217,7 +219,7 @@ pub struct Follow {
     pub name: String,
     /// Where it begins.
     pub from: StartAt,
-    /// The topic for records on which the plugin fails, if the fault policy is [`FaultPolicy::DeadLetter`].
+    /// The topic for records on which the plugin fails, if the fault policy is [`FaultPolicy::DeadLetter`], and for late ones that are kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letter_topic: Option<String>,
     /// The most bytes of state for each partition, if the plugin is an aggregate.
@@ -235,6 +237,31 @@ pub struct Follow {
     /// Whether the followers of a partition keep a copy of its state.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub standby: bool,
+    /// How the stream time advances, if the plugin is an aggregate.
+    #[serde(default, skip_serializing_if = "TimeOptions::is_default")]
+    pub time: TimeOptions,
+}
+
+/// The options of an aggregate for its stream time and for late records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TimeOptions {
+    /// Whether late records are written to the dead-letter topic (`late = "dead-letter"`).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_late: bool,
+    /// The time without records after which the windows of a partition are closed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub idle_timeout_ms: Option<u64>,
+    /// The time without records after which an upstream partition no longer holds the stream time, if it is not the default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub upstream_idle_ms: Option<u64>,
+}
+
+impl TimeOptions {
+    /// Returns true if no option is set.
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// A compacted topic whose last values a plugin can read.

@@ -54,6 +54,7 @@ pub use assign::assign_replicas;
 pub use assignment::{Assignment, Role};
 pub use attachment::{
     Attachment, FaultPolicy, Follow, Grants, HostGrants, Limits, LookupTable, Plugin, PluginReference, Stage, StartAt,
+    TimeOptions,
 };
 pub use broker::{Broker, BrokerEpoch, BrokerRegistration};
 pub use command::{

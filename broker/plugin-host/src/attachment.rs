@@ -29,6 +29,7 @@ pub struct Attachment {
     options: AttachmentOptions,
     idle: Arc<IdleInstances>,
     log_rate: Arc<LogRate>,
+    can_wake: bool,
 }
 
 /// The most bytes of records and index in one call, unless a single record is larger.
@@ -61,9 +62,11 @@ impl Attachment {
             return Err(LimitError::HostMemory { given, host }.into());
         }
         let idle = runtime.budget.new_idle();
-        let attachment = Self { runtime, plugin, kind, granted, options, idle, log_rate: Arc::default() };
+        let mut attachment =
+            Self { runtime, plugin, kind, granted, options, idle, log_rate: Arc::default(), can_wake: false };
         let mut waited = Duration::ZERO;
         let first = attachment.start(cancel, &mut waited)?;
+        attachment.can_wake = first.instance.can_wake();
         attachment.put_back(first);
         Ok(attachment)
     }
@@ -86,6 +89,11 @@ impl Attachment {
     /// Returns true if the plugin can wait for other systems, so that `limits.time` does not bound the duration of a call.
     pub const fn can_wait(&self) -> bool {
         self.granted.is_some()
+    }
+
+    /// Returns true if the plugin accepts calls without records. See [`Self::wake`].
+    pub const fn can_wake(&self) -> bool {
+        self.can_wake
     }
 
     /// Discards all lines that the plugin logs or prints from now on.

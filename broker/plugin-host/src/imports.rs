@@ -42,8 +42,8 @@ fn define(linker: &mut Linker<State>, name: &str) -> Result<(), LoadError> {
 }
 
 /// The interfaces of `millrace:plugin` that a plugin can import.
-pub(crate) const OURS: [&str; 9] =
-    ["types", "connector-types", "logging", "clock", "random", "reads", "packed", "state", "table"];
+pub(crate) const OURS: [&str; 10] =
+    ["types", "connector-types", "logging", "clock", "random", "reads", "packed", "state", "event-time", "table"];
 
 /// Defines the functions of one of [`OURS`].
 pub(crate) fn define_ours<T: AsMut<State> + 'static>(name: &str, instance: &mut LinkerInstance<'_, T>) -> Result<()> {
@@ -63,6 +63,7 @@ pub(crate) fn define_ours<T: AsMut<State> + 'static>(name: &str, instance: &mut 
             Ok(())
         }),
         "state" => define_state(instance),
+        "event-time" => define_event_time(instance),
         "table" => define_function(instance, "get", |host, (key,): (Vec<u8>,)| {
             Ok((granted(host.stores.table.as_ref(), "table")?.get(&key)?,))
         }),
@@ -85,19 +86,35 @@ where
 }
 
 fn define_state<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_, T>) -> Result<()> {
-    fn state(host: &State) -> Result<MutexGuard<'_, Entries>> {
-        granted(host.stores.state.as_ref(), "state")
-    }
     define_function(instance, "begin-record", |host, (time,): (i64,)| Ok((state(host)?.begin_record(time),)))?;
     define_function(instance, "undo-record", |host, ()| state(host).map(|mut state| state.undo_record()))?;
     define_function(instance, "get", |host, (key,): (Vec<u8>,)| Ok((state(host)?.get(&key)?,)))?;
     define_function(instance, "put", |host, (key, value, expires): (Vec<u8>, Vec<u8>, Option<i64>)| {
-        Ok(state(host)?.put(&key, &value, expires)?)
+        let mut state = state(host)?;
+        let expires = expires.map(|expires| state.with_lead(expires));
+        Ok(state.put(&key, &value, expires)?)
     })?;
     define_function(instance, "delete", |host, (key,): (Vec<u8>,)| Ok(state(host)?.delete(&key)?))?;
     define_function(instance, "scan", |host, (start, end, limit): (Vec<u8>, Option<Vec<u8>>, u32)| {
         Ok((state(host)?.scan(&start, end.as_deref(), limit)?,))
     })
+}
+
+fn define_event_time<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_, T>) -> Result<()> {
+    define_function(instance, "declare", |host, ()| {
+        host.can_wake = true;
+        Ok(())
+    })?;
+    define_function(instance, "wake-at", |host, (time,): (i64,)| state(host).map(|mut state| state.wake_at(time)))?;
+    define_function(instance, "late", |host, (index,): (u32,)| Ok(state(host)?.report_late(index)?))?;
+    define_function(instance, "keep", |host, (key, value, until): (Vec<u8>, Vec<u8>, i64)| {
+        Ok(state(host)?.put(&key, &value, Some(until))?)
+    })?;
+    define_function(instance, "kept", |host, (key,): (Vec<u8>,)| Ok((state(host)?.kept(&key)?,)))
+}
+
+fn state(host: &State) -> Result<MutexGuard<'_, Entries>> {
+    granted(host.stores.state.as_ref(), "state")
 }
 
 /// Returns the entries of a store, or traps if the call has none.

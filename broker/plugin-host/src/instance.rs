@@ -127,9 +127,12 @@ impl Instance {
         cancel: &CancelToken,
     ) -> Result<Answer, Fault> {
         self.is_used = true;
-        if let Some(keyed) = &stores.state {
-            keyed.lock().undo_call();
-        }
+        let is_waking = stores.state.as_ref().is_some_and(|keyed| {
+            let mut entries = keyed.lock();
+            entries.undo_call();
+            entries.event_time.is_waking
+        });
+        let (data, index) = if is_waking { Default::default() } else { (data, index) };
         let packed = self.state().is_packed.then(|| pack(data, index));
         let argument =
             packed.as_ref().map_or(BatchArgument { data, index }, |(data, index)| BatchArgument { data, index });
@@ -150,6 +153,11 @@ impl Instance {
     /// Returns whether the guest reads keys, values and headers.
     pub(crate) fn reads(&self) -> [bool; 3] {
         self.state().reads
+    }
+
+    /// Returns whether the guest accepts calls without records.
+    pub(crate) fn can_wake(&self) -> bool {
+        self.state().can_wake
     }
 
     /// Returns the bytes of linear memory that the instance uses.

@@ -10,6 +10,7 @@
 //! If the file of a store fails, all later functions that return a `Result` fail. So nothing that depends on a failed read or write is committed.
 
 use crate::answer::Fault;
+use crate::event_time::EventTime;
 use crate::values::{InMemory, StoredValue, Values};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -94,10 +95,11 @@ impl KeyedStore {
         self.lock().replace(&key, value);
     }
 
-    /// Sets the stream time that is stored elsewhere.
+    /// Sets the stream time that is stored elsewhere. The guest's request to be woken is not stored, so it is woken at once.
     pub fn restore_time(&self, time: i64) {
         let mut entries = self.lock();
         entries.time = time;
+        entries.event_time.wake_at = (entries.bytes > 0).then_some(time);
         entries.mark_accepted();
     }
 
@@ -109,6 +111,7 @@ impl KeyedStore {
     /// Keeps the changes of the last call. The caller must have checked its answer.
     pub fn accept(&self) {
         let mut entries = self.lock();
+        entries.event_time.scans.get_or_insert(false);
         // If much expires at once, removing all of it would take longer than a transaction may.
         let most = 2 * entries.undo_bytes + SCAN;
         entries.remove_and_accept(most);
@@ -148,7 +151,9 @@ pub(crate) struct Entries {
     is_clearing: bool,
     bytes: u64,
     limit: u64,
-    time: i64,
+    /// The stream time.
+    pub time: i64,
+    pub event_time: EventTime,
     /// The tentative changes with the values that they have replaced, oldest first, and their size.
     undo: Vec<(KeyChange, Option<StoredValue>)>,
     undo_bytes: u64,
@@ -174,14 +179,27 @@ fn is_live(value: &StoredValue, time: i64) -> bool {
     value.expires.is_none_or(|expires| expires > time)
 }
 
+/// A value with the time at which it expires, as a guest gets it.
+type Kept = (Vec<u8>, Option<i64>);
+
 /// Keys with their values, as a guest gets them.
 type Scanned = Vec<(Vec<u8>, Vec<u8>)>;
 
 impl Entries {
     pub(crate) fn begin_record(&mut self, timestamp: i64) -> i64 {
         self.before_record = (self.undo.len(), self.time);
-        self.time = self.time.max(timestamp);
+        self.event_time.timestamp = timestamp;
+        if !self.event_time.is_held {
+            self.time = self.record_time();
+        }
         self.time
+    }
+
+    /// Advances the stream time between two calls.
+    pub(crate) fn advance(&mut self, time: i64) {
+        self.undo_call();
+        self.time = self.time.max(time);
+        self.mark_accepted();
     }
 
     pub(crate) fn undo_record(&mut self) {
@@ -191,18 +209,25 @@ impl Entries {
             self.undo_bytes -= size(&key, value.as_ref()) + size(&key, before.as_ref());
             self.replace(&key, before);
         }
-        self.time = self.before_record.1;
+        (self.time, self.event_time.timestamp) = (self.before_record.1, 0);
     }
 
     /// Undoes all changes that were not accepted.
     pub(crate) fn undo_call(&mut self) {
         self.before_record = (0, self.time_before_call);
         self.undo_record();
+        self.event_time.late.clear();
     }
 
     pub(crate) fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
         let value = self.access(|values| values.get(key));
-        self.check(value.filter(|value| is_live(value, self.time)).map(|value| value.bytes.to_vec()))
+        self.check(value.filter(|value| is_live(value, self.record_time())).map(|value| value.bytes.to_vec()))
+    }
+
+    /// Returns a value with the time at which it expires, unless the stream time has reached that.
+    pub(crate) fn kept(&mut self, key: &[u8]) -> Result<Option<Kept>, Fault> {
+        let value = self.access(|values| values.get(key)).filter(|value| is_live(value, self.time));
+        self.check(value.map(|value| (value.bytes.to_vec(), value.expires)))
     }
 
     /// Sets the value of a key. After an error the call must end.
@@ -228,7 +253,8 @@ impl Entries {
     }
 
     pub(crate) fn scan(&mut self, start: &[u8], end: Option<&[u8]>, limit: u32) -> Result<Scanned, Fault> {
-        let (mut found, mut bytes, time) = (Vec::new(), 0, self.time);
+        let (mut found, mut bytes, time) = (Vec::new(), 0, self.record_time());
+        self.event_time.scans = Some(true);
         let mut visit = |key: &[u8], value: &StoredValue| {
             let is_wanted = end.is_none_or(|end| key < end) && found.len() < limit as usize;
             if is_wanted && is_live(value, time) {

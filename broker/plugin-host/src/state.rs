@@ -47,6 +47,8 @@ pub(crate) struct State {
     pub(crate) reads: [bool; 3],
     /// Whether the guest gets the index as a part of the data.
     pub(crate) is_packed: bool,
+    /// Whether the guest accepts calls without records.
+    pub(crate) can_wake: bool,
     /// Whether a call may wait, so that its duration says nothing about its work.
     pub(crate) waits: bool,
     /// Texts that must not be shown.
@@ -130,6 +132,7 @@ impl State {
             stores: Stores::default(),
             reads: [true; 3],
             is_packed: false,
+            can_wake: false,
             logs: Arc::clone(&host.logs),
             log_rate: Arc::default(),
             written: Default::default(),

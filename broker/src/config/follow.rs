@@ -12,6 +12,9 @@
 //! dead-letter-topic = "orders-faults"  # the default is the topic's name with "-dead-letters"
 //! state = "64MiB"                      # for an aggregate: the limit for each partition
 //! standby = true                       # followers keep a copy of the state
+//! late = "dead-letter"                 # for windows; or "drop"
+//! idle-timeout = "1m"                  # closes the windows of a partition without records
+//! upstream-idle = "2s"                 # how long an upstream partition without records holds the time
 //! rate = 1000                          # records per second and partition
 //! table = { topic = "customers", memory = "64MiB" }
 //! ```
@@ -21,11 +24,16 @@ use super::plan::Desired;
 use super::problem::Problem;
 use super::topic::{PluginUse, check_plugin_name, check_topic_name};
 use super::units;
-use millrace_metadata::{Follow, Image, LookupTable, MAX_TOPIC_NAME, StartAt};
+use millrace_metadata::{Follow, Image, LookupTable, MAX_TOPIC_NAME, StartAt, TimeOptions};
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 /// The keys that only plugins at the stage follow have.
 const KEYS: [&str; 9] = ["outputs", "repartition", "from", "name", "state", "table", "keep", "rate", "standby"];
+/// Those that only aggregates have.
+const TIME_KEYS: [&str; 3] = ["late", "idle-timeout", "upstream-idle"];
+/// The shortest and the longest time without records that can be set, in milliseconds.
+const IDLE_MS: RangeInclusive<u64> = 100..=365 * 86_400_000;
 /// The memory of a table if the file does not set it.
 const TABLE_MEMORY: u64 = 64 << 20;
 
@@ -50,11 +58,13 @@ pub struct FollowOptions {
     pub rate: Option<u32>,
     /// Whether followers keep a copy of the state.
     pub standby: bool,
+    /// How its stream time advances, and what happens to late records.
+    pub time: TimeOptions,
 }
 
 /// Adds a problem for each key that has no effect, because the plugin runs at another stage.
 pub(super) fn refuse(section: &Section<'_, '_>) {
-    for key in KEYS.into_iter().filter(|key| section.has(key)) {
+    for key in KEYS.into_iter().chain(TIME_KEYS).filter(|key| section.has(key)) {
         section.complain(key, format!("{key} is for plugins at the stage follow"));
     }
 }
@@ -99,8 +109,29 @@ pub(super) fn read(section: &Section<'_, '_>) -> Option<FollowOptions> {
     if standby && !section.has("state") {
         section.complain("standby", "a standby is a copy of the state, so it is for plugins with state");
     }
+    let time = read_time(section);
     let outputs = outputs.or(repartition.as_ref().map(|it| Located { value: Vec::new(), place: it.place.clone() }))?;
-    Some(FollowOptions { outputs, repartition, from, name, state, table, keep, rate, standby })
+    Some(FollowOptions { outputs, repartition, from, name, state, table, keep, rate, standby, time })
+}
+
+fn read_time(section: &Section<'_, '_>) -> TimeOptions {
+    for key in TIME_KEYS.into_iter().filter(|key| section.has(key) && !section.has("state")) {
+        section.complain(key, format!("{key} is about the stream time, so it is for plugins with state"));
+    }
+    let late = section.text("late").map(|late| late.value);
+    if let Some(other) = late.as_deref().filter(|late| !["drop", "dead-letter"].contains(late)) {
+        section.complain("late", format!("there is no policy {other:?} for late records; write drop or dead-letter"));
+    }
+    let idle = |key| {
+        let text = section.text(key)?.value;
+        let read = units::duration(&text).and_then(|time| {
+            let ms = u64::try_from(time.as_millis()).ok().filter(|ms| IDLE_MS.contains(ms));
+            ms.ok_or_else(|| format!("{text} is not between 100ms and 365d"))
+        });
+        read.map_err(|reason| section.complain(key, reason)).ok()
+    };
+    let keeps_late = late.as_deref() == Some("dead-letter");
+    TimeOptions { keeps_late, idle_timeout_ms: idle("idle-timeout"), upstream_idle_ms: idle("upstream-idle") }
 }
 
 /// Parses the record at which a plugin begins.

@@ -14,8 +14,8 @@ use super::topic::{Component, PluginUse, TopicFile};
 use super::units::exact_bytes;
 use super::warnings;
 use millrace_metadata::{
-    ApplyError, Attachment, Command, ContentHash, FaultPolicy, Follow, HostGrants, Image, Limits, MetadataVersion,
-    NewPartitions, NewTopic, Placement, Plugin, PluginReference, Topic,
+    ApplyError, Attachment, Command, ContentHash, Follow, HostGrants, Image, Limits, MetadataVersion, NewPartitions,
+    NewTopic, Placement, Plugin, PluginReference, Topic,
 };
 use millrace_model::{NodeId, PartitionId, Random, TopicId};
 use serde::{Deserialize, Serialize};
@@ -244,7 +244,7 @@ fn numbers(version: &str) -> Option<Vec<u64>> {
 }
 
 fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference, version: MetadataVersion) -> Attachment {
-    let mut dead_letter_topic = (plugin.on_fault == FaultPolicy::DeadLetter).then(|| match &plugin.dead_letter_topic {
+    let mut dead_letter_topic = plugin.has_dead_letters().then(|| match &plugin.dead_letter_topic {
         Some(named) => named.value.clone(),
         None => format!("{topic}-dead-letters"),
     });
@@ -261,6 +261,7 @@ fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference, versi
         deletes_processed: options.keep.as_ref().is_some_and(|keep| !keep.value),
         rate: options.rate,
         standby: options.standby,
+        time: options.time,
     });
     Attachment {
         plugin: reference,
@@ -661,7 +662,7 @@ fn paired<'a>(
 type PartOf = fn(&Attachment) -> Option<Value>;
 
 /// The parts of an attachment in the notation of topic files. Empty parts have no value.
-const PARTS: [(&str, PartOf); 16] = [
+const PARTS: [(&str, PartOf); 19] = [
     ("", |one| Some(one.plugin.to_string().into())),
     (".stage", |one| Some(one.stage.name().into())),
     (".on-fault", |one| Some(one.on_fault.name().into())),
@@ -679,6 +680,9 @@ const PARTS: [(&str, PartOf); 16] = [
     (".keep", |one| one.follow.as_ref()?.deletes_processed.then_some(false.into())),
     (".rate", |one| one.follow.as_ref()?.rate.map(Into::into)),
     (".standby", |one| one.follow.as_ref()?.standby.then_some(true.into())),
+    (".late", |one| one.follow.as_ref()?.time.keeps_late.then_some("dead-letter".into())),
+    (".idle-timeout", |one| Some(format!("{}ms", one.follow.as_ref()?.time.idle_timeout_ms?).into())),
+    (".upstream-idle", |one| Some(format!("{}ms", one.follow.as_ref()?.time.upstream_idle_ms?).into())),
     (".state", |one| Some(exact_bytes(one.follow.as_ref()?.state_bytes?).into())),
     (".table", |one| {
         let table = one.follow.as_ref()?.table.as_ref()?;

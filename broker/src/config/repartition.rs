@@ -6,7 +6,7 @@
 use super::document::Located;
 use super::problem::{Place, Problem};
 use super::topic::{Component, PluginUse, TopicFile};
-use millrace_metadata::{Attachment, FaultPolicy, Image};
+use millrace_metadata::{Attachment, Image};
 
 pub use millrace_metadata::REPARTITION_PREFIX;
 
@@ -26,14 +26,14 @@ const INHERITED: [&str; 5] =
 pub(super) fn expand(mut file: TopicFile) -> Result<Vec<TopicFile>, Problem> {
     let (mut internal, mut source) = (Vec::new(), None::<TopicFile>);
     for mut plugin in std::mem::take(&mut file.plugins) {
-        let output = output(&file, &mut plugin)?;
+        let (output, has_dead_letters) = (output(&file, &mut plugin)?, plugin.has_dead_letters());
         match (std::mem::replace(&mut source, output), &mut plugin.follow) {
             (None, _) => file.plugins.push(plugin),
             (Some(topic), None) => return Err(without_reader(&topic)),
             (Some(topic), Some(follow)) => {
                 let place = &plugin.component.place;
                 follow.keep.get_or_insert_with(|| at(place, false));
-                if plugin.on_fault == FaultPolicy::DeadLetter {
+                if has_dead_letters {
                     plugin
                         .dead_letter_topic
                         .get_or_insert_with(|| at(place, format!("{}-dead-letters", file.name.value)));

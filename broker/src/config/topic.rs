@@ -102,6 +102,13 @@ pub struct PluginUse {
     pub follow: Option<FollowOptions>,
 }
 
+impl PluginUse {
+    /// Returns true if it writes records at fault, or late ones, to a dead-letter topic.
+    pub fn has_dead_letters(&self) -> bool {
+        self.on_fault == FaultPolicy::DeadLetter || self.follow.as_ref().is_some_and(|follow| follow.time.keeps_late)
+    }
+}
+
 /// One topic file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicFile {
@@ -359,7 +366,7 @@ fn plugin(section: &Section<'_, '_>, is_view: bool) -> Option<PluginUse> {
             Some(None)
         }
     };
-    let dead_letter_topic = dead_letter_topic(section, on_fault);
+    let dead_letter_topic = dead_letter_topic(section, on_fault, follow.as_ref().and_then(Option::as_ref));
     let config = match section.json("config") {
         Some(found) if found.value.is_object() => Located { value: found.value.to_string(), place: found.place },
         Some(_) => {
@@ -501,12 +508,17 @@ fn on_fault(section: &Section<'_, '_>, stage: Stage) -> Option<FaultPolicy> {
     policy.copied()
 }
 
-fn dead_letter_topic(section: &Section<'_, '_>, on_fault: Option<FaultPolicy>) -> Option<Located<String>> {
+fn dead_letter_topic(
+    section: &Section<'_, '_>,
+    on_fault: Option<FaultPolicy>,
+    follow: Option<&FollowOptions>,
+) -> Option<Located<String>> {
     let topic = section.text("dead-letter-topic")?;
     if let Err(reason) = check_topic_name(&topic.value) {
         section.complain("dead-letter-topic", reason);
     }
-    if on_fault.is_some_and(|policy| policy != FaultPolicy::DeadLetter) {
+    let keeps_late = follow.is_some_and(|follow| follow.time.keeps_late);
+    if on_fault.is_some_and(|policy| policy != FaultPolicy::DeadLetter) && !keeps_late {
         section.complain("dead-letter-topic", "this topic gets records only with on-fault = \"dead-letter\"");
     }
     Some(topic)

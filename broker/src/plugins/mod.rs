@@ -428,7 +428,13 @@ impl PluginsInner {
             let grants = policy.grant(&grants, &mut options.secrets).map_err(AttachmentFault::Unsupported)?;
             Ok(runtime.attach_granted(&plugin, options, grants, cancel)?)
         };
+        let has_timeout = attachment.follow.as_ref().is_some_and(|follow| follow.time.idle_timeout_ms.is_some());
         match job::run(&*self.threads, &Lane::control(), start).await {
+            Some(Ok(attached)) if has_timeout && !attached.can_wake() => {
+                let reason =
+                    "idle-timeout has no effect, because this plugin has no windows that close without a record";
+                Err(failed(AttachmentFault::Unsupported(reason.to_owned())))
+            }
             Some(attached) => attached.map_err(failed),
             None => Err(failed(ComponentError::Interrupted.into())),
         }

@@ -31,7 +31,7 @@ pub(super) const INDEX_BYTES: usize = 64;
 /// The started attachments of a topic.
 pub(super) struct Pipeline {
     pub(super) plugins: Arc<PluginsInner>,
-    attachments: Vec<(Attached, Arc<AttachmentState>)>,
+    pub(super) attachments: Vec<(Attached, Arc<AttachmentState>)>,
     buffers: Mutex<Vec<Records>>,
     /// Its results are only compared. So it reports no refusals, compresses nothing, and added records keep the offset delta of their source.
     pub(super) is_shadow: bool,
@@ -44,6 +44,8 @@ pub(super) struct AttachmentState {
     plugin: Arc<str>,
     policy: FaultPolicy,
     has_state: bool,
+    /// What happens to late records.
+    pub(super) late: Effect,
     /// Whether the caller can continue in the middle of a batch.
     pub(super) can_defer: bool,
     /// Whether a run that takes long ends early. Earlier plugins would get the deferred records twice, so only the first one does that.
@@ -67,10 +69,12 @@ impl AttachmentState {
             let others = earlier.iter().chain(attachments.iter().take(at));
             let before = others.filter(|other| other.plugin == attachment.plugin).count();
             let plugin = attachment.plugin.to_string();
+            let keeps_late = attachment.follow.as_ref().is_some_and(|follow| follow.time.keeps_late);
             Arc::new(Self {
                 policy: attachment.on_fault,
                 breaker: attachment.limits.failures.map(Breaker::new),
                 has_state: attachment.follow.as_ref().is_some_and(|follow| follow.state_bytes.is_some()),
+                late: if keeps_late { Effect::DeadLettered } else { Effect::Dropped },
                 can_defer: attachment.stage != Stage::Produce,
                 defers_when_slow: attachment.follow.is_some() || attachment.stage == Stage::Fetch && at == 0,
                 call_size: CallSize::new(attachment.grants != Grants::default()),
@@ -169,6 +173,8 @@ pub struct Processed {
     pub dead_letters: Vec<RecordRejection>,
     /// For each of them, the position of that plugin in the pipeline.
     pub refused_by: Vec<usize>,
+    /// The late records of an aggregate, if they are written to the dead-letter topic.
+    pub late_letters: Vec<RecordRejection>,
     /// The outputs of each record, if the plugin is a router.
     pub routes: Vec<Route>,
     /// The offset delta of the first record that is left for the next run. It is never that of the first record.
@@ -326,13 +332,16 @@ impl Pipeline {
             if position > 0 {
                 self.plugins.threads.next_share();
             }
-            let RunResult { mut applied, refusals, deferred: rest, balance } =
+            let RunResult { mut applied, refusals, late, deferred: rest, balance } =
                 AttachmentRun::new(self, attached, state, context, stores, cancel, records).run()?;
             deferred = rest.or(deferred);
             processed.balances.push(balance);
             if state.effect() == Effect::DeadLettered {
                 processed.dead_letters.extend(refusals);
                 processed.refused_by.resize(processed.dead_letters.len(), position);
+            }
+            if state.late == Effect::DeadLettered {
+                processed.late_letters = late;
             }
             // A router is the only plugin of its pipeline.
             processed.routes = std::mem::take(&mut applied.routes);

@@ -17,7 +17,9 @@ use super::refusals::{Effect, KEPT};
 use crate::metrics::RecordBalance;
 use crate::partition::{RecordRejection, StageContext, StageOutcome};
 use millrace_metadata::Stage;
-use millrace_plugin_host::{Answer, Applied, Attachment as Attached, CancelToken, Fault, OnRejection, Records, Stores};
+use millrace_plugin_host::{
+    Answer, Applied, Attachment as Attached, CancelToken, Fault, LateRecord, OnRejection, Records, Stores,
+};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -105,6 +107,8 @@ pub(super) struct RunResult {
     pub applied: Applied,
     /// The records that the plugin refused or failed on. Of dropped and unchanged records only the first ones are listed.
     pub refusals: Vec<RecordRejection>,
+    /// The records that an aggregate has left out because they are late.
+    pub late: Vec<RecordRejection>,
     /// The offset delta of the first record that is left for the next run.
     pub deferred: Option<i32>,
     pub balance: RecordBalance,
@@ -132,6 +136,9 @@ pub(super) struct AttachmentRun<'a> {
     failed: u64,
     /// The number of records that the plugin accepted without a result.
     filtered: u64,
+    late: Vec<RecordRejection>,
+    /// The number of late records for which the plugin has emitted the results of others.
+    late_sources: u64,
     stop: Option<Stop>,
     calls: u64,
     guest_ns: u64,
@@ -165,6 +172,8 @@ impl<'a> AttachmentRun<'a> {
             refused: 0,
             failed: 0,
             filtered: 0,
+            late: Vec::new(),
+            late_sources: 0,
             stop: None,
             calls: 0,
             guest_ns: 0,
@@ -303,7 +312,9 @@ impl<'a> AttachmentRun<'a> {
             }
             Err(fault) => return Err(CallError::Fault(fault)),
         }
+        let mut late = Vec::new();
         if let Some(state) = &self.stores.state {
+            late = state.take_late(range.len(), answer);
             state.accept();
         }
         if let Some(breaker) = &self.state.breaker {
@@ -312,11 +323,22 @@ impl<'a> AttachmentRun<'a> {
         let (missing, refused) = (range.len() as u64 - (self.out.sources() - before), answer.rejected().len() as u64);
         self.filtered += missing - if passes { 0 } else { refused };
         self.refused += refused;
+        late.into_iter().for_each(|late| self.note_late(range.start, late));
         for rejection in answer.rejected() {
             self.refuse(range.start + rejection.index as usize, &rejection.reason);
         }
         self.handled = range.end;
         Ok(())
+    }
+
+    /// Changes the outcome of a record to late. The call has begun at the position `first`.
+    fn note_late(&mut self, first: usize, LateRecord { index, behind, has_results }: LateRecord) {
+        self.late_sources += u64::from(has_results);
+        self.filtered -= u64::from(!has_results);
+        let index = self.records.offset_delta(first + index).unwrap_or_default();
+        let reason =
+            format!("the record is late: it is {behind} ms behind the stream time, and its windows are closed");
+        self.late.push(RecordRejection { index, reason });
     }
 
     /// Keeps a refused record and the reason for the producer, for the dead-letter topic and for operators.
@@ -361,7 +383,7 @@ impl<'a> AttachmentRun<'a> {
         if matches!(self.stop, None | Some(Stop::Deferred)) && !self.is_rejected() {
             metrics.changed.inc_by(u64::try_from(self.out.replaced).unwrap_or(0));
             metrics.returned_bytes.inc_by(self.out.section().len() as u64);
-            metrics.dropped.inc_by(self.filtered);
+            metrics.dropped.inc_by(self.filtered + self.late.len() as u64 - self.late_sources);
         }
     }
 
@@ -369,9 +391,9 @@ impl<'a> AttachmentRun<'a> {
         let faulty = |effect| if self.state.effect() == effect { self.refused + self.failed } else { 0 };
         RecordBalance {
             read: self.handled as u64,
-            written: self.out.sources(),
+            written: self.out.sources() - self.late_sources,
             filtered: self.filtered,
-            late: 0,
+            late: self.late.len() as u64,
             dead_letters: faulty(Effect::DeadLettered),
             dropped: faulty(Effect::Dropped),
             results: u64::try_from(self.out.count).unwrap_or(0),
@@ -402,6 +424,9 @@ impl<'a> AttachmentRun<'a> {
                 return Err(StageOutcome::Rejected { records: self.refusals, message });
             }
         }
-        Ok(RunResult { balance: self.balance(), applied: self.out, refusals: self.refusals, deferred })
+        if !self.late.is_empty() {
+            self.report(&self.late, self.late.len() as u64, self.state.late);
+        }
+        Ok(RunResult { balance: self.balance(), applied: self.out, refusals: self.refusals, late: self.late, deferred })
     }
 }

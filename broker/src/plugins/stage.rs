@@ -1,6 +1,8 @@
 //! The produce stage of a topic, the fetch stage of a view, or one attachment at the stage follow, which run batches through a pipeline on a guest
 //! thread.
 
+mod windows;
+
 use super::dead_letters::{DeadLetterError, DeadLetters};
 use super::error::AttachmentError;
 use super::pipeline::{AttachmentState, Pipeline, Processed};

@@ -6,6 +6,7 @@ use super::Parts;
 use super::error::FollowError;
 use super::history::VersionHistory;
 use super::output::{OutputBatch, Refusal};
+use super::progress::Progress;
 use crate::partition::RecordRejection;
 use millrace_metadata::{Command, Image};
 use millrace_model::batch::add_sequence;
@@ -60,6 +61,8 @@ pub(super) struct Claim {
     pub found: Option<(Offset, LeaderEpoch)>,
     /// The versions that are committed with each position.
     pub history: VersionHistory,
+    /// The times that are committed with each position.
+    pub progress: Progress,
 }
 
 impl PositionKey {
@@ -81,7 +84,9 @@ impl PositionKey {
         let producer = Producer::begin(Arc::clone(parts), &self.transactional_id()).await?;
         let saved = self.committed(parts, Pending::Fail).await?;
         let history = saved.as_ref().map(|saved| VersionHistory::parse(&saved.metadata).1).unwrap_or_default();
-        Ok(Claim { producer, found: saved.map(|saved| (Offset::new(saved.offset), saved.leader_epoch)), history })
+        let progress = saved.as_ref().map(|saved| Progress::parse(&saved.metadata)).unwrap_or_default();
+        let found = saved.map(|saved| (Offset::new(saved.offset), saved.leader_epoch));
+        Ok(Claim { producer, found, history, progress })
     }
 
     /// Commits the open transaction with a new position.
@@ -91,7 +96,7 @@ impl PositionKey {
             partition: self.partition,
             offset: position.get(),
             leader_epoch: self.epoch,
-            metadata: format!("{}{}", self.since, claim.history),
+            metadata: format!("{}{}{}", self.since, claim.history, claim.progress),
         };
         claim.producer.commit_with(&self.group, &[offset]).await
     }

@@ -1,6 +1,7 @@
 //! The task of one attachment for one partition: reads committed records, runs the plugin, and commits what it returns with the new position.
 
 mod redriven;
+mod windows;
 
 use super::Parts;
 use super::backoff::{Attempt, Backoff};
@@ -13,8 +14,9 @@ use super::output::{self, Output, Outputs};
 use super::producer::{Claim, PositionKey, Producer};
 use super::source::{self, Chunk};
 use super::table::Table;
+use super::timekeeper::{SharedTime, Timekeeper};
 use crate::metrics::RecordBalance;
-use crate::partition::{PartitionHandle, RecordOffsets, RecordRejection, StageContext, Waiter};
+use crate::partition::{PartitionHandle, RecordOffsets, RecordRejection, StageContext};
 use crate::plugins::{Effect, Processed, Stores, TopicStage};
 use millrace_metadata::{Attachment, FaultPolicy, Follow, FollowControl, Grants, MetadataVersion, StartAt};
 use millrace_model::{Batch, Compression, LeaderEpoch, LogLimiter, Offset, TopicPartition};
@@ -52,6 +54,7 @@ pub(super) struct Follower {
     /// The outputs, as they are in the metadata with this index.
     outputs: Mutex<(u64, Arc<Outputs>)>,
     table: Option<Table>,
+    pub time: SharedTime,
     /// Held by the task that creates the changelog.
     creating: tokio::sync::Mutex<()>,
 }
@@ -60,6 +63,7 @@ impl Follower {
     pub fn new(attachment: Attachment, follow: Follow, stage: Arc<TopicStage>) -> Arc<Self> {
         Arc::new(Self {
             table: follow.table.clone().map(Table::new),
+            time: SharedTime::default(),
             creating: tokio::sync::Mutex::default(),
             attachment,
             follow,
@@ -105,10 +109,11 @@ impl Task {
     /// Runs until it is dropped. Calls `started` when the position has been committed, so that later records are seen.
     pub async fn run(self, started: impl Fn()) {
         let _lag = super::lag::report(&self, &self.follower.stage);
-        let (mut backoff, mut stopped_at) = (Backoff::new(), None);
+        let (mut backoff, mut stopped_at, mut timekeeper) = (Backoff::new(), None, Timekeeper::new(&self));
         loop {
             let (began, mut attempt) = (Instant::now(), Attempt::default());
-            let Err(error) = self.follow(&started, stopped_at, &mut attempt).await;
+            let Err(error) = self.follow(&started, stopped_at, &mut attempt, &mut timekeeper).await;
+            attempt.has_advanced &= !std::mem::take(&mut timekeeper.has_failed);
             stopped_at = error.record.or(stopped_at);
             let (pause, is_stuck) = backoff.after(attempt, began.elapsed());
             // The pipeline has reported the records at fault.
@@ -145,6 +150,7 @@ impl Task {
         started: &impl Fn(),
         stopped_at: Option<Offset>,
         attempt: &mut Attempt,
+        timekeeper: &mut Timekeeper,
     ) -> Result<Infallible, FollowError> {
         let partition = self.parts.partitions.get(self.at);
         let partition = partition.ok_or_else(|| FollowError::new("the partition is not open"))?;
@@ -167,6 +173,7 @@ impl Task {
         let (mut took, mut inbox) = (Duration::ZERO, InboxWatch::default());
         loop {
             attempt.has_advanced |= partition.last_stable_offset() <= position;
+            let state = changelog.as_ref().map(|changelog| &changelog.state);
             tokio::select! {
                 biased;
                 arrival = inbox.next(self) => {
@@ -176,7 +183,7 @@ impl Task {
                     processed?;
                     continue;
                 }
-                () = wait_for_records(&partition, position) => {}
+                waited = timekeeper.wait(self, &partition, (position, claim.progress), state) => waited?,
             }
             let turn = self.follower.turns.acquire().await.map_err(FollowError::new)?;
             let began = Instant::now();
@@ -194,7 +201,8 @@ impl Task {
             // While a plugin waits, or repeats what has failed, no transaction is open that could time out.
             let is_single = !attempt.has_advanced || self.follower.attachment.grants != Grants::default();
             let time = if is_single { Duration::ZERO } else { LONGEST_TRANSACTION };
-            let next = self.transaction(&partition, &mut claim, changelog.as_ref(), position..end, time).await?;
+            let next =
+                self.transaction(&partition, &mut claim, changelog.as_ref(), (position..end, time), timekeeper).await?;
             attempt.has_advanced |= next > position;
             position = next;
             self.committed.store(position.get(), Ordering::Relaxed);
@@ -312,18 +320,22 @@ impl Task {
         partition: &PartitionHandle,
         claim: &mut Claim,
         changelog: Option<&Changelog>,
-        range: Range<Offset>,
-        time: Duration,
+        (range, time): (Range<Offset>, Duration),
+        timekeeper: &mut Timekeeper,
     ) -> Result<Offset, FollowError> {
         let mut stores = Stores { state: changelog.map(|changelog| changelog.state.clone()), table: None };
         if let Some(table) = &self.follower.table {
             stores.table = Some(table.current(&self.parts).await?);
         }
         let (began, producer) = (Instant::now(), &mut claim.producer);
-        let (mut position, mut halted, mut balance) = (range.start, None, RecordBalance::default());
+        let closed = self.close_windows(producer, (range.start, Compression::None), timekeeper, &stores).await?;
+        if let Some(changelog) = changelog.filter(|_| closed.is_some()) {
+            changelog.write(&self.parts, producer, range.start).await?;
+        }
+        let (mut position, mut halted, mut balance) = (range.start, None, closed.unwrap_or_default());
         while position < range.end && (position == range.start || began.elapsed() < time) {
             let Chunk { records, offsets, codec, mut next, unreadable } =
-                self.read(partition, position..range.end).await?;
+                self.read_in_time(partition, position..range.end, timekeeper, &stores).await?;
             if next == position {
                 let Some((error, after)) = unreadable else { break };
                 (halted, next) = (self.skip(producer, position, &error).await?, after);
@@ -339,6 +351,7 @@ impl Task {
                 match self.call_plugin(&records, &offsets, &stores).await {
                     Ok(processed) => {
                         next = processed.deferred.and_then(|at| offsets.get(at).copied()).unwrap_or(next);
+                        timekeeper.note_records(&records, &processed)?;
                         balance += self.produce(producer, (records, offsets), processed, codec).await?;
                     }
                     Err(error) => {
@@ -349,12 +362,16 @@ impl Task {
                 }
             }
             if let Some(changelog) = changelog {
+                balance += self.close_windows(producer, (next, codec), timekeeper, &stores).await?.unwrap_or_default();
                 changelog.write(&self.parts, producer, next).await?;
             }
             position = next;
         }
-        if position > range.start {
+        let progress = timekeeper.progress(position, stores.state.as_ref());
+        if position > range.start || closed.is_some() || halted.is_none() && progress != claim.progress {
+            claim.progress = progress;
             self.commit(claim, position, balance).await?;
+            timekeeper.list_late(self, balance.late);
         }
         halted.map_or(Ok(position), Err)
     }
@@ -405,7 +422,8 @@ impl Task {
     ) -> Result<RecordBalance, FollowError> {
         let partition = self.at.partition;
         let outputs = self.follower.outputs(&self.parts)?;
-        let Processed { batch: kept, mut dead_letters, routes, balances, .. } = processed;
+        let Processed { batch: kept, mut dead_letters, late_letters, routes, balances, .. } = processed;
+        dead_letters.extend(late_letters);
         let mut balance = balances.first().copied().unwrap_or_default();
         let (kept, to) = (kept.unwrap_or_else(|| records.clone()), Arc::clone(&outputs));
         let distribute = move || output::distribute(&kept, &routes, partition, codec, &to.plugin);
@@ -489,14 +507,5 @@ impl Task {
             name: self.follower.follow.name.clone(),
         };
         Origin { topic, partition: self.at.partition, offsets, plugin, mark }
-    }
-}
-
-/// Waits until there are stable records at a position or after it.
-async fn wait_for_records(partition: &PartitionHandle, position: Offset) {
-    let waiter = Waiter::new();
-    let _waiting = partition.wait(&waiter);
-    while partition.last_stable_offset() <= position {
-        waiter.woken().await;
     }
 }

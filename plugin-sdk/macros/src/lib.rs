@@ -53,6 +53,9 @@ pub fn route(arguments: TokenStream, item: TokenStream) -> TokenStream {
 ///
 /// The signature is `fn(&Record, &mut State) -> Vec<NewRecord>` or `fn(&Record, &mut State, &Config) -> Vec<NewRecord>`. It may also return
 /// `NewRecord`, `Option<NewRecord>`, or a `Result` with one of these: an error rejects the record and undoes its changes of the state.
+///
+/// `#[millrace::aggregate(wake = close)]` names a second function, which has the same parameters without the record. It is called when
+/// the stream time reaches a time that was passed to `State::wake_at`, so windows can close without a further record. An error stops the plugin.
 #[proc_macro_attribute]
 pub fn aggregate(arguments: TokenStream, item: TokenStream) -> TokenStream {
     expand(&AGGREGATE, arguments.into(), item.into()).unwrap_or_else(|error| error.to_compile_error()).into()
@@ -108,7 +111,7 @@ const AGGREGATE: Kind = Kind {
 };
 
 fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
-    let (whole_batch, reads) = parse_arguments(kind, arguments)?;
+    let Arguments { whole_batch, reads, wake } = Arguments::parse(kind, arguments)?;
     let declare = reads.map(|reads| {
         quote! {
             #[allow(unused_variables)]
@@ -125,6 +128,15 @@ fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
     }?;
     let config = &signature.config;
     let call = call(kind, whole_batch, &function.sig.ident, &signature);
+    let declare_wake = wake.is_some().then(|| quote!(::millrace::bindings::event_time::declare();));
+    let wake = wake.map(|wake| {
+        let config = signature.wants_config.then(|| quote!(, config));
+        quote! {
+            if batch.index.is_empty() {
+                return ::millrace::__private::aggregate_wake(|state| #wake(state #config));
+            }
+        }
+    });
     let (name, world, answer) = (ident(kind.name), ident(kind.world), ident(kind.answer));
     Ok(quote! {
         #function
@@ -140,6 +152,7 @@ fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
                 fn configure(setup: lifecycle::Setup) -> ::core::result::Result<(), ::std::string::String> {
                     CONFIG.set(&setup.config, &setup.context)?;
                     #declare
+                    #declare_wake
                     ::core::result::Result::Ok(())
                 }
             }
@@ -147,6 +160,7 @@ fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
             impl kind::Guest for Plugin {
                 fn #name(batch: ::millrace::bindings::types::Batch) -> kind::#answer {
                     let config: &#config = CONFIG.get();
+                    #wake
                     #call
                 }
             }
@@ -174,21 +188,33 @@ fn call(kind: &Kind, whole_batch: bool, function: &Ident, signature: &Signature)
     quote! {{ #unused ::millrace::__private::#call_each(&batch, |record #state| #function(#record #state #config)) }}
 }
 
-/// Returns whether the attribute has the argument `batch`, and the value of `reads`.
-fn parse_arguments(kind: &Kind, arguments: Tokens) -> syn::Result<(bool, Option<Expr>)> {
-    let (mut whole_batch, mut reads) = (false, None);
-    let parser = syn::meta::parser(|argument| {
-        if argument.path.is_ident("reads") {
-            reads = Some(argument.value()?.parse()?);
-        } else if argument.path.is_ident("batch") && kind.call_batch.is_some() {
-            whole_batch = true;
-        } else {
-            return Err(argument.error("unknown argument: there is `reads = …`, and except for aggregates `batch`"));
-        }
-        Ok(())
-    });
-    parser.parse2(arguments)?;
-    Ok((whole_batch, reads))
+/// The arguments of an attribute.
+#[derive(Default)]
+struct Arguments {
+    whole_batch: bool,
+    reads: Option<Expr>,
+    wake: Option<syn::Path>,
+}
+
+impl Arguments {
+    fn parse(kind: &Kind, arguments: Tokens) -> syn::Result<Self> {
+        let mut found = Self::default();
+        let parser = syn::meta::parser(|argument| {
+            if argument.path.is_ident("reads") {
+                found.reads = Some(argument.value()?.parse()?);
+            } else if argument.path.is_ident("batch") && kind.call_batch.is_some() {
+                found.whole_batch = true;
+            } else if argument.path.is_ident("wake") && kind.has_state {
+                found.wake = Some(argument.value()?.parse()?);
+            } else {
+                let known = "there is `reads = …`, for aggregates `wake = …`, and for other plugins `batch`";
+                return Err(argument.error(format!("unknown argument: {known}")));
+            }
+            Ok(())
+        });
+        parser.parse2(arguments)?;
+        Ok(found)
+    }
 }
 
 /// The parameters of the plugin's function.

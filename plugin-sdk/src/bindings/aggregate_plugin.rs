@@ -363,7 +363,8 @@ pub mod exports {
                     }
                 }
                 pub trait Guest {
-                    /// Processes the records of a batch. There is at least one, and all are from the same partition.
+                    /// Processes the records of a batch. All are from the same partition. There is at least one, unless the plugin has
+                    /// called `event-time.declare`.
                     #[allow(async_fn_in_trait)]
                     fn aggregate(batch: Batch) -> Emitted;
                 }

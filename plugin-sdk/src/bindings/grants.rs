@@ -11,6 +11,10 @@ pub mod millrace {
         ///
         /// Time is that of the records, not of a clock, so the same records always give the same results. The *stream time* is the
         /// largest timestamp that was passed to `begin-record`, and at least 0.
+        ///
+        /// In a topic to which other plugins write, it is the time of the slowest of their partitions instead, so a record can be ahead of it.
+        /// Such a record does not see the entries that expire up to its own timestamp, and those that it puts live longer by its lead. So
+        /// the stream time plus a duration is always that duration after the record. `event-time` has functions without these two rules.
         #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
         pub mod state {
             #[used]
@@ -296,6 +300,191 @@ pub mod millrace {
                 }
             }
         }
+        /// Windows and late records, for an aggregate. It needs the grant `state`.
+        ///
+        /// In a topic to which other plugins write, the records of their partitions are mixed. The stream time of `state` is then that of the
+        /// slowest of those partitions: it can be behind a record, and it advances between calls.
+        #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
+        pub mod event_time {
+            #[used]
+            #[doc(hidden)]
+            static __FORCE_SECTION_REF: fn() = super::super::super::__link_custom_section_describing_imports;
+            use super::super::super::_rt;
+            #[allow(unused_unsafe, clippy::all)]
+            /// Call it in `configure` if the plugin uses `wake-at`. From then on, `aggregate` can get a batch without records. The plugin then
+            /// calls `begin-record` with 0 to get the stream time. It emits for the index 0, which stands for a record without key, value and
+            /// headers, with the stream time as its timestamp. If it rejects that record or fails, it stops under every fault policy.
+            #[allow(async_fn_in_trait)]
+            pub fn declare() -> () {
+                unsafe {
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "millrace:plugin/event-time@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "declare"]
+                        fn wit_import0();
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import0() {
+                        unreachable!()
+                    }
+                    wit_import0();
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
+            /// Asks for a call without records when the stream time has reached `time`. The broker keeps only the earliest request, so the plugin
+            /// makes the next one in that call. There is also such a call after the state was restored.
+            #[allow(async_fn_in_trait)]
+            pub fn wake_at(time: i64) -> () {
+                unsafe {
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "millrace:plugin/event-time@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "wake-at"]
+                        fn wit_import0(_: i64);
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import0(_: i64) {
+                        unreachable!()
+                    }
+                    wit_import0(_rt::as_i64(&time));
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
+            /// Reports that the current record, which has this index in the batch, is left out because it is late. The broker counts it, and
+            /// writes it to the dead-letter topic if the topic file says so. This has no effect if the plugin rejects the record.
+            #[allow(async_fn_in_trait)]
+            pub fn late(index: u32) -> () {
+                unsafe {
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "millrace:plugin/event-time@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "late"]
+                        fn wit_import0(_: i32);
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import0(_: i32) {
+                        unreachable!()
+                    }
+                    wit_import0(_rt::as_i32(&index));
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
+            /// Like `state.put`, but the entry expires exactly at `until`, also if the current record is ahead of the stream time.
+            #[allow(async_fn_in_trait)]
+            pub fn keep(key: &[u8], value: &[u8], until: i64) -> () {
+                unsafe {
+                    let vec0 = key;
+                    let ptr0 = vec0.as_ptr().cast::<u8>();
+                    let len0 = vec0.len();
+                    let vec1 = value;
+                    let ptr1 = vec1.as_ptr().cast::<u8>();
+                    let len1 = vec1.len();
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "millrace:plugin/event-time@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "keep"]
+                        fn wit_import2(
+                            _: *mut u8,
+                            _: usize,
+                            _: *mut u8,
+                            _: usize,
+                            _: i64,
+                        );
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import2(
+                        _: *mut u8,
+                        _: usize,
+                        _: *mut u8,
+                        _: usize,
+                        _: i64,
+                    ) {
+                        unreachable!()
+                    }
+                    wit_import2(
+                        ptr0.cast_mut(),
+                        len0,
+                        ptr1.cast_mut(),
+                        len1,
+                        _rt::as_i64(&until),
+                    );
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
+            /// Returns the value of a key and the time at which it expires. Unlike `state.get`, it also returns an entry that expires between
+            /// the stream time and the timestamp of the current record.
+            #[allow(async_fn_in_trait)]
+            pub fn kept(
+                key: &[u8],
+            ) -> ::core::option::Option<(_rt::Vec<u8>, ::core::option::Option<i64>)> {
+                unsafe {
+                    #[repr(align(8))]
+                    struct RetArea(
+                        [::core::mem::MaybeUninit<
+                            u8,
+                        >; 24 + 2 * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let mut ret_area = RetArea(
+                        [::core::mem::MaybeUninit::uninit(); 24
+                            + 2 * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let vec0 = key;
+                    let ptr0 = vec0.as_ptr().cast::<u8>();
+                    let len0 = vec0.len();
+                    let ptr1 = ret_area.0.as_mut_ptr().cast::<u8>();
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "millrace:plugin/event-time@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "kept"]
+                        fn wit_import2(_: *mut u8, _: usize, _: *mut u8);
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import2(_: *mut u8, _: usize, _: *mut u8) {
+                        unreachable!()
+                    }
+                    wit_import2(ptr0.cast_mut(), len0, ptr1);
+                    let l3 = i32::from(*ptr1.add(0).cast::<u8>());
+                    let result9 = match l3 {
+                        0 => None,
+                        1 => {
+                            let e = {
+                                let l4 = *ptr1.add(8).cast::<*mut u8>();
+                                let l5 = *ptr1
+                                    .add(8 + 1 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                let len6 = l5;
+                                let l7 = i32::from(
+                                    *ptr1
+                                        .add(8 + 2 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<u8>(),
+                                );
+                                (
+                                    <_ as From<
+                                        _rt::Vec<_>,
+                                    >>::from(_rt::Vec::from_raw_parts(l4.cast(), len6, len6)),
+                                    match l7 {
+                                        0 => None,
+                                        1 => {
+                                            let e = {
+                                                let l8 = *ptr1
+                                                    .add(16 + 2 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<i64>();
+                                                l8
+                                            };
+                                            Some(e)
+                                        }
+                                        _ => _rt::invalid_enum_discriminant(),
+                                    },
+                                )
+                            };
+                            Some(e)
+                        }
+                        _ => _rt::invalid_enum_discriminant(),
+                    };
+                    result9
+                }
+            }
+        }
         /// A compacted topic as a table, for plugins of any kind at the stage `follow`. The topic file grants it with `table`.
         #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
         pub mod table {
@@ -472,18 +661,22 @@ mod _rt {
 )]
 #[doc(hidden)]
 #[allow(clippy::octal_escapes)]
-pub static __WIT_BINDGEN_COMPONENT_TYPE: [u8; 435] = *b"\
-\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xb6\x02\x01A\x02\x01\
-A\x04\x01B\x11\x01@\x01\x09timestampx\0x\x04\0\x0cbegin-record\x01\0\x01@\0\x01\0\
+pub static __WIT_BINDGEN_COMPONENT_TYPE: [u8; 602] = *b"\
+\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xdd\x03\x01A\x02\x01\
+A\x06\x01B\x11\x01@\x01\x09timestampx\0x\x04\0\x0cbegin-record\x01\0\x01@\0\x01\0\
 \x04\0\x0bundo-record\x01\x01\x01p}\x01k\x02\x01@\x01\x03key\x02\0\x03\x04\0\x03\
 get\x01\x04\x01kx\x01@\x03\x03key\x02\x05value\x02\x07expires\x05\x01\0\x04\0\x03\
 put\x01\x06\x01@\x01\x03key\x02\x01\0\x04\0\x06delete\x01\x07\x01o\x02\x02\x02\x01\
 p\x08\x01@\x03\x05start\x02\x03end\x03\x05limity\0\x09\x04\0\x04scan\x01\x0a\x03\
-\0\x1bmillrace:plugin/state@0.1.0\x05\0\x01B\x04\x01p}\x01k\0\x01@\x01\x03key\0\0\
-\x01\x04\0\x03get\x01\x02\x03\0\x1bmillrace:plugin/table@0.1.0\x05\x01\x04\0\x1c\
-millrace:plugin/grants@0.1.0\x04\0\x0b\x0c\x01\0\x06grants\x03\0\0\0G\x09produce\
-rs\x01\x0cprocessed-by\x02\x0dwit-component\x070.258.3\x10wit-bindgen-rust\x060.\
-61.1";
+\0\x1bmillrace:plugin/state@0.1.0\x05\0\x01B\x0e\x01@\0\x01\0\x04\0\x07declare\x01\
+\0\x01@\x01\x04timex\x01\0\x04\0\x07wake-at\x01\x01\x01@\x01\x05indexy\x01\0\x04\
+\0\x04late\x01\x02\x01p}\x01@\x03\x03key\x03\x05value\x03\x05untilx\x01\0\x04\0\x04\
+keep\x01\x04\x01kx\x01o\x02\x03\x05\x01k\x06\x01@\x01\x03key\x03\0\x07\x04\0\x04\
+kept\x01\x08\x03\0\x20millrace:plugin/event-time@0.1.0\x05\x01\x01B\x04\x01p}\x01\
+k\0\x01@\x01\x03key\0\0\x01\x04\0\x03get\x01\x02\x03\0\x1bmillrace:plugin/table@\
+0.1.0\x05\x02\x04\0\x1cmillrace:plugin/grants@0.1.0\x04\0\x0b\x0c\x01\0\x06grant\
+s\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.258.3\x10\
+wit-bindgen-rust\x060.61.1";
 #[inline(never)]
 #[doc(hidden)]
 pub fn __link_custom_section_describing_imports() {

@@ -26,7 +26,7 @@ pub use additions::millrace::plugin::{connector_types, reads};
 pub use aggregate_plugin::exports::millrace::plugin::aggregate;
 pub use basics::millrace::plugin::{clock, logging, random, types};
 pub use filter_plugin::exports::millrace::plugin::filter;
-pub use grants::millrace::plugin::{state, table};
+pub use grants::millrace::plugin::{event_time, state, table};
 pub use router_plugin::exports::millrace::plugin::route;
 pub use sink_connector::exports::millrace::plugin::sink;
 pub use source_connector::exports::millrace::plugin::source;

@@ -13,11 +13,16 @@ struct Config {
     updates: bool,
 }
 
-#[millrace::aggregate]
+#[millrace::aggregate(wake = close)]
 fn count(record: &Record, state: &mut State, config: &Config) -> Result<Vec<NewRecord>, String> {
     let changed = config.window.add(state, record.key().unwrap_or_default(), record.timestamp(), 1, |a, b| a + b)?;
-    let closed = config.window.take_closed(state)?;
-    Ok(if config.updates { changed } else { closed }.into_iter().map(result).collect())
+    let closed = close(state, config)?;
+    Ok(if config.updates { changed.into_iter().map(result).collect() } else { closed })
+}
+
+/// Removes the closed windows, and returns their counts unless these were emitted as updates.
+fn close(state: &mut State, config: &Config) -> Result<Vec<NewRecord>, String> {
+    Ok(config.window.take_closed(state)?.into_iter().filter(|_| !config.updates).map(result).collect())
 }
 
 fn result(Window { key, start, end, value: count }: Window<u64>) -> NewRecord {
@@ -29,7 +34,7 @@ fn result(Window { key, start, end, value: count }: Window<u64>) -> NewRecord {
 mod tests {
     use super::*;
     use millrace::serde_json::{from_value, json};
-    use millrace::testing::{TestBatch, TestRecord, clear_state};
+    use millrace::testing::{TestBatch, TestRecord, advance_time, clear_state, late_records};
 
     #[test]
     fn a_count_is_emitted_when_its_window_closes_or_with_each_update() {
@@ -41,6 +46,36 @@ mod tests {
             clear_state();
             let config = from_value(json!({"window": {"tumbling": "10ms"}, "updates": updates})).unwrap();
             assert_eq!(batch.aggregate(|record, state| count(record, state, &config)), expected);
+        }
+    }
+
+    #[test]
+    fn windows_of_every_shape_have_the_same_counts_if_a_slow_partition_holds_the_time() {
+        let (fast, slow) = ([0, 4, 30, 33, 60], [1, 8, 12, 31, 45]);
+        let mut ordered = [fast, slow].concat();
+        ordered.sort_unstable();
+        for window in [
+            json!({"tumbling": "10ms", "grace": "3ms"}),
+            json!({"hopping": "10ms", "every": "5ms"}),
+            json!({"sliding": "10ms"}),
+            json!({"session": "5ms"}),
+        ] {
+            let config = from_value(json!({"window": window})).unwrap();
+            let add = |time| {
+                let batch = TestBatch::from([TestRecord::new().key("k").timestamp(time)]);
+                batch.aggregate(|record, state| count(record, state, &config)).remove(0).unwrap()
+            };
+            let advance = |time| advance_time(time, |state| close(state, &config)).unwrap();
+            clear_state();
+            let expected: Vec<_> = ordered.iter().chain(&[1000]).flat_map(|time| add(*time)).collect();
+
+            clear_state();
+            let mut found = advance(0);
+            found.extend(fast.into_iter().flat_map(add));
+            found.extend(slow.into_iter().flat_map(|time| [advance(time), add(time)].concat()));
+            found.extend(advance(1000));
+            assert_eq!((found, late_records()), (expected, 0), "{window}");
+            assert_eq!((add(7), late_records()), (Vec::new(), 1), "{window}");
         }
     }
 }

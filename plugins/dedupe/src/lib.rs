@@ -5,6 +5,7 @@ use millrace::{NewRecord, Record, State};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use std::borrow::Cow;
+use std::time::Duration;
 use toolkit::{Json, Path, ValueError};
 
 /// The most bytes of an entry of the state.
@@ -48,18 +49,34 @@ fn dedupe(record: &Record, state: &mut State, config: &Config) -> Result<Option<
         },
     };
     let id = if id.len() > LONGEST_ID { Sha256::digest(id).to_vec().into() } else { id };
-    if state.get(&id).is_some() {
-        return Ok(None);
+    let within = i64::try_from(Duration::from(config.within).as_millis()).unwrap_or(i64::MAX);
+    Ok(remember(state, &id, within).then(NewRecord::new))
+}
+
+/// Remembers an id for `within` from the current record on. Returns false if a record with the id was copied less than `within` before or after it.
+///
+/// The entry expires with the id's latest record. If records are ahead of the stream time, an id can have earlier ones that have not expired
+/// either. The value has the times at which these do, with eight bytes each.
+fn remember(state: &mut State, id: &[u8], within: i64) -> bool {
+    let (time, expires) = (state.time(), state.record_time().saturating_add(within));
+    let (earlier, latest) = state.kept(id).unwrap_or_default();
+    let earlier = earlier.as_chunks().0.iter().map(|bytes| i64::from_be_bytes(*bytes));
+    let mut ends: Vec<_> = earlier.chain(latest).filter(|end| *end > time).collect();
+    if ends.iter().any(|end| end.abs_diff(expires) < within.unsigned_abs()) {
+        return false;
     }
-    state.put_with_ttl(id, "", config.within.into());
-    Ok(Some(NewRecord::new()))
+    ends.insert(ends.partition_point(|end| *end < expires), expires);
+    let latest = ends.pop().unwrap_or(expires);
+    let earlier = ends.iter().take((LONGEST_ID - id.len()) / 8).flat_map(|end| end.to_be_bytes());
+    state.keep_until(id, earlier.collect::<Vec<_>>(), latest);
+    true
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use millrace::serde_json::{from_value, json};
-    use millrace::testing::{TestBatch, TestRecord, clear_state};
+    use millrace::testing::{TestBatch, TestRecord, advance_time, clear_state};
 
     #[test]
     fn an_id_is_remembered_from_its_first_record_on() {
@@ -76,5 +93,16 @@ mod tests {
             let copies: Vec<_> = answers.iter().map(|answer| answer.as_ref().ok().map(Vec::len)).collect();
             assert_eq!(copies, [Some(1), Some(0), Some(1), Some(1), Some(1), (by == "value").then_some(1)], "{by}");
         }
+    }
+
+    #[test]
+    fn records_that_are_ahead_of_the_stream_time_are_compared_by_their_own_times() {
+        let config = from_value(json!({"within": "10ms"})).unwrap();
+        advance_time(1, |_| None).unwrap();
+        let times = [100, 105, 200, 20, 25, 103, 95, 110, 209];
+        let batch = TestBatch::from(times.map(|time| TestRecord::new().key("a").value("").timestamp(time)));
+        let answers = batch.aggregate(|record, state| dedupe(record, state, &config));
+        let copied = times.into_iter().zip(answers).filter(|(_, answer)| answer.as_ref().is_ok_and(|it| it.len() == 1));
+        assert_eq!(copied.map(|(time, _)| time).collect::<Vec<_>>(), [100, 200, 20, 110]);
     }
 }

@@ -4,10 +4,15 @@ use millrace::window::Period;
 use millrace::{NewRecord, Record, State};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-/// The most bytes of an id in the state. An entry may have 512 KiB, including its count.
+/// The most bytes of an entry of the state.
+const LARGEST_ENTRY: usize = 512 << 10;
+/// The most bytes of a count with the end of its period.
+const LONGEST_COUNT: usize = 41;
+/// The most bytes of an id in the state, which leaves room for its counts.
 const LONGEST_ID: usize = 511 << 10;
 
 #[derive(Deserialize)]
@@ -50,23 +55,44 @@ fn limit(record: &Record, state: &mut State, config: &Config) -> Result<Option<N
     };
     let hash = id.filter(|id| id.len() > LONGEST_ID).map(Sha256::digest);
     let id = hash.as_deref().or(id).unwrap_or_default();
-    let count = state.get(id).and_then(|text| String::from_utf8(text).ok()?.parse().ok()).unwrap_or(0);
-    if count >= config.records.get() {
+    let period = i64::try_from(Duration::from(config.per).as_millis()).unwrap_or(i64::MAX).max(1);
+    let mut counts = read_counts(state, id);
+    let count = counts.entry((state.record_time() - state.record_time() % period).saturating_add(period)).or_default();
+    if *count >= config.records.get() {
         return match config.excess {
             Excess::Drop => Ok(None),
             Excess::Reject => Err("the record exceeds the rate limit"),
         };
     }
-    let period = i64::try_from(Duration::from(config.per).as_millis()).unwrap_or(i64::MAX).max(1);
-    state.put_until(id, (count + 1).to_string(), (state.time() - state.time() % period).saturating_add(period));
+    *count += 1;
+    write_counts(state, id, counts);
     Ok(Some(NewRecord::new()))
+}
+
+/// Returns the counts of an id by the ends of their periods. There are several if records are ahead of the stream time.
+///
+/// The entry expires with the latest period. Its value is the count of that, and ` END:COUNT` for each earlier one.
+fn read_counts(state: &State, id: &[u8]) -> BTreeMap<i64, u64> {
+    let (text, latest) = state.kept(id).unwrap_or_default();
+    let entry = |word: &str| match word.split_once(':') {
+        Some((end, count)) => Some((end.parse().ok()?, count.parse().ok()?)),
+        None => Some((latest?, word.parse().ok()?)),
+    };
+    String::from_utf8_lossy(&text).split(' ').filter_map(entry).filter(|(end, _)| *end > state.time()).collect()
+}
+
+fn write_counts(state: &mut State, id: &[u8], mut counts: BTreeMap<i64, u64>) {
+    let Some((latest, count)) = counts.pop_last() else { return };
+    let earlier = counts.iter().take((LARGEST_ENTRY - id.len()) / LONGEST_COUNT - 1);
+    let text: String = earlier.map(|(end, count)| format!(" {end}:{count}")).collect();
+    state.keep_until(id, format!("{count}{text}"), latest);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use millrace::serde_json::{from_value, json};
-    use millrace::testing::{TestBatch, TestRecord, clear_state};
+    use millrace::testing::{TestBatch, TestRecord, advance_time, clear_state};
 
     #[test]
     fn each_id_has_its_records_in_each_period() {
@@ -86,5 +112,14 @@ mod tests {
                 expected
             );
         }
+    }
+
+    #[test]
+    fn a_record_that_is_ahead_of_the_stream_time_counts_in_its_own_period() {
+        let config = from_value(json!({"records": 1, "per": "10ms"})).unwrap();
+        advance_time(1, |_| None).unwrap();
+        let batch = TestBatch::from([35, 12, 39, 19, 20].map(|time| TestRecord::new().value("").timestamp(time)));
+        let answers = batch.aggregate(|record, state| limit(record, state, &config)).into_iter();
+        assert_eq!(answers.map(|it| it.unwrap().len()).collect::<Vec<_>>(), [1, 1, 0, 0, 1]);
     }
 }

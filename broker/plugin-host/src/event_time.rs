@@ -1,0 +1,214 @@
+//! The stream time of an aggregate beyond its own records (`wit/event-time.wit`): a time that the caller sets, calls without records, and late records.
+//!
+//! The caller advances the time through each request of the guest in turn. So what the guest emits, and with which timestamps, does not depend on
+//! the steps in which the caller learns the time.
+
+use crate::answer::{Answer, AnswerContent, Fault};
+use crate::apply::{Applied, OnRejection};
+use crate::attachment::Attachment;
+use crate::cancel::CancelToken;
+use crate::keyed::{Entries, KeyedStore, Stores};
+use crate::records::{Records, WORDS};
+use crate::varint::put_long;
+use std::collections::BTreeMap;
+
+/// No call of an aggregate has this many records.
+const MOST_RECORDS: u32 = 1 << 16;
+/// [`Attachment::wake`] ends after this many calls, or when their results have this many bytes.
+const ENOUGH: (u64, usize) = (4096, 1 << 20);
+
+/// The part of a state that is about time and is not stored.
+#[derive(Debug, Default)]
+pub(crate) struct EventTime {
+    /// Whether records leave the stream time as it is.
+    pub is_held: bool,
+    /// The timestamp of the current record.
+    pub timestamp: i64,
+    /// The earliest time for which the guest has asked to be woken.
+    pub wake_at: Option<i64>,
+    /// Whether the next call has no records.
+    pub is_waking: bool,
+    /// Whether the guest scans the state, if it has been called.
+    pub scans: Option<bool>,
+    /// The late records of the current call, with their distance from the stream time.
+    pub late: BTreeMap<u32, i64>,
+}
+
+/// A record that an aggregate has left out because it is late.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LateRecord {
+    /// Its position in the call.
+    pub index: usize,
+    /// The milliseconds by which it is behind the stream time.
+    pub behind: i64,
+    /// Whether the aggregate has emitted other results while it handled this record.
+    pub has_results: bool,
+}
+
+/// The result of calls without records.
+#[derive(Debug)]
+pub struct Woken {
+    /// The emitted records. All have the offset delta 0.
+    pub emitted: Applied,
+    /// The timestamp to which theirs are relative.
+    pub base_timestamp: i64,
+    /// The number of calls.
+    pub calls: u64,
+}
+
+impl Entries {
+    /// Returns the time up to which entries are invisible for the current record.
+    pub(crate) fn record_time(&self) -> i64 {
+        self.time.max(self.event_time.timestamp)
+    }
+
+    /// Adds the lead of the current record to the time at which an entry expires. Guests compute that time from the stream time.
+    pub(crate) fn with_lead(&self, expires: i64) -> i64 {
+        // Before the stream time has begun, a time after the record cannot be meant as a duration.
+        if self.time == 0 && expires > self.record_time() {
+            return expires;
+        }
+        expires.saturating_add(self.record_time() - self.time)
+    }
+
+    pub(crate) fn wake_at(&mut self, time: i64) {
+        self.event_time.wake_at = Some(self.event_time.wake_at.map_or(time, |earlier| earlier.min(time)));
+    }
+
+    pub(crate) fn report_late(&mut self, index: u32) -> Result<(), Fault> {
+        if index >= MOST_RECORDS {
+            return Err(Fault::Answer(format!("the late record {index} is not in the call")));
+        }
+        self.event_time.late.insert(index, self.time.saturating_sub(self.event_time.timestamp).max(0));
+        Ok(())
+    }
+}
+
+impl KeyedStore {
+    /// Sets whether only [`Self::advance_time`] and [`Attachment::wake`] advance the stream time, and records do not.
+    pub fn hold_time(&self, is_held: bool) {
+        self.lock().event_time.is_held = is_held;
+    }
+
+    /// Advances the stream time, unless the guest has to be woken before.
+    pub fn advance_time(&self, time: i64) {
+        let mut entries = self.lock();
+        if entries.event_time.wake_at.is_none_or(|wake_at| wake_at > time) {
+            entries.advance(time);
+        }
+    }
+
+    /// Returns true if the guest has asked to be woken up to this time, or up to the stream time.
+    pub fn is_due(&self, until: i64) -> bool {
+        let entries = self.lock();
+        entries.event_time.wake_at.is_some_and(|wake_at| wake_at <= until.max(entries.time))
+    }
+
+    /// Returns false if the guest has been called and has never scanned the state. It then cannot find the windows that a later time closes.
+    pub fn may_have_windows(&self) -> bool {
+        self.lock().event_time.scans != Some(false)
+    }
+
+    /// Returns the late records of the last call, which had this many records and this answer.
+    pub fn take_late(&self, records: usize, answer: &Answer) -> Vec<LateRecord> {
+        let AnswerContent::Emitted(emitted) = &answer.0 else { return Vec::new() };
+        let results = emitted.spans.as_chunks::<{ WORDS + 1 }>().0;
+        let is_rejected = |index: &u32| emitted.rejected.binary_search_by_key(index, |it| it.index).is_ok();
+        let late = std::mem::take(&mut self.lock().event_time.late).into_iter();
+        late.filter(|(index, _)| (*index as usize) < records && !is_rejected(index))
+            .map(|(index, behind)| {
+                let has_results = results.binary_search_by_key(&index, |[source, ..]| *source).is_ok();
+                LateRecord { index: index as usize, behind, has_results }
+            })
+            .collect()
+    }
+
+    /// Advances the stream time to the request of the guest, if that is due. Returns the stream time.
+    fn take_due(&self, until: i64) -> Option<i64> {
+        let mut entries = self.lock();
+        let until = until.max(entries.time);
+        let due = entries.event_time.wake_at.take_if(|wake_at| *wake_at <= until)?;
+        entries.advance(due);
+        Some(entries.time)
+    }
+}
+
+impl Attachment {
+    /// Calls an aggregate without records, at each time up to `until` for which it asks. If that is too much work, the rest
+    /// [remains due](KeyedStore::is_due). The changes of the state are accepted.
+    ///
+    /// # Errors
+    /// Fails if a call has a fault, or if the plugin rejects it. The state must then be restored.
+    pub fn wake(&self, stores: &Stores, until: i64, cancel: &CancelToken) -> Result<Woken, Fault> {
+        let mut woken = Woken { emitted: Applied::with_capacity(0), base_timestamp: 0, calls: 0 };
+        let (Some(state), mut record) = (&stores.state, Records::default()) else { return Ok(woken) };
+        if !self.can_wake() {
+            state.lock().event_time.wake_at = None;
+        }
+        while woken.calls < ENOUGH.0
+            && woken.emitted.section().len() < ENOUGH.1
+            && let Some(time) = state.take_due(until)
+        {
+            if woken.emitted.count == 0 {
+                woken.base_timestamp = time;
+            }
+            woken.calls += 1;
+            let parsed = record.parse(empty_record(time - woken.base_timestamp).into(), 1, woken.base_timestamp);
+            parsed.map_err(|error| Fault::Answer(error.to_string()))?;
+            state.lock().event_time.is_waking = true;
+            let answer = self.call_with(stores, self.options().limits.time, cancel, &record, 0..1);
+            state.lock().event_time.is_waking = false;
+            let answer = answer?;
+            if let Some(rejection) = answer.rejected().first() {
+                return Err(Fault::Answer(rejection.reason.clone()));
+            }
+            record.apply(0..1, &answer, OnRejection::Drop, &mut woken.emitted)?;
+            state.accept();
+        }
+        Ok(woken)
+    }
+}
+
+/// Returns a record without key, value and headers.
+fn empty_record(timestamp_delta: i64) -> Vec<u8> {
+    let (mut body, mut record) = (vec![0], Vec::new());
+    [timestamp_delta, 0, -1, -1, 0].into_iter().for_each(|number| put_long(&mut body, number));
+    put_long(&mut record, body.len() as i64);
+    [record, body].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_duration_counts_from_a_record_that_is_ahead_and_the_entry_stays_for_slower_ones() {
+        for time in [0, 40] {
+            let store = KeyedStore::new(1 << 20);
+            store.hold_time(true);
+            store.advance_time(time);
+            let mut entries = store.lock();
+            assert_eq!(entries.begin_record(100), time);
+            let expires = entries.with_lead(time + 10);
+            entries.put(b"id", b"", Some(expires)).unwrap();
+            let seen = [109, 110, 50].map(|timestamp| {
+                entries.begin_record(timestamp);
+                entries.get(b"id").unwrap().is_some()
+            });
+            assert_eq!(seen, [true, false, true], "at the stream time {time}");
+            entries.begin_record(110);
+            assert_eq!(entries.kept(b"id").unwrap(), Some((Vec::new(), Some(110))));
+        }
+    }
+
+    #[test]
+    fn the_time_does_not_pass_a_request_of_the_guest() {
+        let store = KeyedStore::new(1 << 20);
+        store.hold_time(true);
+        [30, 20, 25].into_iter().for_each(|time| store.lock().wake_at(time));
+        store.advance_time(19);
+        store.advance_time(50);
+        assert_eq!((store.is_due(19), store.is_due(20), store.lock().begin_record(99)), (false, true, 19));
+        assert_eq!((store.take_due(50), store.take_due(50)), (Some(20), None));
+    }
+}
