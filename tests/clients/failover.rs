@@ -48,9 +48,9 @@ type Case = (&'static str, Failure, bool, i32, (u64, u64));
 const CASES: [Case; 6] = [
     ("kill -9 of a broker", Failure::Killed, false, 6, (300, 1_000)),
     ("kill -9 of the controller", Failure::Killed, true, 6, (1_000, 2_500)),
-    ("a broker is paused", Failure::Paused, false, 6, (9_500, 9_500)),
-    ("the controller is paused", Failure::Paused, true, 6, (9_500, 9_500)),
-    ("a broker is cut off from the others", Failure::CutOff, false, 6, (9_500, 9_500)),
+    ("a broker is paused", Failure::Paused, false, 6, (2_500, 3_000)),
+    ("the controller is paused", Failure::Paused, true, 6, (2_500, 3_000)),
+    ("a broker is cut off from the others", Failure::CutOff, false, 6, (2_500, 3_000)),
     ("kill -9 of 1,000 leaders", Failure::Killed, false, 3_000, (2_000, 2_000)),
 ];
 

@@ -30,10 +30,10 @@ fn address(quorum: &DescribeQuorumResponse, voter: i32) -> String {
     format!("{}:{}", listener.host, listener.port)
 }
 
-fn ask_as_node(address: &str, request: &UpdateRaftVoterRequest) -> UpdateRaftVoterResponse {
+fn ask_as_node(node: i32, address: &str, request: &UpdateRaftVoterRequest) -> UpdateRaftVoterResponse {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let peers = Peers::new(Arc::new(TcpDial), Introduction { node: NodeId::new(9), cluster: None });
-    runtime.block_on(peers.ask(address, request, PATIENCE)).unwrap()
+    runtime.block_on(peers.ask((NodeId::new(node), address), request, PATIENCE)).unwrap()
 }
 
 /// Stops one of three voters, and gives it another address.
@@ -65,7 +65,7 @@ pub fn check(cluster: &mut Cluster) {
         (controller, valid().with_voter_directory_id(directory(controller)), ErrorCode::VoterNotFound),
         (controller, valid(), ErrorCode::None),
     ] {
-        let response = ask_as_node(&address(&quorum, node), &request);
+        let response = ask_as_node(node, &address(&quorum, node), &request);
         assert_eq!(ErrorCode::from_code(response.error_code), Some(error), "{request:?}");
         let leader = response.current_leader;
         assert_eq!((leader.leader_id.0, leader.leader_epoch), (controller, epoch));

@@ -71,6 +71,11 @@ impl Broker {
         !self.fenced && !self.drained
     }
 
+    /// Returns false if it has registered another address for the other nodes.
+    pub fn has_node_address(&self, address: &str) -> bool {
+        self.registration.node_address.as_deref().is_none_or(|registered| registered == address)
+    }
+
     /// Returns the rack, if it has one.
     pub fn rack(&self) -> Option<&str> {
         self.registration.rack.as_deref()

@@ -26,6 +26,9 @@ impl Image {
         if known.is_some_and(|known| known.registration.incarnation != registration.incarnation) {
             return Err(ApplyError::DuplicateBroker { id });
         }
+        if let Some(reason) = self.conflict_at_start(registration).filter(|_| fenced) {
+            return Err(ApplyError::Registration { reason });
+        }
         // The replicas of a broker that was unregistered are lost, because it may return with another data directory.
         let lost_records = registration.lost_unsynced || known.is_none();
         let drained = known.is_some_and(|known| known.drained);
@@ -38,6 +41,41 @@ impl Image {
         let restart = Restart { broker: id, lost_records };
         self.update_partitions(|partition| partition.replicas.contains(&id), Some(restart));
         Ok(Response::Registered { epoch: self.index })
+    }
+
+    /// Returns why a broker of a cluster with several nodes cannot register: it has something of another broker that must differ.
+    fn conflict_at_start(&self, registration: &BrokerRegistration) -> Option<String> {
+        let (id, address) = (registration.id, registration.node_address.as_ref()?);
+        if self.version < MetadataVersion::V9 {
+            return None;
+        }
+        let conflict = match self.broker(id) {
+            Some(known) => (!known.fenced && !known.has_node_address(address)).then(|| {
+                let running = known.registration.node_address.as_deref().unwrap_or_default();
+                format!("node {id} still runs at {running}; stop it before it is started at {address}")
+            }),
+            None => self.brokers().find(|other| other.registration.incarnation == registration.incarnation).map(|other| {
+                let other = other.id();
+                format!("the data directory of node {id} is a copy of that of node {other}; start node {id} with an empty one")
+            }),
+        };
+        conflict.or_else(|| self.address_conflict(registration))
+    }
+
+    /// Returns a description if another broker that is not fenced has one of these addresses. The broker can then neither register nor be unfenced.
+    pub fn address_conflict(&self, registration: &BrokerRegistration) -> Option<String> {
+        let BrokerRegistration { id, host, port, node_address, .. } = registration;
+        let address = node_address.as_ref().filter(|_| self.version >= MetadataVersion::V9)?;
+        self.brokers().filter(|other| other.id() != *id && !other.fenced).find_map(|other| {
+            let both = format!("the nodes {} and {id} both tell", other.id());
+            if other.host().eq_ignore_ascii_case(host) && other.port() == *port {
+                Some(format!("{both} clients to connect to port {port} of {host}; each needs its own `advertised`"))
+            } else {
+                (other.registration.node_address.as_ref() == Some(address)).then(|| {
+                    format!("{both} other nodes to connect to {address}; each needs its own `advertised` in [cluster]")
+                })
+            }
+        })
     }
 
     pub(crate) fn unregister_broker(&mut self, id: NodeId) -> Result<Response, ApplyError> {
@@ -72,7 +110,11 @@ impl Image {
     }
 
     pub(crate) fn unfence_broker(&mut self, broker: BrokerEpoch) -> Result<Response, ApplyError> {
-        if self.registered(broker)?.fenced {
+        let known = self.registered(broker)?;
+        if known.fenced {
+            if let Some(reason) = self.address_conflict(&known.registration) {
+                return Err(ApplyError::Registration { reason });
+            }
             self.set_fenced(broker.id, false);
             self.update_partitions(|partition| partition.replicas.contains(&broker.id), None);
         }

@@ -36,6 +36,7 @@ pub enum MetadataVersion {
     /// and mirror topics.
     V8 = 8,
     /// The state machine checks the topics that plugins use.
+    /// A broker can neither start nor be unfenced with the address or the data directory of another one.
     V9 = 9,
 }
 

@@ -29,8 +29,14 @@ const CLUSTER_DIR: &str = "millrace-cluster";
 /// The time that the first start of a cluster waits for all brokers before it applies the topic files.
 const ALL_BROKERS: Duration = Duration::from_secs(30);
 
-/// The exit code of a broker that was unregistered. A service manager must not start it again, because it would join as a new broker.
-const UNREGISTERED: u8 = 4;
+/// The exit code of a node that a service manager must not start again. A broker that was unregistered would join as a new one, and the copy of a node
+/// would take the place of the original at its next restart.
+const NO_RESTART: u8 = 4;
+
+fn end_for_good(error: &ClusterError) -> ExitCode {
+    tracing::error!("{error}");
+    ExitCode::from(NO_RESTART)
+}
 
 /// Runs a broker until SIGTERM or SIGINT.
 pub(super) fn serve(arguments: &NodeArguments) -> Result<ExitCode, CliError> {
@@ -51,7 +57,10 @@ pub(super) fn serve(arguments: &NodeArguments) -> Result<ExitCode, CliError> {
         let mut stop = Stop::new()?;
         // The node of a cluster waits here until a majority of the voters runs.
         let Some(running) = stop.or(Running::start(&options)).await else { return Ok(ExitCode::SUCCESS) };
-        let running = running?;
+        let running = match running {
+            Err(StartError::Cluster(error @ ClusterError::Duplicate { .. })) => return Ok(end_for_good(&error)),
+            running => running?,
+        };
         if let Some((dir, files)) = &topics {
             let at_start = async {
                 wait_for_all_brokers(&running).await;
@@ -78,9 +87,8 @@ pub(super) fn serve(arguments: &NodeArguments) -> Result<ExitCode, CliError> {
         tracing::info!("stopping");
         let stopped = running.shutdown().await;
         match failure {
-            Some(error @ ClusterError::Unregistered { .. }) => {
-                tracing::error!("{error}");
-                Ok(ExitCode::from(UNREGISTERED))
+            Some(error @ (ClusterError::Unregistered { .. } | ClusterError::Duplicate { .. })) => {
+                Ok(end_for_good(&error))
             }
             Some(error) => Err(CliError::new(error.to_string())),
             None => Ok(stopped.map(|()| ExitCode::SUCCESS)?),

@@ -241,7 +241,7 @@ impl ClusterHandle {
     }
 
     async fn report_of<T: DeserializeOwned>(&self, node: NodeId, request: &NodeRequest) -> Result<T, String> {
-        let address = self.image().broker(node).and_then(|broker| address(broker));
+        let address = self.address_of(node);
         let address = address.ok_or("it has no address for other nodes")?;
         let request = serde_json::to_vec(request).map_err(|error| error.to_string())?;
         let response = self.peers().ask_node(&address, Some(node), (&request, &[]), REPORT_TIMEOUT).await;
@@ -261,9 +261,9 @@ impl ClusterHandle {
         loop {
             let image = self.image();
             let Some(broker) = image.broker(node).filter(|broker| !broker.fenced) else { return Ok(T::default()) };
-            let (epoch, Some(address)) = (broker.epoch, address(broker)) else { return Ok(T::default()) };
+            let (epoch, Some(address)) = (broker.epoch, self.address_of(node)) else { return Ok(T::default()) };
             let asked = async {
-                let connection = self.peers().connect_now(&address, CONNECT_TIMEOUT).await?;
+                let connection = self.peers().connect_now(&address, Some(node), CONNECT_TIMEOUT).await?;
                 decode(node, &address, &connection.ask_node(&text, &[], PLUGIN_TIMEOUT).await?)
             };
             let is_gone = |broker: Option<&Arc<Broker>>| broker.is_none_or(|it| it.fenced || it.epoch != epoch);
@@ -290,8 +290,4 @@ impl ClusterHandle {
             tokio::time::sleep(RETRY).await;
         }
     }
-}
-
-fn address(broker: &Broker) -> Option<String> {
-    broker.registration.node_address.clone()
 }

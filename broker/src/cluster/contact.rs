@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// A controller that was not heard from for this time is considered dead.
-pub(super) const SILENCE: Duration = Duration::from_millis(500);
+pub(super) const SILENCE: Duration = Duration::from_secs(1);
 
 /// The signs of life of the controller.
 #[derive(Debug)]
@@ -67,6 +67,11 @@ impl Contact {
     pub(super) fn is_fresh(&self) -> bool {
         let state = self.state();
         state.lost.is_none() && state.heard.elapsed() < SILENCE
+    }
+
+    /// Returns the time since the controller was last heard from.
+    pub(super) fn silence(&self) -> Duration {
+        self.state().heard.elapsed()
     }
 
     /// Returns when the last request of Raft was accepted.

@@ -1,12 +1,13 @@
 //! The duties of the controller: it forms the cluster, fences brokers that are dead, and ends the fencing of those that can serve requests.
 //!
 //! A broker is fenced when its session times out, or at once if one of its connections is closed and a new one is refused: then its process has ended.
-//! It does not matter for Raft: a voter that is down remains a voter.
+//! A session lasts while the broker sends heartbeats and answers probes. It does not matter for Raft: a voter that is down remains a voter.
 
 use super::error::ProposeError;
 use super::heartbeats::INTERVAL;
 use super::proposer::PendingProposal;
 use super::quorum::Quorum;
+use crate::peer::PeerError;
 use futures::future::join_all;
 use millrace_metadata::{Broker, BrokerEpoch, Command, Response};
 use millrace_model::NodeId;
@@ -20,6 +21,8 @@ use tokio::time::Instant;
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 /// How often Raft sends an empty AppendEntries request, from which followers learn what is committed. It is sent at once to a follower that is behind.
 const RAFT_HEARTBEAT: Duration = Duration::from_secs(1);
+/// The same while no majority is heard. The requests would keep the others from an election, but show this node that it has a successor.
+const UNHEARD_RAFT_HEARTBEAT: Duration = Duration::from_secs(5);
 /// The timeout of the controller's own proposals. It then looks again what is to be done.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -37,11 +40,13 @@ pub(super) async fn run(quorum: Arc<Quorum>) {
 impl Quorum {
     async fn lead(self: &Arc<Self>) {
         self.sessions.begin(self.session_timeout);
+        self.links.urgent.send_replace(());
         let mut probed = BTreeSet::from([self.me]);
         let mut last_heartbeat = Instant::now();
         let mut balanced = Instant::now();
         while self.is_controller() {
-            if self.behind.swap(false, Ordering::Relaxed) || last_heartbeat.elapsed() >= RAFT_HEARTBEAT {
+            let interval = if self.hears_majority() { RAFT_HEARTBEAT } else { UNHEARD_RAFT_HEARTBEAT };
+            if self.behind.swap(false, Ordering::Relaxed) || last_heartbeat.elapsed() >= interval {
                 last_heartbeat = Instant::now();
                 // This fails only if Raft has stopped, which ends this node's leadership.
                 drop(self.group.raft.trigger().heartbeat().await);
@@ -92,15 +97,20 @@ impl Quorum {
     /// Returns the brokers that refuse a connection, with the epochs that they had before. A broker that starts again meanwhile gets a new one.
     async fn probe(&self, suspects: BTreeSet<NodeId>) -> BTreeSet<BrokerEpoch> {
         let image = self.image();
-        let brokers = suspects.into_iter().filter_map(|node| image.broker(node)).map(|broker| broker.broker_epoch());
+        // A copy of this node has its id. A probe of this node would cause the next one when its connection is closed.
+        let suspects = suspects.into_iter().filter(|node| *node != self.me);
+        let brokers = suspects.filter_map(|node| image.broker(node)).map(|broker| broker.broker_epoch());
         let probes = brokers.map(async |broker| {
             let address = self.address(broker.id)?;
             let refused = async {
                 // A process that is ending can still accept a connection, and then resets it.
-                while !self.client.peers.connect_now(&address, PROBE_TIMEOUT).await.err()?.is_refused() {
-                    tokio::time::sleep(PROBE_TIMEOUT / 20).await;
+                loop {
+                    match self.client.peers.connect_now(&address, Some(broker.id), PROBE_TIMEOUT).await.err()? {
+                        error if error.is_refused() => return Some(broker),
+                        PeerError::Unreachable { .. } => tokio::time::sleep(PROBE_TIMEOUT / 20).await,
+                        _ => return None,
+                    }
                 }
-                Some(broker)
             };
             tokio::time::timeout(PROBE_TIMEOUT, refused).await.ok()?
         });
@@ -118,10 +128,10 @@ impl Quorum {
         // This node sends no heartbeats to itself.
         let can_lead = !self.must_be_fenced();
         let is_dead = |broker: &Broker| match broker.id() {
-            id if id == self.me => !can_lead,
+            id if id == self.me => !can_lead || !broker.has_node_address(&self.member.addr),
             id => {
                 dead.contains(&broker.broker_epoch())
-                    || self.sessions.silence_of(id) >= self.session_timeout
+                    || self.silence_of(id) >= self.session_timeout && self.sessions.is_attentive()
                     || self.sessions.cannot_lead(id)
             }
         };
@@ -130,15 +140,20 @@ impl Quorum {
         let brokers: Vec<_> = silent.map(|broker| broker.broker_epoch()).collect();
         if !brokers.is_empty() {
             for broker in &brokers {
-                let silent_ms = self.sessions.silence_of(broker.id).as_millis();
-                tracing::warn!(broker = %broker.id, refused = dead.contains(broker), silent_ms, "a broker is dead or cannot write its disk, and is fenced");
+                let silent_ms = self.silence_of(broker.id).as_millis();
+                tracing::warn!(broker = %broker.id, refused = dead.contains(broker), silent_ms, "a broker is dead, cannot be reached or cannot write its disk, and is fenced");
             }
             return Some(Command::FenceBrokers { brokers });
         }
         let is_back = |broker: &&Arc<Broker>| {
             let epoch = broker.broker_epoch();
             let serving = if epoch.id == self.me { self.serving() } else { self.sessions.returned(epoch.id) };
-            broker.fenced && !dead.contains(&epoch) && serving == Some(epoch)
+            let is_reached = || epoch.id == self.me || self.links.answer(epoch.id).is_some() && !is_dead(broker);
+            broker.fenced
+                && !dead.contains(&epoch)
+                && serving == Some(epoch)
+                && is_reached()
+                && image.address_conflict(&broker.registration).is_none()
         };
         let back = image.brokers().find(is_back)?;
         tracing::info!(broker = %back.id(), "a fenced broker can lead partitions again");

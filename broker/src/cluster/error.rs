@@ -16,6 +16,17 @@ pub enum ClusterError {
         /// This node.
         id: NodeId,
     },
+    /// Another process is this node.
+    #[error(
+        "node {id} already runs at {address}, with a copy of this data directory; if that is the right one, disable this service and delete its \
+         data directory, and otherwise stop the other one first"
+    )]
+    Duplicate {
+        /// This node.
+        id: NodeId,
+        /// The address of the other process.
+        address: String,
+    },
     /// The data directory is from another cluster than the seeds.
     #[error(
         "{} belongs to the cluster {ours}, but most of the seeds are nodes of {theirs}: check data-dir and seeds in the node file",

@@ -144,7 +144,7 @@ impl ClusterHandle {
         self.image().broker(self.node_id()).is_some_and(|broker| broker.served_at > Some(self.inner.stored_index))
     }
 
-    /// Returns the connections to other nodes. Their addresses are in the registrations of their brokers.
+    /// Returns the connections to other nodes. [`Self::address_of`] returns their addresses.
     pub fn peers(&self) -> &Peers {
         &self.inner.peers
     }
@@ -189,17 +189,12 @@ impl ClusterHandle {
 
     /// Returns the controller, unless it is silent or does not hear from a majority of the voters.
     pub fn live_controller(&self) -> Option<NodeId> {
-        let is_live = |controller: &NodeId| match &self.inner.quorum {
-            None => true,
-            Some(quorum) if *controller == self.inner.node_id => quorum.has_authority(),
-            Some(quorum) => quorum.contact.is_fresh(),
-        };
-        self.controller().filter(is_live)
+        self.inner.quorum.as_ref().map_or_else(|| self.controller(), |quorum| quorum.live_controller())
     }
 
-    /// Returns the address of the controller for other nodes, if it is another node.
-    pub fn controller_address(&self) -> Option<String> {
-        self.inner.quorum.as_ref()?.controller_address().map(|(_, address)| address)
+    /// Returns the controller and its address for other nodes, if it is another node.
+    pub fn controller_address(&self) -> Option<(NodeId, String)> {
+        self.inner.quorum.as_ref()?.controller_address()
     }
 
     /// Returns the address of a member for other nodes.
@@ -275,7 +270,18 @@ impl ClusterHandle {
                 ClusterError::Raft { reason: state.map_or_else(|error| error.to_string(), |()| "its task has ended".to_owned()) }
             }
             _ = images.wait_for(is_removed) => ClusterError::Unregistered { id },
+            error = self.duplicate() => error,
         }
+    }
+
+    /// Returns when this process learns that another one is this node.
+    pub(super) async fn duplicate(&self) -> ClusterError {
+        if let Some(quorum) = self.quorum()
+            && let Ok(address) = quorum.duplicate_of.subscribe().wait_for(Option::is_some).await
+        {
+            return ClusterError::Duplicate { id: self.node_id(), address: address.clone().unwrap_or_default() };
+        }
+        std::future::pending().await
     }
 
     /// Stops the group on this node. Later proposals fail.
@@ -307,9 +313,21 @@ impl ClusterHandle {
     pub async fn unfence(&self) {
         let (Some(quorum), Some(broker)) = (&self.inner.quorum, self.inner.broker.get()) else { return };
         quorum.known().broker = Some(*broker);
-        let is_unfenced = |image: &Arc<Image>| image.broker(broker.id).is_none_or(|known| !known.fenced);
+        let mut reported = None;
+        let is_unfenced = |image: &Arc<Image>| {
+            let Some(known) = image.broker(broker.id).filter(|known| known.fenced) else { return true };
+            let conflict = image.address_conflict(&known.registration);
+            if let Some(conflict) = conflict.filter(|conflict| reported.as_ref() != Some(conflict)) {
+                tracing::error!(conflict, "this broker cannot serve clients");
+                quorum.progress.set(&conflict);
+                reported = Some(conflict);
+            }
+            false
+        };
         // It fails only if the node shuts down.
-        drop(self.watch().wait_for(is_unfenced).await);
+        if self.watch().wait_for(is_unfenced).await.is_ok() {
+            self.await_lease().await;
+        }
     }
 
     /// Returns the broker whose process has ended together with the controller, until the next controller fences it. Nobody can elect other leaders

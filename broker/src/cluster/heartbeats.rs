@@ -1,7 +1,8 @@
-//! The heartbeats of this node to the controller. They keep the broker from being fenced, and their responses show that the controller is alive.
+//! The heartbeats of this node to the controller. They keep the broker from being fenced, and their responses renew its lease.
 //!
 //! They have a connection of their own, so that no slow request delays them, and so that both sides notice at once when the other process ends.
 
+use super::links::Sender;
 use super::messages::{Heartbeat, HeartbeatResponse, NodeRequest};
 use super::network::{CallError, decode};
 use super::quorum::Quorum;
@@ -12,6 +13,7 @@ use millrace_model::NodeId;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// The time between two heartbeats.
 pub(super) const INTERVAL: Duration = Duration::from_millis(100);
@@ -35,23 +37,30 @@ pub(super) async fn run(quorum: Arc<Quorum>) {
     let mut connected: Option<(Target, SharedConnection)> = None;
     for turn in 0_usize.. {
         if quorum.is_controller() {
+            quorum.is_admitted.store(true, Ordering::Relaxed);
             connected = None;
             tokio::time::sleep(INTERVAL).await;
             continue;
         }
+        let elected = quorum.controller();
         let Some(target) = quorum.target(turn) else {
             tokio::time::sleep(INTERVAL).await;
             continue;
         };
         if connected.as_ref().is_none_or(|(before, connection)| *before != target || connection.is_closed()) {
-            connected = quorum.connect(&target).await.map(|connection| (target.clone(), connection));
+            connected = tokio::select! {
+                biased;
+                connection = quorum.connect(&target) => connection.map(|connection| (target.clone(), connection)),
+                () = quorum.other_controller(elected) => continue,
+            };
         }
         let Some((_, connection)) = &connected else {
             tokio::time::sleep(INTERVAL).await;
             continue;
         };
+        let sent = Instant::now();
         match quorum.send_heartbeat(&target, connection).await {
-            Ok(response) => quorum.take_response(connection.node(), &target, response),
+            Ok(response) => quorum.take_response(connection.node(), &target, response, sent),
             Err(error) => {
                 tracing::debug!(address = target.address, %error, "a heartbeat was not answered");
                 connected = None;
@@ -62,12 +71,22 @@ pub(super) async fn run(quorum: Arc<Quorum>) {
         tokio::select! {
             biased;
             () = connection.closed() => tokio::time::sleep(PAUSE).await,
+            () = quorum.other_controller(elected) => {}
             () = tokio::time::sleep(INTERVAL) => {}
         }
     }
 }
 
 impl Quorum {
+    /// Waits until another controller than this one is elected.
+    async fn other_controller(&self, known: Option<NodeId>) {
+        let mut metrics = self.group.raft.server_metrics();
+        let is_other = |id: u64| super::network::node_id(id) != known;
+        if metrics.wait_for(|metrics| metrics.current_leader.is_some_and(is_other)).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
     /// Returns the controller. If it is not known or silent, returns the other nodes in turn, because one of them may know it.
     fn target(&self, turn: usize) -> Option<Target> {
         let elected = self.controller_address().map(|(node, address)| Target { node: Some(node), address });
@@ -86,14 +105,16 @@ impl Quorum {
     }
 
     async fn connect(&self, target: &Target) -> Option<SharedConnection> {
-        match self.client.peers.connect_now(&target.address, LIMIT).await {
-            Ok(connection) if target.node.is_none_or(|node| node == connection.node()) => Some(connection),
+        match self.client.peers.connect_now(&target.address, target.node, LIMIT).await {
             Ok(connection) => {
-                tracing::warn!(address = target.address, expected = ?target.node, found = %connection.node(), "another node has the address");
-                None
+                // The seeds lead to nodes whose stored addresses are outdated.
+                if target.node.is_none() {
+                    self.links.claim(connection.node(), &target.address);
+                }
+                Some(connection)
             }
             Err(error) => {
-                if let PeerError::OtherCluster { .. } = error {
+                if let (PeerError::OtherCluster { .. }, None) = (&error, target.node) {
                     tracing::error!(%error, "a seed belongs to another cluster");
                 }
                 // The process of the controller has ended, and an election can begin at once.
@@ -115,17 +136,35 @@ impl Quorum {
         let broker = self.serving();
         let (applied, cannot_lead) = (self.image().index(), self.must_be_fenced());
         let time_ms = Some(self.clock.now().get());
-        let heartbeat = Heartbeat { member: self.member.clone(), broker, applied, cannot_lead, time_ms };
+        let heartbeat = Heartbeat {
+            member: self.member.clone(),
+            broker,
+            applied,
+            cannot_lead,
+            time_ms,
+            process: Some(self.process),
+        };
         let text = serde_json::to_vec(&NodeRequest::Heartbeat(heartbeat)).unwrap_or_default();
         let response = connection.ask_node(&text, &[], LIMIT).await?;
         decode(connection.node(), &target.address, &response)
     }
 
-    fn take_response(&self, from: NodeId, target: &Target, response: HeartbeatResponse) {
+    fn take_response(&self, from: NodeId, target: &Target, response: HeartbeatResponse, sent: Instant) {
         match response {
+            // An earlier release grants no lease, and does not probe.
             HeartbeatResponse::Controller => {
-                self.contact.hear();
-                self.sessions.hear_controller(from);
+                self.hear_controller(from, true);
+                self.lease.extend(sent + self.session_timeout, 0);
+            }
+            HeartbeatResponse::Lease(grant) => {
+                self.hear_controller(from, grant.is_reached);
+                self.take_grant(grant, sent);
+            }
+            // Only the controller decides between two processes that were both admitted.
+            HeartbeatResponse::Duplicate { address, is_controller } => {
+                if is_controller || !self.is_admitted.load(Ordering::Relaxed) {
+                    self.duplicate_of.send_replace(Some(address));
+                }
             }
             HeartbeatResponse::Leaving => self.contact.lose(),
             HeartbeatResponse::NotController(controller) => {
@@ -144,6 +183,25 @@ impl Quorum {
         }
     }
 
+    fn hear_controller(&self, controller: NodeId, admits: bool) {
+        self.contact.hear();
+        self.sessions.hear_controller(controller);
+        self.is_admitted.fetch_or(admits, Ordering::Relaxed);
+    }
+
+    /// Returns which process has sent a heartbeat.
+    fn sender_of(&self, from: NodeId, heartbeat: &Heartbeat) -> Sender {
+        match heartbeat.process {
+            Some(process) if from != self.me => self.links.identify(from, process),
+            Some(process) if process != self.process && self.is_admitted.load(Ordering::Relaxed) => {
+                Sender::Duplicate(self.member.addr.clone())
+            }
+            // A seed can be another name of this node.
+            _ if from == self.me => Sender::Unconfirmed,
+            _ => Sender::Unreached,
+        }
+    }
+
     /// Answers a heartbeat.
     pub(super) fn take_heartbeat(self: &Arc<Self>, from: NodeId, heartbeat: Heartbeat) -> HeartbeatResponse {
         let membership = Arc::clone(&self.metrics.borrow().membership_config);
@@ -156,6 +214,21 @@ impl Quorum {
         if max_level(heartbeat.member.max_version) < image.version().level() {
             return HeartbeatResponse::MetadataVersion(image.version().level());
         }
+        let sender = self.sender_of(from, &heartbeat);
+        match sender {
+            Sender::Duplicate(address) => {
+                let copy = &heartbeat.member.addr;
+                self.report_fault(from, &format!("it runs at {address}, and a copy of it was started as {copy}"));
+                self.links.list_duplicate(&self.group.problems, from, copy);
+                return HeartbeatResponse::Duplicate { address, is_controller: self.has_authority() };
+            }
+            Sender::Unconfirmed => return HeartbeatResponse::NotController(None),
+            Sender::Reached | Sender::Unreached => self.links.claim(from, &heartbeat.member.addr),
+        }
+        // The clock of an earlier release is not in the responses to probes.
+        if let (Some(time_ms), None) = (heartbeat.time_ms, heartbeat.process) {
+            self.links.read_clock(from, time_ms, Instant::now());
+        }
         let minutes = heartbeat.time_ms.map_or(0, |time| time.abs_diff(self.clock.now().get()) / 60_000);
         if minutes >= CLOCK_TOLERANCE_MINUTES {
             let fault = format!(
@@ -166,7 +239,8 @@ impl Quorum {
         let is_caught_up = heartbeat.applied >= image.index();
         // A broker that shuts down is fenced, too. Only a heartbeat that arrives after the fencing shows that the broker is running.
         let is_fenced = |broker: &BrokerEpoch| image.broker(broker.id).is_some_and(|known| known.fenced);
-        self.sessions.hear(from, heartbeat.broker.filter(is_fenced), is_caught_up, heartbeat.cannot_lead);
+        let has_moved = image.broker(from).is_some_and(|broker| !broker.has_node_address(&heartbeat.member.addr));
+        self.sessions.hear(from, heartbeat.broker.filter(is_fenced), is_caught_up, heartbeat.cannot_lead || has_moved);
         if !self.is_controller() {
             return HeartbeatResponse::NotController(self.controller_address());
         }
@@ -182,7 +256,11 @@ impl Quorum {
             // An older image may not know yet that the node id is reserved.
             self.add_learner(from, heartbeat.member);
         }
-        if self.has_authority() { HeartbeatResponse::Controller } else { HeartbeatResponse::NotController(None) }
+        match heartbeat.process {
+            _ if !self.has_authority() => HeartbeatResponse::NotController(None),
+            Some(_) => HeartbeatResponse::Lease(self.grant(from, sender == Sender::Reached)),
+            None => HeartbeatResponse::Controller,
+        }
     }
 
     /// Adds a node to the Raft group, without a vote. If this fails, the next heartbeat tries again.

@@ -14,8 +14,8 @@ use super::components::split_part;
 use super::frame;
 use super::journal::{self, Journal, Record, State};
 use super::messages::{
-    Heartbeat, HeartbeatResponse, NodeRequest, NodeStatus, PluginRequest, PreVote, ProposalResult, RequestError,
-    SnapshotPart,
+    Heartbeat, HeartbeatResponse, NodeRequest, NodeStatus, PluginRequest, PreVote, ProbeResponse, ProposalResult,
+    RequestError, SnapshotPart,
 };
 use super::requests::check_append;
 use super::snapshot::{SnapshotFile, SnapshotRecord};
@@ -96,6 +96,7 @@ pub fn requests(data: &[u8]) {
     drop(serde_json::from_slice::<Result<NodeStatus, RequestError>>(data));
     drop(serde_json::from_slice::<Result<Vec<ProposalResult>, RequestError>>(data));
     drop(serde_json::from_slice::<Result<HeartbeatResponse, RequestError>>(data));
+    drop(serde_json::from_slice::<Result<ProbeResponse, RequestError>>(data));
     drop(serde_json::from_slice::<Result<openraft::raft::AppendEntriesResponse<u64>, RequestError>>(data));
     drop(serde_json::from_slice::<Result<openraft::raft::VoteResponse<u64>, RequestError>>(data));
     // It contains an introduction.
@@ -161,7 +162,14 @@ fn first_request_seeds() -> Vec<Vec<u8>> {
         NodeRequest::Snapshot(SnapshotPart { vote, meta: SnapshotMeta::default(), offset: 0, done: true }),
         NodeRequest::PreVote(PreVote { last: Some(id(6)) }),
         NodeRequest::Propose(vec![Command::AllocateProducerIds { count: 5 }]),
-        NodeRequest::Heartbeat(Heartbeat { member, broker: None, applied: 6, cannot_lead: false, time_ms: None }),
+        NodeRequest::Heartbeat(Heartbeat {
+            member,
+            broker: None,
+            applied: 6,
+            cannot_lead: false,
+            time_ms: None,
+            process: None,
+        }),
         NodeRequest::Plugins(PluginRequest::Part { hash: ContentHash::of(b""), offset: 7 }),
         NodeRequest::Plugins(PluginRequest::Keep { hash: ContentHash::of(b"") }),
         NodeRequest::Plugins(PluginRequest::Refusals { topic: "a".into() }),

@@ -5,15 +5,13 @@ use super::snapshot::{SnapshotFile, SnapshotRecord};
 use super::types::{Entry, LogId, Outcome, SnapshotMeta, StorageError, StoredMembership, Types};
 use arc_swap::ArcSwap;
 use millrace_metadata::Image;
-use millrace_model::{NodeId, Offload};
+use millrace_model::Offload;
 use openraft::storage::{RaftStateMachine, Snapshot};
 use openraft::{AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, StorageIOError};
-use std::collections::BTreeMap;
 use std::io::{self, Cursor};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, MutexGuard, PoisonError};
 use tokio::sync::{Mutex, watch};
-use tokio::time::Instant;
 
 /// The current image, for readers.
 #[derive(Debug)]
@@ -22,23 +20,12 @@ pub(super) struct Published {
     /// The size of the snapshot file.
     pub(super) snapshot_bytes: AtomicU64,
     pub(super) changes: watch::Sender<Arc<Image>>,
-    moved: std::sync::Mutex<BTreeMap<NodeId, (String, Instant)>>,
 }
 
 impl Published {
     pub(super) fn new(image: Arc<Image>, snapshot_bytes: u64) -> Self {
         let current = ArcSwap::new(Arc::clone(&image));
-        Self {
-            current,
-            snapshot_bytes: AtomicU64::new(snapshot_bytes),
-            changes: watch::Sender::new(image),
-            moved: BTreeMap::new().into(),
-        }
-    }
-
-    /// Returns the addresses in heartbeats that differed from the registered ones, with the times of the heartbeats.
-    pub(super) fn moved(&self) -> MutexGuard<'_, BTreeMap<NodeId, (String, Instant)>> {
-        self.moved.lock().unwrap_or_else(PoisonError::into_inner)
+        Self { current, snapshot_bytes: AtomicU64::new(snapshot_bytes), changes: watch::Sender::new(image) }
     }
 
     fn publish(&self, image: Arc<Image>) {

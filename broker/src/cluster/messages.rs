@@ -31,6 +31,8 @@ pub(super) enum NodeRequest {
     Propose(Vec<Command>),
     /// Tells the controller that this node is alive. [`HeartbeatResponse`]
     Heartbeat(Heartbeat),
+    /// Asks who the node is. [`ProbeResponse`]
+    Probe,
     /// Asks the controller to change the voters. `Result<(), VoterError>`
     ChangeVoter(VoterChange),
     /// A request about the plugins of the node. See [`PluginRequest`]
@@ -216,6 +218,43 @@ pub(super) struct Heartbeat {
     /// Its wall clock, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) time_ms: Option<i64>,
+    /// The random id of its process. A node that states it knows [`HeartbeatResponse::Lease`] and [`HeartbeatResponse::Duplicate`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) process: Option<u64>,
+}
+
+/// The lease that the controller grants with its response to a heartbeat.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Grant {
+    /// The time from the sending of the heartbeat for which the node is not fenced for silence.
+    pub(super) ms: u64,
+    /// The index of the controller's image.
+    pub(super) index: u64,
+    /// Whether the broker is fenced in that image.
+    pub(super) is_fenced: bool,
+    /// Whether this process has answered the controller's last probe.
+    pub(super) is_reached: bool,
+    /// The reason why that probe failed, if it did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) unreachable: Option<String>,
+}
+
+/// The response to a probe.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ProbeResponse {
+    /// The random id of the process.
+    pub(super) process: u64,
+    /// Whether a controller has accepted this process as the node.
+    pub(super) is_admitted: bool,
+    /// The index of its image.
+    pub(super) applied: u64,
+    /// The controller, unless it is silent, and the milliseconds since it was heard from.
+    pub(super) controller: Option<(NodeId, u64)>,
+    /// Its wall clock, in milliseconds since 1970.
+    pub(super) time_ms: i64,
+    /// The nodes that it reaches at other addresses than the stored ones.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) moved: BTreeMap<NodeId, String>,
 }
 
 /// The response to a heartbeat.
@@ -224,6 +263,15 @@ pub(super) struct Heartbeat {
 pub(super) enum HeartbeatResponse {
     /// The node is the controller and hears from a majority of the voters.
     Controller,
+    /// The same, for a sender that has stated its process.
+    Lease(Grant),
+    /// Another process is the node with the sender's id.
+    Duplicate {
+        /// The address of that process.
+        address: String,
+        /// Whether the node that says so is the controller.
+        is_controller: bool,
+    },
     /// The node is not the controller. It may know which one is, with its address.
     NotController(Option<(NodeId, String)>),
     /// The node is the controller and shuts down.
@@ -245,16 +293,18 @@ mod tests {
         serde_json::to_string(&serde_json::from_str::<T>(text).unwrap()).unwrap()
     }
 
-    /// Nodes of other releases read and write these texts, which `requests-1.txt` does not have. The file must never change.
+    /// Nodes of other releases read and write these texts, which `requests-1.txt` does not have. The files must never change.
     #[test]
     fn introductions_and_responses_have_their_frozen_texts() {
-        for line in include_str!("fixtures/requests-2.txt").lines() {
+        for line in include_str!("fixtures/requests-2.txt").lines().chain(include_str!("fixtures/probes-1.txt").lines())
+        {
             let (kind, text) = line.split_once(' ').unwrap();
             let again = match kind {
                 "introduction" => written_again::<Introduction>(text),
                 "welcome" => written_again::<Welcome>(text),
                 "request" => written_again::<NodeRequest>(text),
                 "heartbeat" => written_again::<Result<HeartbeatResponse, RequestError>>(text),
+                "probe" => written_again::<Result<ProbeResponse, RequestError>>(text),
                 "pre-vote" => written_again::<Result<Consent, RequestError>>(text),
                 "change-voter" => written_again::<Result<Result<(), VoterError>, RequestError>>(text),
                 other => panic!("{other}"),

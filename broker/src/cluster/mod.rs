@@ -7,9 +7,10 @@
 //!                     └▶ the controller, if that is another node
 //! ```
 //!
-//! A node with other nodes also has three tasks: `elections` campaigns when the controller is silent, `heartbeats` shows the controller that this node is
-//! alive, and `controller` fences dead brokers while this node is the controller. `requests` answers the other nodes, `components` copies components of
-//! plugins between them, and `joining` finds the cluster of a new node.
+//! A node with other nodes also has five tasks: `elections` campaigns when the controller is silent, `heartbeats` shows the controller that this node is
+//! alive, `probes` finds out where and whether the others answer, `lease` sends the clients away when this node may have been replaced, and
+//! `controller` fences dead brokers while this node is the controller. `requests` answers the other nodes, `components` copies components of plugins
+//! between them, and `joining` finds the cluster of a new node.
 //!
 //! Invariants:
 //! - A proposal is answered after its entry is durable and this node has published an image that contains it.
@@ -34,10 +35,13 @@ pub mod hostile;
 mod id;
 mod joining;
 mod journal;
+mod lease;
+mod links;
 mod log_store;
 mod machine;
 mod messages;
 mod network;
+mod probes;
 mod problems;
 mod progress;
 mod proposer;
@@ -64,6 +68,7 @@ pub use error::{ClusterError, ProposeError};
 pub use handle::ClusterHandle;
 pub use id::{base64url, new_cluster_id};
 pub use joining::JoinError;
+pub use links::ClockOffset;
 pub use messages::{PluginError, PluginErrorKind};
 pub use progress::StartProgress;
 pub use quorum_status::{QuorumStatus, ReplicaStatus};

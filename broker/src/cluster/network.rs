@@ -1,5 +1,6 @@
 //! Raft's network, and the client for all requests between nodes.
 
+use super::links::Links;
 use super::machine::Published;
 use super::messages::{NodeRequest, RequestError, SnapshotPart};
 use super::types::{Member, Types, Vote};
@@ -32,8 +33,6 @@ const SNAPSHOT_PART: usize = 1 << 20;
 const BACKOFF: Duration = Duration::from_millis(100);
 /// The same for a node that is not registered and has not answered for this long. Before metadata version 6, removed nodes remain members.
 const REMOVED_BACKOFF: Duration = Duration::from_secs(10);
-/// The time for which the address in a heartbeat takes precedence.
-const MOVED: Duration = Duration::from_secs(5);
 
 type Failure<E = RaftError<u64>> = RPCError<u64, Member, E>;
 
@@ -77,14 +76,17 @@ impl CallError {
 pub(super) struct NodeClient {
     pub(super) peers: Peers,
     pub(super) published: Arc<Published>,
+    pub(super) links: Arc<Links>,
 }
 
 impl NodeClient {
-    /// Returns the address of a member: that of a recent heartbeat or of its last registration, or that with which it became a member.
+    /// Returns the address for requests to a member.
     pub(super) fn address(&self, node: NodeId, member: Option<&Member>) -> Option<String> {
-        if let Some((address, _)) = self.published.moved().get(&node).filter(|(_, heard)| heard.elapsed() < MOVED) {
-            return Some(address.clone());
-        }
+        self.links.address(node, self.stored_address(node, member))
+    }
+
+    /// Returns the address of a member's last registration, or that with which it became a member.
+    pub(super) fn stored_address(&self, node: NodeId, member: Option<&Member>) -> Option<String> {
         let image = self.published.current.load();
         let registered = image.broker(node).and_then(|broker| broker.registration.node_address.clone());
         registered.or_else(|| member.map(|member| member.addr.clone())).filter(|address| !address.is_empty())

@@ -165,6 +165,10 @@ impl Proposer {
 
     /// Writes an entry, if this node is the controller.
     async fn write(&self, proposal: &Proposal) -> Result<(u64, Outcome), Failure> {
+        // A controller that the others cannot reach would keep them from an election with its entries.
+        if self.quorum.as_ref().is_some_and(|quorum| quorum.is_controller() && !quorum.hears_majority()) {
+            return Err(Failure::NotController(None));
+        }
         let written = self.group.raft.client_write(proposal.clone());
         let written = match &self.quorum {
             None => written.await,

@@ -1,9 +1,12 @@
 //! A node of a cluster with other nodes: what its tasks and the requests of the others share.
 
 use super::contact::Contact;
+use super::lease::Lease;
+use super::links::Links;
 use super::log_store::LogStore;
 use super::machine::Published;
 use super::network::{NodeClient, node_id};
+use super::progress::StartProgress;
 use super::proposer::PendingProposal;
 use super::sessions::Sessions;
 use super::start::OtherNodes;
@@ -26,6 +29,7 @@ pub(super) struct Group {
     pub(super) log: LogStore,
     pub(super) published: Arc<Published>,
     pub(super) problems: Problems,
+    pub(super) links: Arc<Links>,
 }
 
 /// The shared state; see the module documentation.
@@ -34,6 +38,12 @@ pub(super) struct Quorum {
     pub(super) me: NodeId,
     /// Its address and its data directory.
     pub(super) member: Member,
+    /// The random id of this process. A copy of the node has everything else in common with it.
+    pub(super) process: u64,
+    /// Set once a controller has reached this process under the address of the node, and no other one.
+    pub(super) is_admitted: AtomicBool,
+    /// The address of another process that is this node.
+    pub(super) duplicate_of: watch::Sender<Option<String>>,
     /// The addresses at which the cluster can be found, sorted.
     pub(super) seeds: Vec<String>,
     /// The cluster's id.
@@ -45,6 +55,9 @@ pub(super) struct Quorum {
     pub(super) proposals: NodeClient,
     pub(super) contact: Contact,
     pub(super) sessions: Sessions,
+    pub(super) links: Arc<Links>,
+    pub(super) lease: Lease,
+    pub(super) progress: StartProgress,
     pub(super) queue: mpsc::Sender<PendingProposal>,
     pub(super) random: Arc<dyn Random>,
     pub(super) clock: Arc<dyn Clock>,
@@ -101,7 +114,8 @@ impl Quorum {
         random: Arc<dyn Random>,
     ) -> Self {
         let version = group.published.current.load().version().level();
-        let client = |peers| NodeClient { peers, published: Arc::clone(&group.published) };
+        let client =
+            |peers| NodeClient { peers, published: Arc::clone(&group.published), links: Arc::clone(&group.links) };
         Self {
             me,
             member: Member {
@@ -110,12 +124,18 @@ impl Quorum {
                 only_controller: others.only_controller,
                 max_version: Some(others.max_version.level()),
             },
+            process: random.u64(),
+            is_admitted: AtomicBool::new(false),
+            duplicate_of: watch::Sender::new(None),
             seeds: others.sorted_seeds(),
             cluster,
             client: client(others.peers.separate()),
             proposals: client(others.peers.clone()),
             contact: Contact::new(),
             sessions: Sessions::new(),
+            links: Arc::clone(&group.links),
+            lease: Lease::new(),
+            progress: others.progress.clone(),
             queue,
             random,
             clock: Arc::clone(&others.clock),
@@ -157,14 +177,28 @@ impl Quorum {
     /// Returns true if this node is the controller, hears from a majority of the voters and can write its journal. One that is cut off, shuts down or
     /// waits for its disk must not keep the others from electing a new one.
     pub(super) fn has_authority(&self) -> bool {
-        self.is_controller()
-            && !self.gives_up()
-            && !self.group.log.is_stuck()
-            && self.voter_sets().iter().all(|voters| self.sessions.has_majority(self.me, voters))
+        self.is_controller() && !self.gives_up() && !self.group.log.is_stuck() && self.hears_majority()
+    }
+
+    /// Returns true if this node gets the heartbeats of a majority of the voters.
+    pub(super) fn hears_majority(&self) -> bool {
+        self.voter_sets().iter().all(|voters| self.sessions.has_majority(self.me, voters))
+    }
+
+    /// Returns the controller, unless it is silent or does not hear from a majority of the voters.
+    pub(super) fn live_controller(&self) -> Option<NodeId> {
+        self.controller().filter(|it| if *it == self.me { self.has_authority() } else { self.contact.is_fresh() })
+    }
+
+    /// Returns the time since this controller has both heard and reached a node. A node that cannot be reached is down, whatever it sends.
+    pub(super) fn silence_of(&self, node: NodeId) -> Duration {
+        let began = self.sessions.began(node);
+        let unreached = self.links.reached(node).map_or(began, |reached| reached.max(began)).elapsed();
+        self.sessions.silence_of(node).max(unreached)
     }
 
     /// Returns the voters. During a change, these are the former ones and then the new ones.
-    fn voter_sets(&self) -> Vec<Vec<NodeId>> {
+    pub(super) fn voter_sets(&self) -> Vec<Vec<NodeId>> {
         let metrics = self.metrics.borrow();
         let sets = metrics.membership_config.membership().get_joint_config().iter();
         sets.map(|ids| ids.iter().copied().filter_map(node_id).collect()).collect()
@@ -234,9 +268,17 @@ impl Quorum {
 
     /// Returns the current address of a node.
     pub(super) fn address(&self, node: NodeId) -> Option<String> {
+        if node == self.me {
+            return Some(self.member.addr.clone());
+        }
+        self.links.address(node, self.stored_address(node))
+    }
+
+    /// Returns the address of a node in the metadata.
+    pub(super) fn stored_address(&self, node: NodeId) -> Option<String> {
         let id = u64::try_from(node.get()).ok()?;
         let member = self.metrics.borrow().membership_config.membership().get_node(&id).cloned();
-        self.client.address(node, member.as_ref())
+        self.client.stored_address(node, member.as_ref())
     }
 
     /// Returns the last elected controller, if it is another node, with its address.

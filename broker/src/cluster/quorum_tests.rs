@@ -26,6 +26,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 mod clocks;
+mod reach;
 mod voters;
 
 /// A request with this text gets no response, and its connection is never closed, as if the machine had lost its power.
@@ -63,6 +64,11 @@ struct Machine {
     seeds: Vec<String>,
     directory: u128,
     address: String,
+    /// The name under which the others know it, if that is not its address.
+    name: Option<String>,
+    /// The port for clients.
+    port: u16,
+    session: Duration,
     only_controller: bool,
     disk: SimDisk,
     clock: Arc<dyn millrace_model::Clock>,
@@ -85,6 +91,9 @@ impl Machine {
             network: network.clone(),
             node,
             address: address(node),
+            name: None,
+            port: 9091 + u16::try_from(node).unwrap(),
+            session: SESSION,
             only_controller: false,
             seeds,
             directory: u128::from(node.unsigned_abs()),
@@ -102,28 +111,28 @@ impl Machine {
 
     /// Starts the node. Its broker is fenced.
     async fn register(&self) -> Result<Running, ClusterError> {
-        let (id, address) = (NodeId::new(self.node), self.address.clone());
+        let (id, address) = (NodeId::new(self.node), self.name.clone().unwrap_or_else(|| self.address.clone()));
         let requests = NodeRequests::new(id);
-        let server = tokio::spawn(serve(self.network.listen(&address), requests.clone()));
+        let server = tokio::spawn(serve(self.network.listen(&self.address), requests.clone()));
         let directory = Uuid::from_u128(self.directory);
         let broker = BrokerRegistration {
             id,
             host: "127.0.0.1".into(),
-            port: 9092,
+            port: self.port,
             rack: None,
             incarnation: directory,
             node_address: Some(address.clone()),
             lost_unsynced: false,
         };
         let others = OtherNodes {
-            peers: Peers::new(self.network.of(&address), Introduction { node: id, cluster: None }),
+            peers: Peers::new(self.network.of(&self.address), Introduction { node: id, cluster: None }),
             address,
             seeds: self.seeds.clone(),
             directory,
             was_member: false,
             forms: true,
             requests,
-            session_timeout: SESSION,
+            session_timeout: self.session,
             balance_interval: Some(BALANCE),
             only_controller: self.only_controller,
             max_version: millrace_metadata::MetadataVersion::NEWEST,
@@ -632,7 +641,7 @@ async fn a_silent_broker_is_fenced_after_its_session_and_unfenced_when_it_is_hea
     isolate(&network, &machines, silent);
     let fenced = || nodes[leader].cluster.image().broker(id).unwrap().fenced;
     let after = eventually("the broker is fenced", fenced).await;
-    assert!((SESSION..SESSION + Duration::from_secs(1)).contains(&after), "{after:?}");
+    assert!(after.abs_diff(SESSION) < Duration::from_millis(300), "{after:?}");
     network.mend();
     eventually("the broker is unfenced", || !fenced()).await;
 }
@@ -833,6 +842,7 @@ async fn a_voter_that_answers_garbage_does_not_disturb_the_others() {
     let faulty = wait_for_controller(&nodes).await;
     let running = nodes.remove(faulty);
     let requests = NodeRequests::new(running.cluster.node_id());
+    requests.serve(Arc::clone(running.cluster.quorum().unwrap()));
     machines[faulty].kill(running).await;
     let (mut connections, answers) = (network.listen(&machines[faulty].address), Arc::new(AtomicU64::new(0)));
     let counted = Arc::clone(&answers);

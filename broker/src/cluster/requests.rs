@@ -173,6 +173,7 @@ impl NodeRequests {
             NodeRequest::PreVote(candidate) => encode(Ok(quorum.consent(&candidate))),
             NodeRequest::Propose(commands) => encode(Ok(quorum.take_proposals(commands).await)),
             NodeRequest::Heartbeat(heartbeat) => encode(Ok(quorum.take_heartbeat(from.node, heartbeat))),
+            NodeRequest::Probe => encode(Ok(quorum.answer_probe())),
             NodeRequest::ChangeVoter(change) => encode(Ok(quorum.change_voter(&change).await)),
             NodeRequest::Plugins(request) => match self.plugins() {
                 Some(plugins) => components::answer(&*plugins, request).await,

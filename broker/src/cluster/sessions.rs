@@ -9,6 +9,9 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+/// The time for which the controller must have run, and heard a majority, before it takes silence for a failure of another node.
+const ATTENTION: Duration = Duration::from_millis(500);
+
 /// The heartbeats of all nodes. Every node counts those that it gets, because it may become the controller.
 #[derive(Debug)]
 pub(super) struct Sessions {
@@ -25,6 +28,19 @@ struct State {
     predecessor: Option<(NodeId, Instant)>,
     /// Nodes whose connections were closed, and that have to be probed.
     suspects: BTreeSet<NodeId>,
+    /// The beginning and the end of the last period in which this node has run without a pause, as the controller of a majority.
+    attentive: Option<(Instant, Instant)>,
+}
+
+impl State {
+    fn new(predecessor: Option<(NodeId, Instant)>) -> Self {
+        Self { since: Instant::now(), heard: BTreeMap::new(), predecessor, suspects: BTreeSet::new(), attentive: None }
+    }
+
+    /// Returns when the session of a node began.
+    fn began(&self, node: NodeId) -> Instant {
+        self.predecessor.filter(|(id, _)| *id == node).map_or(self.since, |(_, at)| at)
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -40,9 +56,7 @@ struct Session {
 
 impl Sessions {
     pub(super) fn new() -> Self {
-        let state =
-            State { since: Instant::now(), heard: BTreeMap::new(), predecessor: None, suspects: BTreeSet::new() };
-        Self { state: Mutex::new(state), changed: Notify::new() }
+        Self { state: Mutex::new(State::new(None)), changed: Notify::new() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -51,12 +65,25 @@ impl Sessions {
 
     /// Begins the sessions of a new controller.
     ///
-    /// The session of the former controller began with its last answer, so the election does not prolong it. If that was more than half a `timeout`
-    /// ago, this node may have been the silent one, and the session begins now.
+    /// A majority has not heard the former controller for [`SILENCE`], so its session and its lease began at least that long ago, and the election
+    /// does not prolong them. If its last answer is older than twice the `timeout`, it may not have been the last controller.
     pub(super) fn begin(&self, timeout: Duration) {
         let mut state = self.state();
-        let predecessor = state.predecessor.filter(|(_, at)| at.elapsed() < timeout / 2);
-        *state = State { since: Instant::now(), heard: BTreeMap::new(), predecessor, suspects: BTreeSet::new() };
+        let earliest = Instant::now().checked_sub(SILENCE);
+        let predecessor = state.predecessor.filter(|(_, at)| at.elapsed() < timeout * 2);
+        *state = State::new(predecessor.map(|(node, at)| (node, earliest.map_or(at, |earliest| at.max(earliest)))));
+    }
+
+    /// Records that this node runs, and whether it is the controller of a majority. Must be called several times within [`ATTENTION`].
+    pub(super) fn attend(&self, has_majority: bool) {
+        let (attentive, now) = (&mut self.state().attentive, Instant::now());
+        let since = attentive.filter(|(_, last)| last.elapsed() < ATTENTION).map_or(now, |(since, _)| since);
+        *attentive = has_majority.then_some((since, now));
+    }
+
+    /// Returns false if this node was paused or cut off a moment ago. The heartbeats of the others may then still be on their way.
+    pub(super) fn is_attentive(&self) -> bool {
+        self.state().attentive.is_some_and(|(since, last)| since.elapsed() >= ATTENTION && last.elapsed() < ATTENTION)
     }
 
     /// Records an answer of the controller.
@@ -100,8 +127,12 @@ impl Sessions {
     /// Returns the time since the node was last heard from, at most since its session began.
     pub(super) fn silence_of(&self, node: NodeId) -> Duration {
         let state = self.state();
-        let began = state.predecessor.filter(|(id, _)| *id == node).map_or(state.since, |(_, at)| at);
-        state.heard.get(&node).map_or(began, |session| session.at).elapsed()
+        state.heard.get(&node).map_or(state.began(node), |session| session.at).elapsed()
+    }
+
+    /// Returns when the session of a node began.
+    pub(super) fn began(&self, node: NodeId) -> Instant {
+        self.state().began(node)
     }
 
     /// Returns the times since the node was last heard from, and since it last had all committed metadata.

@@ -8,10 +8,13 @@ use super::heartbeats;
 use super::id::new_cluster_id;
 use super::joining::{Newcomer, Origin, find_cluster};
 use super::journal::{Journal, State};
+use super::lease;
+use super::links::Links;
 use super::log_store::LogStore;
 use super::machine::Machine;
 use super::messages::NodeStatus;
 use super::network::{Network, NodeClient};
+use super::probes;
 use super::progress::StartProgress;
 use super::proposer::{PendingProposal, Proposer, QUEUE};
 use super::quorum::{Group, Quorum};
@@ -21,13 +24,13 @@ use super::snapshot::SnapshotFile;
 use super::types::{Entry, LogId, Member, Proposal, Raft, Vote};
 use crate::peer::{Introduction, NoDial, PeerError, Peers};
 use crate::problems::Problems;
-use millrace_metadata::{BrokerEpoch, BrokerRegistration, Command, MetadataVersion, Response};
+use millrace_metadata::{ApplyError, BrokerEpoch, BrokerRegistration, Command, MetadataVersion, Response};
 use millrace_model::{Clock, NodeId, Offload, Random};
 use millrace_storage::io::Disk;
 use openraft::{CommittedLeaderId, Config, EntryPayload, Membership, SnapshotPolicy};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -41,6 +44,8 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of entries before a snapshot that are kept for nodes that are behind.
 const KEPT_ENTRIES: u64 = 100;
+/// The time after which a registration that conflicts with another one is proposed again.
+const CONFLICT_PAUSE: Duration = Duration::from_millis(250);
 /// How often a node that cannot register logs the reason.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -178,13 +183,14 @@ impl Cluster {
         let machine = Machine::restore(snapshot, file, Arc::clone(&seams.offload), Arc::clone(&closing));
         let (published, newest_snapshot) = (machine.published(), machine.newest_snapshot());
         let stored_index = last.map_or(0, |last| last.index).max(published.current.load().index());
+        let links = Arc::<Links>::default();
         let network = Network(options.others.as_ref().map(|others| {
             others.peers.join(&cluster);
-            NodeClient { peers: others.peers.separate(), published: Arc::clone(&published) }
+            NodeClient { peers: others.peers.separate(), published: Arc::clone(&published), links: Arc::clone(&links) }
         }));
         let raft = Raft::new(node, Arc::new(config(&options)), network, log.clone(), machine);
         let raft = with_random(Arc::clone(&seams.random), raft).await.map_err(raft_failed)?;
-        let group = Group { raft, log, published, problems: Problems::default() };
+        let group = Group { raft, log, published, links, problems: Problems::default() };
         let (queue, waiting) = mpsc::channel(QUEUE);
         let quorum = options.others.as_ref().map(|others| {
             let (group, queue, random) = (group.clone(), queue.clone(), Arc::clone(&seams.random));
@@ -214,6 +220,7 @@ impl Cluster {
         tokio::select! {
             biased;
             error = handle.refused_version() => return Err(error),
+            error = handle.duplicate() => return Err(error),
             error = handle.other_cluster(options.dir.clone()) => return Err(error),
             settled = handle.settle(options, is_founder) => settled?,
         }
@@ -246,6 +253,8 @@ impl Tasks {
             proposer,
             tokio::spawn(elections::run(Arc::clone(quorum))).abort_handle(),
             tokio::spawn(heartbeats::run(Arc::clone(quorum))).abort_handle(),
+            tokio::spawn(probes::run(Arc::clone(quorum))).abort_handle(),
+            tokio::spawn(lease::run(Arc::clone(quorum))).abort_handle(),
             tokio::spawn(controller::run(Arc::clone(quorum))).abort_handle(),
         ];
         Self { tasks, requests: Some(others.requests.clone()) }
@@ -288,7 +297,7 @@ impl ClusterHandle {
             let mut foreign = 0;
             for seed in &quorum.seeds {
                 if let Err(PeerError::OtherCluster { ours, theirs, .. }) =
-                    quorum.client.peers.connect_now(seed, INTERVAL).await
+                    quorum.client.peers.connect_now(seed, None, INTERVAL).await
                 {
                     foreign += 1;
                     if foreign > quorum.seeds.len() / 2 {
@@ -303,6 +312,7 @@ impl ClusterHandle {
     async fn settle(&self, options: ClusterOptions, is_founder: bool) -> Result<(), ClusterError> {
         if let Some(others) = &options.others {
             others.progress.set("the cluster must have a controller, for which a majority of its voters must run");
+            self.await_admission().await;
         }
         if let Some(broker) = options.broker {
             let id = broker.id;
@@ -337,17 +347,36 @@ impl ClusterHandle {
         }
     }
 
+    /// Waits until the controller has reached this process. A copy of a running node, or a node with a wrong address, never gets further.
+    async fn await_admission(&self) {
+        let Some(quorum) = self.quorum() else { return };
+        let mut logged = Instant::now();
+        while !quorum.is_admitted.load(Ordering::Relaxed) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            if logged.elapsed() >= LOG_INTERVAL {
+                logged = Instant::now();
+                tracing::warn!(node = %quorum.me, reason = quorum.progress.get(), "this node cannot join its cluster yet");
+            }
+        }
+    }
+
     /// Registers this process of the broker. With other nodes it waits until the cluster has a controller, and the broker is fenced until
     /// [`ClusterHandle::unfence`].
     async fn register(&self, broker: BrokerRegistration, has_others: bool) -> Result<BrokerEpoch, ClusterError> {
         let id = broker.id;
         let command = if has_others { Command::StartBroker(broker) } else { Command::RegisterBroker(broker) };
         let mut logged: Option<Instant> = None;
+        // A broker that has just ended keeps its addresses until its session is over.
+        let mut patience = self.quorum().map_or(Duration::ZERO, |quorum| quorum.session_timeout * 3);
         loop {
             match self.propose(command.clone()).await {
                 Ok(Response::Registered { epoch }) => return Ok(BrokerEpoch { id, epoch }),
                 Ok(other) => {
                     return Err(ClusterError::Raft { reason: format!("a registration was answered with {other:?}") });
+                }
+                Err(ProposeError::Refused(ApplyError::Registration { .. })) if !patience.is_zero() => {
+                    patience = patience.saturating_sub(CONFLICT_PAUSE);
+                    tokio::time::sleep(CONFLICT_PAUSE).await;
                 }
                 Err(error @ (ProposeError::Refused(_) | ProposeError::Stopped { .. })) => return Err(error.into()),
                 Err(error) if !has_others => return Err(error.into()),

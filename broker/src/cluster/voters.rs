@@ -125,7 +125,8 @@ impl ClusterHandle {
         if !quorum.voters().contains(&node) {
             return Err(VoterError::NotAVoter(node));
         }
-        let Some(change) = quorum.note_address(node, address) else { return Ok(()) };
+        quorum.links.claim(node, address);
+        let Some(change) = quorum.with_address(node, address) else { return Ok(()) };
         tokio::time::timeout(LIMIT, quorum.store_address(node, change)).await.map_err(VoterError::failed)?
     }
 }
@@ -207,7 +208,7 @@ impl Quorum {
 
     /// Records the address in a heartbeat. If this fails, the next heartbeat tries again.
     pub(super) fn update_address(self: &Arc<Self>, node: NodeId, address: &str) {
-        let Some(change) = self.note_address(node, address) else { return };
+        let Some(change) = self.with_address(node, address) else { return };
         let quorum = Arc::clone(self);
         tokio::spawn(async move {
             let Ok(_turn) = quorum.membership.try_lock() else { return };
@@ -217,13 +218,9 @@ impl Quorum {
         });
     }
 
-    /// Notes the address of a member. Returns its Raft id and the changed member if the address has to be stored, because a node that is only a
+    /// Returns the Raft id and the changed member if the new address of a member has to be stored, because a node that is only a
     /// controller has no registration that would tell it.
-    fn note_address(&self, node: NodeId, address: &str) -> Option<(u64, Member)> {
-        // A broker has to find the controller before it can register its new address, and finds it by Raft's requests.
-        if self.image().broker(node).is_some_and(|it| it.registration.node_address.as_deref() != Some(address)) {
-            self.group.published.moved().insert(node, (address.to_owned(), Instant::now()));
-        }
+    fn with_address(&self, node: NodeId, address: &str) -> Option<(u64, Member)> {
         let id = u64::try_from(node.get()).ok()?;
         let known = self.metrics.borrow().membership_config.membership().get_node(&id).cloned();
         let known = known.filter(|known| known.only_controller && known.addr != address)?;

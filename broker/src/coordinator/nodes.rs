@@ -12,8 +12,7 @@ pub(super) async fn ask<R: Request>(
     request: &R,
     timeout: Duration,
 ) -> Result<R::Response, String> {
-    let image = cluster.image();
-    let address = image.broker(node).and_then(|broker| broker.registration.node_address.as_deref());
-    let address = address.ok_or_else(|| format!("node {node} has not registered an address for other nodes"))?;
-    cluster.peers().ask(address, request, timeout).await.map_err(|error| error.to_string())
+    let address =
+        cluster.address_of(node).ok_or_else(|| format!("node {node} has not registered an address for other nodes"))?;
+    cluster.peers().ask((node, &address), request, timeout).await.map_err(|error| error.to_string())
 }

@@ -167,8 +167,8 @@ impl Listener for GatedListener {
     }
 }
 
-/// Returns the context of the HTTP port. The node is ready from [`Running::open`] until its shutdown, while it hears from a controller and its broker
-/// is not fenced.
+/// Returns the context of the HTTP port. The node is ready from [`Running::open`] until its shutdown, while it has a lease from the controller and
+/// its broker is not fenced.
 fn context(
     node: &Node,
     token: Option<Arc<str>>,
@@ -180,7 +180,7 @@ fn context(
     let takes_part = move || {
         let is_fenced = cluster.image().broker(node_id).is_some_and(|broker| broker.fenced);
         // A node that cannot write its metadata log does not learn that it is fenced.
-        cluster.live_controller().is_some() && !is_fenced && !cluster.must_be_fenced()
+        cluster.live_controller().is_some() && cluster.has_lease() && !is_fenced && !cluster.must_be_fenced()
     };
     let monitor = Arc::clone(&node.monitor);
     let problems = move |scope| match scope {

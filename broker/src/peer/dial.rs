@@ -33,6 +33,11 @@ pub trait Dial: Send + Sync + fmt::Debug {
 pub struct TcpDial;
 
 impl Dial for TcpDial {
+    fn resolve(&self, address: &str) -> BoxFuture<'static, io::Result<Vec<String>>> {
+        let address = address.to_owned();
+        Box::pin(async move { Ok(tokio::net::lookup_host(address).await?.map(|found| found.to_string()).collect()) })
+    }
+
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn PeerStream>>> {
         let address = address.to_owned();
         Box::pin(async move {

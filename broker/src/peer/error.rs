@@ -25,6 +25,20 @@ pub enum PeerError {
         /// The error of the system.
         source: io::Error,
     },
+    /// The name of the node has no address.
+    #[error("the name in {address} cannot be resolved: {reason}")]
+    Unresolved {
+        /// The name with its port.
+        address: String,
+        /// The error of the look-up.
+        reason: String,
+    },
+    /// The node at the address does not know its cluster yet, so it may be one of another.
+    #[error("the node at {address} is still starting")]
+    Starting {
+        /// The address.
+        address: String,
+    },
     /// The connection was closed before the response arrived.
     #[error("the connection was closed before the response arrived: {reason}")]
     Closed {
@@ -92,6 +106,8 @@ impl PeerError {
         matches!(
             self,
             Self::Unreachable { .. }
+                | Self::Unresolved { .. }
+                | Self::Starting { .. }
                 | Self::Closed { sent: false, .. }
                 | Self::Encode(_)
                 | Self::Version { .. }

@@ -1,4 +1,4 @@
-//! A network in memory for tests: connections between named machines, and links that can be cut.
+//! A network in memory for tests: connections between named machines, links that can be cut, and a name server.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, watch};
 
@@ -18,7 +19,14 @@ pub struct MemoryNetwork {
     listeners: Arc<Mutex<BTreeMap<String, mpsc::UnboundedSender<DuplexStream>>>>,
     /// The links that are cut, as pairs of sender and receiver.
     cut: Arc<watch::Sender<BTreeSet<(String, String)>>>,
+    names: Arc<Mutex<BTreeMap<String, Name>>>,
 }
+
+/// The addresses of a name, and the time of a look-up.
+type Name = (Vec<String>, Duration);
+
+/// The sender in [`MemoryNetwork::cut`] that stands for all connections to the receiver's port.
+const FIREWALL: &str = "firewall";
 
 /// The network as one machine sees it.
 #[derive(Clone, Debug)]
@@ -47,6 +55,17 @@ impl MemoryNetwork {
         });
     }
 
+    /// Stalls all connections to an address until the links are mended. Those that its machine opens work.
+    pub fn block(&self, address: &str) {
+        self.cut(FIREWALL, address);
+    }
+
+    /// Lets a name resolve to these addresses after a delay. Without addresses, the look-up fails. Other names are their own address.
+    pub fn name(&self, name: &str, addresses: &[&str], delay: Duration) {
+        let addresses = addresses.iter().map(|address| (*address).to_owned()).collect();
+        self.names.lock().unwrap().insert(name.to_owned(), (addresses, delay));
+    }
+
     /// Mends all links.
     pub fn mend(&self) {
         self.cut.send_modify(BTreeSet::clear);
@@ -60,6 +79,7 @@ impl MemoryNetwork {
     async fn forward(
         self,
         (from, to): (String, String),
+        port: String,
         mut reader: ReadHalf<DuplexStream>,
         mut writer: WriteHalf<DuplexStream>,
     ) {
@@ -67,6 +87,7 @@ impl MemoryNetwork {
         loop {
             let count = reader.read(&mut bytes).await.unwrap_or(0);
             self.wait_for_link(&from, &to).await;
+            self.wait_for_link(FIREWALL, &port).await;
             if count == 0 || writer.write_all(&bytes[..count]).await.is_err() {
                 drop(writer.shutdown().await);
                 return;
@@ -76,6 +97,16 @@ impl MemoryNetwork {
 }
 
 impl Dial for Machine {
+    fn resolve(&self, address: &str) -> BoxFuture<'static, io::Result<Vec<String>>> {
+        let known = self.network.names.lock().unwrap().get(address).cloned();
+        let address = address.to_owned();
+        Box::pin(async move {
+            let Some((addresses, delay)) = known else { return Ok(vec![address]) };
+            tokio::time::sleep(delay).await;
+            if addresses.is_empty() { Err(io::Error::other("no such name")) } else { Ok(addresses) }
+        })
+    }
+
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn PeerStream>>> {
         let (Self { network, name }, address) = (self.clone(), address.to_owned());
         Box::pin(async move {
@@ -88,9 +119,9 @@ impl Dial for Machine {
             listener.send(theirs).map_err(|_| refused())?;
             let ((near_reader, near_writer), (far_reader, far_writer)) =
                 (tokio::io::split(near), tokio::io::split(far));
-            let (there, back) = ((name.clone(), address.clone()), (address, name));
-            tokio::spawn(network.clone().forward(there, near_reader, far_writer));
-            tokio::spawn(network.forward(back, far_reader, near_writer));
+            let (there, back) = ((name.clone(), address.clone()), (address.clone(), name));
+            tokio::spawn(network.clone().forward(there, address.clone(), near_reader, far_writer));
+            tokio::spawn(network.forward(back, address, far_reader, near_writer));
             Ok(Box::new(ours) as Box<dyn PeerStream>)
         })
     }

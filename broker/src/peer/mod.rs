@@ -6,7 +6,8 @@
 //! Peers::connect ─▶ Peer: a connection for one user, for example a replica that fetches
 //! ```
 //!
-//! A connection to another node begins with an [`Introduction`]. This module does not know topics and does not repeat requests: only the
+//! A connection to another node begins with an [`Introduction`], and is used only if the expected node has answered. Names are looked up in the
+//! background (`names`). This module does not know topics and does not repeat requests: only the
 //! caller knows whether a request may be sent twice. [`PeerError::is_unsent`] returns true if it was certainly not received.
 
 mod client;
@@ -16,6 +17,7 @@ mod frames;
 mod introduction;
 #[cfg(test)]
 pub mod memory;
+mod names;
 mod pool;
 mod shared;
 #[cfg(test)]
@@ -26,5 +28,5 @@ pub use dial::{Dial, NoDial, PeerStream, TcpDial};
 pub use error::PeerError;
 pub use frames::LARGEST_RESPONSE;
 pub use introduction::{Introduction, Welcome};
-pub use pool::Peers;
+pub use pool::{Peers, first_success};
 pub use shared::SharedConnection;

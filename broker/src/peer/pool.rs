@@ -4,11 +4,14 @@ use super::client::Peer;
 use super::dial::{Dial, PeerStream};
 use super::error::PeerError;
 use super::introduction::{Introduction, Welcome, introduce};
+use super::names::Names;
 use super::shared::SharedConnection;
 use bytes::Bytes;
+use futures::stream::{FuturesUnordered, StreamExt};
 use millrace_model::NodeId;
 use millrace_protocol::Request;
 use std::collections::BTreeMap;
+use std::future::Future;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -22,6 +25,8 @@ const FIRST_BACKOFF: Duration = Duration::from_millis(10);
 const LAST_BACKOFF: Duration = Duration::from_millis(250);
 /// An attempt to connect ends after this time, also if the caller would wait longer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time after which the former address of a name is tried, too.
+const HEAD_START: Duration = Duration::from_millis(50);
 
 /// The connections to other nodes. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -32,13 +37,15 @@ pub struct Peers {
 #[derive(Debug)]
 struct Shared {
     dial: Arc<dyn Dial>,
+    names: Arc<Names>,
     state: Mutex<State>,
 }
 
 #[derive(Debug)]
 struct State {
     introduction: Introduction,
-    addresses: BTreeMap<String, Address>,
+    /// By the address and the node that is expected there.
+    addresses: BTreeMap<(String, Option<NodeId>), Address>,
 }
 
 #[derive(Debug, Default)]
@@ -51,14 +58,22 @@ struct Address {
 impl Peers {
     /// Returns a pool without connections for this node.
     pub fn new(dial: Arc<dyn Dial>, introduction: Introduction) -> Self {
+        Self::with_names(Arc::new(Names::new(Arc::clone(&dial))), dial, introduction)
+    }
+
+    fn with_names(names: Arc<Names>, dial: Arc<dyn Dial>, introduction: Introduction) -> Self {
         let state = Mutex::new(State { introduction, addresses: BTreeMap::new() });
-        Self { shared: Arc::new(Shared { dial, state }) }
+        Self { shared: Arc::new(Shared { dial, names, state }) }
     }
 
     /// Returns a pool for the same nodes with connections of its own. Its requests never wait behind those of this pool.
     #[must_use]
     pub fn separate(&self) -> Self {
-        Self::new(Arc::clone(&self.shared.dial), self.state().introduction.clone())
+        Self::with_names(
+            Arc::clone(&self.shared.names),
+            Arc::clone(&self.shared.dial),
+            self.state().introduction.clone(),
+        )
     }
 
     /// Sets the cluster that this node belongs to. Connections on which it introduced itself without one are not used any more.
@@ -70,21 +85,26 @@ impl Peers {
         }
     }
 
-    /// Sends a Kafka request to the node at this address, and waits for the response. The request is never repeated.
+    /// Sends a Kafka request to a node at its address, and waits for the response. The request is never repeated.
     ///
     /// # Errors
     /// Fails if the node cannot be reached, the limit passes, or the request or the response cannot be converted.
-    pub async fn ask<R: Request>(&self, address: &str, request: &R, limit: Duration) -> Result<R::Response, PeerError> {
+    pub async fn ask<R: Request>(
+        &self,
+        (node, address): (NodeId, &str),
+        request: &R,
+        limit: Duration,
+    ) -> Result<R::Response, PeerError> {
         let deadline = Instant::now() + limit;
-        let connection = self.connection(address, limit).await?;
+        let connection = self.connection(address, Some(node), limit).await?;
         connection.ask(request, deadline - Instant::now()).await
     }
 
-    /// Sends a request of [`ApiKey::Node`](millrace_protocol::ApiKey::Node), and returns the text of the response. If `node` is given, the request
-    /// is sent only if this node has the address.
+    /// Sends a request of [`ApiKey::Node`](millrace_protocol::ApiKey::Node), and returns the text of the response. `node` is `None` only for a
+    /// seed, whose id is not known.
     ///
     /// # Errors
-    /// Fails if the node cannot be reached or the limit passes, and with [`PeerError::OtherNode`].
+    /// Fails if the node cannot be reached or the limit passes.
     pub async fn ask_node(
         &self,
         address: &str,
@@ -93,11 +113,7 @@ impl Peers {
         limit: Duration,
     ) -> Result<Bytes, PeerError> {
         let deadline = Instant::now() + limit;
-        let connection = self.connection(address, limit).await?;
-        let found = connection.node();
-        if let Some(expected) = node.filter(|expected| *expected != found) {
-            return Err(PeerError::OtherNode { address: address.to_owned(), expected, found });
-        }
+        let connection = self.connection(address, node, limit).await?;
         connection.ask_node(text, data, deadline - Instant::now()).await
     }
 
@@ -105,36 +121,52 @@ impl Peers {
     ///
     /// # Errors
     /// Fails if the node cannot be reached.
-    pub async fn connect(&self, address: &str) -> Result<Peer<Box<dyn PeerStream>>, PeerError> {
-        self.back_off(address, CONNECT_TIMEOUT).await?;
-        let (stream, welcome) = self.open(address, CONNECT_TIMEOUT).await?;
+    pub async fn connect(&self, (node, address): (NodeId, &str)) -> Result<Peer<Box<dyn PeerStream>>, PeerError> {
+        self.back_off(address, Some(node), CONNECT_TIMEOUT).await?;
+        let (stream, welcome) = self.open(address, Some(node), CONNECT_TIMEOUT).await?;
         Ok(Peer::of_node(stream, welcome))
     }
 
-    /// Opens a connection that is not in the pool, without regard to earlier failures.
+    /// Opens a connection that is not in the pool, without regard to earlier failures. `node` is `None` only for a seed.
     ///
     /// # Errors
     /// Fails if the node cannot be reached.
-    pub async fn connect_now(&self, address: &str, limit: Duration) -> Result<SharedConnection, PeerError> {
-        let (stream, welcome) = self.open(address, limit).await?;
+    pub async fn connect_now(
+        &self,
+        address: &str,
+        node: Option<NodeId>,
+        limit: Duration,
+    ) -> Result<SharedConnection, PeerError> {
+        let (stream, welcome) = self.open(address, node, limit).await?;
         Ok(SharedConnection::new(stream, welcome))
     }
 
+    /// Returns the error of the last look-up of an address, if that failed. Connections then use the result before it.
+    pub fn name_error(&self, address: &str) -> Option<PeerError> {
+        let reason = self.shared.names.error(address)?;
+        Some(PeerError::Unresolved { address: address.to_owned(), reason })
+    }
+
     /// Returns a connection of the pool, or opens one.
-    async fn connection(&self, address: &str, limit: Duration) -> Result<SharedConnection, PeerError> {
+    async fn connection(
+        &self,
+        address: &str,
+        node: Option<NodeId>,
+        limit: Duration,
+    ) -> Result<SharedConnection, PeerError> {
         let deadline = Instant::now() + limit;
-        if let Some(connection) = self.free_connection(address) {
+        if let Some(connection) = self.free_connection(address, node) {
             return Ok(connection);
         }
-        self.back_off(address, limit).await?;
+        self.back_off(address, node, limit).await?;
         // Another request may have opened a connection meanwhile.
-        if let Some(connection) = self.free_connection(address) {
+        if let Some(connection) = self.free_connection(address, node) {
             return Ok(connection);
         }
-        let (stream, welcome) = self.open(address, deadline - Instant::now()).await?;
+        let (stream, welcome) = self.open(address, node, deadline - Instant::now()).await?;
         let connection = SharedConnection::new(stream, welcome);
         let mut state = self.state();
-        let open = &mut state.addresses.entry(address.to_owned()).or_default().open;
+        let open = &mut state.addresses.entry((address.to_owned(), node)).or_default().open;
         if open.len() < MOST_CONNECTIONS {
             open.push(connection.clone());
         }
@@ -142,18 +174,18 @@ impl Peers {
     }
 
     /// Returns the connection with the fewest requests, unless another one should be opened.
-    fn free_connection(&self, address: &str) -> Option<SharedConnection> {
+    fn free_connection(&self, address: &str, node: Option<NodeId>) -> Option<SharedConnection> {
         let mut state = self.state();
-        let open = &mut state.addresses.get_mut(address)?.open;
+        let open = &mut state.addresses.get_mut(&(address.to_owned(), node))?.open;
         open.retain(|connection| !connection.is_closed());
         let best = open.iter().min_by_key(|connection| connection.unanswered())?;
         (best.unanswered() == 0 || open.len() >= MOST_CONNECTIONS).then(|| best.clone())
     }
 
     /// Waits until the backoff after the last failure is over.
-    async fn back_off(&self, address: &str, limit: Duration) -> Result<(), PeerError> {
-        let until = self.state().addresses.get(address).and_then(|address| address.backoff).map(|(_, until)| until);
-        let Some(until) = until else { return Ok(()) };
+    async fn back_off(&self, address: &str, node: Option<NodeId>, limit: Duration) -> Result<(), PeerError> {
+        let backoff = self.state().addresses.get(&(address.to_owned(), node)).and_then(|address| address.backoff);
+        let Some((_, until)) = backoff else { return Ok(()) };
         if until > Instant::now() + limit {
             return Err(unreachable(address, io::ErrorKind::TimedOut.into()));
         }
@@ -161,33 +193,82 @@ impl Peers {
         Ok(())
     }
 
-    /// Connects and introduces this node.
-    async fn open(&self, address: &str, limit: Duration) -> Result<(Box<dyn PeerStream>, Welcome), PeerError> {
-        let introduction = self.state().introduction.clone();
-        let dialing = self.shared.dial.dial(address);
-        let opened = async {
-            let mut stream = dialing.await.map_err(|source| unreachable(address, source))?;
-            match introduce(&mut stream, address, &introduction).await {
-                Ok(welcome) => Ok((stream, welcome)),
-                Err(error @ PeerError::OtherCluster { .. }) => Err(error),
-                Err(PeerError::Io { source, .. }) => Err(unreachable(address, source)),
-                Err(error) => Err(unreachable(address, io::Error::other(error.to_string()))),
-            }
-        };
-        let timed_out = |_| Err(unreachable(address, io::ErrorKind::TimedOut.into()));
-        let opened = tokio::time::timeout(limit.min(CONNECT_TIMEOUT), opened).await.unwrap_or_else(timed_out);
+    /// Connects to the node, and notes a failure for the next attempt.
+    async fn open(&self, address: &str, node: Option<NodeId>, limit: Duration) -> Result<Opened, PeerError> {
+        let opened = self.open_any(address, node, Instant::now() + limit.min(CONNECT_TIMEOUT)).await;
+        let has_failed = opened.as_ref().is_err_and(|error| !matches!(error, PeerError::Starting { .. }));
         let mut state = self.state();
-        let backoff = &mut state.addresses.entry(address.to_owned()).or_default().backoff;
-        *backoff = opened.is_err().then(|| {
+        let backoff = &mut state.addresses.entry((address.to_owned(), node)).or_default().backoff;
+        *backoff = has_failed.then(|| {
             let next = backoff.map_or(FIRST_BACKOFF, |(last, _)| (last * 2).min(LAST_BACKOFF));
             (next, Instant::now() + next)
         });
         opened
     }
 
+    /// Tries all addresses of a name. The one at which the node has answered before is among them, because the name server may be wrong.
+    async fn open_any(&self, address: &str, node: Option<NodeId>, deadline: Instant) -> Result<Opened, PeerError> {
+        let names = &self.shared.names;
+        let resolved = names.resolve(address, deadline).await;
+        let resolved = resolved.map_err(|reason| PeerError::Unresolved { address: address.to_owned(), reason })?;
+        let former = resolved.proven.iter().filter(|proven| !resolved.found.contains(proven));
+        let targets = resolved.found.iter().map(|it| (it, false)).chain(former.map(|it| (it, true)));
+        let attempts = targets.map(|(target, is_former)| async move {
+            if is_former {
+                tokio::time::sleep(HEAD_START).await;
+                names.refresh(address);
+            }
+            let opened = tokio::time::timeout_at(deadline, self.open_at(target, address, node)).await;
+            let opened = opened.unwrap_or_else(|_| Err(unreachable(address, io::ErrorKind::TimedOut.into())))?;
+            if node.is_some() {
+                names.prove(address, target);
+            }
+            Ok(opened)
+        });
+        first_success(attempts.collect()).await.inspect_err(|_| names.refresh(address))
+    }
+
+    /// Connects to one of the resolved addresses, introduces this node, and checks who has answered.
+    async fn open_at(&self, target: &str, address: &str, node: Option<NodeId>) -> Result<Opened, PeerError> {
+        let introduction = self.state().introduction.clone();
+        let mut stream = self.shared.dial.dial(target).await.map_err(|source| unreachable(address, source))?;
+        let welcome = introduce(&mut stream, address, &introduction).await.map_err(|error| match error {
+            PeerError::OtherCluster { .. } => error,
+            PeerError::Io { source, .. } => unreachable(address, source),
+            error => unreachable(address, io::Error::other(error.to_string())),
+        })?;
+        let found = welcome.introduction.node;
+        if let Some(expected) = node.filter(|expected| *expected != found) {
+            return Err(PeerError::OtherNode { address: address.to_owned(), expected, found });
+        }
+        if node.is_some() && introduction.cluster.is_some() && welcome.introduction.cluster.is_none() {
+            return Err(PeerError::Starting { address: address.to_owned() });
+        }
+        Ok((stream, welcome))
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// A stream on which the nodes have introduced themselves.
+type Opened = (Box<dyn PeerStream>, Welcome);
+
+/// Runs attempts to connect to one node at the same time, and returns the first that succeeds.
+///
+/// # Errors
+/// Fails with the first error that is no refusal. So the node counts as ended only if all of its addresses refuse connections.
+pub async fn first_success<T>(attempts: Vec<impl Future<Output = Result<T, PeerError>>>) -> Result<T, PeerError> {
+    let mut attempts = FuturesUnordered::from_iter(attempts);
+    let mut failed: Option<PeerError> = None;
+    while let Some(attempt) = attempts.next().await {
+        match attempt {
+            Ok(opened) => return Ok(opened),
+            Err(error) => failed = failed.filter(|earlier| !earlier.is_refused()).or(Some(error)),
+        }
+    }
+    Err(failed.unwrap_or_else(|| unreachable("the node", io::Error::other("it has no address"))))
 }
 
 fn unreachable(address: &str, source: io::Error) -> PeerError {

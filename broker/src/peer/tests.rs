@@ -134,3 +134,42 @@ async fn a_node_of_another_cluster_or_with_another_id_gets_no_request() {
     assert_eq!(error.to_string(), "two is node 2, not node 3");
     assert!(error.is_unsent());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_name_is_looked_up_once_and_outlasts_a_name_server_that_is_slow_wrong_or_down() {
+    let network = MemoryNetwork::default();
+    let (_accepted, peers) = (serve(&network, Some("ours")), peers(&network));
+    let connect = async || peers.separate().connect_now("name", Some(NodeId::new(2)), SECOND / 4).await;
+    network.name("name", &["nobody", "two"], SECOND * 2);
+    assert!(matches!(connect().await, Err(PeerError::Unresolved { .. })));
+    tokio::time::sleep(SECOND * 2).await;
+    for addresses in [&["two"][..], &["nobody"], &[]] {
+        network.name("name", addresses, SECOND * 2);
+        for _ in 0..30 {
+            connect().await.unwrap();
+            tokio::time::sleep(SECOND).await;
+        }
+        assert_eq!(peers.name_error("name").is_some(), addresses.is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_to_the_wrong_node_is_not_kept() {
+    let network = MemoryNetwork::default();
+    let (_accepted, peers) = (serve(&network, Some("ours")), peers(&network));
+    let mut connections = network.listen("three");
+    tokio::spawn(async move {
+        while let Some(stream) = connections.recv().await {
+            tokio::spawn(echo(stream, Welcome::new(introduction(3, Some("ours")))));
+        }
+    });
+    let ask = async || peers.ask_node("name", Some(NodeId::new(3)), (b"hello", b""), SECOND).await;
+    network.name("name", &["two"], Duration::ZERO);
+    assert!(matches!(ask().await, Err(PeerError::OtherNode { .. })));
+    assert!(matches!(peers.connect((NodeId::new(3), "name")).await, Err(PeerError::OtherNode { .. })));
+    network.name("name", &["three"], Duration::ZERO);
+    tokio::time::sleep(SECOND).await;
+    // This attempt finds out that the address is outdated.
+    drop(ask().await);
+    assert_eq!(ask().await.unwrap(), "hello");
+}

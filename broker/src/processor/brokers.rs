@@ -55,10 +55,8 @@ impl Brokers {
     }
 
     async fn ask_peer<R: Request>(&self, node: NodeId, request: &R) -> Result<R::Response, String> {
-        let image = self.cluster.image();
-        let address = image.broker(node).and_then(|broker| broker.registration.node_address.as_deref());
-        let address = address.ok_or("it has not registered an address for other nodes")?;
-        self.peers.ask(address, request, TIMEOUT).await.map_err(|error| error.to_string())
+        let address = self.cluster.address_of(node).ok_or("it has not registered an address for other nodes")?;
+        self.peers.ask((node, &address), request, TIMEOUT).await.map_err(|error| error.to_string())
     }
 
     async fn ask_here<R: Request>(&self, request: &R) -> Result<R::Response, String> {

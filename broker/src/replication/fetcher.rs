@@ -156,8 +156,8 @@ impl Fetcher {
     /// Connects to the leader and copies records until something fails.
     async fn copy(&self, followed: &mut Followed) -> Result<std::convert::Infallible, Ended> {
         let leader = Arc::clone(self.cluster.image().broker(self.leader).ok_or(Ended::NoAddress)?);
-        let address = leader.registration.node_address.as_ref().ok_or(Ended::NoAddress)?;
-        let mut peer = self.cluster.peers().connect(address).await?;
+        let address = self.cluster.address_of(self.leader).ok_or(Ended::NoAddress)?;
+        let mut peer = self.cluster.peers().connect((self.leader, &address)).await?;
         (followed.session, followed.changed) = (Session::default(), Instant::now());
         followed.due = followed.all.iter().map(|at| (*at, followed.changed)).collect();
         loop {

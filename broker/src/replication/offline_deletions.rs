@@ -60,8 +60,8 @@ async fn later_starts(
         ListOffsetsTopic::default().with_name(name).with_partitions(replicas.iter().map(partition).collect())
     });
     let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(topics.collect());
-    let address = cluster.image().broker(leader)?.registration.node_address.clone()?;
-    let response = cluster.peers().ask(&address, &request, INTERVAL).await.ok()?;
+    let address = cluster.address_of(leader)?;
+    let response = cluster.peers().ask((leader, &address), &request, INTERVAL).await.ok()?;
     let mut starts = Vec::new();
     for topic in &response.topics {
         for found in topic.partitions.iter().filter(|found| found.error_code == 0) {

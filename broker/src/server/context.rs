@@ -6,6 +6,7 @@ use crate::coordinator::groups::GroupCoordinator;
 use crate::coordinator::transactions::TxnCoordinator;
 use crate::partition::Throttle;
 use crate::server::fetch_session::Sessions;
+use crate::server::service::ConnectionInfo;
 use crate::view::Views;
 use millrace_metadata::{Image, Topic};
 use millrace_model::PartitionId;
@@ -108,6 +109,11 @@ impl Context {
             // The partition is not open yet, or has another role before or after this metadata.
             Some(_) => ErrorCode::NotLeaderOrFollower,
         }
+    }
+
+    /// Returns true if the other side is a client, and has to ask another broker because this one is cut off from its cluster.
+    pub(super) fn sends_away(&self, connection: &ConnectionInfo) -> bool {
+        connection.node().is_none() && self.cluster.is_cut_off()
     }
 
     /// Creates the context.

@@ -4,6 +4,7 @@ use super::connection::Connection;
 use super::limits::{Options, Shared};
 use super::net::Listener;
 use super::service::{ConnectionInfo, Service};
+use futures::future::OptionFuture;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,12 +22,14 @@ pub async fn serve<L: Listener, V: Service>(
     let shared = Shared::new(options);
     let mut tasks = JoinSet::new();
     let mut last_warning: Option<Instant> = None;
+    let mut dismissals = service.dismissals();
     for id in 0.. {
         let accepted = loop {
             let has_room = shared.has_room();
             tokio::select! {
                 biased;
                 _ = stop.wait_for(|stop| *stop) => return,
+                Some(Ok(())) = OptionFuture::from(dismissals.as_mut().map(watch::Receiver::changed)) => tasks.abort_all(),
                 Some(_) = tasks.join_next() => {}
                 () = shared.options.limits.changed(), if !has_room => {}
                 accepted = listener.accept(), if has_room => break accepted,

@@ -156,6 +156,11 @@ pub trait Service: Send + Sync + 'static {
         false
     }
 
+    /// Returns a receiver that changes whenever all connections have to be closed.
+    fn dismissals(&self) -> Option<tokio::sync::watch::Receiver<()>> {
+        None
+    }
+
     /// Reports that connections were accepted (positive) or closed (negative).
     fn connections(&self, _change: i64) {}
 

@@ -39,7 +39,11 @@ struct Script {
 
 impl Script {
     fn run(kind: Kind) -> BTreeMap<(String, i16), String> {
-        let config = [("auto.leader.rebalance.enable", "false"), ("log.retention.ms", "-1")];
+        let config = [
+            ("auto.leader.rebalance.enable", "false"),
+            ("log.retention.ms", "-1"),
+            ("broker.session.timeout.ms", "9000"),
+        ];
         let config = config.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();
         let cluster = Cluster::launch(&Options { config, ..Options::default() }, Layout { kind, ..Layout::default() });
         let mut script = Self { cluster, topic: Uuid::nil(), situation: "new".to_owned(), answers: BTreeMap::new() };

@@ -23,7 +23,7 @@ pub fn registration(id: i32) -> BrokerRegistration {
     BrokerRegistration {
         id: NodeId::new(id),
         host: "127.0.0.1".into(),
-        port: 9092,
+        port: 9091 + u16::try_from(id).unwrap(),
         rack: None,
         incarnation: Uuid::from_u128(u128::try_from(id).unwrap()),
         node_address: Some(format!("127.0.0.1:{}", 9190 + id)),

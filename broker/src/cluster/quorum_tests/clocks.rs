@@ -39,3 +39,22 @@ async fn the_log_names_a_node_whose_clock_is_hours_off() {
         |line: &str| line.contains("node=3 fault=its clock differs from that of this node by 180 minutes");
     assert!((1..=4).contains(&log.lines().count()) && log.lines().all(is_expected), "{log}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn every_node_knows_the_clocks_of_the_nodes_that_it_reaches() {
+    let network = MemoryNetwork::default();
+    let minutes = [1000, 1005, 820];
+    let machines = [1, 2, 3].map(|node| Machine {
+        clock: Arc::new(SetClock(minutes[usize::try_from(node).unwrap() - 1], Instant::now())),
+        ..Machine::new(&network, node, &[1, 2, 3], seed())
+    });
+    let nodes: Vec<_> = join_all(machines.iter().map(Machine::start)).await.into_iter().map(Result::unwrap).collect();
+    let offsets = |at: usize| {
+        let seconds = |offset: &ClockOffset| (offset.node.get(), (offset.ahead_ms + 500).div_euclid(1000));
+        nodes[at].cluster.clock_offsets().iter().map(seconds).collect::<Vec<_>>()
+    };
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert_eq!((offsets(0), offsets(2)), (vec![(2, 300), (3, -10_800)], vec![(1, 10_800), (2, 11_100)]));
+    isolate(&network, &machines, 2);
+    eventually("the old readings are dropped", || offsets(2).is_empty() && offsets(1) == [(1, -300)]).await;
+}

@@ -48,7 +48,7 @@ pub(super) static BROKER: &[Key] = &[
     key("broker.heartbeat.interval.ms", Int, Some("2000"), Any, Medium, Ignored, false, ""),
     key("broker.id", Int, Some("-1"), Any, High, Acts, false, "The id of this node; the same as node.id."),
     key("broker.rack", Str, None, Any, Medium, Ignored, false, ""),
-    key("broker.session.timeout.ms", Int, Some("9000"), Any, Medium, Acts, false, "The time without a heartbeat after which the controller fences a broker."),
+    key("broker.session.timeout.ms", Int, Some("2000"), Any, Medium, Acts, false, "The time after which the controller fences a broker that it does not hear or cannot reach."),
     key("client.quota.callback.class", Class, None, Any, Low, Refused, false, ""),
     key("compression.gzip.level", Int, Some("-1"), GzipLevel, Medium, Acts, true, "The level for topics that the broker compresses with gzip."),
     key("compression.lz4.level", Int, Some("9"), Between(1, 17), Medium, Acts, true, "The level for topics that the broker compresses with lz4."),

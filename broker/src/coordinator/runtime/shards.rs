@@ -170,7 +170,7 @@ impl<M: Machine> Shards<M> {
     /// Returns the shard of a group id or transactional id, and its partition.
     ///
     /// # Errors
-    /// Fails with [`CoordinatorError::NotCoordinator`] if another node is the coordinator.
+    /// Fails with [`CoordinatorError::NotCoordinator`] if another node is the coordinator, or may be by now.
     pub async fn of(&self, id: &str, may_create: bool) -> Result<(Shard<M>, TopicPartition), CoordinatorError> {
         let topic = match self.node_context.cluster.image().topic(self.topic.name) {
             Some(topic) => Arc::clone(topic),
@@ -178,6 +178,11 @@ impl<M: Machine> Shards<M> {
             None => return Err(CoordinatorError::NotCoordinator),
         };
         let at = topic.at(partition_of(id, topic.partitions.len()));
+        // A coordinator that was replaced would answer from an old state, and keep the members of its groups.
+        let replicas = topic.partition(at.partition).map_or(&[][..], |partition| &partition.replicas);
+        if !self.node_context.cluster.confirm_unreplaced(replicas).await {
+            return Err(CoordinatorError::NotCoordinator);
+        }
         Ok((self.shard(at).await?, at))
     }
 

@@ -31,9 +31,9 @@ pub(super) async fn handle(asked: Asked, request: DescribeQuorumRequest) -> Desc
     }
     // Another node has taken this one for the controller. It will ask again.
     if asked.connection.node().is_none()
-        && let Some(controller) = cluster.controller_address()
+        && let Some((controller, address)) = cluster.controller_address()
     {
-        match cluster.peers().ask(&controller, &request, CONTROLLER_TIMEOUT).await {
+        match cluster.peers().ask((controller, &address), &request, CONTROLLER_TIMEOUT).await {
             Ok(response) => return for_version(asked.version, response),
             Err(error) => tracing::debug!(%error, "the controller does not describe the quorum"),
         }

@@ -151,6 +151,7 @@ pub(super) fn handle(context: &Arc<Context>, call: Call) -> Answer {
     };
     let limit = context.settings.fetch_max_bytes;
     let follower = follower(&request, &connection);
+    let served_by = if follower.is_some() { ServedBy::Leader } else { ServedBy::of(context, &connection, &request) };
     let fetch = FetchOperation {
         context: Arc::clone(context),
         connection,
@@ -159,7 +160,7 @@ pub(super) fn handle(context: &Arc<Context>, call: Call) -> Answer {
         correlation: header.correlation_id,
         committed: request.isolation_level == 1 && follower.is_none(),
         follower,
-        served_by: if follower.is_some() { ServedBy::Leader } else { ServedBy::of(context, &request) },
+        served_by,
         max_bytes: u32::try_from(request.max_bytes).unwrap_or(0).min(limit),
         min_bytes: u64::try_from(request.min_bytes).unwrap_or(0),
         session,
@@ -340,6 +341,7 @@ impl FetchOperation {
             };
             let result = match topic.as_ref().and_then(|topic| self.replica(topic, entry.partition)) {
                 Some(handle) => or_cold(self.read_replica(handle, entry, limits)),
+                None if matches!(self.served_by, ServedBy::Others) => missing_partition(&self.context, by_id, entry),
                 None => match topic.as_ref().and_then(|it| ViewPartition::find(partitions, it, entry.partition)) {
                     Some(found) => {
                         let limits = ReadLimits { left: left.min(MAX_VIEW_BYTES), ..limits };

@@ -54,6 +54,9 @@ async fn find(asked: &Asked, key_type: i8, key: &StrBytes) -> Coordinator {
         _ => return nowhere(ErrorCode::InvalidRequest, INVALID_REQUEST),
     };
     let node = match node {
+        Ok(node) if node == asked.context.node && asked.context.sends_away(&asked.connection) => {
+            return nowhere(ErrorCode::CoordinatorNotAvailable, "");
+        }
         Ok(node) => node,
         Err(error) => return nowhere(error, ""),
     };

@@ -34,6 +34,9 @@ impl<'a> CurrentLeaders<'a> {
         let image = self.image.get_or_insert_with(|| self.context.cluster.image());
         let topic = image.topic_by_id(id).or_else(|| image.topic(name))?;
         let partition = image.source(topic).partition(partition)?;
+        if partition.leader == self.context.node && self.context.cluster.is_cut_off() {
+            return None;
+        }
         self.nodes.insert(partition.leader);
         Some((partition.leader, partition.leader_epoch))
     }

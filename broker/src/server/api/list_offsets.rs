@@ -135,7 +135,8 @@ async fn lookup(
     request: &ListOffsetsRequest,
 ) -> Result<Found, ErrorCode> {
     check_epoch(&handle, wanted.current_leader_epoch)?;
-    if !handle.is_leader() && request.replica_id.0 != DEBUGGING {
+    let leads = handle.is_leader() && !asked.context.sends_away(&asked.connection);
+    if !leads && request.replica_id.0 != DEBUGGING {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     let first_version = match wanted.timestamp {

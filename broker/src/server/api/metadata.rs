@@ -60,12 +60,15 @@ pub(super) async fn handle(asked: Asked, request: MetadataRequest) -> MetadataRe
     if let Some(lost) = context.cluster.lost_broker() {
         hide_leader(&mut topics, lost);
     }
+    // Clients stay with the broker that they are connected to, as long as it lists itself.
+    let absent = context.sends_away(&asked.connection).then_some(context.node);
+    absent.into_iter().for_each(|node| hide_leader(&mut topics, node));
     if request.allow_auto_topic_creation && context.settings.auto_create_topics {
         let names = request.topics.iter().flatten().filter(|topic| topic.topic_id.is_nil());
         let names = names.filter_map(|topic| topic.name.as_ref()).map(|name| name.as_str());
         create_missing(context, &image, names);
     }
-    let brokers = image.brokers().filter(|broker| !broker.fenced).map(|broker| {
+    let brokers = image.brokers().filter(|broker| !broker.fenced && Some(broker.id()) != absent).map(|broker| {
         MetadataResponseBroker::default()
             .with_node_id(BrokerId(broker.id().get()))
             .with_host(text(broker.host()))
@@ -81,7 +84,7 @@ pub(super) async fn handle(asked: Asked, request: MetadataRequest) -> MetadataRe
         .with_cluster_authorized_operations(if cluster { CLUSTER_OPERATIONS } else { NOT_ASKED })
 }
 
-/// Reports that partitions have no leader if their leader's process has ended. Clients then send their next request
+/// Reports that partitions have no leader if their leader has ended or is cut off. Clients then send their next request
 /// after a short time. Otherwise they would try to connect to that node, and wait longer after each attempt.
 fn hide_leader(topics: &mut [MetadataResponseTopic], lost: NodeId) {
     let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
@@ -107,11 +110,13 @@ fn refuse(request: &MetadataRequest) -> MetadataResponse {
 }
 
 /// Returns the controller, to which clients send administrative requests. If there is none, returns this broker,
-/// because every broker forwards these requests.
+/// or another one if this is cut off, because every broker forwards these requests.
 pub(super) fn controller(context: &Context, image: &Image) -> BrokerId {
     let controller = context.cluster.live_controller();
     let controller = controller.filter(|node| image.broker(*node).is_some_and(|broker| !broker.fenced));
-    BrokerId(controller.unwrap_or(context.node).get())
+    let others = image.brokers().filter(|broker| !broker.fenced && broker.id() != context.node);
+    let other = || others.map(|broker| broker.id()).next().filter(|_| context.cluster.is_cut_off());
+    BrokerId(controller.or_else(other).unwrap_or(context.node).get())
 }
 
 fn one(image: &Image, name: Option<&TopicName>, id: uuid::Uuid, operations: i32) -> MetadataResponseTopic {

@@ -134,6 +134,10 @@ impl Service for KafkaApi {
         Api::of(key).is_some_and(|api| api.pipelining.is_some())
     }
 
+    fn dismissals(&self) -> Option<tokio::sync::watch::Receiver<()>> {
+        self.0.cluster.dismissals()
+    }
+
     fn connections(&self, change: i64) {
         self.0.metrics.connections(change);
     }

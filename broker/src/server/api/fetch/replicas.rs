@@ -9,6 +9,7 @@ use crate::partition::{PartitionHandle, TopicPartitions};
 use crate::server::api::list_offsets::DEBUGGING;
 use crate::server::fetch_session::Entry;
 use crate::server::log_read::LogRead;
+use crate::server::service::ConnectionInfo;
 use millrace_model::{NodeId, PartitionId, TopicPartition};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::fetch_response::PartitionHead;
@@ -24,12 +25,17 @@ pub(super) enum ServedBy {
     /// The leader, and the in-sync followers on these brokers, which are in the rack of the consumer.
     Rack(Vec<NodeId>),
     AnyReplica,
+    /// None on this node, which is cut off from its cluster.
+    Others,
 }
 
 impl ServedBy {
-    pub(super) fn of(context: &Context, request: &FetchRequest) -> Self {
+    pub(super) fn of(context: &Context, connection: &ConnectionInfo, request: &FetchRequest) -> Self {
         if request.replica_id.0 == DEBUGGING || request.replica_state.replica_id.0 == DEBUGGING {
             return Self::AnyReplica;
+        }
+        if context.sends_away(connection) {
+            return Self::Others;
         }
         // Without a controller, a follower does not learn that it has left the in-sync set.
         if !context.settings.selects_replicas
@@ -58,6 +64,7 @@ impl FetchOperation {
                 handle.is_leader() || (brokers.contains(node) && handle.assignment().isr.contains(node))
             }
             ServedBy::AnyReplica => true,
+            ServedBy::Others => false,
         })
     }
 

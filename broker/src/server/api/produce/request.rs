@@ -34,6 +34,8 @@ struct Terms {
     is_admin: bool,
     /// The request is from a node of the cluster.
     is_node: bool,
+    /// The client has to ask another broker.
+    is_sent_away: bool,
 }
 
 /// Decodes a request. Returns each of its batches as refused, ready or unverified, and the transactional id.
@@ -44,8 +46,8 @@ pub(super) fn read(context: &Arc<Context>, call: Call) -> Result<(Production, Op
         decode(body, version).map_err(|error| refuse(format!("Produce version {version}: {error}")))?;
     let has_transactional_id = request.transactional_id.is_some();
     let is_admin = header.client_id.as_deref() == Some(ADMIN_CLIENT);
-    let terms =
-        Terms { version, acks: request.acks, has_transactional_id, is_admin, is_node: connection.node().is_some() };
+    let (is_node, is_sent_away) = (connection.node().is_some(), context.sends_away(&connection));
+    let terms = Terms { version, acks: request.acks, has_transactional_id, is_admin, is_node, is_sent_away };
     let batches = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     let fatal =
         batches.filter_map(|data| data.records.as_deref()).find_map(|batch| fatal_error(batch, has_transactional_id));
@@ -140,7 +142,14 @@ fn read_partition(
     index: PartitionId,
     records: Option<Bytes>,
 ) -> BatchState {
-    let Some(handle) = topic.and_then(|topic| topic.get(index)) else {
+    // With acks=1 no follower confirms that this node still leads, and a successor would not have the records.
+    let leads = |handle: &&PartitionHandle| {
+        let cluster = &context.cluster;
+        let is_unreplaced =
+            || cluster.image().partition(handle.id()).is_some_and(|(_, it)| cluster.is_unreplaced(&it.replicas));
+        !terms.is_sent_away && (terms.acks != 1 || cluster.has_lease() || is_unreplaced())
+    };
+    let Some(handle) = topic.and_then(|topic| topic.get(index)).filter(leads) else {
         // This node may be about to lead the partition.
         if let Some(replica) = topic.and_then(|topic| topic.replica(index))
             && let Ok(batch) = single_batch(terms.version, records.unwrap_or_default())
