@@ -1,8 +1,12 @@
 //! The first-party plugins agree on what a record says, and its deletion reaches every topic that may have it.
 
+use crate::aggregates::{files, read};
+use crate::commands::{self, done};
 use crate::first_party::{awkward, run, text_or_hex};
 use crate::guests::plugin;
 use crate::new_plugin::results;
+use millrace_tests::broker::{Broker, skipped_on_kafka};
+use millrace_tests::patience::until;
 use serde_json::{Value, json};
 
 /// Runs the awkward values and a tombstone through a plugin, and checks that none is a fault. Returns the descriptions with the results.
@@ -104,4 +108,59 @@ fn a_tombstone_gets_the_new_key_of_its_record_or_is_rejected() {
     for attachment in ["stage = 'produce'", "stage = 'follow'\noutputs = ['o']\nconfig.tombstones = 'keep'"] {
         assert_eq!(set_key(attachment)[1..], [json!({"key": "7"}), json!({"key": "old"})]);
     }
+}
+
+/// Copies the changes of a table through a router and a filter, which have these further keys. Returns the warnings of `apply`, and the
+/// records of each output, in which `-` marks a tombstone.
+fn copy_table(keys: &str) -> (String, [String; 3]) {
+    let (broker, compact) = (Broker::start(), "config.'cleanup.policy' = 'compact'\n");
+    let plugin = |name: &str, rest: &str| {
+        format!("[[plugin]]\nuse = '{name}'\nstage = 'follow'\nlimits.time = '5s'\n{keys}\n{rest}\n")
+    };
+    let router = plugin(
+        "route-by-field",
+        "outputs = ['eu', 'rest']\nconfig = { field = 'r', routes.eu = 'eu', otherwise = 'rest' }",
+    );
+    let filter = plugin("filter-fields", "outputs = ['kept']\nconfig.where = 'r == \"eu\"'");
+    let dir = files(&[
+        ("users", &[compact, &router, &filter].concat()),
+        ("eu", compact),
+        ("rest", compact),
+        ("kept", compact),
+    ]);
+    let (code, _, warnings) = commands::run(&broker, &["apply", dir.path().to_str().unwrap()], "");
+    assert_eq!(code, 0, "{warnings}");
+    done(
+        &broker,
+        &["produce", "users", "--separator", "="],
+        "ada={\"r\":\"eu\"}\nbob={\"r\":\"eu\"}\nbob={\"r\":\"us\"}\n",
+    );
+    done(&broker, &["produce", "users", "--key", "ada", "--tombstone"], "");
+    done(&broker, &["produce", "users", "--separator", "="], "end={\"r\":\"eu\"}\nend={\"r\":\"us\"}\n");
+    let records = ["eu", "rest", "kept"].map(|topic| {
+        let records = until(|| read(&broker.bootstrap(), topic), |records| records.iter().any(|(key, _)| key == "end"));
+        let records = records.into_iter().take_while(|(key, _)| key != "end");
+        Vec::from_iter(records.map(|(key, value)| if value.is_empty() { format!("-{key}") } else { key })).join(" ")
+    });
+    (warnings, records)
+}
+
+#[test]
+fn a_tombstone_reaches_every_output_and_apply_warns_of_keys_that_move() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let (warnings, records) = copy_table("");
+    assert_eq!(records, ["ada bob -ada", "bob -ada", "ada bob -ada"]);
+    assert_eq!(warnings.matches("`retract = true` deletes it").count(), 2, "{warnings}");
+}
+
+#[test]
+fn with_retract_an_output_has_a_key_only_while_its_last_record_belongs_there() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let (warnings, records) = copy_table("retract = true");
+    assert_eq!(records, ["ada bob -bob -ada", "-ada -bob bob -ada", "ada bob -bob -ada"]);
+    assert!(!warnings.contains("retract"), "{warnings}");
 }

@@ -182,7 +182,9 @@ impl Attachment {
     /// Returns the first metadata version that has its options, and the names of those. Older nodes would ignore them.
     pub(crate) fn version(&self) -> (MetadataVersion, &'static str) {
         let has = |option: fn(&Follow) -> bool| self.follow.as_ref().is_some_and(option);
-        if has(|it| !it.time.is_default()) {
+        if has(|it| it.retracts) {
+            (MetadataVersion::V9, "tombstones from retract")
+        } else if has(|it| !it.time.is_default()) {
             (MetadataVersion::V9, "late, idle-timeout and upstream-idle")
         } else if self.dead_letter_topic.is_some() {
             (MetadataVersion::V7, "dead letters at the stage produce")
@@ -240,6 +242,9 @@ pub struct Follow {
     /// How the stream time advances, if the plugin is an aggregate.
     #[serde(default, skip_serializing_if = "TimeOptions::is_default")]
     pub time: TimeOptions,
+    /// Whether each output that does not get a record gets a tombstone for its key (`retract = true`).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub retracts: bool,
 }
 
 /// The options of an aggregate for its stream time and for late records.

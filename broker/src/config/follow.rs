@@ -15,6 +15,7 @@
 //! late = "dead-letter"                 # for windows; or "drop"
 //! idle-timeout = "1m"                  # closes the windows of a partition without records
 //! upstream-idle = "2s"                 # how long an upstream partition without records holds the time
+//! retract = true                       # tombstones for the outputs that do not get a record
 //! rate = 1000                          # records per second and partition
 //! table = { topic = "customers", memory = "64MiB" }
 //! ```
@@ -29,7 +30,8 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 /// The keys that only plugins at the stage follow have.
-const KEYS: [&str; 9] = ["outputs", "repartition", "from", "name", "state", "table", "keep", "rate", "standby"];
+const KEYS: [&str; 10] =
+    ["outputs", "repartition", "from", "name", "state", "table", "keep", "rate", "standby", "retract"];
 /// Those that only aggregates have.
 const TIME_KEYS: [&str; 3] = ["late", "idle-timeout", "upstream-idle"];
 /// The shortest and the longest time without records that can be set, in milliseconds.
@@ -60,6 +62,8 @@ pub struct FollowOptions {
     pub standby: bool,
     /// How its stream time advances, and what happens to late records.
     pub time: TimeOptions,
+    /// Whether the outputs that do not get a record get a tombstone for its key.
+    pub retracts: bool,
 }
 
 /// Adds a problem for each key that has no effect, because the plugin runs at another stage.
@@ -111,7 +115,8 @@ pub(super) fn read(section: &Section<'_, '_>) -> Option<FollowOptions> {
     }
     let time = read_time(section);
     let outputs = outputs.or(repartition.as_ref().map(|it| Located { value: Vec::new(), place: it.place.clone() }))?;
-    Some(FollowOptions { outputs, repartition, from, name, state, table, keep, rate, standby, time })
+    let retracts = section.flag("retract").is_some_and(|it| it.value);
+    Some(FollowOptions { outputs, repartition, from, name, state, table, keep, rate, standby, time, retracts })
 }
 
 fn read_time(section: &Section<'_, '_>) -> TimeOptions {

@@ -262,6 +262,7 @@ fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference, versi
         rate: options.rate,
         standby: options.standby,
         time: options.time,
+        retracts: options.retracts,
     });
     Attachment {
         plugin: reference,
@@ -662,7 +663,7 @@ fn paired<'a>(
 type PartOf = fn(&Attachment) -> Option<Value>;
 
 /// The parts of an attachment in the notation of topic files. Empty parts have no value.
-const PARTS: [(&str, PartOf); 19] = [
+const PARTS: [(&str, PartOf); 20] = [
     ("", |one| Some(one.plugin.to_string().into())),
     (".stage", |one| Some(one.stage.name().into())),
     (".on-fault", |one| Some(one.on_fault.name().into())),
@@ -680,6 +681,7 @@ const PARTS: [(&str, PartOf); 19] = [
     (".keep", |one| one.follow.as_ref()?.deletes_processed.then_some(false.into())),
     (".rate", |one| one.follow.as_ref()?.rate.map(Into::into)),
     (".standby", |one| one.follow.as_ref()?.standby.then_some(true.into())),
+    (".retract", |one| one.follow.as_ref()?.retracts.then_some(true.into())),
     (".late", |one| one.follow.as_ref()?.time.keeps_late.then_some("dead-letter".into())),
     (".idle-timeout", |one| Some(format!("{}ms", one.follow.as_ref()?.time.idle_timeout_ms?).into())),
     (".upstream-idle", |one| Some(format!("{}ms", one.follow.as_ref()?.time.upstream_idle_ms?).into())),

@@ -6,10 +6,11 @@ use millrace_metadata::{Attachment, Follow, Image, Topic};
 /// Returns the warnings about a topic that is created or changed. `image` has it as it is planned.
 pub(super) fn of_change(existing: Option<&Topic>, planned: &Topic, image: &Image) -> Vec<String> {
     let is_new = |one: &&Attachment| existing.is_none_or(|topic| !topic.attachments.contains(one));
-    let letters = planned.attachments.iter().filter(is_new).filter_map(|one| dead_letters(one, image));
-    let Some(existing) = existing else { return letters.collect() };
+    let new = planned.attachments.iter().filter(is_new);
+    let of_new = new.flat_map(|one| [dead_letters(one, image), outdated_values(one, planned, image)]).flatten();
+    let Some(existing) = existing else { return of_new.collect() };
     let followers = existing.followers().filter_map(|(attachment, old)| follower(attachment, old, planned, image));
-    letters.chain(moved_keys(existing, planned)).chain(followers).collect()
+    of_new.chain(moved_keys(existing, planned)).chain(followers).collect()
 }
 
 fn dead_letters(attachment: &Attachment, image: &Image) -> Option<String> {
@@ -22,6 +23,22 @@ fn dead_letters(attachment: &Attachment, image: &Image) -> Option<String> {
         return None;
     };
     Some(format!("the dead-letter topic {} {reason}", topic.name))
+}
+
+/// Returns a warning if a filter or a router copies from a compacted topic to another one without retracting. The metadata does not have the
+/// kind of a plugin, so this knows only routers with several outputs, and the first-party plugins.
+fn outdated_values(attachment: &Attachment, source: &Topic, image: &Image) -> Option<String> {
+    let follow = attachment.follow.as_ref().filter(|follow| !follow.retracts)?;
+    let selects =
+        attachment.outputs.len() > 1 || ["filter-fields", "route-by-field"].contains(&&*attachment.plugin.name);
+    let is_compacted = |topic: &Topic| topic.has_policy("compact") == Some(true);
+    let output = attachment.outputs.iter().find(|name| image.topic(name).is_some_and(|topic| is_compacted(topic)))?;
+    (selects && is_compacted(source)).then(|| {
+        format!(
+            "if {} does not write the new value of a key of {} to {output}, the old value stays there; `retract = true` deletes it",
+            follow.name, source.name
+        )
+    })
 }
 
 /// Returns a warning if a plugin at the stage follow leaves an internal topic behind, or if its new start has no effect.

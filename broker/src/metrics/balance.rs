@@ -45,6 +45,8 @@ impl RecordBalance {
 
     /// Changes the outcome of written records, of which an output has refused so many results.
     pub const fn refuse(&mut self, records: u64, results: u64, are_dead_letters: bool) {
+        // The tombstone that retracts a filtered record can be refused, too.
+        self.filtered = self.filtered.saturating_sub(records.saturating_sub(self.written));
         self.written = self.written.saturating_sub(records);
         self.results = self.results.saturating_sub(results);
         *(if are_dead_letters { &mut self.dead_letters } else { &mut self.dropped }) += records;

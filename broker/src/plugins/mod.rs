@@ -368,6 +368,9 @@ fn check_kind(plugin: &Plugin, attachment: &Attachment) -> Result<(), &'static s
             Err("an aggregate has no fault policy pass, because its output has other records than its topic")
         }
         _ if has_state && kind != Kind::Aggregate => Err("only an aggregate has state"),
+        (Kind::Transform | Kind::Aggregate, _) if follow.is_some_and(|follow| follow.retracts) => {
+            Err("only a filter or a router can retract, because other plugins may change keys")
+        }
         _ if plugin.uses_table() && !has_table => {
             Err("this plugin looks up keys, which needs stage = \"follow\" and table = { topic = \"TOPIC\" }")
         }

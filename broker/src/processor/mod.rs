@@ -41,6 +41,7 @@ mod positions;
 mod producer;
 mod progress;
 mod redrive;
+mod retraction;
 mod source;
 mod state_file;
 mod table;

@@ -109,7 +109,7 @@ pub(super) struct OutputBatch {
 }
 
 /// The route of all records of a filter or a transform.
-const ONLY_OUTPUT: [Route; 1] = [Route { record: 0, output: 0, partition: RoutePartition::ByKey }];
+pub(super) const ONLY_OUTPUT: [Route; 1] = [Route { record: 0, output: 0, partition: RoutePartition::ByKey }];
 
 /// Returns the batches for the outputs. Those for the same partition are in order. `routes` has the outputs of each record if a router has chosen
 /// them; otherwise there is only one.

@@ -12,6 +12,7 @@ use super::leaders::{self, Boundary};
 use super::marks::AttachmentMark;
 use super::output::{self, Output, Outputs};
 use super::producer::{Claim, PositionKey, Producer};
+use super::retraction::Selection;
 use super::source::{self, Chunk};
 use super::table::Table;
 use super::timekeeper::{SharedTime, Timekeeper};
@@ -422,11 +423,17 @@ impl Task {
     ) -> Result<RecordBalance, FollowError> {
         let partition = self.at.partition;
         let outputs = self.follower.outputs(&self.parts)?;
-        let Processed { batch: kept, mut dead_letters, late_letters, routes, balances, .. } = processed;
+        let Processed { batch: kept, mut dead_letters, late_letters, routes, balances, deferred, .. } = processed;
         dead_letters.extend(late_letters);
         let mut balance = balances.first().copied().unwrap_or_default();
         let (kept, to) = (kept.unwrap_or_else(|| records.clone()), Arc::clone(&outputs));
-        let distribute = move || output::distribute(&kept, &routes, partition, codec, &to.plugin);
+        let retracted = self.follower.follow.retracts.then(|| records.clone());
+        let distribute = move || match &retracted {
+            None => output::distribute(&kept, &routes, partition, codec, &to.plugin),
+            Some(read) => {
+                Selection { read, deferred, kept: &kept, routes: &routes }.distribute(partition, codec, &to.plugin)
+            }
+        };
         let batches = self.parts.compute(distribute).await??;
         let refused = producer.produce(batches).await?;
         let context = self.context(RecordOffsets::Each(Arc::clone(&offsets)));

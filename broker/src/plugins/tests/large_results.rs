@@ -36,6 +36,7 @@ fn the_stage_follow_gets_the_records_later_for_whose_results_there_is_no_room() 
         rate: None,
         standby: false,
         time: millrace_metadata::TimeOptions::default(),
+        retracts: false,
     };
     let plugin = Attachment { stage: Stage::Follow, follow: Some(follow), ..plugin };
     let run =
