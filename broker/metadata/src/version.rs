@@ -37,6 +37,7 @@ pub enum MetadataVersion {
     V8 = 8,
     /// The state machine checks the topics that plugins use.
     /// A broker can neither start nor be unfenced with the address or the data directory of another one.
+    /// Filters and routers can retract keys.
     V9 = 9,
 }
 
