@@ -68,6 +68,7 @@ void millrace_emit(void);
 // changes of its record.
 #define MILLRACE_NEVER INT64_MAX
 // Returns the stream time: the largest timestamp of the partition's records for which one of these functions was called.
+// After a repartition, it is the time of the slowest upstream partition.
 int64_t millrace_stream_time(void);
 // Returns the value of a key, or null. It is valid until the next call of this function.
 millrace_bytes millrace_get(millrace_bytes key);

@@ -5,7 +5,7 @@ export type Bytes = Uint8Array | string;
 
 /** The keys and values for the partition of the current record. They are committed together with the emitted records. */
 export const state: {
-  /** The stream time: the largest timestamp of the partition's records so far. */
+  /** The stream time: the largest timestamp of the partition's records so far, or after a repartition the time of the slowest upstream partition. */
   readonly time: number;
   /** Returns the value of a key, or null. */
   get(key: Bytes): Uint8Array | null;

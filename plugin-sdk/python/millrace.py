@@ -254,7 +254,8 @@ class State:
 
     def __init__(self, host: Any) -> None:
         self._host = host
-        #: The stream time: the largest timestamp of the partition's records so far.
+        #: The stream time: the largest timestamp of the partition's records so far, or after a repartition the
+        #: time of the slowest upstream partition.
         self.time: int = 0
 
     def get(self, key: bytes) -> Optional[bytes]:

@@ -30,6 +30,8 @@ const FIRST_SURVEY: Duration = Duration::from_secs(1);
 const IDLE_CHECK: Duration = Duration::from_millis(200);
 /// How long the last record waits for its time, in addition to `upstream-idle`, and at most.
 const LAST_RECORD: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(60));
+/// How long a failure in a call without records is listed. The task repeats the call sooner.
+const FAILURE_LISTED: Duration = Duration::from_secs(30);
 /// How long late records stay in the list of problems.
 const LATE_LISTED: Duration = Duration::from_secs(300);
 
@@ -92,7 +94,8 @@ pub(super) struct Timekeeper {
     last_record: Option<LastRecord>,
     late: Slot,
     late_records: u64,
-    /// Whether the plugin has failed in a call without records.
+    halted: Slot,
+    /// Whether the plugin has failed in a call without records, since the task has last begun.
     pub has_failed: bool,
 }
 
@@ -110,6 +113,7 @@ impl Timekeeper {
             last_record: None,
             late: task.parts.cluster.problems().slot(Code::RecordsLate, subject(task)),
             late_records: 0,
+            halted: task.parts.cluster.problems().slot(Code::PluginHalted, subject(task)),
             has_failed: false,
         }
     }
@@ -190,7 +194,8 @@ impl Timekeeper {
             return Ok(());
         }
         self.watermark.pass(position, if committed == self.progress { committed.time } else { 0 });
-        if let Some(survey) = &self.survey {
+        if let Some((survey, (watcher, _))) = self.survey.as_ref().zip(self.watcher.as_ref()) {
+            watcher.note_read(self.progress.read);
             let read = self.progress.read.max(self.last_record.map_or(0, |last| last.timestamp));
             let most = if self.lineage.may_change_times { read } else { i64::MAX };
             self.watermark.update(survey, self.lineage.upstream_idle, [read, most], partition.reader().end_offset());
@@ -298,6 +303,14 @@ impl Timekeeper {
         Progress { time, waits: !self.lineage.feeders.is_empty() && !is_idle, ..self.progress }
     }
 
+    /// Lists a failure in a call without records, and returns it as the error of the task. No lag shows it, because no record waits.
+    pub fn fail(&mut self, task: &Task, reason: String) -> FollowError {
+        self.has_failed = true;
+        let cause = format!("no window of partition {} closes: {reason}", task.at.partition);
+        self.halted.report_for(FAILURE_LISTED, cause, "remove the cause, and the plugin continues by itself");
+        FollowError::new(reason)
+    }
+
     /// Lists late records whose transaction is committed.
     pub fn list_late(&mut self, task: &Task, records: u64) {
         if records == 0 {
@@ -312,7 +325,11 @@ impl Timekeeper {
         };
         let cause =
             format!("records of partition {partition} came after their windows had closed, so far {total}; {fate}");
-        let keys = if self.lineage.is_mixed { "the grace period or `upstream-idle`" } else { "the grace period" };
+        let keys = match (self.lineage.since, self.lineage.is_mixed) {
+            (0, _) => "the grace period, or the metadata version if other plugins write to the topic",
+            (_, true) => "the grace period or `upstream-idle`",
+            (_, false) => "the grace period",
+        };
         let next_step = format!("`millrace plugin refusals {topic}` shows how late they are; raise {keys}");
         self.late.report_for(LATE_LISTED, cause, next_step);
     }

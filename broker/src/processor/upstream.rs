@@ -14,6 +14,7 @@ use millrace_metadata::{Follow, Image};
 use millrace_model::{LeaderEpoch, PartitionId, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -75,9 +76,10 @@ impl Survey {
         self.partitions.values().map(|it| it.progress.written).max().unwrap_or(0)
     }
 
-    /// Returns the cause and the next step if a partition that is not idle has long kept the time behind that of the others.
-    fn holder(&self, idle: Duration) -> Option<(String, String)> {
-        let (slowest, latest) = (self.slowest(idle).0?, self.latest());
+    /// Returns the cause and the next step if a partition that is not idle has long kept the time behind that of the others, or behind
+    /// the timestamp `read`.
+    fn holder(&self, idle: Duration, read: i64) -> Option<(String, String)> {
+        let (slowest, latest) = (self.slowest(idle).0?, self.latest().max(read));
         let mut holders = self.partitions.iter().filter(|(_, it)| it.progress.time == slowest && slowest < latest);
         holders.find_map(|((topic, name, partition), it)| {
             let stands = it.activity != Activity::CaughtUp && it.unchanged_since.elapsed() >= HELD.0;
@@ -115,6 +117,8 @@ impl Survey {
 #[derive(Debug)]
 pub(super) struct Watcher {
     pub surveys: watch::Receiver<Option<Arc<Survey>>>,
+    /// The largest timestamp that the tasks have read. Clients may write later ones than any plugin.
+    read: Arc<AtomicI64>,
     task: JoinHandle<()>,
 }
 
@@ -123,7 +127,15 @@ impl Watcher {
     pub fn start(parts: Arc<Parts>, topic: TopicId, follow: Follow, subject: String) -> Self {
         let (sender, surveys) = watch::channel(None);
         let held = parts.cluster.problems().slot(Code::TimeHeld, subject);
-        Self { surveys, task: tokio::spawn(async move { run(&parts, topic, &follow, &sender, &held).await }) }
+        let read = Arc::<AtomicI64>::default();
+        let shared = Arc::clone(&read);
+        let task = tokio::spawn(async move { run(&parts, (topic, &follow), &sender, &held, &shared).await });
+        Self { surveys, read, task }
+    }
+
+    /// Notes the largest timestamp that a task has read.
+    pub fn note_read(&self, timestamp: i64) {
+        self.read.fetch_max(timestamp, Ordering::Relaxed);
     }
 }
 
@@ -135,16 +147,19 @@ impl Drop for Watcher {
 
 async fn run(
     parts: &Parts,
-    topic: TopicId,
-    follow: &Follow,
+    (topic, follow): (TopicId, &Follow),
     surveys: &watch::Sender<Option<Arc<Survey>>>,
     held: &Slot,
+    read: &AtomicI64,
 ) {
     let (mut index, mut lineage, mut succeeded) = (0, Lineage::default(), Instant::now());
     loop {
         let (image, began, last) = (parts.cluster.image(), Instant::now(), surveys.borrow().clone());
         if index != image.index() {
             (index, lineage) = (image.index(), Lineage::of(&image, topic, follow));
+        }
+        if last.as_ref().is_some_and(|last| last.lineage != lineage.since) {
+            read.store(0, Ordering::Relaxed);
         }
         let mut survey = Survey { lineage: lineage.since, began, partitions: BTreeMap::new() };
         let mut taken = Ok(());
@@ -155,7 +170,8 @@ async fn run(
         let problem = match taken {
             Ok(()) => {
                 succeeded = Instant::now();
-                let holder = survey.holder(lineage.upstream_idle).filter(|_| lineage.is_mixed);
+                let holder =
+                    survey.holder(lineage.upstream_idle, read.load(Ordering::Relaxed)).filter(|_| lineage.is_mixed);
                 surveys.send_replace(Some(Arc::new(survey)));
                 holder
             }
@@ -240,7 +256,7 @@ pub(super) mod tests {
     fn only_a_partition_that_stands_behind_the_others_is_a_problem() {
         let cause = |slow| {
             let survey = survey(&[(900, Activity::CaughtUp, 0), slow]);
-            survey.holder(Duration::from_secs(2)).map(|(cause, _)| cause)
+            survey.holder(Duration::from_secs(2), 0).map(|(cause, _)| cause)
         };
         let paused = "no window closes: p in partition 1 of in is paused, and is 800 ms behind the newest record";
         assert_eq!(cause((100, Activity::Paused, 6)).as_deref(), Some(paused));

@@ -58,7 +58,8 @@ const Never = math.MaxInt64
 
 // State has the keys and values of an aggregate for one partition. They are committed together with the emitted records.
 type State interface {
-	// Time returns the stream time: the largest timestamp of the partition's records so far.
+	// Time returns the stream time: the largest timestamp of the partition's records so far, or after a
+	// repartition the time of the slowest upstream partition.
 	Time() int64
 	// Get returns the value of a key, or nil.
 	Get(key []byte) []byte

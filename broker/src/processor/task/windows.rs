@@ -54,7 +54,7 @@ impl Task {
         let mut balance = None;
         while stores.state.as_ref().is_some_and(|state| state.is_due(until)) && began.elapsed() < LONGEST_TRANSACTION {
             let woken = stage.wake(stores.clone(), until).await;
-            let woken = woken.inspect_err(|_| timekeeper.has_failed = true).map_err(stopped)?;
+            let woken = woken.map_err(|halt| timekeeper.fail(self, halt.reason))?;
             if !stage.can_wake().await.map_err(stopped)? {
                 break;
             }
@@ -67,7 +67,7 @@ impl Task {
             let refused = producer.produce(self.parts.compute(distribute).await??).await?;
             balance.results += count.saturating_sub(refused.len() as u64);
             let applied = stage.refused_by_output(refused, &self.context(RecordOffsets::None));
-            applied.inspect_err(|_| timekeeper.has_failed = true).map_err(stopped)?;
+            applied.map_err(|halt| timekeeper.fail(self, halt.reason))?;
         }
         Ok(balance)
     }
