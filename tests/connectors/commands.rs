@@ -77,6 +77,11 @@ fn a_sink_that_has_failed_shows_its_error_and_its_lag_and_skips_the_record() {
     produce(&broker.bootstrap(), "words", &records);
     deploy(broker.http(), "out", target.config(json!({"topics": "words"})));
     task_in_state(broker.http(), "out", "FAILED");
+    let status = crate::support::command(broker.http(), &["status"]).1;
+    assert!(
+        status.contains("task-failed: connector out, task 0") && status.contains("connector restart out"),
+        "{status}"
+    );
     has(&succeeds(&broker, &["list"]), "out sink scripted-sink failed 1 failed ");
     let status = fails(&broker, &["status", "out"]);
     for expected in

@@ -260,3 +260,19 @@ fn files_are_partitioned_by_the_time_of_their_records() {
     let files = until(|| finished(directory.path()), |files| files.len() >= 2);
     assert_eq!(files, expected.map(|(path, text)| (directory.path().join(path), text.to_owned())).into());
 }
+
+#[test]
+fn bytes_that_are_no_record_yet_are_in_the_list_of_problems_until_they_are_one() {
+    let (broker, directory) = (Broker::start(), tempfile::tempdir().unwrap());
+    let file = directory.path().join("app.log");
+    append(&file, "one\ntwo");
+    deploy(broker.http(), "log", source(directory.path()));
+    let problems = || rest(broker.http(), "GET", "/v1/problems", None).1["problems"].take();
+    let problem = until(problems, |all| *all != json!([]))[0].take();
+    assert!(problem["code"] == "bytes-waiting" && problem["subject"] == "connector log, task 0", "{problem}");
+    let cause = format!("3 bytes wait in {} from byte 4 on", file.display());
+    assert!(problem["cause"].as_str().unwrap().contains(&cause), "{problem}");
+    append(&file, "\n");
+    expect(&broker, "lines", &["one", "two"]);
+    until(problems, |all| *all == json!([]));
+}

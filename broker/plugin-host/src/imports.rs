@@ -42,8 +42,19 @@ fn define(linker: &mut Linker<State>, name: &str) -> Result<(), LoadError> {
 }
 
 /// The interfaces of `millrace:plugin` that a plugin can import.
-pub(crate) const OURS: [&str; 10] =
-    ["types", "connector-types", "logging", "clock", "random", "reads", "packed", "state", "event-time", "table"];
+pub(crate) const OURS: [&str; 11] = [
+    "types",
+    "connector-types",
+    "logging",
+    "clock",
+    "random",
+    "reads",
+    "packed",
+    "state",
+    "event-time",
+    "table",
+    "waiting",
+];
 
 /// Defines the functions of one of [`OURS`].
 pub(crate) fn define_ours<T: AsMut<State> + 'static>(name: &str, instance: &mut LinkerInstance<'_, T>) -> Result<()> {
@@ -60,6 +71,10 @@ pub(crate) fn define_ours<T: AsMut<State> + 'static>(name: &str, instance: &mut 
         }),
         "packed" => define_function(instance, "declare", |host, ()| {
             host.is_packed = true;
+            Ok(())
+        }),
+        "waiting" => define_function(instance, "report", |host, (cause, next_step): (String, String)| {
+            host.waiting = Some([cause, next_step]);
             Ok(())
         }),
         "state" => define_state(instance),

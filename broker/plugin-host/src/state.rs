@@ -51,6 +51,8 @@ pub(crate) struct State {
     pub(crate) can_wake: bool,
     /// Whether a call may wait, so that its duration says nothing about its work.
     pub(crate) waits: bool,
+    /// The cause and the next step, if a source has reported input that waits.
+    pub(crate) waiting: Option<[String; 2]>,
     /// Texts that must not be shown.
     pub(crate) secrets: Vec<String>,
     logs: Arc<WaitingLines>,
@@ -123,6 +125,7 @@ impl State {
             plugin,
             topic,
             waits: false,
+            waiting: None,
             secrets: Vec::new(),
             log_clock: Arc::clone(&host.clock),
             clock: Some(Arc::clone(&host.clock)),

@@ -206,6 +206,43 @@ pub mod millrace {
                 }
             }
         }
+        /// Lets a source say that it holds back input, such as a last line without its line feed.
+        #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
+        pub mod waiting {
+            #[used]
+            #[doc(hidden)]
+            static __FORCE_SECTION_REF: fn() = super::super::super::__link_custom_section_describing_imports;
+            #[allow(unused_unsafe, clippy::all)]
+            /// Says where input waits and why it is no record yet, and what a person can do. Call it in each `poll` for as long as that is so.
+            /// The broker has it in its list of problems until a poll ends without this call.
+            #[allow(async_fn_in_trait)]
+            pub fn report(cause: &str, next_step: &str) -> () {
+                unsafe {
+                    let vec0 = cause;
+                    let ptr0 = vec0.as_ptr().cast::<u8>();
+                    let len0 = vec0.len();
+                    let vec1 = next_step;
+                    let ptr1 = vec1.as_ptr().cast::<u8>();
+                    let len1 = vec1.len();
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "millrace:plugin/waiting@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "report"]
+                        fn wit_import2(_: *mut u8, _: usize, _: *mut u8, _: usize);
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import2(
+                        _: *mut u8,
+                        _: usize,
+                        _: *mut u8,
+                        _: usize,
+                    ) {
+                        unreachable!()
+                    }
+                    wit_import2(ptr0.cast_mut(), len0, ptr1.cast_mut(), len1);
+                }
+            }
+        }
     }
 }
 #[rustfmt::skip]
@@ -222,19 +259,20 @@ mod _rt {
 )]
 #[doc(hidden)]
 #[allow(clippy::octal_escapes)]
-pub static __WIT_BINDGEN_COMPONENT_TYPE: [u8; 540] = *b"\
-\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\x9c\x03\x01A\x02\x01\
-A\x04\x01B\x02\x01@\x03\x03key\x7f\x05value\x7f\x07headers\x7f\x01\0\x04\0\x07de\
+pub static __WIT_BINDGEN_COMPONENT_TYPE: [u8; 611] = *b"\
+\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xe3\x03\x01A\x02\x01\
+A\x06\x01B\x02\x01@\x03\x03key\x7f\x05value\x7f\x07headers\x7f\x01\0\x04\0\x07de\
 clare\x01\0\x03\0\x1bmillrace:plugin/reads@0.1.0\x05\0\x01B\x0e\x01o\x02ss\x01p\0\
 \x04\0\x08settings\x03\0\x01\x01m\x05\x04text\x08password\x07boolean\x07integer\x05\
 texts\x04\0\x0afield-type\x03\0\x03\x01ks\x01r\x05\x04names\x04kind\x04\x08requi\
 red\x7f\x07default\x05\x0ddocumentations\x04\0\x05field\x03\0\x06\x01r\x02\x05fi\
 elds\x06reasons\x04\0\x07problem\x03\0\x08\x01r\x02\x06reasons\x09retriable\x7f\x04\
 \0\x07failure\x03\0\x0a\x01r\x04\x09connectors\x05indexy\x05county\x06config\x02\
-\x04\0\x04task\x03\0\x0c\x03\0%millrace:plugin/connector-types@0.1.0\x05\x01\x04\
-\0\x1fmillrace:plugin/additions@0.1.0\x04\0\x0b\x0f\x01\0\x09additions\x03\0\0\0\
-G\x09producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.258.3\x10wit-bindge\
-n-rust\x060.61.1";
+\x04\0\x04task\x03\0\x0c\x03\0%millrace:plugin/connector-types@0.1.0\x05\x01\x01\
+B\x02\x01@\x02\x05causes\x09next-steps\x01\0\x04\0\x06report\x01\0\x03\0\x1dmill\
+race:plugin/waiting@0.1.0\x05\x02\x04\0\x1fmillrace:plugin/additions@0.1.0\x04\0\
+\x0b\x0f\x01\0\x09additions\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dw\
+it-component\x070.258.3\x10wit-bindgen-rust\x060.61.1";
 #[inline(never)]
 #[doc(hidden)]
 pub fn __link_custom_section_describing_imports() {

@@ -22,7 +22,7 @@ pub mod source_connector;
 #[rustfmt::skip]
 pub mod transform_plugin;
 
-pub use additions::millrace::plugin::{connector_types, reads};
+pub use additions::millrace::plugin::{connector_types, reads, waiting};
 pub use aggregate_plugin::exports::millrace::plugin::aggregate;
 pub use basics::millrace::plugin::{clock, logging, random, types};
 pub use filter_plugin::exports::millrace::plugin::filter;

@@ -150,6 +150,14 @@ impl Polled {
         self.idle = time;
     }
 
+    /// Tells the broker that input waits which is no record yet, such as a last line without its line feed. The broker lists it as a
+    /// problem until a poll ends without this call.
+    pub fn report_waiting(&mut self, cause: &str, next_step: &str) {
+        if cfg!(target_arch = "wasm32") {
+            crate::bindings::waiting::report(cause, next_step);
+        }
+    }
+
     /// Returns the number of records.
     pub fn len(&self) -> usize {
         self.index.len() / WORDS

@@ -220,6 +220,12 @@ impl ConnectorInstance {
         .await
     }
 
+    /// Returns the cause and the next step, if a source has reported input that waits since the last call of this function.
+    pub fn take_waiting(&mut self) -> Option<[String; 2]> {
+        let guest = self.guest.as_mut()?;
+        Some(guest.store.data_mut().base.waiting.take()?.map(|text| guest.shown(&text)))
+    }
+
     /// Tells a source that its records are stored.
     pub async fn commit(&mut self) -> Result<(), Failure> {
         self.ask(SOURCE, "commit", ()).await

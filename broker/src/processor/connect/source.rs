@@ -7,6 +7,7 @@ use super::transforms::{Effects, Rows, Transforms};
 use super::worker::{Attempt, Patience, Worker};
 use crate::config::connector::{ConnectorSettings, Topics};
 use crate::metrics::RecordBalance;
+use crate::problems::{Code, Slot};
 use crate::processor::error::FollowError;
 use crate::processor::output::{Batches, NewRecord, Output, OutputBatch};
 use crate::processor::producer::Producer;
@@ -162,6 +163,29 @@ struct SourceTask<'a> {
     outputs: (u64, Arc<BTreeMap<String, Output>>),
 }
 
+/// The problem of a source that holds back input.
+struct WaitingInput {
+    subject: String,
+    slot: Slot,
+    is_listed: bool,
+}
+
+impl WaitingInput {
+    fn of(worker: &Worker) -> Self {
+        let subject = format!("connector {}, task {}", worker.connector.name, worker.id.task.unwrap_or(0));
+        Self { slot: worker.parts.cluster.problems().slot(Code::BytesWaiting, &subject), subject, is_listed: false }
+    }
+
+    fn update(&mut self, reported: Option<[String; 2]>) {
+        let was_listed = std::mem::replace(&mut self.is_listed, reported.is_some());
+        let Some([cause, next_step]) = reported else { return self.slot.clear() };
+        if !was_listed {
+            tracing::warn!(subject = self.subject, cause, next_step, "a source holds back input");
+        }
+        self.slot.report(cause, next_step);
+    }
+}
+
 /// Runs a task until it must stop, or must be opened again.
 pub(super) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Failure> {
     let Attempt { mut instance, setup, settings, transforms } = attempt;
@@ -175,6 +199,7 @@ pub(super) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Fai
     };
     instance.open_source(setup, saved.entries.iter().map(offset).collect()).await?;
     worker.opened().await;
+    let mut waiting = WaitingInput::of(worker);
     let mut task = SourceTask { worker, settings, transforms, producer, saved, outputs: Default::default() };
     while !task.worker.must_stop() {
         let (began, mut round) = (Instant::now(), Round::new());
@@ -192,6 +217,7 @@ pub(super) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Fai
             instance.commit().await?;
         }
         task.worker.advanced().await;
+        waiting.update(instance.take_waiting());
         let due = task.settings.rate.map_or(Duration::ZERO, |rate| Duration::from_secs(records as u64) / rate);
         let next = idle.map_or(began, |idle| (Instant::now() + idle).max(began + INTERVAL)).max(began + due);
         if next > Instant::now() {

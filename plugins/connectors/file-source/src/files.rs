@@ -19,6 +19,8 @@ use std::time::Duration;
 const OPEN_FILES: usize = 64;
 /// A poll ends after this many bytes, even if they contain no records.
 const POLL_BYTES: usize = 8 << 20;
+/// The time after which an incomplete record at the end of a file is a problem. A writer that is alive completes it sooner.
+const LONGEST_WAIT: Duration = Duration::from_secs(10);
 
 pub struct Files {
     selection: Selection,
@@ -179,6 +181,22 @@ impl Files {
             }
         }
         Ok(has_advanced)
+    }
+
+    /// Reports the files whose last bytes have not become a record for a long time.
+    pub fn report_waiting(&self, polled: &mut Polled) {
+        let waits = |tail: &&Tail| tail.incomplete_since.is_some_and(|since| since.elapsed() >= LONGEST_WAIT);
+        let mut waiting = self.tails.iter().filter(waits).filter(|tail| tail.position < tail.stat.size);
+        let Some(tail) = waiting.next() else { return };
+        let (path, position, bytes) = (self.selection.path(&tail.name), tail.position, tail.stat.size - tail.position);
+        let others = match waiting.count() {
+            0 => String::new(),
+            count => format!("; {count} more files end like this"),
+        };
+        polled.report_waiting(
+            &format!("{bytes} bytes wait in {path} from byte {position} on: a line feed or a closing quote is missing{others}"),
+            "complete the record in the file, or set last.line.wait.ms so that the end of a file also ends a line",
+        );
     }
 
     /// Adds the offsets that have changed. The deletions come first, because another file may have taken over a name.

@@ -51,6 +51,8 @@ pub struct Tail {
     pub file: Option<File>,
     pub stat: Stat,
     pub changed: Instant,
+    /// Since when the bytes at the position are no complete record, even if the file still grows.
+    pub incomplete_since: Option<Instant>,
     /// True if the current round has yet to read this file.
     pub is_unread: bool,
     /// True if the current round takes the end of the file for the end of a line.
@@ -76,6 +78,7 @@ impl Tail {
             file: None,
             stat: Stat::default(),
             changed: Instant::now(),
+            incomplete_since: None,
             is_unread: false,
             is_finished: false,
             is_unsaved: true,
@@ -216,6 +219,7 @@ impl Tail {
             self.position += used as u64;
             self.preview = self.preview.filter(|_| used == 0);
             self.is_unsaved |= used > 0;
+            self.incomplete_since = (used == 0).then(|| self.incomplete_since.unwrap_or_else(Instant::now));
             self.is_unread = 0 < used && used < rest;
             return Ok(length);
         }
