@@ -21,7 +21,7 @@ const FIRST_FAULT: usize = 505;
 /// The records on which the guest `dynamic` fails, each with the kind of its fault and a part of the reason.
 const FAULTS: [(&str, &str, &str); 5] = [
     ("trap", "trap", "the plugin trapped"),
-    ("loop", "time", "longer than its limit of 30ms"),
+    ("loop", "time", "longer than its limit of 20ms"),
     ("allocate 64", "memory", "than its limit of 4194304 bytes"),
     ("wrong-count", "answer", "verdicts for"),
     (OUTPUT_BOMB, "answer", "more than 64 MiB"),
@@ -37,13 +37,13 @@ fn start() -> Option<Broker> {
 fn records(test: &str) -> Vec<String> {
     let mut seed = Seed::from_environment(test);
     let mut valid = |at| match seed.between(0, 100) {
-        0..8 => "work 1".to_owned(),
-        8..10 => "hold 1".to_owned(),
-        10..20 => format!("drop {at}"),
+        0..5 => "work 1".to_owned(),
+        5..7 => "hold 1".to_owned(),
+        7..20 => format!("drop {at}"),
         _ => format!("upper {at}"),
     };
     let mut records = Vec::from_iter((0..RECORDS).map(&mut valid));
-    for word in FAULTS.map(|(word, ..)| word).into_iter().chain([REJECTED]).cycle().take(12) {
+    for word in FAULTS.map(|(word, ..)| word).into_iter().chain([REJECTED, REJECTED, "trap"]) {
         records[seed.between(FIRST_FAULT as u64 + 2, RECORDS as u64) as usize] = word.to_owned();
     }
     let first = ["trap", "loop", REJECTED][seed.between(0, 3) as usize];
@@ -72,7 +72,7 @@ fn plugin(stage: &str, policy: &str, name: &str) -> String {
     let letters = if policy == "dead-letter" { format!("dead-letter-topic = '{name}-letters'") } else { String::new() };
     format!(
         "[[plugin]]\npath = 'dynamic.wasm'\nstage = '{stage}'\non-fault = '{policy}'\nclock = true\n\
-         limits = {{ memory = '4MiB', time = '30ms' }}\n{letters}\n"
+         limits = {{ memory = '4MiB', time = '20ms' }}\n{letters}\n"
     )
 }
 

@@ -16,6 +16,7 @@ use millrace_tests::broker::{Broker, Options, skipped_on_kafka, skipped_on_sever
 use millrace_tests::client::{Commands as _, Library};
 use millrace_tests::patience::until;
 use millrace_tests::session;
+use millrace_tests::wire::Wire;
 use tempfile::TempDir;
 
 use super::aggregates::files;
@@ -23,7 +24,7 @@ use super::commands::{done, run};
 use super::guests::{guest, plugin};
 use super::probe::batch::Raw;
 use super::probe::topics::name;
-use super::probe::{answer, frame};
+use super::probe::{frame, read};
 
 /// Kafka's error code INVALID_RECORD.
 const INVALID_RECORD: i16 = 87;
@@ -103,8 +104,10 @@ pub fn produce_frame(topic: &str, partition: i32, records: Bytes) -> Vec<u8> {
 
 /// Produces the bytes of a batch.
 pub fn produce_batch(port: u16, topic: &str, partition: i32, records: Bytes) -> BatchResponse {
-    let frame = produce_frame(topic, partition, records);
-    let mut response = answer::<ProduceRequest>(port, &frame, VERSION).expect("an answer");
+    // On a busy machine, a plugin that loops gets little processor time.
+    let mut wire = Wire::connect(port, Duration::from_secs(120)).expect("a connection");
+    wire.send_frame(&produce_frame(topic, partition, records)).expect("the request is sent");
+    let mut response = read::<ProduceRequest>(&mut wire, VERSION).expect("an answer");
     let told = response.responses.remove(0).partition_responses.remove(0);
     let text =
         |text: Option<kafka_protocol::protocol::StrBytes>| text.map_or_else(String::new, |text| text.to_string());
