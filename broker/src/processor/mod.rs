@@ -37,6 +37,7 @@ mod lineage;
 mod logs;
 mod marks;
 mod output;
+mod portion;
 mod positions;
 mod producer;
 mod progress;

@@ -11,6 +11,7 @@ use super::error::FollowError;
 use super::leaders::{self, Boundary};
 use super::marks::AttachmentMark;
 use super::output::{self, Output, Outputs};
+use super::portion::Portion;
 use super::producer::{Claim, PositionKey, Producer};
 use super::retraction::Selection;
 use super::source::{self, Chunk};
@@ -111,9 +112,10 @@ impl Task {
     pub async fn run(self, started: impl Fn()) {
         let _lag = super::lag::report(&self, &self.follower.stage);
         let (mut backoff, mut stopped_at, mut timekeeper) = (Backoff::new(), None, Timekeeper::new(&self));
+        let mut portion = Portion::new();
         loop {
             let (began, mut attempt) = (Instant::now(), Attempt::default());
-            let Err(error) = self.follow(&started, stopped_at, &mut attempt, &mut timekeeper).await;
+            let Err(error) = self.follow(&started, stopped_at, &mut attempt, &mut timekeeper, &mut portion).await;
             attempt.has_advanced &= !std::mem::take(&mut timekeeper.has_failed);
             stopped_at = error.record.or(stopped_at);
             let (pause, is_stuck) = backoff.after(attempt, began.elapsed());
@@ -152,6 +154,7 @@ impl Task {
         stopped_at: Option<Offset>,
         attempt: &mut Attempt,
         timekeeper: &mut Timekeeper,
+        portion: &mut Portion,
     ) -> Result<Infallible, FollowError> {
         let partition = self.parts.partitions.get(self.at);
         let partition = partition.ok_or_else(|| FollowError::new("the partition is not open"))?;
@@ -197,13 +200,16 @@ impl Task {
             // With a rate, a transaction has the records of a tenth of a second.
             let (from, rate) =
                 (position.max(partition.log_start()), self.follower.follow.rate.map_or(u32::MAX, |rate| rate.max(1)));
-            let end = end.min(partition.last_stable_offset()).min(from.plus(rate.div_ceil(10).into()));
+            let most = rate.div_ceil(10).min(portion.offsets());
+            let end = end.min(partition.last_stable_offset()).min(from.plus(most.into()));
             self.check_epoch(&partition)?;
             // While a plugin waits, or repeats what has failed, no transaction is open that could time out.
             let is_single = !attempt.has_advanced || self.follower.attachment.grants != Grants::default();
             let time = if is_single { Duration::ZERO } else { LONGEST_TRANSACTION };
             let next =
-                self.transaction(&partition, &mut claim, changelog.as_ref(), (position..end, time), timekeeper).await?;
+                self.transaction(&partition, &mut claim, changelog.as_ref(), (position..end, time), timekeeper).await;
+            portion.after(began.elapsed(), next.is_ok());
+            let next = next?;
             attempt.has_advanced |= next > position;
             position = next;
             self.committed.store(position.get(), Ordering::Relaxed);
