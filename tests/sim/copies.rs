@@ -27,6 +27,9 @@ pub const ROUTED: [&str; 2] = ["first", "routed"];
 pub const ENRICHED: &str = "enriched";
 /// The table of the enricher.
 pub const TABLE: &str = "users";
+/// The output of two plugins that refuse records without a field, and the dead-letter topic of the first. The second drops them.
+pub const KEYED: &str = "keyed";
+pub const LETTERS: &str = "letters";
 /// The condition of the filter, and the text that it is about.
 pub const CONDITION: &str = "$value contains '1'";
 const TEXT: &str = "1";
@@ -41,7 +44,6 @@ pub fn compare(views: &[View]) -> Outcome<()> {
     let (mut counts, mut expected_counts, mut sources, mut looked_up) =
         (Vec::new(), Vec::new(), BTreeSet::new(), Vec::new());
     for index in (0..).map(PartitionId::new).take(partitions) {
-        let text = |(_, value, _): Stored| String::from_utf8_lossy(&value.unwrap_or_default()).into_owned();
         let find = |topic: &str| read(views, &image, topic, index).map(|all| Vec::from_iter(all.into_iter().map(text)));
         let stored = read(views, &image, TOPIC, index)?;
         expected_counts.extend(count(stored.iter().map(|(.., time)| *time)));
@@ -104,6 +106,19 @@ fn check_positions(views: &[View], image: &Image) -> Outcome<()> {
         }
     }
     Ok(())
+}
+
+/// Returns the values of the committed records of all partitions of a topic.
+pub fn values(views: &[View], topic: &str) -> Outcome<Vec<String>> {
+    let (image, mut values) = (views.first().ok_or("no node serves")?.cluster.image(), Vec::new());
+    for (index, _) in image.topic(topic).ok_or("the topic does not exist")?.numbered() {
+        values.extend(read(views, &image, topic, index)?.into_iter().map(text));
+    }
+    Ok(values)
+}
+
+fn text((_, value, _): Stored) -> String {
+    String::from_utf8_lossy(&value.unwrap_or_default()).into_owned()
 }
 
 /// Returns the committed positions by group and partition, as far as the running nodes have them.

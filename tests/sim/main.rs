@@ -35,6 +35,7 @@ mod referee;
 mod scale;
 mod scenario;
 mod seeded;
+mod sums;
 mod transactions;
 mod world;
 

@@ -1,7 +1,7 @@
 //! The nodes, each on its own simulated machine.
 
 use crate::cleaning::{CLEANED, CONFIGS};
-use crate::copies::{CONDITION, COPIES, COUNTS, ENRICHED, GRACE_MS, ROUTED, TABLE, WINDOW_MS};
+use crate::copies::{CONDITION, COPIES, COUNTS, ENRICHED, GRACE_MS, KEYED, LETTERS, ROUTED, TABLE, WINDOW_MS};
 use crate::faults::{Hardware, PlannedStop};
 use crate::history::History;
 use crate::machine::Machine;
@@ -12,6 +12,7 @@ use millrace::cluster::{ClusterHandle, StartProgress};
 use millrace::config::bundle::{ApplyRequest, Bundle};
 use millrace::config::topic::SourceFile;
 use millrace::config::{HostPort, NodeOptions, Overrides, Problems};
+use millrace::metrics::Metrics;
 use millrace::node::{Listeners, Node, Seams};
 use millrace::partition::Partitions;
 use millrace::problems::Problem;
@@ -153,14 +154,26 @@ impl Setup {
                  config = {{ field = 'client', routes = {{ client0 = '{first}' }}, otherwise = '{routed}' }}\n\
                  [[plugin]]\nuse = 'set-key@1'\nstage = 'follow'\noutputs = ['{TABLE}']\nconfig.field = 'card'\n"
             );
+            let set_key = format!("[[plugin]]\nuse = 'set-key@1'\nstage = 'follow'\noutputs = ['{KEYED}']");
+            let by_client = format!(
+                "{set_key}\nconfig.field = 'client'\non-fault = 'dead-letter'\ndead-letter-topic = '{LETTERS}'"
+            );
             let enrich = format!(
                 "[[plugin]]\nuse = 'enrich@1'\nstage = 'follow'\noutputs = ['{ENRICHED}']\ntable.topic = '{TABLE}'\n\
-                 config = {{ field = 'card', into = 'user', missing = 'keep' }}"
+                 config = {{ field = 'card', into = 'user', missing = 'keep' }}\n\
+                 {set_key}\nconfig.field = 't'\non-fault = 'drop'"
             );
             let compacted = "config = { 'cleanup.policy' = 'compact' }";
-            for (output, rest) in
-                [(COPIES, ""), (COUNTS, ""), (first, ""), (routed, &enrich), (ENRICHED, ""), (TABLE, compacted)]
-            {
+            for (output, rest) in [
+                (COPIES, &*by_client),
+                (KEYED, ""),
+                (LETTERS, ""),
+                (COUNTS, ""),
+                (first, ""),
+                (routed, &enrich),
+                (ENRICHED, ""),
+                (TABLE, compacted),
+            ] {
                 let text = text.split("[[plugin]]").next().unwrap_or_default().replace(TOPIC, output) + rest;
                 files.push(SourceFile { file: format!("{output}.toml"), text });
             }
@@ -176,6 +189,7 @@ impl Setup {
 pub struct View {
     pub cluster: ClusterHandle,
     pub partitions: Partitions,
+    pub metrics: Arc<Metrics>,
     pub disk: SimDisk,
 }
 
@@ -428,8 +442,12 @@ impl Start {
             nodes: (setup.nodes > 1).then(|| listen(PORTS[1])),
         };
         let node = Node::start_on(&options, seams, listeners).await.map_err(|error| error.to_string())?;
-        *console.view.lock().unwrap() =
-            Some(View { cluster: node.cluster().clone(), partitions: node.partitions().clone(), disk });
+        *console.view.lock().unwrap() = Some(View {
+            cluster: node.cluster().clone(),
+            partitions: node.partitions().clone(),
+            metrics: Arc::clone(node.metrics()),
+            disk,
+        });
         // The replicas of the topic need all brokers.
         let mut images = node.cluster().watch();
         drop(images.wait_for(|image| image.brokers().len() >= usize::from(setup.nodes)).await);

@@ -16,6 +16,7 @@ use crate::producers::produce_and_check;
 use crate::referee::Referee;
 use crate::scenario::{EVERYTHING, Scenario, Work};
 use crate::seeded::{Seeded, hash_order};
+use crate::sums::Sums;
 use crate::transactions::transact_and_check;
 use millrace_storage::io::Disk;
 use std::net::{IpAddr, Ipv4Addr};
@@ -26,6 +27,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 const MOST_MS: u64 = 240_000;
 /// The interval at which the referee checks the nodes.
 const CHECK_INTERVAL_MS: u64 = 16;
+/// The interval at which the counters of the plugins are checked.
+const SUMS_INTERVAL_MS: u64 = 128;
 /// The time limit for the nodes to have the same records again after the last fault.
 const HEALING_MS: u64 = 60_000;
 /// The steps of the simulation between two comparisons of the nodes.
@@ -42,6 +45,7 @@ pub struct World {
     pub servers: Vec<Server>,
     pub clients: Vec<(IpAddr, Machine)>,
     pub referee: Referee,
+    sums: Sums,
     pub progress: Progress,
     /// The indexes of the nodes whose faults stay while liveness is checked.
     pub outsiders: Vec<usize>,
@@ -66,8 +70,8 @@ impl World {
         let server = |number| Server::new(&setup, number, random.branch(), Hardware::new(time.clone()));
         let servers = (1..=if scenario.work == Work::Operate { 5 } else { scenario.nodes }).map(server).collect();
         let (clients, referee, is_disturbed) = (Vec::new(), Referee::default(), Arc::new(true.into()));
-        let (progress, outsiders) = Default::default();
-        Self { scenario, seed, random, time, setup, servers, clients, referee, progress, outsiders, is_disturbed }
+        let (sums, progress, outsiders) = Default::default();
+        Self { scenario, seed, random, time, setup, servers, clients, referee, sums, progress, outsiders, is_disturbed }
     }
 
     pub fn history(&self) -> History {
@@ -137,6 +141,9 @@ impl World {
         if self.scenario.nodes > 1 && !self.scenario.has(Fault::PowerLoss) && now_ms.is_multiple_of(CHECK_INTERVAL_MS) {
             self.referee.watch(&self.views())?;
         }
+        if now_ms.is_multiple_of(SUMS_INTERVAL_MS) {
+            self.sums.watch(&self.servers)?;
+        }
         Ok(())
     }
 
@@ -156,7 +163,7 @@ impl World {
                 1 => Ok(()),
                 _ => self.referee.compare(&views, self.scenario.nodes.into()),
             };
-            match is_whole.and_then(|()| if self.scenario.copies { copies::compare(&views) } else { Ok(()) }) {
+            match is_whole.and_then(|()| if self.scenario.copies { self.compare_copies(&views) } else { Ok(()) }) {
                 Ok(()) => break,
                 Err(reason) if self.time.ms() > until => {
                     return Err(format!("{HEALING_MS} ms after the last fault {reason}"));
@@ -165,6 +172,13 @@ impl World {
                 Err(_) => (0..COMPARED_EVERY).try_for_each(|_| self.tick())?,
             }
         }
+        Ok(())
+    }
+
+    fn compare_copies(&mut self, views: &[View]) -> Outcome<()> {
+        copies::compare(views)?;
+        let line = self.sums.compare(&self.servers, views)?;
+        self.note(line);
         Ok(())
     }
 
