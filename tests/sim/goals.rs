@@ -6,14 +6,14 @@
 
 use crate::copies;
 use crate::faults::Fault;
-use crate::node::{MIN_IN_SYNC, TOPIC, index_of, node_at};
+use crate::node::{MIN_IN_SYNC, Server, TOPIC, index_of, node_at};
 use crate::probes::{Probe, READERS};
 use crate::world::World;
 use millrace::problems::{Code, Problem};
 use millrace_metadata::{CONSUMER_OFFSETS, Image, Partition, Topic};
 use millrace_model::{NodeId, PartitionId, TopicPartition};
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Something that must advance, and the offset that it must reach.
@@ -67,7 +67,7 @@ pub struct Situation<'a> {
     world: &'a World,
     image: &'a Arc<Image>,
     core: Vec<NodeId>,
-    /// The problems that the nodes of the core list.
+    /// The problems that the core can show.
     problems: Vec<Problem>,
     positions: OnceCell<BTreeMap<(String, i32), i64>>,
 }
@@ -77,7 +77,14 @@ impl<'a> Situation<'a> {
         // Full disks are on all nodes, and each of them has room again.
         let is_core = |at: &usize| !world.outsiders.contains(at) || world.scenario.lasting == [Fault::AllDisksFull];
         let core: Vec<_> = (0..world.servers.len()).filter(is_core).collect();
-        let problems = core.iter().flat_map(|at| world.servers[*at].console.problems().unwrap_or_default()).collect();
+        // The list of the cluster has those of all nodes that answer.
+        let is_heard = |at: &usize| {
+            let (network, machine) = (&world.setup.network, world.servers[*at].address());
+            !network.is_still(machine)
+                && core.iter().any(|it| !network.are_separated(machine, world.servers[*it].address()))
+        };
+        let heard = (0..world.servers.len()).filter(is_heard);
+        let problems = heard.flat_map(|at| world.servers[at].console.problems().unwrap_or_default()).collect();
         let core = core.into_iter().map(node_at).collect();
         Self { world, image: world.referee.newest(), core, problems, positions: OnceCell::new() }
     }
@@ -94,7 +101,7 @@ impl<'a> Situation<'a> {
 
     pub fn describe(&self, goals: &[Goal]) -> String {
         let goals = Vec::from_iter(goals.iter().map(|goal| self.name(goal)));
-        let problems = Vec::from_iter(self.problems.iter().map(|it| format!("{} {}", it.code, it.subject)));
+        let problems = BTreeSet::from_iter(self.problems.iter().map(|it| format!("{} {}", it.code, it.subject)));
         format!("these have not advanced: {}; the core lists {problems:?}", goals.join(", "))
     }
 
@@ -148,15 +155,17 @@ impl<'a> Situation<'a> {
                 topic.numbered().find_map(|(index, _)| self.excuse_of_partition(topic.at(index)))
             }
             Goal::Plugin { topic, name, at, .. } => self.excuse_of_partition(*at).or_else(|| {
-                let is_hindered = self.has_stuck_partition() || self.has_half_connected_broker();
-                self.entry(&[Code::PluginHalted, Code::LagGrowing], &[topic, name]).filter(|_| is_hindered)
+                let is_hindered = self.has_stuck_partition() || self.half_connected().next().is_some();
+                let subject = format!("topic {topic}, plugin {name}");
+                self.entry(&[Code::PluginHalted, Code::LagGrowing], &subject, |_| is_hindered)
             }),
         }
     }
 
     fn excuse_of_partition(&self, at: TopicPartition) -> Option<String> {
         let (topic, _) = self.image.partition(at).filter(|(_, partition)| self.is_stuck(partition))?;
-        self.entry(&[Code::PartitionOffline, Code::UnderMinIsr], &[&topic.name])
+        let has_index = |cause: &str| cause.split([' ', ',']).any(|word| word == at.partition.to_string());
+        self.entry(&[Code::PartitionOffline, Code::UnderMinIsr], &format!("topic {}", topic.name), has_index)
     }
 
     /// No node can know that some clients do not reach a leader. The writers show that the partition advances.
@@ -166,19 +175,19 @@ impl<'a> Situation<'a> {
         self.world.setup.network.are_separated(READERS, leader).then(|| "it cannot reach the leader".to_owned())
     }
 
-    /// Returns an entry of the list with one of these codes whose subject has all of these words.
-    fn entry(&self, codes: &[Code], words: &[&String]) -> Option<String> {
-        let names = |problem: &&Problem| {
-            let subject = || problem.subject.split([' ', ',', '/', '@']);
-            codes.iter().any(|code| code.name() == problem.code)
-                && words.iter().all(|word| subject().any(|it| it == *word))
-        };
-        self.problems.iter().find(names).map(|problem| format!("{} {}", problem.code, problem.subject))
+    /// Returns an entry of the list with one of these codes, this subject, and a cause that fits.
+    fn entry(&self, codes: &[Code], subject: &str, fits: impl Fn(&str) -> bool) -> Option<String> {
+        let has_code = |problem: &&Problem| codes.iter().any(|code| code.name() == problem.code);
+        let found = self.problems.iter().filter(has_code).find(|it| it.subject == subject && fits(&it.cause));
+        found.map(|problem| format!("{} {subject}: {}", problem.code, problem.cause))
     }
 
     /// Returns true if the core alone cannot commit records of a partition.
     fn is_stuck(&self, partition: &Partition) -> bool {
-        let replicas = || partition.replicas.iter().filter(|it| self.core.contains(it));
+        // A controller keeps its office as long as a majority hears it, and fences the rest of the core.
+        let is_divided = self.half_connected().filter_map(Server::view).any(|view| view.cluster.is_controller());
+        let is_shut_out = |node: NodeId| is_divided && self.image.broker(node).is_some_and(|broker| broker.fenced);
+        let replicas = || partition.replicas.iter().filter(|it| self.core.contains(it) && !is_shut_out(**it));
         replicas().count() < partition.min_insync(MIN_IN_SYNC)
             || !replicas().any(|it| partition.isr.contains(it) || partition.elr.contains(it))
     }
@@ -187,13 +196,15 @@ impl<'a> Situation<'a> {
         self.image.topics().flat_map(|topic: &Arc<Topic>| &topic.partitions).any(|it| self.is_stuck(it))
     }
 
-    /// Returns true if the links between an outsider and a part of the core are cut. It may then go on leading for the other part.
-    fn has_half_connected_broker(&self) -> bool {
-        let machine = |at: usize| self.world.servers[at].address();
-        self.world.outsiders.iter().any(|outsider| {
-            let network = &self.world.setup.network;
-            let is_cut = |node: &&NodeId| network.are_separated(machine(*outsider), machine(index_of(**node)));
+    /// Returns the outsiders that only a part of the core can reach, and that may go on working with this part. Nodes remember the address of a name
+    /// that has become wrong, unless they restart.
+    fn half_connected(&self) -> impl Iterator<Item = &Server> {
+        let (servers, network) = (&self.world.servers, &self.world.setup.network);
+        self.world.outsiders.iter().map(move |at| &servers[*at]).filter(move |outsider| {
+            let is_cut =
+                |node: &&NodeId| network.are_separated(outsider.address(), servers[index_of(**node)].address());
             (1..self.core.len()).contains(&self.core.iter().filter(is_cut).count())
+                || network.names().is_wrong(outsider.address())
         })
     }
 }

@@ -11,8 +11,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The time after which a fault without harm is replaced by another one, or fails the run.
+/// The time after which a fault without harm is replaced by another one, if it can miss or its node does not run.
 const PATIENCE_MS: u64 = 8_000;
+/// The time after which any other fault without harm fails the run. Crashes of another lane can delay its harm.
+const MOST_HARMLESS_MS: u64 = 20_000;
 /// The time after which a node is restarted if a fault waits for a look-up or a new connection.
 const RESTART_MS: u64 = 2_000;
 const DAY_MS: i64 = 86_400_000;
@@ -87,7 +89,10 @@ impl World {
         }
         let server = &self.servers[victim];
         if !fault.can_miss() && !server.is_down() && !self.setup.network.is_still(server.address()) {
-            return Err(format!("{}: {fault:?} has done no harm in {PATIENCE_MS} ms", server.address()));
+            return match age_ms > MOST_HARMLESS_MS {
+                true => Err(format!("{}: {fault:?} has done no harm in {MOST_HARMLESS_MS} ms", server.address())),
+                false => Ok(()),
+            };
         }
         lane.active_fault.take().into_iter().for_each(|active_fault| self.end_fault(active_fault));
         let aim = Some(victim).filter(|it| self.outsiders.contains(it));

@@ -76,6 +76,10 @@ impl Names {
         self.lock().wrong.insert(machine, answer);
     }
 
+    pub fn is_wrong(&self, machine: IpAddr) -> bool {
+        self.lock().wrong.contains_key(&machine)
+    }
+
     pub fn correct(&self, machine: IpAddr) {
         self.lock().wrong.remove(&machine);
     }

@@ -42,6 +42,8 @@ pub struct Referee {
     /// The node that last lost its power or a disk, and its broker epoch at that time. No other node may lose records until this
     /// one is in sync again.
     lossy: Option<(NodeId, u64)>,
+    /// True if clocks step by days. The segments of internal topics then roll, and are compacted.
+    pub has_stepping_clocks: bool,
 }
 
 #[derive(Default)]
@@ -154,8 +156,9 @@ impl Referee {
         if upto <= before {
             return Ok(());
         }
+        let batches = self.batches(partition, before, upto)?;
         let committed = self.committed.entry(id).or_default();
-        for (offset, checksum) in batches(partition, before, upto)? {
+        for (offset, checksum) in batches {
             if *committed.batches.entry(offset).or_insert(checksum) != checksum {
                 let name = name(partition);
                 return Err(format!("{name}: node {node} commits another batch at {offset} at epoch {epoch}"));
@@ -176,11 +179,19 @@ impl Referee {
         if end < upto {
             return Err(format!("{name}: node {node} ends at {end} at epoch {epoch}, but {upto} was committed"));
         }
-        let stored = batches(partition, Offset::ZERO, upto)?;
+        let stored = self.batches(partition, Offset::ZERO, upto)?;
         match committed.batches.range(..upto).find(|(offset, checksum)| stored.get(offset) != Some(checksum)) {
             Some((offset, _)) => Err(format!("{name}: node {node} has another batch at {offset} at epoch {epoch}")),
             None => Ok(()),
         }
+    }
+
+    /// Returns the checksums of the batches that all replicas must have. Each replica is cleaned at its own times, so clients check those topics.
+    fn batches(&self, partition: &PartitionHandle, from: Offset, upto: Offset) -> Outcome<BTreeMap<Offset, u32>> {
+        let topic = &**partition.topic();
+        let is_cleaned =
+            [CLEANED, TABLE, BALLAST].contains(&topic) || self.has_stepping_clocks && topic.starts_with("__");
+        if is_cleaned { Ok(BTreeMap::new()) } else { checksums(partition, from, upto) }
     }
 
     /// Checks that all nodes are running and have the same records, and that all of these are committed.
@@ -259,10 +270,9 @@ fn name(partition: &PartitionHandle) -> String {
 }
 
 /// Returns the checksums of the stored batches by their base offsets.
-fn batches(partition: &PartitionHandle, from: Offset, upto: Offset) -> Outcome<BTreeMap<Offset, u32>> {
+fn checksums(partition: &PartitionHandle, from: Offset, upto: Offset) -> Outcome<BTreeMap<Offset, u32>> {
     let (mut found, mut next) = (BTreeMap::new(), from.max(partition.log_start()));
-    // Each replica is cleaned at its own times. The client of this topic checks its records.
-    while next < upto && ![CLEANED, TABLE, BALLAST].contains(&&**partition.topic()) {
+    while next < upto {
         let read = partition.reader().read(next, upto, READ, true).map_err(|error| error.to_string())?;
         let bytes = read.to_bytes().map_err(|error| error.to_string())?;
         if bytes.is_empty() {

@@ -141,11 +141,15 @@ fn a_cluster_loses_and_duplicates_nothing_whatever_happens_to_its_nodes_and_link
 
 #[test]
 fn every_kind_of_fault_does_harm() {
+    do_harm("cluster", vec!["CutLink", "Reset", "Pause", "FullDisk", "FailedDisk", "SlowDisk", "WrongClock"]);
+}
+
+/// Runs seeds until each of these kinds of faults had an effect. A fault of another kind fails its run if it has none.
+fn do_harm(scenario: &str, mut harmless: Vec<&str>) {
     compile_plugins();
-    let mut harmless = vec!["CutLink", "Reset", "Pause", "FullDisk", "FailedDisk", "SlowDisk", "WrongClock"];
     // These seeds have two disks.
     for seed in (3..300).step_by(3) {
-        let history = run(Path::new(SIMULATION), "", "cluster", seed).unwrap();
+        let history = run(Path::new(SIMULATION), "", scenario, seed).unwrap();
         let harmed = |line: &str, kind| line.contains(&format!("{kind} ends after harm")) && !line.contains("harm 0;");
         harmless.retain(|kind| !history.lines().any(|line| harmed(line, *kind)));
         if harmless.is_empty() {
@@ -198,10 +202,10 @@ fn every_broken_variant_is_noticed() {
     let program = variants::build(Path::new(SIMULATION));
     let mut missed = Vec::new();
     println!("| broken rule | seeds | what the simulation noticed |\n|---|---|---|");
-    for Variant { name, .. } in VARIANTS {
+    for Variant { name, scenario, .. } in VARIANTS {
         let noticed = Mutex::new(None);
         on_all_processors(seeds(MOST_SEEDS_OF_VARIANT), |seed| {
-            let outcome = run(&program, name, "cluster", seed);
+            let outcome = run(&program, name, scenario, seed);
             let mut noticed = noticed.lock().unwrap();
             // Another thread may find a smaller seed.
             if let Err(reason) = outcome

@@ -1,4 +1,4 @@
-//! Broken variants of the broker. Each violates one rule that prevents the loss of records, and the simulation must
+//! Broken variants of the broker. Each violates one rule that prevents the loss of records or a standstill, and the simulation must
 //! notice it.
 //!
 //! A variant consists of text replacements in a copy of the repository, so the broker itself contains no code for them.
@@ -15,6 +15,8 @@ pub const VARIABLE: &str = "MILLRACE_VARIANT";
 /// A violated rule.
 pub struct Variant {
     pub name: &'static str,
+    /// The scenario that must notice it.
+    pub scenario: &'static str,
     edits: &'static [Edit],
 }
 
@@ -26,7 +28,7 @@ struct Edit {
 }
 
 const fn variant(name: &'static str, edits: &'static [Edit]) -> Variant {
-    Variant { name, edits }
+    Variant { name, scenario: "cluster", edits }
 }
 
 const fn edit(file: &'static str, old: &'static str, new: &'static str) -> Edit {
@@ -139,6 +141,34 @@ pub const VARIANTS: &[Variant] = &[
         "consumers read open transactions",
         &[edit("broker/src/partition/state.rs", "unstable.map_or(upto,", "unstable.filter(|_| !BROKEN).map_or(upto,")],
     ),
+    Variant {
+        name: "a connection does not know who answered, and waits for a look-up of its own",
+        scenario: "live-addresses",
+        edits: &[
+            edit(
+                "broker/src/peer/pool.rs",
+                "node.filter(|expected| *expected != found)",
+                "node.filter(|expected| !BROKEN && *expected != found)",
+            ),
+            edit("broker/src/peer/pool.rs", ".dial.dial(target)", ".dial.dial(if BROKEN { address } else { target })"),
+        ],
+    },
+    Variant {
+        name: "a node leads as long as it sends heartbeats, and keeps its clients when it is cut off",
+        scenario: "live-one-way",
+        edits: &[
+            edit(
+                "broker/src/cluster/quorum.rs",
+                ".max(self.unreached_for(node))",
+                ".max(if BROKEN { Duration::ZERO } else { self.unreached_for(node) })",
+            ),
+            edit(
+                "broker/src/cluster/lease.rs",
+                "Instant::now() < term.until && ",
+                "BROKEN || Instant::now() < term.until && ",
+            ),
+        ],
+    },
 ];
 
 /// Builds the simulation from a copy of the last commit with all variants. `simulation` is the program without them.

@@ -69,7 +69,8 @@ impl World {
         };
         let server = |number| Server::new(&setup, number, random.branch(), Hardware::new(time.clone()));
         let servers = (1..=if scenario.work == Work::Operate { 5 } else { scenario.nodes }).map(server).collect();
-        let (clients, referee, is_disturbed) = (Vec::new(), Referee::default(), Arc::new(true.into()));
+        let (clients, mut referee, is_disturbed) = (Vec::new(), Referee::default(), Arc::new(true.into()));
+        referee.has_stepping_clocks = scenario.has(Fault::SteppedClock);
         let (sums, progress, outsiders) = Default::default();
         Self { scenario, seed, random, time, setup, servers, clients, referee, sums, progress, outsiders, is_disturbed }
     }
