@@ -45,7 +45,7 @@ impl Quorum {
         let mut last_heartbeat = Instant::now();
         let mut balanced = Instant::now();
         while self.is_controller() {
-            let interval = if self.hears_majority() { RAFT_HEARTBEAT } else { UNHEARD_RAFT_HEARTBEAT };
+            let interval = if self.has_majority() { RAFT_HEARTBEAT } else { UNHEARD_RAFT_HEARTBEAT };
             if self.behind.swap(false, Ordering::Relaxed) || last_heartbeat.elapsed() >= interval {
                 last_heartbeat = Instant::now();
                 // This fails only if Raft has stopped, which ends this node's leadership.

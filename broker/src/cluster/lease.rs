@@ -102,7 +102,7 @@ impl Quorum {
             }
             let Answer { sent, response, .. } = self.links.answer(*voter)?;
             // An earlier release does not say whom it follows.
-            let Some(response) = response else { return Some(sent).filter(|_| self.hears_majority()) };
+            let Some(response) = response else { return Some(sent).filter(|_| self.has_majority()) };
             let (_, silent_ms) = response.controller.filter(|(controller, _)| *controller == self.me)?;
             sent.checked_sub(Duration::from_millis(silent_ms))
         };
@@ -183,7 +183,7 @@ pub(super) async fn run(quorum: Arc<Quorum>) {
     let (mut without_lease, mut dismissed, mut controller) = (Duration::ZERO, Instant::now(), None);
     loop {
         sleep(INTERVAL).await;
-        quorum.sessions.attend(quorum.is_controller() && quorum.hears_majority());
+        quorum.sessions.attend(quorum.is_controller() && quorum.has_majority());
         quorum.renew_own_lease();
         quorum.links.expire_duplicates();
         if std::mem::replace(&mut controller, quorum.live_controller()) != controller {

@@ -166,7 +166,7 @@ impl Proposer {
     /// Writes an entry, if this node is the controller.
     async fn write(&self, proposal: &Proposal) -> Result<(u64, Outcome), Failure> {
         // A controller that the others cannot reach would keep them from an election with its entries.
-        if self.quorum.as_ref().is_some_and(|quorum| quorum.is_controller() && !quorum.hears_majority()) {
+        if self.quorum.as_ref().is_some_and(|quorum| quorum.is_controller() && !quorum.has_majority()) {
             return Err(Failure::NotController(None));
         }
         let written = self.group.raft.client_write(proposal.clone());

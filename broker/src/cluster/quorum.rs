@@ -1,6 +1,6 @@
 //! A node of a cluster with other nodes: what its tasks and the requests of the others share.
 
-use super::contact::Contact;
+use super::contact::{Contact, SILENCE};
 use super::lease::Lease;
 use super::links::Links;
 use super::log_store::LogStore;
@@ -177,12 +177,14 @@ impl Quorum {
     /// Returns true if this node is the controller, hears from a majority of the voters and can write its journal. One that is cut off, shuts down or
     /// waits for its disk must not keep the others from electing a new one.
     pub(super) fn has_authority(&self) -> bool {
-        self.is_controller() && !self.gives_up() && !self.group.log.is_stuck() && self.hears_majority()
+        self.is_controller() && !self.gives_up() && !self.group.log.is_stuck() && self.has_majority()
     }
 
-    /// Returns true if this node gets the heartbeats of a majority of the voters.
-    pub(super) fn hears_majority(&self) -> bool {
-        self.voter_sets().iter().all(|voters| self.sessions.has_majority(self.me, voters))
+    /// Returns true if this node gets the heartbeats of a majority of the voters, and reaches the same ones.
+    pub(super) fn has_majority(&self) -> bool {
+        // One probe may time out.
+        let is_reached = |node| self.unreached_for(node) < SILENCE * 3 / 2;
+        self.voter_sets().iter().all(|voters| self.sessions.has_majority(self.me, voters, is_reached))
     }
 
     /// Returns the controller, unless it is silent or does not hear from a majority of the voters.
@@ -192,9 +194,13 @@ impl Quorum {
 
     /// Returns the time since this controller has both heard and reached a node. A node that cannot be reached is down, whatever it sends.
     pub(super) fn silence_of(&self, node: NodeId) -> Duration {
+        self.sessions.silence_of(node).max(self.unreached_for(node))
+    }
+
+    /// Returns the time since a node has answered a probe, at most since its session began.
+    fn unreached_for(&self, node: NodeId) -> Duration {
         let began = self.sessions.began(node);
-        let unreached = self.links.reached(node).map_or(began, |reached| reached.max(began)).elapsed();
-        self.sessions.silence_of(node).max(unreached)
+        self.links.reached(node).map_or(began, |reached| reached.max(began)).elapsed()
     }
 
     /// Returns the voters. During a change, these are the former ones and then the new ones.

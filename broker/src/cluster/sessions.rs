@@ -158,9 +158,9 @@ impl Sessions {
         self.state().heard.get(&node).is_some_and(|session| session.cannot_lead)
     }
 
-    /// Returns true if a majority of the voters was heard from recently. This node is one of them.
-    pub(super) fn has_majority(&self, me: NodeId, voters: &[NodeId]) -> bool {
-        let alive = |node: &&NodeId| **node == me || self.silence_of(**node) < SILENCE;
+    /// Returns true if a majority of the voters was heard from recently, and is reached. This node is one of them.
+    pub(super) fn has_majority(&self, me: NodeId, voters: &[NodeId], is_reached: impl Fn(NodeId) -> bool) -> bool {
+        let alive = |node: &&NodeId| **node == me || self.silence_of(**node) < SILENCE && is_reached(**node);
         let is_new = self.state().since.elapsed() < SILENCE;
         is_new || voters.iter().filter(alive).count() > voters.len() / 2
     }
@@ -175,11 +175,12 @@ mod tests {
         let sessions = Sessions::new();
         let voters = [1, 2, 3].map(NodeId::new);
         sessions.begin(Duration::ZERO);
-        assert!(sessions.has_majority(voters[0], &voters), "the others need time to find the new controller");
+        assert!(sessions.has_majority(voters[0], &voters, |_| true), "the others need time to find the new controller");
         tokio::time::sleep(SILENCE).await;
-        assert!(!sessions.has_majority(voters[0], &voters));
+        assert!(!sessions.has_majority(voters[0], &voters, |_| true));
         sessions.hear(voters[2], None, true, false);
-        assert!(sessions.has_majority(voters[0], &voters));
-        assert!(sessions.has_majority(voters[0], &voters[..1]));
+        assert!(sessions.has_majority(voters[0], &voters, |_| true));
+        assert!(sessions.has_majority(voters[0], &voters[..1], |_| true));
+        assert!(!sessions.has_majority(voters[0], &voters, |_| false));
     }
 }

@@ -25,7 +25,7 @@ pub struct MemoryNetwork {
 /// The addresses of a name, and the time of a look-up.
 type Name = (Vec<String>, Duration);
 
-/// The sender in [`MemoryNetwork::cut`] that stands for all connections to the receiver's port.
+/// In [`MemoryNetwork::cut`], this stands for all connections to the receiver's port, or for all that the sender opens.
 const FIREWALL: &str = "firewall";
 
 /// The network as one machine sees it.
@@ -60,6 +60,11 @@ impl MemoryNetwork {
         self.cut(FIREWALL, address);
     }
 
+    /// Stalls all connections that a machine opens until the links are mended. Those to its port work.
+    pub fn block_outbound(&self, machine: &str) {
+        self.cut(machine, FIREWALL);
+    }
+
     /// Lets a name resolve to these addresses after a delay. Without addresses, the look-up fails. Other names are their own address.
     pub fn name(&self, name: &str, addresses: &[&str], delay: Duration) {
         let addresses = addresses.iter().map(|address| (*address).to_owned()).collect();
@@ -79,7 +84,7 @@ impl MemoryNetwork {
     async fn forward(
         self,
         (from, to): (String, String),
-        port: String,
+        (opener, port): (String, String),
         mut reader: ReadHalf<DuplexStream>,
         mut writer: WriteHalf<DuplexStream>,
     ) {
@@ -87,6 +92,7 @@ impl MemoryNetwork {
         loop {
             let count = reader.read(&mut bytes).await.unwrap_or(0);
             self.wait_for_link(&from, &to).await;
+            self.wait_for_link(&opener, FIREWALL).await;
             self.wait_for_link(FIREWALL, &port).await;
             if count == 0 || writer.write_all(&bytes[..count]).await.is_err() {
                 drop(writer.shutdown().await);
@@ -119,9 +125,9 @@ impl Dial for Machine {
             listener.send(theirs).map_err(|_| refused())?;
             let ((near_reader, near_writer), (far_reader, far_writer)) =
                 (tokio::io::split(near), tokio::io::split(far));
-            let (there, back) = ((name.clone(), address.clone()), (address.clone(), name));
-            tokio::spawn(network.clone().forward(there, address.clone(), near_reader, far_writer));
-            tokio::spawn(network.forward(back, address, far_reader, near_writer));
+            let (there, back) = ((name.clone(), address.clone()), (address, name));
+            tokio::spawn(network.clone().forward(there.clone(), there.clone(), near_reader, far_writer));
+            tokio::spawn(network.forward(back, there, far_reader, near_writer));
             Ok(Box::new(ours) as Box<dyn PeerStream>)
         })
     }

@@ -140,6 +140,23 @@ async fn a_node_that_cannot_be_reached_is_fenced_and_knows_it_also_the_controlle
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_reaches_nobody_is_replaced_also_as_the_controller() {
+    for blocked in [1, 0] {
+        let network = MemoryNetwork::default();
+        let (machines, nodes) = form_named(&network).await;
+        let (victim, other) = (&nodes[blocked], &nodes[2]);
+        network.block_outbound(&machines[blocked].address);
+        let after = eventually("it is fenced", || is_fenced(other, victim)).await;
+        assert!(after < SECOND * 5, "{after:?}");
+        tokio::time::sleep(SECOND * 10).await;
+        other.cluster.propose(topic("meanwhile")).await.unwrap();
+        assert!(is_fenced(other, victim) && !victim.cluster.has_lease() && other.cluster.has_lease());
+        network.mend();
+        all_are_well(&nodes).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_lease_of_a_node_that_is_cut_off_ends_before_it_is_replaced_within_three_seconds() {
     for (cut_off, phase) in (0..2).flat_map(|cut_off| (0..10).map(move |phase| (cut_off, phase))) {
         let network = MemoryNetwork::default();
