@@ -29,6 +29,7 @@ pub mod paths;
 pub mod patience;
 pub mod ports;
 pub mod record;
+pub mod relay;
 pub mod rest;
 pub mod seed;
 pub mod segments;
