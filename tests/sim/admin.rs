@@ -21,10 +21,15 @@ const CHANGES: u64 = 5;
 const TIMEOUT_MS: i32 = 1_500;
 const TOPIC_RESOURCE: i8 = 2;
 
-pub async fn administrate(mut client: Client, has_two_disks: bool, is_operated: bool) -> Outcome<()> {
+pub async fn administrate(
+    mut client: Client,
+    has_two_disks: bool,
+    is_operated: bool,
+    may_be_busy: bool,
+) -> Outcome<()> {
     let (mut created, mut changes) = (0, 0);
     // Snapshots need many changes, but failovers are tested better on partitions that stay where they are. So the seed decides.
-    let (is_busy, moves) = (client.random.below(8) == 0, client.random.below(2) == 0);
+    let (is_busy, moves) = (client.random.below(8) == 0 && may_be_busy, client.random.below(2) == 0);
     while client.goes_on(changes, CHANGES) {
         changes += 1;
         if !is_busy {

@@ -31,6 +31,10 @@ impl World {
         if !harmed {
             self.insist(lane)?;
         }
+        if lane.active_fault.is_none() && lane.kinds.contains(&Fault::Crash) && self.running_from(0).is_empty() {
+            // Another lane has stopped all nodes, so a crash would hit nothing.
+            return Ok(());
+        }
         // A fault does most harm to a node that has just voted or become a leader.
         let is_free = lane.active_fault.is_none() && lane.kinds.len() > 1;
         let aim = self.referee.in_transition.filter(|_| is_free && self.random.below(6) == 0);
@@ -57,6 +61,7 @@ impl World {
         let may_be_cut = |end| end == READERS || self.servers.iter().any(|server| server.address() == end);
         let can_last = self.scenario.lasting.contains(fault) || matches!(fault, Fault::Crash | Fault::SlowNames);
         can_last
+            && !victims.is_empty()
             && victims.iter().all(|victim| self.outsiders.contains(victim))
             && links.iter().all(|(from, to)| may_be_cut(*from) && may_be_cut(*to))
             && self.has_harmed(active)

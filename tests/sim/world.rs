@@ -211,7 +211,8 @@ impl World {
                 Work::Transact => Machine::start(transact_and_check(client)),
                 Work::CommitOffsets => Machine::start(commit_and_check(client, committed.clone())),
                 Work::Administrate => {
-                    Machine::start(administrate(client, self.setup.has_two_disks, self.setup.is_operated))
+                    let may_be_busy = !self.scenario.checks_liveness();
+                    Machine::start(administrate(client, self.setup.has_two_disks, self.setup.is_operated, may_be_busy))
                 }
                 Work::Operate => Machine::start(Operator { client, nodes }.run()),
                 Work::Clean => Machine::start(clean_and_check(client)),
