@@ -21,6 +21,7 @@ mod agreement;
 mod attached;
 mod balances;
 mod batching;
+mod clocks;
 mod cluster;
 mod cluster_admin;
 mod commands;

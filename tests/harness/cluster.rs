@@ -295,6 +295,11 @@ impl Cluster {
         self.node(id).process = Some(Leashed::spawn(self.command(id).env("TOKIO_WORKER_THREADS", threads.to_string())));
     }
 
+    /// Does the same with a shared library whose functions take precedence over those of the system.
+    pub fn spawn_with_library(&mut self, id: usize, library: &Path) {
+        self.node(id).process = Some(Leashed::spawn(self.command(id).env("LD_PRELOAD", library)));
+    }
+
     /// Gives the processes to a thread that kills and restarts one of them after each interval, as long as the tests run.
     pub fn keep_killing(&mut self, interval: Duration) {
         let mut nodes: Vec<_> = self.ids().map(|id| (self.command(id), self.node(id).process.take())).collect();

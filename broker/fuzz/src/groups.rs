@@ -122,7 +122,7 @@ fn seeds(records: &[(Bytes, Option<Bytes>)]) -> Vec<Vec<u8>> {
     all
 }
 
-const START: Now = Now { wall: Timestamp::new(1_700_000_000_000), tick: 1_000 };
+const START: Now = Now::new(Timestamp::new(1_700_000_000_000), 1_000);
 
 /// Executes a step until it is complete. Returns the number of replies.
 fn settle<M: Machine>(machine: &mut M, mut step: MachineStep<M::Reply, M::PendingAppend>, now: Now) -> usize {
@@ -153,7 +153,7 @@ fn replay<M: Machine>(records: &[Stored<'_>], options: M::Options, list: impl Fn
     for _ in 0..3 {
         let step = machine.handle(Token(1), list(), now);
         assert_eq!(settle(&mut machine, step, now), 1, "a request has one answer");
-        now = Now { wall: now.wall.plus_ms(90_000_000), tick: now.tick + 90_000_000 };
+        now = Now::new(now.wall.plus_ms(90_000_000), now.tick + 90_000_000);
         for _ in 0..8 {
             let Some(step) = machine.expire(now) else { break };
             settle(&mut machine, step, now);

@@ -12,8 +12,18 @@ pub trait Clock: Send + Sync + fmt::Debug {
     /// Returns the current time.
     fn now(&self) -> Timestamp;
 
+    /// Returns the time by which data expires. It is before [`Self::now`] while the clock may be ahead.
+    fn earliest(&self) -> Timestamp {
+        self.now()
+    }
+
     /// Returns the nanoseconds of a monotonic clock, to measure durations.
     fn monotonic_ns(&self) -> u64;
+
+    /// Returns the same in milliseconds. The result can only be compared with others of this method.
+    fn monotonic(&self) -> Timestamp {
+        Timestamp::new(i64::try_from(self.monotonic_ns() / 1_000_000).unwrap_or(i64::MAX))
+    }
 }
 
 /// A source of random numbers.

@@ -1,6 +1,7 @@
 //! A node: starts all modules, connects them, and stops them in reverse order.
 
 mod adopt;
+mod clock;
 mod counters;
 mod descriptors;
 mod directories;
@@ -139,6 +140,9 @@ impl Node {
             tokio::spawn(server::serve(listener, Arc::clone(&node_api), node_server_options(), nodes_stopped));
         }
         let cluster = joining::join(&mut dirs, options, &seams, listeners.advertised, requests).await?;
+        // The nodes compare their wall clocks as they are. All else uses the guarded one.
+        let clock = Arc::new(clock::GuardedClock::new(Arc::clone(&seams.clock), clock::has_others(&cluster)));
+        let seams = Seams { clock: Arc::<clock::GuardedClock>::clone(&clock), ..seams };
         // Only a registration shows that the node has the newest metadata.
         if options.cluster.is_some() && options.roles().broker {
             dirs.prepare(&|dir| directories::remove_moved(dir, &cluster.image(), options, &seams))?;
@@ -168,6 +172,8 @@ impl Node {
         let limits = limits(&options.settings).await.map_err(|error| StartError::Config(error.to_string()))?;
         let limits = Arc::new(limits);
         let mut tasks = background_tasks(options, &cluster, &partitions, &limits, &plugins, &metrics, &seams);
+        let of_clocks = cluster.clone();
+        tasks.push(keep_running("clocks", move || clock::watch(Arc::clone(&clock), of_clocks.clone())));
 
         let node_context = NodeContext {
             node: options.node_id,

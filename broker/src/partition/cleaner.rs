@@ -121,7 +121,7 @@ impl Partition {
     fn cleanable(&self, stable: Offset) -> Option<Cleanable> {
         let config = self.settings().log_config();
         let now = self.options.clock.now();
-        match self.reader().cleanable(&config, self.cleaning.clean(), stable, now) {
+        match self.reader().cleanable(&config, self.cleaning.clean(), stable, self.options.clock.earliest()) {
             Ok(cleanable) => Some(cleanable).filter(|cleanable| cleanable.is_due(&config.compaction)),
             Err(error) => {
                 if !self.reader().is_failed() {
@@ -143,7 +143,8 @@ impl Partition {
         self.flush_to(self.log_end()).await?;
         let now = self.options.clock.now();
         // A replica that is not in sync may have a record, but not the tombstone or the marker that follows it. It could never copy that.
-        let retains_expired = self.assignment().is_under_replicated();
+        // Nor does anything expire while the clock may be ahead.
+        let retains_expired = self.assignment().is_under_replicated() || self.options.clock.earliest() < now;
         let mut round = self.lock().log()?.clean(CleanOptions { retains_expired, ..options.rounds }, cleanable, now);
         loop {
             if self.cleaning.is_stopped() {

@@ -50,7 +50,8 @@ struct Entries {
     former_guards: u64,
 }
 
-/// The open and the verified transactions of a partition, and the producers that have to send a batch again.
+/// The open and the verified transactions of a partition, and the producers that have to send a batch again. All times are those of the monotonic
+/// clock.
 #[derive(Debug, Default)]
 pub(super) struct Gate {
     entries: Mutex<Entries>,

@@ -102,7 +102,7 @@ impl PartitionHandle {
 
     /// Returns whether the transaction coordinator has to verify a producer's transaction before a batch of it is appended.
     pub fn admission(&self, id: ProducerId, epoch: ProducerEpoch) -> Admission {
-        self.0.gate.admission(id, epoch, self.0.options.clock.now())
+        self.0.gate.admission(id, epoch, self.0.options.clock.monotonic())
     }
 
     /// Returns true if a new leadership has invalidated the guard. The transaction may still be open, so the producer has to try again.
@@ -124,7 +124,7 @@ impl PartitionHandle {
     /// Records that a batch was refused with a retriable error. The producer will send it again, and later batches must not be appended before.
     pub fn expect_again(&self, header: &BatchHeader) {
         if header.producer_id.is_some() {
-            let now = self.0.options.clock.now();
+            let now = self.0.options.clock.monotonic();
             self.0.gate.expect_again(header.producer_id, header.producer_epoch, header.base_sequence, now);
         }
     }

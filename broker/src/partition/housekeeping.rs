@@ -121,7 +121,8 @@ impl Partition {
     /// Deletes segments according to `retention.ms` and `retention.bytes`, and removes expired producers. Blocks, but does not lock the log while
     /// it renames, syncs and removes files. The caller holds the [`FilesGuard`](super::flush::FilesGuard).
     fn retain(&self) {
-        let now = self.options.clock.now();
+        let clock = &self.options.clock;
+        let now = clock.now();
         // Reads the timestamps that are not in memory before the log is locked. The error is ignored, because
         // `Log::retain` would fail with it again.
         drop(self.reader().learn_ages());
@@ -129,9 +130,9 @@ impl Partition {
         let retained = {
             let mut writer = self.lock();
             let Ok(log) = writer.log() else { return };
-            self.gate.expire(now, log.config().producer_id_expiration_ms);
+            self.gate.expire(clock.monotonic(), log.config().producer_id_expiration_ms);
             let rolled = if is_full { log.roll_if_deleted() } else { Ok(()) };
-            let retained = rolled.and_then(|()| log.retain(now, self.deletable()));
+            let retained = rolled.and_then(|()| log.retain(clock.earliest(), self.deletable()));
             self.deleted(log);
             retained
         };

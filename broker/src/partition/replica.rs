@@ -354,7 +354,7 @@ impl PartitionHandle {
             let start = partition.log_start();
             partition.as_follower(leader, |log| {
                 // These batches were not acknowledged, so their producers send them again. Later ones may still wait in a connection.
-                let (gate, now) = (&partition.inner().gate, partition.inner().options.clock.now());
+                let (gate, now) = (&partition.inner().gate, partition.inner().options.clock.monotonic());
                 for (id, epoch, sequence) in log.producers_since(end.max(partition.high_watermark())) {
                     gate.expect_again(id, epoch, sequence, now);
                 }

@@ -126,7 +126,8 @@ impl Candidate {
             AppendError::NotLeader | AppendError::Storage(_) | AppendError::StageUnavailable { .. }
                 if self.origin == Origin::Client && header.producer_id.is_some() =>
             {
-                partition.gate.expect_again(header.producer_id, header.producer_epoch, header.base_sequence, self.now);
+                let now = partition.options.clock.monotonic();
+                partition.gate.expect_again(header.producer_id, header.producer_epoch, header.base_sequence, now);
             }
             _ => {}
         }
@@ -429,7 +430,9 @@ impl Writer {
 fn check_postponed(partition: &PartitionState, log: &Log, candidate: &Candidate) -> Result<(), AppendError> {
     let header = candidate.header();
     let (id, epoch, got) = (header.producer_id, header.producer_epoch, header.base_sequence);
-    let Some(expected) = partition.gate.postponed(id, epoch, candidate.now).filter(|expected| got > *expected) else {
+    let postponed = || partition.gate.postponed(id, epoch, partition.options.clock.monotonic());
+    let Some(expected) = partition.gate.has_postponed().then(postponed).flatten().filter(|expected| got > *expected)
+    else {
         return Ok(());
     };
     if log.producers().any(|it| it.id == id && it.epoch == epoch && it.last_sequence >= expected) {

@@ -230,7 +230,7 @@ impl GroupMachine {
             let total = group.offsets.all().count();
             let expired = group.offsets.all().filter(|(topic, partition, stored)| {
                 !group.is_subscribed_to(topic)
-                    && self.is_expired(group, &stored.value, now.wall)
+                    && self.is_expired(group, &stored.value, now.earliest)
                     && !self.is_undecided(id, topic, *partition)
             });
             records.extend(expired.map(|(topic, partition, _)| tombstone(id, topic, partition)));

@@ -31,11 +31,18 @@ pub type Tick = u64;
 pub struct Now {
     /// The wall clock, for timestamps in records.
     pub wall: Timestamp,
+    /// The time by which stored state expires; see [`Clock::earliest`](millrace_model::Clock::earliest).
+    pub earliest: Timestamp,
     /// The monotonic clock, for deadlines.
     pub tick: Tick,
 }
 
 impl Now {
+    /// Returns the time of a wall clock that is not in doubt.
+    pub const fn new(wall: Timestamp, tick: Tick) -> Self {
+        Self { wall, earliest: wall, tick }
+    }
+
     /// Returns the deadline in this many milliseconds.
     pub fn after(self, ms: i32) -> Tick {
         self.tick.saturating_add(u64::try_from(ms).unwrap_or_default())

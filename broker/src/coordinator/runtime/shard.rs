@@ -187,7 +187,8 @@ async fn refuse_until<T, M: Machine>(
 }
 
 fn now<M: Machine>(context: &ShardContext<M>, started: Instant) -> Now {
-    Now { wall: context.clock.now(), tick: u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX) }
+    let tick = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+    Now { wall: context.clock.now(), earliest: context.clock.earliest(), tick }
 }
 
 /// The encoded records of one step.

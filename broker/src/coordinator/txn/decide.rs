@@ -71,9 +71,10 @@ impl Txn {
         }
     }
 
-    /// Returns true if the transaction has exceeded its timeout.
-    pub(super) fn is_overdue(&self, now: Timestamp) -> bool {
-        self.state == TxnState::Ongoing && now.since(self.started) > self.timeout_ms.into()
+    /// Returns the milliseconds until the timeout of the transaction, which are negative after it. They are at most the whole timeout, even if
+    /// the transaction seems to begin in the future.
+    pub(super) fn time_left(&self, now: Timestamp) -> i64 {
+        i64::from(self.timeout_ms).saturating_sub(now.since(self.started).max(0))
     }
 
     /// Returns true if the transactional id has expired (`transactional.id.expiration.ms`).

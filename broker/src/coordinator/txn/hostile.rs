@@ -59,7 +59,7 @@ fn settle(machine: &mut TxnMachine, mut step: MachineStep<Reply, TxnAppend>, now
 fn hostile_replay(seed: u64) {
     let mut dice = Dice(seed);
     let mut machine = TxnMachine::new(TxnOptions::default());
-    let mut now = Now { wall: Timestamp::new(1_700_000_000_000), tick: 0 };
+    let mut now = Now::new(Timestamp::new(1_700_000_000_000), 0);
     let mut producers = vec![ProducerIdentity { id: ProducerId::new(1), epoch: ProducerEpoch::new(0) }];
     for n in 0..20 {
         let txn = odd(&mut dice);
@@ -97,7 +97,7 @@ fn hostile_replay(seed: u64) {
         let shown = format!("{request:?}");
         let step = machine.handle(Token(1), request, now);
         assert_eq!(settle(&mut machine, step, now), 1, "seed {seed}: {shown}");
-        now = Now { wall: now.wall.plus_ms(20_000), tick: now.tick + 20_000 };
+        now = Now::new(now.wall.plus_ms(20_000), now.tick + 20_000);
         for _ in 0..4 {
             let Some(step) = machine.expire(now) else { break };
             settle(&mut machine, step, now);

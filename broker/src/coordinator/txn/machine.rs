@@ -91,6 +91,8 @@ type TxnStep = MachineStep<Reply, TxnAppend>;
 pub struct TxnMachine {
     options: TxnOptions,
     txns: BTreeMap<Arc<str>, Txn>,
+    /// The time from which each ongoing transaction has exceeded its timeout. A step of the wall clock does not change it.
+    overdue_at: BTreeMap<Arc<str>, Tick>,
     coordinator_epoch: i32,
     work: Vec<WriteMarkers>,
     timeouts_at: Tick,
@@ -171,7 +173,19 @@ impl TxnMachine {
     }
 
     /// Applies a committed record.
-    fn apply(&mut self, record: TxnRecord) {
+    fn apply(&mut self, record: TxnRecord, now: Now) {
+        match record.value.as_ref().filter(|txn| txn.state == TxnState::Ongoing) {
+            Some(txn)
+                if self
+                    .txns
+                    .get(&record.id)
+                    .is_some_and(|old| old.state == txn.state && old.started == txn.started) => {}
+            Some(txn) => {
+                let at = now.tick.saturating_add_signed(txn.time_left(now.earliest) + 1);
+                self.overdue_at.insert(Arc::clone(&record.id), at);
+            }
+            None => drop(self.overdue_at.remove(&record.id)),
+        }
         match record.value {
             Some(txn) => drop(self.txns.insert(record.id, txn)),
             None => drop(self.txns.remove(&record.id)),
@@ -192,7 +206,8 @@ impl TxnMachine {
 
     /// Aborts transactions that exceeded their timeout.
     fn abort_overdue(&mut self, now: Now) -> TxnStep {
-        let overdue = self.txns.iter().filter(|(_, txn)| txn.is_overdue(now.wall));
+        let overdue = self.overdue_at.iter().filter(|(_, at)| **at <= now.tick);
+        let overdue = overdue.filter_map(|(id, _)| self.txns.get_key_value(id));
         let fenced = overdue.map(|(id, txn)| {
             tracing::info!(transactional_id = ?id, producer = %txn.producer_id, "a transaction exceeded its timeout and is aborted");
             TxnRecord { id: Arc::clone(id), value: Some(txn.fence(now.wall)) }
@@ -204,7 +219,7 @@ impl TxnMachine {
 
     fn forget_expired(&mut self, now: Now) -> TxnStep {
         let after_ms = self.options.expiration_ms;
-        let expired = self.txns.iter().filter(|(_, txn)| txn.is_expired(now.wall, after_ms));
+        let expired = self.txns.iter().filter(|(_, txn)| txn.is_expired(now.earliest, after_ms));
         let records: Vec<_> =
             expired.take(AT_ONCE).map(|(id, _)| TxnRecord { id: Arc::clone(id), value: None }).collect();
         self.expiry_at = self.next(records.len(), self.options.expiration_check_interval_ms, now);
@@ -228,7 +243,8 @@ impl Machine for TxnMachine {
 
     fn new(options: TxnOptions) -> Self {
         let (timeouts_at, expiry_at) = (options.timeout_check_interval_ms, options.expiration_check_interval_ms);
-        Self { options, txns: BTreeMap::new(), coordinator_epoch: 0, work: Vec::new(), timeouts_at, expiry_at }
+        let (txns, overdue_at) = Default::default();
+        Self { options, txns, overdue_at, coordinator_epoch: 0, work: Vec::new(), timeouts_at, expiry_at }
     }
 
     fn refused(request: &Request, why: CoordinatorError) -> Reply {
@@ -280,7 +296,7 @@ impl Machine for TxnMachine {
         let mut follows = Vec::new();
         for record in records {
             let id = Arc::clone(&record.id);
-            self.apply(record);
+            self.apply(record, now);
             match self.txns.get(&id) {
                 // A transaction without partitions needs no markers.
                 Some(txn) if txn.state.is_prepared() && txn.partitions.is_empty() => {
@@ -308,10 +324,10 @@ impl Machine for TxnMachine {
         (key, value): (&[u8], Option<&[u8]>),
         _at: Offset,
         _transaction: Option<ProducerId>,
-        _now: Now,
+        now: Now,
     ) -> Result<(), String> {
         if let Some(record) = TxnRecord::decode(key, value).map_err(|error| error.to_string())? {
-            self.apply(record);
+            self.apply(record, now);
         }
         Ok(())
     }

@@ -18,6 +18,8 @@ struct Bench {
     work: Vec<WriteMarkers>,
     fails: Option<CoordinatorError>,
     ms: i64,
+    /// The error of the wall clock.
+    step_ms: i64,
     tokens: u64,
 }
 
@@ -37,6 +39,7 @@ impl Bench {
             work: Vec::new(),
             fails: None,
             ms: 0,
+            step_ms: 0,
             tokens: 0,
         };
         bench.start();
@@ -44,7 +47,8 @@ impl Bench {
     }
 
     fn now(&self) -> Now {
-        Now { wall: Timestamp::new(START + self.ms), tick: u64::try_from(self.ms).unwrap() }
+        let (right, wall) = (Timestamp::new(START + self.ms), Timestamp::new(START + self.ms + self.step_ms));
+        Now { wall, earliest: wall.min(right), tick: u64::try_from(self.ms).unwrap() }
     }
 
     fn start(&mut self) {
@@ -304,6 +308,25 @@ fn a_transaction_that_exceeds_its_timeout_is_aborted_and_its_producer_fenced() {
     bench.write_markers();
     assert_eq!(bench.end_as(slow, true, V2), Err(TxnError::Fenced));
     assert_eq!(bench.add_as(slow, 0, V2), Err(TxnError::Fenced));
+}
+
+#[test]
+fn a_step_of_the_wall_clock_changes_no_timeout_and_expires_no_transactional_id() {
+    for step_ms in [1 << 32, -(1 << 32)] {
+        let mut bench = Bench::new();
+        let producer = bench.init();
+        bench.add_as(producer, 0, V2).unwrap();
+        bench.step_ms = step_ms;
+        bench.pass(60_000);
+        assert_eq!(bench.txn().state, TxnState::Ongoing);
+        bench.pass(10_001);
+        assert_eq!(bench.txn().state, TxnState::PrepareAbort);
+    }
+    let mut bench = Bench::new();
+    bench.init();
+    bench.step_ms = 1 << 32;
+    bench.pass(3_600_000);
+    assert_eq!(bench.txn().state, TxnState::Empty);
 }
 
 #[test]

@@ -158,7 +158,9 @@ impl Log {
             Ok::<_, StorageError>(newest)
         })?;
         // Otherwise nobody would notice why the log grows (KAFKA-18929).
-        if let Some(timestamp) = oldest.filter(|newest| count == 0 && segments.len() > 1 && *newest > now) {
+        if let Some(timestamp) =
+            oldest.filter(|newest| count == 0 && segments.len() > 1 && *newest > now.max(self.clock.now()))
+        {
             let path = self.shared.dir.path().display().to_string();
             tracing::warn!(%path, timestamp = timestamp.get(), "a record with a timestamp in the future prevents the deletion by retention.ms");
         }

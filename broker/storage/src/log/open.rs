@@ -256,7 +256,7 @@ impl Log {
         if self.generations.cut_end(end) {
             self.show_generations();
         }
-        self.producers.expire(self.clock.now(), self.config.producer_id_expiration_ms);
+        self.producers.expire(self.clock.earliest(), self.config.producer_id_expiration_ms);
         Ok(())
     }
 

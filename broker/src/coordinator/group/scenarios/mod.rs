@@ -39,6 +39,8 @@ struct Stage {
     tick: u64,
     /// The time of the wall clock at tick 0.
     wall: i64,
+    /// By how much the wall clock may be ahead.
+    doubt_ms: i64,
     tokens: u64,
     log: Vec<GroupRecord>,
     replies: BTreeMap<u64, Reply>,
@@ -61,6 +63,7 @@ impl Stage {
             metadata,
             tick: 1_000,
             wall: WALL,
+            doubt_ms: 0,
             tokens: 0,
             log: Vec::new(),
             replies: BTreeMap::new(),
@@ -73,7 +76,8 @@ impl Stage {
     }
 
     fn now(&self) -> Now {
-        Now { wall: Timestamp::new(self.wall + self.tick as i64), tick: self.tick }
+        let earliest = Timestamp::new(self.wall + self.tick as i64);
+        Now { wall: earliest.plus_ms(self.doubt_ms), earliest, tick: self.tick }
     }
 
     fn take(&mut self, mut step: GroupStep) {

@@ -78,6 +78,17 @@ fn offsets_of_a_consumer_without_a_group_expire_by_their_own_age() {
 }
 
 #[test]
+fn offsets_do_not_expire_by_a_clock_that_may_be_ahead() {
+    let mut stage = Stage::new();
+    stage.commit("", -1, 0, 5).unwrap();
+    stage.doubt_ms = 8 * 24 * 3_600_000;
+    stage.pass(3_600_000);
+    assert_eq!(stage.offset(0), 5);
+    stage.pass(7 * 24 * 3_600_000);
+    assert_eq!(stage.offset(0), -1);
+}
+
+#[test]
 fn only_groups_without_members_are_deleted_and_their_offsets_with_them() {
     let mut stage = Stage::new();
     let ids = stage.stable(&[&consumer("a")]);
