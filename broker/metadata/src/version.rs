@@ -38,6 +38,7 @@ pub enum MetadataVersion {
     /// The state machine checks the topics that plugins use.
     /// A broker can neither start nor be unfenced with the address or the data directory of another one.
     /// Filters and routers can retract keys.
+    /// After a loss of records, the logs of all replicas are compared. A replica on a full disk stays online if its partition needs it.
     V9 = 9,
 }
 

@@ -1,7 +1,7 @@
 //! The HTTP port: health, metrics, and changes of topics and plugins.
 //!
 //! ```text
-//! GET  /health, /healthz             200; while the node starts, with the reason why it waits
+//! GET  /health, /healthz             200, with the problems of the disks; while the node starts, with the reason why it waits
 //! GET  /ready, /readyz               200 if Kafka requests are served and the broker is not drained, else 503
 //! GET  /in-sync                      200 if they are served and all replicas of this node are in sync, else 503
 //! GET  /metrics                      Prometheus' text form

@@ -13,6 +13,7 @@ use crate::config::bundle::MAX_COMPONENT;
 use crate::config::connector::shown;
 use crate::config::{HostPort, secrets};
 use crate::plugins::ShadowReport;
+use crate::problems::Code;
 use crate::processor::{RedriveReport, RedriveRequest};
 use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, JsonRejection, QueryRejection};
@@ -112,8 +113,12 @@ async fn nothing_here(uri: Uri) -> Response {
     }
 }
 
-async fn health() -> &'static str {
-    "ok\n"
+/// Names the problems of this node's disks. The status is 200 nevertheless, because an orchestrator would restart a node that still serves consumers.
+async fn health(State(context): State<HttpContext>) -> String {
+    let problems = (context.problems)(Scope::Node).await;
+    let codes = [Code::DiskFull, Code::DiskFailed].map(Code::name).into_iter();
+    let found: Vec<_> = codes.filter(|code| problems.iter().any(|problem| problem.code == *code)).collect();
+    if found.is_empty() { "ok\n".to_owned() } else { format!("degraded: {}\n", found.join(", ")) }
 }
 
 async fn ready(State(context): State<HttpContext>) -> Response {
