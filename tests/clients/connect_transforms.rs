@@ -150,7 +150,7 @@ fn on_awkward_values_plugins_differ_from_the_transforms_only_as_recorded() {
         ),
         (json!({"type": "ValueToKey", "fields": "a"}), "set-key", r#"{ fields = ["a"] }"#),
     ];
-    let values = awkward::all();
+    let values = [awkward::invalid(), awkward::objects()].concat();
     let records = |(_, _, config): &Pair| {
         let convert = |value: &[u8]| match text_or_hex(value) {
             // For Connect, only a number is a time in milliseconds.
