@@ -94,7 +94,7 @@ fn only_the_records_of_committed_transactions_are_sent_back() {
         &["1 left out: its transaction was aborted", "1 letters from 0:2 on wait", "sent back: 1"],
     );
     producer.commit_transaction(PATIENCE).unwrap();
-    expect_values(&broker, "in", "reject committed");
+    expect_values_of(&broker, &["reject committed"]);
     says(&broker, REDRIVE, 0, &["sent back: 1"]);
     expect_values_of(&broker, &["reject committed", "reject open"]);
 
@@ -134,6 +134,18 @@ fn a_batch_that_was_sent_twice_or_never_stored_repeats_no_record() {
     let reasons = ["1 left out: its batch was not stored", "1 left out: a later letter", "1 left out: another attempt"];
     says(&broker, REDRIVE, 0, &reasons);
     expect_values_of(&broker, &["keyless", "reject mended", "keyless", "reject twice"]);
+}
+
+#[test]
+fn a_record_of_which_parts_were_stored_is_sent_back_with_a_warning() {
+    let Some(broker) = start() else { return };
+    let split = "[[plugin]]\nuse = 'split'\nstage = 'produce'\n";
+    let check = "[[plugin]]\nuse = 'validate-json'\nstage = 'produce'\non-fault = 'dead-letter'\nconfig.schema.required = ['a']\n";
+    apply(&broker, &[("in", &format!("{split}{check}")), (LETTERS, "")]);
+    done(&broker, &["produce", "in", r#"[{"a":1},{"b":2}]"#], "");
+    apply(&broker, &[("in", split)]);
+    says(&broker, REDRIVE, 0, &["1 for the topic in, which has stored some parts of each"]);
+    expect_values(&broker, "in", r#"{"a":1} {"a":1} {"b":2}"#);
 }
 
 #[test]

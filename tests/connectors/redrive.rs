@@ -2,6 +2,7 @@
 
 use crate::runtime::{Target, broker, numbers, order, position, source, stored, with, write};
 use crate::support::{command, committed, deploy, status_when};
+use millrace_tests::broker::Broker;
 use millrace_tests::patience::until;
 use serde_json::{Value, json};
 
@@ -94,6 +95,24 @@ fn offsets_deletions_and_other_topics_of_a_sink_are_counted_first() {
     assert_eq!(position(http, "out"), 3);
 
     says(http, "connector offsets out --set in/0=1", true, "warning: the sink out of in repeats 2 records");
-    says(http, "dead-letters redrive dead", true, "1 left out: its reader has begun anew");
+    says(http, "dead-letters redrive dead", false, "the sink out was set back before the record");
+    says(http, "dead-letters redrive dead --skip", true, "1 left out");
     says(http, "connector delete out", true, "skips 4 records");
+}
+
+#[test]
+fn a_promotion_counts_the_records_that_are_not_copied() {
+    let (original, broker) = (Broker::start(), Broker::start());
+    let (http, from) = (broker.http(), original.bootstrap());
+    write(&original, "in", &["a"]);
+    let mirror = json!({
+        "connector.class": "mirror", "source.cluster.bootstrap.servers": from, "grants.network": from,
+        "replication.policy.class": "IdentityReplicationPolicy",
+    });
+    deploy(http, "mirror", mirror);
+    until(|| command(http, &["consume", "in", "--values"]).1, |values| values == "a\n");
+    says(http, "connector stop mirror", true, "mirror is");
+    write(&original, "in", &["b", "c"]);
+    says(http, "topic promote in --dry-run", true, "skips up to 2 records");
+    says(http, "topic promote in", true, "warning: the mirror of in repeats 0 records and skips up to 2 records");
 }

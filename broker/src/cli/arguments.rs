@@ -239,6 +239,9 @@ pub enum TopicCommand {
         /// The topics' names
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
+        /// Whether it only counts.
+        #[command(flatten)]
+        preview: DryRun,
         /// How to reach the broker.
         #[command(flatten)]
         connection: Connection,

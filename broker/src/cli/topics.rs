@@ -7,6 +7,7 @@ use super::client::Client;
 use super::error::CliError;
 use super::kafka::{EARLIEST, LATEST, TIMEOUT_MS, check, name};
 use super::output::{Output, Paint, printable};
+use super::preview::DryRun;
 use super::remote;
 use crate::http::{PreviewRequest, TopicInfo, path_segment};
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -29,7 +30,7 @@ pub fn run(command: &TopicCommand, output: &mut Output) -> Result<ExitCode, CliE
         TopicCommand::Create(options) => create(options, output),
         TopicCommand::Describe(options) => describe(options, output),
         TopicCommand::Delete(options) => return delete(options, output),
-        TopicCommand::Promote { names, connection } => promote(names, connection, output),
+        TopicCommand::Promote { names, preview, connection } => promote(names, *preview, connection, output),
     }
     .map(|()| ExitCode::SUCCESS)
 }
@@ -60,7 +61,10 @@ fn create(options: &CreateTopicOptions, output: &mut Output) -> Result<(), CliEr
     })
 }
 
-fn promote(names: &[String], connection: &Connection, output: &mut Output) -> Result<(), CliError> {
+fn promote(names: &[String], preview: DryRun, connection: &Connection, output: &mut Output) -> Result<(), CliError> {
+    if !preview.announce(&PreviewRequest::Promote(names.to_vec()), connection, output)? {
+        return Ok(());
+    }
     let client = Client::new(connection)?;
     for name in names {
         client.order("POST", &format!("/v1/topics/{}/promote", path_segment(name)), Some(&json!({})))?;

@@ -6,7 +6,7 @@ use super::{ControlError, ErrorAnswer, ErrorKind, HttpContext, PlanAnswer};
 use crate::cluster::ProposeError;
 use crate::config::plan::Plan;
 use crate::processor::{ConnectorOffset, Impact};
-use millrace_metadata::{Command, ConnectorChange, FollowAction, StartAt};
+use millrace_metadata::{Command, ConnectorChange, FollowAction, MirrorSource, StartAt};
 use serde::{Deserialize, Serialize};
 
 /// A command that can repeat or skip records. `POST /v1/plan` does the same for an apply.
@@ -35,6 +35,8 @@ pub enum PreviewRequest {
     DeleteConnector(String),
     /// The deletion of these topics.
     DeleteTopics(Vec<String>),
+    /// The promotion of these mirror topics.
+    Promote(Vec<String>),
 }
 
 /// Returns what a command would do.
@@ -59,6 +61,14 @@ pub(super) async fn of_request(context: &HttpContext, request: PreviewRequest) -
         }
         PreviewRequest::DeleteTopics(names) => {
             only(Command::DeleteTopics { topics: names.iter().map(|name| id(name)).collect::<Result<_, _>>()? })
+        }
+        PreviewRequest::Promote(names) => {
+            let promote = |name: &String| {
+                let (topic, source) = (id(name)?, image.topic(name).and_then(|topic| topic.mirror_of.clone()));
+                let source = source.ok_or_else(|| ControlError::NoMirror { topic: name.clone() })?;
+                Ok::<_, ControlError>(Command::SetMirror { topic, source: MirrorSource { promoted: true, ..source } })
+            };
+            Plan { commands: names.iter().map(promote).collect::<Result<_, _>>()?, ..Plan::default() }
         }
         PreviewRequest::Offsets { connector: name, offsets } => {
             let (connector, mut answer) = (connector(&name)?, PlanAnswer::new(Plan::default(), false));

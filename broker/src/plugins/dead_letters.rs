@@ -8,6 +8,7 @@ use crate::partition::{RecordRejection, StageContext};
 use futures::future::BoxFuture;
 use millrace_metadata::PluginReference;
 use millrace_model::Batch;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -22,6 +23,8 @@ pub struct DeadLetters {
     pub plugin: PluginReference,
     /// The records, in ascending order.
     pub refused: Arc<[RecordRejection]>,
+    /// The positions of the records that an earlier plugin has split, and of which other parts are stored.
+    pub partly_kept: BTreeSet<i32>,
     /// The dead-letter topic.
     pub topic: String,
 }

@@ -21,6 +21,7 @@ use millrace_model::codec::{CodecError, Compression};
 use millrace_model::validate::DECOMPRESSED_LIMIT;
 use millrace_model::{Batch, LogLimiter, record, rewrite};
 use millrace_plugin_host::{Applied, Attachment as Attached, CancelToken, Records, Route, Stores};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// The number of index buffers that are kept for the next batches.
@@ -173,6 +174,8 @@ pub struct Processed {
     pub dead_letters: Vec<RecordRejection>,
     /// For each of them, the position of that plugin in the pipeline.
     pub refused_by: Vec<usize>,
+    /// The positions of those that an earlier plugin has split, and of which the batch has other parts.
+    pub partly_kept: BTreeSet<i32>,
     /// The late records of an aggregate, if they are written to the dead-letter topic.
     pub late_letters: Vec<RecordRejection>,
     /// The outputs of each record, if the plugin is a router.
@@ -357,6 +360,11 @@ impl Pipeline {
                 return Err(malformed("the offsets of its records do not ascend within the batch"));
             }
             header.last_offset_delta = next - 1;
+        }
+        if is_produced && !processed.dead_letters.is_empty() {
+            let kept: BTreeSet<_> = (0..records.len()).filter_map(|at| records.offset_delta(at)).collect();
+            processed.partly_kept =
+                processed.dead_letters.iter().map(|it| it.index).filter(|it| kept.contains(it)).collect();
         }
         let added = if is_produced && !self.is_shadow { records.added() } else { 0 };
         let bytes = if added > 0 { records.renumbered().into() } else { bytes };

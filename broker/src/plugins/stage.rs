@@ -18,6 +18,7 @@ use millrace_model::builder::Section;
 use millrace_model::codec::Compression;
 use millrace_model::{Batch, BatchHeader, LogLimiter, rewrite};
 use millrace_plugin_host::{CancelOnDrop, Lane, Stores};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -219,6 +220,7 @@ impl TopicStage {
         context: &StageContext,
         records: Vec<RecordRejection>,
         refused_by: &[usize],
+        partly_kept: &BTreeSet<i32>,
     ) -> Result<(), StageOutcome> {
         let writer = self.plugins.dead_letters.get().and_then(Weak::upgrade);
         let writer =
@@ -234,6 +236,7 @@ impl TopicStage {
                 context: context.clone(),
                 plugin: plugin.clone(),
                 refused: Arc::clone(&refused),
+                partly_kept: partly_kept.clone(),
                 topic,
             };
             let failed = |reason| {
@@ -387,10 +390,12 @@ impl BatchStage for TopicStage {
             let processed = processed.await;
             let Some(stage) = stage.upgrade() else { return detached() };
             let outcome = match processed {
-                Ok(Processed { batch: kept, dead_letters, refused_by, balances, .. }) => {
+                Ok(Processed { batch: kept, dead_letters, refused_by, partly_kept, balances, .. }) => {
                     let stored = match dead_letters.is_empty() {
                         true => Ok(()),
-                        false => stage.store_letters(&batch, &context, dead_letters, &refused_by).boxed().await,
+                        false => {
+                            stage.store_letters(&batch, &context, dead_letters, &refused_by, &partly_kept).boxed().await
+                        }
                     };
                     if stored.is_ok() {
                         stage.states.iter().zip(balances).for_each(|(state, balance)| state.metrics.count(balance));

@@ -203,7 +203,8 @@ fn in_batches(letters: &DeadLetters, mark: BatchMark, batch_bytes: usize) -> Res
         let Some(refusal) = refused.next_if(|refusal| refusal.index == at) else { continue };
         let record = record.map_err(FollowError::new)?;
         let original = NewRecord::of(header, &record);
-        let (timestamp, mark) = (original.timestamp.get().to_string(), mark.at(at).to_string());
+        let (timestamp, mark) =
+            (original.timestamp.get().to_string(), mark.at(at, letters.partly_kept.contains(&at)).to_string());
         let headers = letter_headers(&record, &common, [NO_OFFSET, &timestamp, &refusal.reason], (BATCH_HEADER, &mark));
         let letter = NewRecord { timestamp: context.now, headers: HeaderSource::Pairs(&headers), ..original };
         bytes += letter.bytes();

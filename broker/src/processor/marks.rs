@@ -23,6 +23,8 @@ pub(super) struct BatchMark {
     pub last_offset_delta: i32,
     /// The position of the record in the batch.
     pub index: i32,
+    /// Whether a plugin has split the record, and the stored batch has other parts of it.
+    pub is_partly_kept: bool,
 }
 
 impl BatchMark {
@@ -38,12 +40,13 @@ impl BatchMark {
             base_timestamp: header.base_timestamp,
             last_offset_delta: header.last_offset_delta,
             index: 0,
+            is_partly_kept: false,
         }
     }
 
     /// Returns the mark of another record of the batch.
-    pub const fn at(self, index: i32) -> Self {
-        Self { index, ..self }
+    pub const fn at(self, index: i32, is_partly_kept: bool) -> Self {
+        Self { index, is_partly_kept, ..self }
     }
 
     pub fn parse(text: &str) -> Option<Self> {
@@ -58,6 +61,7 @@ impl BatchMark {
             base_timestamp: Timestamp::new(words.next()?.parse().ok()?),
             last_offset_delta: words.next()?.parse().ok()?,
             index: words.next()?.parse().ok()?,
+            is_partly_kept: words.next()?.parse().ok()?,
         })
     }
 
@@ -83,7 +87,7 @@ impl fmt::Display for BatchMark {
         let Self { log_end, is_transactional, last_sequence, last_offset_delta, index, .. } = self;
         let (producer, epoch, time) = (self.producer_id.get(), self.producer_epoch.get(), self.base_timestamp.get());
         write!(f, "{} {log_end} {is_transactional} {producer} {epoch} ", self.topic.get().simple())?;
-        write!(f, "{last_sequence} {time} {last_offset_delta} {index}")
+        write!(f, "{last_sequence} {time} {last_offset_delta} {index} {}", self.is_partly_kept)
     }
 }
 
@@ -122,7 +126,7 @@ mod tests {
     #[test]
     fn stored_marks_stay_readable() {
         let topic = "0000000000000000000000000000002a";
-        let (batch, attachment) = (format!("{topic} 17 true 5 1 9 1000 3 2"), format!("{topic} 12 route"));
+        let (batch, attachment) = (format!("{topic} 17 true 5 1 9 1000 3 2 false"), format!("{topic} 12 route"));
         let mark = BatchMark::parse(&format!("{batch} later")).unwrap();
         assert_eq!((mark.log_end.get(), mark.is_transactional, mark.index, mark.to_string()), (17, true, 2, batch));
         let mark = AttachmentMark::parse(&attachment).unwrap();

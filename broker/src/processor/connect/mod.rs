@@ -17,7 +17,7 @@ mod check;
 mod convert;
 mod feed;
 mod ledger;
-mod mirror;
+pub(super) mod mirror;
 mod offsets;
 pub(super) mod redrive;
 mod sink;

@@ -1,8 +1,9 @@
-//! The records that connectors repeat or skip when they are added or deleted, or get other topics or offsets.
+//! The records that connectors repeat or skip when they are added or deleted, get other topics or offsets, or stop mirroring a topic.
 
 use super::{Count, Counter, Counts, Impact, Offsets, offsets};
 use crate::config::connector::ConnectorSettings;
 use crate::processor::ConnectorOffset;
+use crate::processor::connect::mirror::uncopied;
 use crate::processor::error::FollowError;
 use millrace_metadata::{Connector, ConnectorKind, Image, StartAt, Topic};
 use millrace_model::{Offset, PartitionId};
@@ -54,6 +55,23 @@ impl Counter<'_> {
                 let impact = self.of_new_topic(new, twin.map(|twin| &**twin), &topic).await;
                 impacts.extend((old.is_some() || !impact.is_nothing()).then_some(impact));
             }
+        }
+        impacts
+    }
+
+    pub(super) async fn of_promotions(&self, after: &Image) -> Vec<Impact> {
+        let is_promoted =
+            |topic: &&Arc<Topic>| topic.is_mirror() && after.topic_by_id(topic.id).is_some_and(|it| !it.is_mirror());
+        let mut impacts = Vec::new();
+        for (topic, original) in
+            self.image.topics().filter(is_promoted).filter_map(|it| Some((it, it.mirror_of.as_ref()?)))
+        {
+            let counts = async {
+                let records = uncopied::offsets(self.parts, topic, original).await?;
+                Ok([Count::default(), Count { records, is_bound: records > 0 }])
+            };
+            let reason = "the topic gets no more records of its original".to_owned();
+            impacts.push(self.impact(format!("the mirror of {}", topic.name), reason, counts).await);
         }
         impacts
     }
@@ -126,7 +144,13 @@ impl Counter<'_> {
                 };
                 self.moved_from(&topic, &before, &after).await
             };
-            let reason = "it continues at the new offsets, unless its target stores a position".to_owned();
+            let mut reason = "it continues at the new offsets, unless its target stores a position".to_owned();
+            if let Some(letters) = settings(connector).dead_letter_topic {
+                let skip = format!("`millrace dead-letters redrive {letters} --skip`");
+                reason += &format!(
+                    "; before you resume it, {skip} passes over the letters of the records that it reads again"
+                );
+            }
             impacts.push(self.impact(subject(connector, &topic), reason, counts).await);
         }
         impacts

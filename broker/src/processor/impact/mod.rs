@@ -71,6 +71,7 @@ impl Processor {
         let counter = Counter { parts: &self.parts, image: before, began: Instant::now() };
         let mut impacts = counter.of_followers(after).await;
         impacts.extend(counter.of_connectors(after).await);
+        impacts.extend(counter.of_promotions(after).await);
         impacts
     }
 

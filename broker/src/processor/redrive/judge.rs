@@ -43,6 +43,8 @@ pub(super) struct Target {
 pub(super) enum Reader {
     /// Everybody, for the first time.
     All,
+    /// Everybody, who has got some parts of it already.
+    AllInPart,
     /// Everybody, a second time.
     AllAgain,
     /// Everybody, after the transforms of this source.
@@ -88,6 +90,9 @@ impl fmt::Display for Target {
         let topic = &self.topic;
         match &self.reader {
             Reader::All => write!(f, "the topic {topic}, which has not stored them"),
+            Reader::AllInPart => {
+                write!(f, "the topic {topic}, which has stored some parts of each, and gets those a second time")
+            }
             Reader::AllAgain => write!(f, "the topic {topic}, whose plugins and consumers all get them a second time"),
             Reader::Source(name) => write!(f, "the topic {topic}, through the transforms of the source {name}"),
             Reader::Follower { name, .. } => write!(f, "the plugin {name} of {topic}"),
@@ -120,7 +125,7 @@ impl Verdict {
         match self {
             Self::Send(target, _) => {
                 report.records += 1;
-                report.repeated += u64::from(target.reader == Reader::AllAgain);
+                report.repeated += u64::from(matches!(target.reader, Reader::AllInPart | Reader::AllAgain));
                 *report.to.entry(target.to_string()).or_default() += 1;
             }
             Self::LeaveOut(reason) => *report.left_out.entry(reason.to_string()).or_default() += 1,
@@ -215,12 +220,15 @@ impl<'a> Judge<'a> {
     ) -> Result<Verdict, FollowError> {
         let (name, partition) = (&topic.name, i64::from(letter.partition.get()));
         let index = mark.map(|mark| mark.index);
+        let reader = if mark.is_some_and(|mark| mark.is_partly_kept) { Reader::AllInPart } else { Reader::All };
         Ok(match &*self.fate(letter, topic, mark).await? {
-            Fate::Committed(_, stored) if index.is_some_and(|index| stored.contains(&index)) => {
+            Fate::Committed(_, stored)
+                if reader == Reader::All && index.is_some_and(|index| stored.contains(&index)) =>
+            {
                 Verdict::LeaveOut("another attempt of its producer has stored the record".into())
             }
             Fate::Committed(offset, _) => {
-                self.send(letter, Reader::All, index.map(|index| [partition, -1, offset.get(), index.into()]))
+                self.send(letter, reader, index.map(|index| [partition, -1, offset.get(), index.into()]))
             }
             Fate::Aborted => Verdict::LeaveOut("its transaction was aborted".into()),
             Fate::Undecided => {
@@ -233,7 +241,7 @@ impl<'a> Judge<'a> {
                 Verdict::LeaveOut("its batch was not stored, so its producer got no acknowledgement for it".into())
             }
             Fate::Unknown if self.request.unverified || mark.is_some_and(|mark| !mark.is_transactional) => {
-                self.send(letter, Reader::All, mark.and_then(|mark| mark.identity(partition)))
+                self.send(letter, reader, mark.and_then(|mark| mark.identity(partition)))
             }
             Fate::Unknown => Verdict::blocked(
                 format!("the log of {name} does not show whether the record is of a transaction that was aborted"),
@@ -252,7 +260,7 @@ impl<'a> Judge<'a> {
         if topic.view_of.is_some() {
             return Ok(Arc::new(Fate::Unknown));
         }
-        let Some(mark) = mark.map(|mark| mark.at(0)) else {
+        let Some(mark) = mark.map(|mark| mark.at(0, false)) else {
             let batches = match self.incomplete.entry(at) {
                 Entry::Occupied(entry) => entry.into_mut(),
                 Entry::Vacant(entry) => entry.insert(IncompleteBatches::read(self.parts, topic, at.partition).await?),
@@ -321,7 +329,10 @@ impl<'a> Judge<'a> {
         loop {
             match connectors::progress(&sink, self.position(&group, topic, letter).await?.as_ref(), letter.offset) {
                 SinkProgress::Passed => break,
-                SinkProgress::Rewound => return Ok(Verdict::LeaveOut(READ_AGAIN.into())),
+                SinkProgress::Rewound => {
+                    let next = "it reads the record again, unless its target stores a position; only in that case, resume it first";
+                    return Ok(Verdict::blocked(format!("the sink {name} was set back before the record"), next));
+                }
                 SinkProgress::Unsaved => {}
             }
             if Instant::now() >= *self.sink_deadline.get_or_insert_with(|| Instant::now() + SINK_PATIENCE.0) {

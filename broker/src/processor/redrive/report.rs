@@ -30,7 +30,7 @@ pub struct RedriveReport {
     pub records: u64,
     /// Their numbers by recipient.
     pub to: BTreeMap<String, u64>,
-    /// How many of them the readers of their topic get a second time.
+    /// How many of them the readers of their topic get a second time, as a whole or in part.
     pub repeated: u64,
     /// The numbers of letters that are passed over, by reason. They remain in the dead-letter topic.
     pub left_out: BTreeMap<String, u64>,

@@ -126,7 +126,7 @@ impl Courier<'_> {
                     inbox::wrap(letter.record, letter.offset, since, self.parts.clock.now())
                 }
                 Reader::Sink { .. } => inbox::wrap(letter.record, letter.offset, 0, self.parts.clock.now()),
-                Reader::All | Reader::AllAgain | Reader::Source(_) => letter.record,
+                Reader::All | Reader::AllInPart | Reader::AllAgain | Reader::Source(_) => letter.record,
             };
             parcels.entry(Arc::clone(target)).or_default().push((position, letter.partition, record));
         }

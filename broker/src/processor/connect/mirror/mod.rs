@@ -20,6 +20,7 @@ mod endpoint;
 mod groups;
 mod progress;
 mod topics;
+pub(in crate::processor) mod uncopied;
 
 use super::offsets::{Changes, SavedOffsets};
 use super::worker::{Patience, Worker};
