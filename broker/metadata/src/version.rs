@@ -39,6 +39,7 @@ pub enum MetadataVersion {
     /// A broker can neither start nor be unfenced with the address or the data directory of another one.
     /// Filters and routers can retract keys.
     /// After a loss of records, the logs of all replicas are compared. A replica on a full disk stays online if its partition needs it.
+    /// A plugin that a rollback adds again can continue at its position.
     V9 = 9,
 }
 
