@@ -34,7 +34,7 @@ pub fn compare_with_connect(pairs: &[Pair]) {
     let Some(java) = tools::java() else { return };
     let values = [
         r#"{"id":7,"name":"Ada","n":"12","x":2,"ok":"TRUE","t":1709208000123,"user":{"address":{"city":"Ulm"},"tags":[{"a":1}]}}"#,
-        r#"{"id":1,"id":9007199254740993,"n\u0061me":"\"\ud83d\ude00\n","n":-2.9,"x":"1e3","ok":0,"t":-1,"user":{"empty":{}}}"#,
+        r#"{"id":9007199254740993,"n\u0061me":"\"\ud83d\ude00\n","n":-2.9,"x":"1e3","ok":0,"t":-1,"user":{"empty":{}}}"#,
         r#"{ "id" : true, "name" : "", "n" : null, "x" : false, "ok" : true, "t" : null, "user" : null }"#,
     ];
     let cases = Vec::from_iter(pairs.iter().map(|pair| (pair, values.map(|value| record(value.into())).into())));

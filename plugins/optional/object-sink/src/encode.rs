@@ -66,8 +66,6 @@ fn next_row_group<'a>(
     {
         each_field(line, |name, json| {
             if let Some(cells) = columns.position(name).and_then(|position| all.get_mut(position)) {
-                // If a name occurs twice, its last value counts.
-                cells.pop_if(|(row, _)| *row == rows);
                 cells.extend((json != "null").then_some((rows, json)));
             }
             Ok(())

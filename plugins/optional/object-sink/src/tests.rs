@@ -124,7 +124,8 @@ fn a_record_that_does_not_fit_the_schema_is_rejected() {
     for value in [r#"{"i":2147483648}"#, r#"{"i":"1"}"#, r#"{"s":"\ud800"}"#, r#"{"t":"today"}"#, r#"{"x":1}"#, "1"] {
         assert_eq!(put(&mut sink, &[(0, value)]).unwrap().len(), 1, "{value}");
     }
-    assert_eq!(put(&mut sink, &[(0, r#"{"i":1,"i":null,"t":"2026-01-01T00:00:00+01:00"}"#), (1, "{}")]), Ok(vec![]));
+    assert_eq!(put(&mut sink, &[(0, r#"{"i":1,"i":null}"#)]).unwrap().len(), 1, "a repeated name");
+    assert_eq!(put(&mut sink, &[(0, r#"{"i":null,"t":"2026-01-01T00:00:00+01:00"}"#), (1, "{}")]), Ok(vec![]));
     sink.flush(true).unwrap();
 }
 
