@@ -19,7 +19,7 @@ const FILE: &str = ".reserve";
 /// The size of a reserve in bytes, unless that is more than an eighth of the volume.
 const LARGEST: u64 = 32 << 20;
 /// Its size on a volume of unknown size.
-const SMALLEST: u64 = 128 << 10;
+const SMALLEST: u64 = 256 << 10;
 /// A disk counts as full if it has less than this, or than a quarter of the reserve, for the next batches.
 const HEADROOM: u64 = 1 << 20;
 /// The size of a disk block in most file systems.
@@ -46,6 +46,8 @@ struct Reserve {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     is_in_use: AtomicBool,
+    /// Whether less than half is left. What is free then belongs to higher priorities than [`Priority::Reading`].
+    is_low: AtomicBool,
     /// Held while the file changes, and until the write that got its space has ended.
     turn: Mutex<()>,
 }
@@ -69,7 +71,8 @@ impl Reserve {
         };
         let _turn = lock(&self.turn);
         let Ok(file) = self.disk.open(&self.dir.join(FILE), Open::Write) else { return outcome };
-        let (before, least) = (file.len()?, self.size_and_free().0 / 4 * quarters_left);
+        let (before, size) = (file.len()?, self.size_and_free().0);
+        let least = size / 4 * quarters_left;
         let mut left = before;
         for attempt in 0..ATTEMPTS {
             if left <= least || !outcome.as_ref().is_err_and(is_full) {
@@ -77,6 +80,7 @@ impl Reserve {
             }
             left = left.saturating_sub(bytes.next_multiple_of(BLOCK) + (BLOCK << (2 * attempt))).max(least);
             self.is_in_use.store(true, Ordering::Release);
+            self.is_low.store(left < size / 2, Ordering::Release);
             file.set_len(left)?;
             outcome = act();
         }
@@ -106,10 +110,9 @@ impl Reserve {
             if possible > len {
                 drop(grow(&*file, len, possible));
             }
-        } else if len < size {
-            file.sync_data()?;
         }
-        grown
+        self.is_low.store(grown.as_ref().is_err_and(is_full) && file.len()? < size / 2, Ordering::Release);
+        grown.and_then(|()| if len < size { file.sync_data() } else { Ok(()) })
     }
 }
 
@@ -137,6 +140,7 @@ impl ReservingDisk {
                 disk: Arc::clone(&disk),
                 dir,
                 is_in_use: AtomicBool::new(false),
+                is_low: AtomicBool::new(false),
                 turn: Mutex::default(),
             })
         };
@@ -234,13 +238,18 @@ struct ReservingFile {
 
 impl ReservingFile {
     fn write_with(&self, priority: Priority, position: u64, from: &mut [IoSlice<'_>]) -> io::Result<()> {
+        let is_refused = match priority {
+            Priority::Records => self.reserve.is_in_use.load(Ordering::Acquire),
+            Priority::Reading => self.reserve.is_low.load(Ordering::Acquire),
+            Priority::Upkeep | Priority::Metadata => false,
+        };
+        if is_refused {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         if priority != Priority::Records {
             let bytes = from.iter().map(|slice| slice.len() as u64).sum();
             // An attempt advances its slices.
             return self.reserve.provide(priority, bytes, || self.file.write_all_at(position, &mut from.to_vec()));
-        }
-        if self.reserve.is_in_use.load(Ordering::Acquire) {
-            return Err(io::ErrorKind::StorageFull.into());
         }
         self.file.write_all_at(position, from)
     }
@@ -322,6 +331,14 @@ mod tests {
         let (_, disk) = full_disk();
         let written = ["/records", "/reading", "/upkeep", "/metadata"].map(|path| fill(&disk, path));
         assert_eq!(written, [0, SMALLEST / 2, SMALLEST / 4, SMALLEST / 4]);
+    }
+
+    #[test]
+    fn groups_do_not_take_what_the_metadata_has_left_over() {
+        let (_, disk) = full_disk();
+        assert_eq!(fill(&disk, "/reading"), SMALLEST / 2);
+        disk.open(Path::new("/metadata"), Open::Create).unwrap().write_all_at(0, &mut [IoSlice::new(b"a")]).unwrap();
+        assert_eq!(fill(&disk, "/reading"), SMALLEST / 2);
     }
 
     #[test]
