@@ -159,8 +159,8 @@ pub const VARIANTS: &[Variant] = &[
         edits: &[
             edit(
                 "broker/src/cluster/quorum.rs",
-                ".max(unreached)",
-                ".max(if BROKEN { Duration::ZERO } else { unreached })",
+                ".max(self.unreached_for(node))",
+                ".max(if BROKEN { Duration::ZERO } else { self.unreached_for(node) })",
             ),
             edit(
                 "broker/src/cluster/lease.rs",

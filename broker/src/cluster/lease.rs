@@ -102,7 +102,7 @@ impl Quorum {
             }
             let Answer { sent, response, .. } = self.links.answer(*voter)?;
             // An earlier release does not say whom it follows.
-            let Some(response) = response else { return Some(sent).filter(|_| self.has_majority()) };
+            let Some(response) = response else { return self.has_majority().then_some(sent) };
             let (_, silent_ms) = response.controller.filter(|(controller, _)| *controller == self.me)?;
             sent.checked_sub(Duration::from_millis(silent_ms))
         };
