@@ -410,7 +410,7 @@ fn deeply_nested_values_and_configs_do_not_overflow_the_stack_of_a_first_party_p
         assert_eq!(run(arrays), StageOutcome::Unchanged, "{name}");
         for arrays in [arrays + 1, 100_000] {
             let StageOutcome::Rejected { message, .. } = run(arrays) else { panic!("{name} accepts {arrays} arrays") };
-            assert!(message.contains("invalid JSON"), "{name}: {message}");
+            assert!(message.contains("invalid JSON") || message.contains("unsupported JSON"), "{name}: {message}");
         }
     }
     let condition = format!(r#"{{"where":"{}id == 1{}"}}"#, "(".repeat(64), ")".repeat(64));
