@@ -26,6 +26,8 @@ const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Kafka Connect's name for the stage at which a sink refuses a record.
 const PUT: &str = "TASK_PUT";
+/// The records of a call take about this fraction of the sink's memory at most, however large their batch is or transforms have made it.
+const SHARE_OF_MEMORY: u64 = 8;
 /// While so many partitions wait for another attempt, no more records are fetched.
 const MOST_WAITING: usize = 16;
 
@@ -240,20 +242,21 @@ impl SinkTask<'_> {
         Ok(())
     }
 
-    /// Passes the open records to the sink. Returns those that it wants again.
+    /// Passes the open records to the sink, as far as they fit its memory. Returns those that it wants again, and those that it did not get.
     async fn put(&mut self, delivery: &mut Delivery) -> Result<Vec<Unconfirmed>, Failure> {
         let Delivery { topic, partition, offsets, rows, refused, .. } = delivery;
-        let Some(batch) = &rows.batch else { return Ok(Vec::new()) };
-        let (mut records, header) = (Records::default(), batch.header());
-        records
-            .parse(batch.records_section(), header.records_count, header.base_timestamp.get())
-            .map_err(Failure::retriable)?;
-        let of_rows =
-            rows.sources.iter().filter_map(|source| offsets.get(*source)).map(|offset| offset.get()).collect();
+        let most = usize::try_from(self.settings.limits.memory / SHARE_OF_MEMORY).unwrap_or(usize::MAX);
+        let records = first_records(rows, most)?;
+        let count = records.len();
+        if count == 0 {
+            return Ok(Vec::new());
+        }
+        let sources = rows.sources.iter().take(count);
+        let of_rows = sources.filter_map(|source| offsets.get(*source)).map(|offset| offset.get()).collect();
         self.buffers = true;
         let unconfirmed = self.instance.put((Arc::clone(topic), *partition), of_rows, records).await?;
-        let (metrics, confirmed) = (&self.worker.metrics, rows.sources.len().saturating_sub(unconfirmed.len()));
-        let (rejected, again): (Vec<_>, Vec<_>) =
+        let (metrics, confirmed) = (&self.worker.metrics, count.saturating_sub(unconfirmed.len()));
+        let (rejected, mut again): (Vec<_>, Vec<_>) =
             unconfirmed.into_iter().partition(|it| it.outcome == Outcome::Rejected);
         refused.extend(rejected.into_iter().map(|it| Refused {
             source: source(rows, &it),
@@ -264,6 +267,8 @@ impl SinkTask<'_> {
         metrics.records.inc_by(confirmed as u64);
         metrics.uncertain.inc_by(uncertain as u64);
         metrics.retried.inc_by(if confirmed == 0 { (again.len() - uncertain) as u64 } else { 0 });
+        let later = |index: usize| Unconfirmed { index: index as u32, outcome: Outcome::Retry, reason: String::new() };
+        again.extend((count..rows.sources.len()).map(later));
         Ok(again)
     }
 
@@ -343,6 +348,23 @@ impl SinkTask<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns the first records that have about `most` bytes in a call, and at least one. The results of one source stay together.
+fn first_records(rows: &Rows, most: usize) -> Result<Records, Failure> {
+    let parse = |rows: &Rows| -> Result<Records, Failure> {
+        let mut records = Records::default();
+        if let Some(batch) = &rows.batch {
+            let (section, header) = (batch.records_section(), batch.header());
+            records.parse(section, header.records_count, header.base_timestamp.get()).map_err(Failure::retriable)?;
+        }
+        Ok(records)
+    };
+    let all = parse(rows)?;
+    let fitting = all.chunks(most).next().map_or(0, |first| first.end);
+    let last = rows.sources.get(fitting.saturating_sub(1));
+    let count = rows.sources.partition_point(|source| Some(source) <= last);
+    if count == all.len() { Ok(all) } else { parse(&rows.select(|at| at < count)?) }
 }
 
 fn source(rows: &Rows, record: &Unconfirmed) -> usize {
