@@ -2,11 +2,17 @@
 
 use crate::aggregates::{apply, expect_values, files};
 use crate::commands::{done, run};
+use crate::probe::topics::name;
+use millrace_protocol::messages::DeleteRecordsRequest;
+use millrace_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use millrace_tests::broker::{Broker, millrace, skipped_on_kafka, skipped_on_several_nodes};
 use millrace_tests::cluster::Cluster;
+use millrace_tests::leash::Leashed;
 use millrace_tests::patience::until;
 use millrace_tests::rest;
+use millrace_tests::wire::ask;
 use serde_json::Value;
+use std::process::Stdio;
 
 const HALTING: &str = "[[plugin]]\nuse = 'validate-json'\nstage = 'follow'\noutputs = ['out']\non-fault = 'halt'\n\
                        limits.time = '10s'\nconfig.schema.required = ['id']\n";
@@ -102,4 +108,29 @@ fn the_manual_explains_every_code() {
         page.split("## Codes").nth(1).unwrap().lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
     let codes = millrace::problems::Code::ALL.iter().map(|code| code.name());
     assert_eq!(rows.collect::<Vec<_>>(), codes.collect::<Vec<_>>());
+}
+
+#[test]
+fn a_view_that_stands_at_a_record_and_records_that_a_plugin_has_missed_are_listed() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let broker = Broker::start();
+    let view = HALTING.replace("'follow'\noutputs = ['out']", "'fetch'");
+    apply(&broker, &[("in", HALTING), ("out", ""), ("view", &format!("kind = 'view'\nof = 'in'\n{view}"))]);
+    done(&broker, &["plugin", "pause", "in"], "");
+    done(&broker, &["produce", "in"], "{}\n{}\n{\"id\":3}\n");
+    let mut reading = std::process::Command::new(millrace());
+    reading.args(["consume", "view", "--from", "beginning", &format!("--broker=127.0.0.1:{}", broker.http())]);
+    let reading = Leashed::spawn(reading.stderr(Stdio::null()));
+    assert!(has(&await_problem(broker.http(), "plugin-halted", "topic view"), "cause", "at offset 0 of partition 0"));
+    drop(reading);
+
+    let before = DeleteRecordsPartition::default().with_offset(2);
+    let topic = DeleteRecordsTopic::default().with_name(name("in")).with_partitions(vec![before]);
+    ask(&broker.bootstrap(), &DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(30_000))
+        .unwrap();
+    done(&broker, &["plugin", "resume", "in"], "");
+    let skipped = await_problem(broker.http(), "records-skipped", "topic in, plugin validate-json");
+    assert!(has(&skipped, "cause", "2 offsets from 0 on"), "{skipped}");
 }

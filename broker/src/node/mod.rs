@@ -586,6 +586,7 @@ async fn open_plugins(
         decompressed_limit: DECOMPRESSED_LIMIT,
         cluster: options.cluster.is_some().then(|| cluster.clone()),
         policy: Arc::new(options.connectors.clone().without(private_paths(options))),
+        problems: cluster.problems().clone(),
         host_grants: options.plugins.host_grants,
     };
     let (disk, clock) = (Arc::clone(&seams.disk), Arc::clone(&seams.clock));

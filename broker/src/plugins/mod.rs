@@ -25,6 +25,7 @@ mod refusals;
 mod run;
 mod shadow;
 mod stage;
+mod standstill;
 #[cfg(test)]
 mod tests;
 
@@ -42,6 +43,7 @@ use crate::cluster::ClusterHandle;
 use crate::config::connector::ConnectorPolicy;
 use crate::metrics::{Metrics, PluginUsage};
 use crate::partition::{BatchStage, StageProvider};
+use crate::problems::Problems;
 use bytes::Bytes;
 use components::Components;
 use futures::FutureExt;
@@ -82,6 +84,8 @@ pub struct Options {
     pub policy: Arc<ConnectorPolicy>,
     /// Whether plugins may be granted the clock and random numbers on this node.
     pub host_grants: HostGrants,
+    /// The problems of this node.
+    pub problems: Problems,
 }
 
 /// The plugins of this node. Clones share them.
@@ -97,6 +101,7 @@ struct PluginsInner {
     decompressed_limit: usize,
     policy: Arc<ConnectorPolicy>,
     host_grants: HostGrants,
+    problems: Problems,
     /// The pipelines in use.
     stages: Mutex<BTreeMap<TopicId, Weak<TopicStage>>>,
     refusals: RecentRefusals,
@@ -143,6 +148,7 @@ impl Plugins {
             decompressed_limit: options.decompressed_limit,
             policy: options.policy,
             host_grants: options.host_grants,
+            problems: options.problems,
             stages: Mutex::default(),
             refusals: RecentRefusals::default(),
             dead_letters: OnceLock::new(),

@@ -8,6 +8,7 @@ use super::error::AttachmentError;
 use super::pipeline::{AttachmentState, Pipeline, Processed};
 use super::refusals::{Effect, Refusal};
 use super::shadow::Taps;
+use super::standstill::Standstill;
 use super::{PluginsInner, job};
 use crate::metrics::{PartitionLag, PipelineMetrics, PluginMetrics, RecordBalance};
 use crate::partition::{BatchStage, RecordRejection, StageContext, StageOutcome};
@@ -47,6 +48,7 @@ pub struct TopicStage {
     too_large: LogLimiter,
     /// Limits the log lines about batches for which the plugins could not run.
     unavailable: LogLimiter,
+    standstill: Option<Arc<Standstill>>,
     /// The last start and its time.
     started: Mutex<Option<(u64, Started)>>,
     weak: Weak<Self>,
@@ -79,6 +81,7 @@ impl TopicStage {
         Arc::new_cyclic(|weak| Self {
             metrics: plugins.metrics.pipeline(topic),
             states: AttachmentState::all(&plugins.metrics, topic, &attachments, earlier),
+            standstill: Standstill::new(&plugins.problems, topic, &attachments),
             plugins,
             topic: topic.into(),
             attachments,
@@ -121,6 +124,10 @@ impl TopicStage {
         }
         let start =
             start(Arc::clone(&self.plugins), Arc::clone(&self.topic), self.attachments.clone(), self.states.clone());
+        // The future can outlive the stage.
+        let standstill = self.standstill.as_ref().map(Arc::downgrade).unwrap_or_default();
+        let start =
+            start.inspect(move |started| drop(standstill.upgrade().inspect(|it| it.started(started.as_ref().err()))));
         let started = start.boxed().shared();
         *last = Some((now, started.clone()));
         started
@@ -302,6 +309,15 @@ impl TopicStage {
             }
         }
         self.metrics.refused.inc();
+        let Some(standstill) = &self.standstill else { return };
+        let is_refused = self.effect_on_batches() == Effect::BatchRefused;
+        match outcome {
+            StageOutcome::Unavailable { message } => standstill.unavailable(message),
+            StageOutcome::Outgrown { message } => standstill.refused(context, message),
+            StageOutcome::Rejected { message, .. } if is_refused => standstill.refused(context, message),
+            StageOutcome::TooLarge(error) if is_refused => standstill.refused(context, &error.to_string()),
+            _ => {}
+        }
     }
 
     /// Keeps the reason for which a whole batch was refused, or for which a plugin at the stage follow does not advance.

@@ -49,6 +49,7 @@ impl Room {
             cluster: None,
             policy: Arc::default(),
             host_grants: HostGrants::ALL,
+            problems: Problems::default(),
         };
         let metrics = Metrics::new();
         let plugins = Plugins::open(options, Arc::new(OsDisk), clock, runtime, threads, metrics.clone()).unwrap();

@@ -9,6 +9,7 @@ use crate::metrics::PartitionLag;
 use crate::plugins::{Effect, TopicStage};
 use crate::problems::{Code, LagTrend, Probe, Slot};
 use millrace_model::{Offset, Timestamp, TopicPartition};
+use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -16,6 +17,8 @@ use tokio::time::Instant;
 
 /// A position that stands for this long while records wait is a problem: the first if the task has named a reason, else the second.
 const STANDSTILL: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(20));
+/// The time for which skipped records are listed.
+const SKIPPED_FOR: Duration = Duration::from_secs(3600);
 /// The period of the trend of the lag.
 const PERIOD: Duration = Duration::from_secs(15);
 
@@ -23,7 +26,7 @@ const PERIOD: Duration = Duration::from_secs(15);
 /// not known, the whole partition counts.
 pub(super) fn report(task: &Task, stage: &TopicStage) -> (Arc<PartitionLag>, Arc<dyn Probe>) {
     let (topic, name, problems) = (&task.position.topic, &task.follower.follow.name, task.parts.cluster.problems());
-    let subject = format!("topic {topic}, plugin {name}");
+    let subject = subject(task);
     let watch = Arc::new(PositionWatch {
         parts: Arc::clone(&task.parts),
         at: task.at,
@@ -48,6 +51,22 @@ pub(super) fn report(task: &Task, stage: &TopicStage) -> (Arc<PartitionLag>, Arc
     stage.add_lag(&lag);
     problems.add_probe(&probe);
     (lag, probe)
+}
+
+/// Reports that the records at these offsets were deleted before the task had read them.
+pub(super) fn report_skipped(task: &Task, Range { start, end }: Range<Offset>) {
+    let (topic, partition) = (&*task.position.topic, task.position.partition);
+    tracing::warn!(topic, partition, position = %start, from = %end, "the next records of a plugin at the stage follow were deleted");
+    let slot = || task.parts.cluster.problems().slot(Code::RecordsSkipped, subject(task));
+    task.follower.skipped.get_or_init(slot).report_for(
+        SKIPPED_FOR,
+        format!("{} offsets from {start} on were deleted from partition {partition} before it had read them", end.since(start)),
+        format!("produce these records again if the outputs need them; raise the retention of {topic}, or keep the plugin from falling behind"),
+    );
+}
+
+fn subject(task: &Task) -> String {
+    format!("topic {}, plugin {}", task.position.topic, task.follower.follow.name)
 }
 
 /// Watches the position of one task.

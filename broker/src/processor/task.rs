@@ -20,6 +20,7 @@ use super::timekeeper::{SharedTime, Timekeeper};
 use crate::metrics::RecordBalance;
 use crate::partition::{PartitionHandle, RecordOffsets, RecordRejection, StageContext};
 use crate::plugins::{Effect, Processed, Stores, TopicStage};
+use crate::problems::Slot;
 use millrace_metadata::{Attachment, FaultPolicy, Follow, FollowControl, Grants, MetadataVersion, StartAt};
 use millrace_model::{Batch, Compression, LeaderEpoch, LogLimiter, Offset, TopicPartition};
 use redriven::InboxWatch;
@@ -27,7 +28,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -53,6 +54,8 @@ pub(super) struct Follower {
     stage: Arc<TopicStage>,
     turns: Semaphore,
     reported: LogLimiter,
+    /// The problem of records that were deleted before it had read them.
+    pub skipped: OnceLock<Slot>,
     /// The outputs, as they are in the metadata with this index.
     outputs: Mutex<(u64, Arc<Outputs>)>,
     table: Option<Table>,
@@ -72,6 +75,7 @@ impl Follower {
             stage,
             turns: Semaphore::new(AT_ONCE),
             reported: LogLimiter::default(),
+            skipped: OnceLock::new(),
             outputs: Mutex::default(),
         })
     }
@@ -396,8 +400,7 @@ impl Task {
         let (reader, last_stable) = (partition.reader().clone(), partition.last_stable_offset());
         let (position, from) = (range.start, range.start.max(reader.start_offset()));
         if from != position {
-            let (topic, partition) = (&*self.position.topic, self.position.partition);
-            tracing::warn!(topic, partition, %position, %from, "the next records of a plugin at the stage follow were deleted");
+            super::lag::report_skipped(self, position..from);
         }
         let most = self.follower.follow.state_bytes.map_or(usize::MAX, |_| RECORDS_OF_AGGREGATE);
         self.parts.compute(move || source::read(&reader, from..range.end, last_stable, most)).await?
