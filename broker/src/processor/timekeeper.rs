@@ -29,7 +29,7 @@ const FIRST_SURVEY: Duration = Duration::from_secs(1);
 /// How often a task with open windows checks its `idle-timeout`.
 const IDLE_CHECK: Duration = Duration::from_millis(200);
 /// How long the last record waits for its time, in addition to `upstream-idle`, and at most.
-const LAST_RECORD: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(60));
+const LAST_RECORD: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(60));
 /// How long a failure in a call without records is listed. The task repeats the call sooner.
 const FAILURE_LISTED: Duration = Duration::from_secs(30);
 /// How long late records stay in the list of problems.
