@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 
-/// The time between two probes of the controller, and of a node without one.
+/// The time between two probes of the controller, of a node without one, and after a failure.
 const INTERVAL: Duration = Duration::from_millis(200);
 /// The same for the other nodes.
 const SLOW_INTERVAL: Duration = Duration::from_secs(1);
@@ -96,7 +96,7 @@ impl Prober {
             );
             quorum.renew_own_lease();
             self.report_conflict();
-            let is_watchful = quorum.is_controller() || !quorum.contact.is_fresh();
+            let is_watchful = quorum.is_controller() || !quorum.contact.is_fresh() || self.failing_since.is_some();
             let interval = if is_watchful && self.is_expected() { INTERVAL } else { SLOW_INTERVAL };
             let closed = async {
                 match &self.connected {
