@@ -59,7 +59,8 @@ impl World {
         let Some(active @ ActiveFault { fault, victims, links, .. }) = &lane.active_fault else { return false };
         // A transactional client that is cut off would hold up the plugins until its transaction times out.
         let may_be_cut = |end| end == READERS || self.servers.iter().any(|server| server.address() == end);
-        let can_last = self.scenario.lasting.contains(fault) || matches!(fault, Fault::Crash | Fault::SlowNames);
+        let can_last = self.scenario.lasting.iter().any(|it| self.possible(*it) == *fault)
+            || matches!(fault, Fault::Crash | Fault::SlowNames);
         can_last
             && !victims.is_empty()
             && victims.iter().all(|victim| self.outsiders.contains(victim))

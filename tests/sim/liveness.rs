@@ -47,6 +47,9 @@ impl World {
         }
         let staying: Vec<_> = lanes.iter().filter_map(|lane| lane.active_fault.as_ref()).collect();
         let staying = Vec::from_iter(staying.iter().map(|it| (it.fault, self.servers[it.victims[0]].address())));
+        if staying.is_empty() {
+            return Err("no fault stays, so liveness cannot be checked".to_owned());
+        }
         self.note(format!("these faults stay: {staying:?}"));
         let mut due_ms = 0_u64;
         for _ in 0..self.random.one_of(&[2, 2, 2, 4]) {
