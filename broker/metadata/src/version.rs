@@ -40,6 +40,7 @@ pub enum MetadataVersion {
     /// Filters and routers can retract keys.
     /// After a loss of records, the logs of all replicas are compared. A replica on a full disk stays online if its partition needs it.
     /// A plugin that a rollback adds again can continue at its position.
+    /// Aggregates have options for late records and idle partitions.
     V9 = 9,
 }
 
