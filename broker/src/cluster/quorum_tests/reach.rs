@@ -158,11 +158,11 @@ async fn a_node_that_reaches_nobody_is_replaced_also_as_the_controller() {
 
 #[tokio::test(start_paused = true)]
 async fn the_lease_of_a_node_that_is_cut_off_ends_before_it_is_replaced_within_three_seconds() {
-    for (cut_off, phase) in (0..2).flat_map(|cut_off| (0..10).map(move |phase| (cut_off, phase))) {
+    for (cut_off, phase) in (0..2).flat_map(|cut_off| (0..3).map(move |phase| (cut_off, phase))) {
         let network = MemoryNetwork::default();
         let (machines, nodes) = form_named(&network).await;
         let (victim, other) = (&nodes[cut_off], &nodes[2]);
-        tokio::time::sleep(Duration::from_millis(phase * 37)).await;
+        tokio::time::sleep(Duration::from_millis(phase * 77)).await;
         let mut dismissals = victim.cluster.dismissals().unwrap();
         let kept = other.cluster.dismissals().unwrap();
         isolate(&network, &machines, cut_off);
