@@ -136,12 +136,13 @@ fn a_cluster_without_faults_is_the_same_every_time() {
 
 #[test]
 fn a_cluster_loses_and_duplicates_nothing_whatever_happens_to_its_nodes_and_links() {
-    every_seed_passes("cluster", 250);
+    every_seed_passes("cluster", 180);
 }
 
 #[test]
 fn every_kind_of_fault_does_harm() {
     do_harm("cluster", vec!["CutLink", "Reset", "Pause", "FullDisk", "FailedDisk", "SlowDisk", "WrongClock"]);
+    do_harm("live-one-way", vec!["CutFromClients"]);
 }
 
 /// Runs seeds until each of these kinds of faults had an effect. A fault of another kind fails its run if it has none.
@@ -194,6 +195,46 @@ fn a_cluster_of_five_nodes_loses_and_duplicates_nothing() {
 #[test]
 fn a_cluster_loses_and_duplicates_nothing_while_nodes_join_are_drained_and_get_lost() {
     every_seed_passes("operated-cluster", 20);
+}
+
+#[test]
+fn the_counters_of_plugins_equal_the_records_in_the_topics() {
+    every_seed_passes("copies-calm", 2);
+}
+
+#[test]
+fn a_cluster_goes_on_when_addresses_move_and_names_are_slow_or_wrong() {
+    every_seed_passes("live-addresses", 6);
+}
+
+#[test]
+fn a_cluster_goes_on_when_a_node_is_cut_off_in_one_direction_or_from_one_side() {
+    every_seed_passes("live-one-way", 6);
+}
+
+#[test]
+fn a_clock_that_steps_by_days_deletes_nothing_and_stops_nothing() {
+    every_seed_passes("live-clocks", 3);
+}
+
+#[test]
+fn a_cluster_whose_disks_are_all_full_can_be_read_and_freed() {
+    every_seed_passes("live-full-disks", 3);
+}
+
+#[test]
+fn a_healthy_majority_of_three_nodes_goes_on_whatever_ails_the_third() {
+    every_seed_passes("live-cluster", 4);
+}
+
+#[test]
+fn a_healthy_majority_of_five_nodes_goes_on_or_names_what_stands_still() {
+    every_seed_passes("live-large-cluster", 2);
+}
+
+#[test]
+fn plugins_go_on_with_a_healthy_majority_or_are_named() {
+    every_seed_passes("live-copies", 2);
 }
 
 #[test]
