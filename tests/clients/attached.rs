@@ -142,7 +142,7 @@ fn dead_letters_are_sent_back_as_they_were_after_a_rollback() {
 }
 
 #[test]
-fn an_operator_learns_which_plugin_ends_and_why_one_has_stopped() {
+fn an_operator_learns_which_plugin_ends_and_which_one_needs_a_topic() {
     if skipped_on_kafka("it has no plugins") {
         return;
     }
@@ -158,9 +158,7 @@ fn an_operator_learns_which_plugin_ends_and_why_one_has_stopped() {
         let (_, _, notes) = plan(&format!("{second}{key}"));
         assert!(notes.contains(warning), "{notes}");
     }
-    millrace(&broker, "topic delete out");
-    millrace(&broker, "produce in a");
-    until(|| millrace(&broker, "plugin refusals in"), |all| all.contains("the topic out does not exist"));
+    fails(&broker, "topic delete out", "it is an output of the plugin tally of in");
 }
 
 #[test]

@@ -87,12 +87,7 @@ fn only_the_records_of_committed_transactions_are_sent_back() {
     apply(&broker, &[("in", &DYNAMIC.replace("1s", "2s"))]);
     begin(&producer, "reject open", now);
     apply(&broker, &[("in", "")]);
-    says(
-        &broker,
-        REDRIVE,
-        0,
-        &["1 left out: its transaction was aborted", "1 letters from 0:2 on wait", "sent back: 1"],
-    );
+    says(&broker, REDRIVE, 0, &["1 left out: its transaction was aborted", "from 0:2 on wait (1)", "sent back: 1"]);
     producer.commit_transaction(PATIENCE).unwrap();
     expect_values_of(&broker, &["reject committed"]);
     says(&broker, REDRIVE, 0, &["sent back: 1"]);

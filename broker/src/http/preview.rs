@@ -60,7 +60,10 @@ pub(super) async fn of_request(context: &HttpContext, request: PreviewRequest) -
             only(Command::Connector { name: connector(&name)?.name.clone(), change: ConnectorChange::Delete })
         }
         PreviewRequest::DeleteTopics(names) => {
-            only(Command::DeleteTopics { topics: names.iter().map(|name| id(name)).collect::<Result<_, _>>()? })
+            // A topic that does not exist does not keep the command from deleting the others.
+            let topics = names.iter().filter_map(|name| id(name).ok()).collect();
+            let warnings = names.iter().filter_map(|name| Some(id(name).err()?.to_string())).collect();
+            Plan { warnings, ..only(Command::DeleteTopics { topics }) }
         }
         PreviewRequest::Promote(names) => {
             let promote = |name: &String| {

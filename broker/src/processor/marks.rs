@@ -77,7 +77,7 @@ impl BatchMark {
     /// Returns numbers that are the same for all attempts to send the record to a partition, if its producer is idempotent. The second is not
     /// negative.
     pub fn identity(&self, partition: i64) -> Option<[i64; 4]> {
-        let batch = i64::from(self.producer_epoch.get()) << 32 | i64::from(self.last_sequence);
+        let batch = (i64::from(self.producer_epoch.get()) << 32) | i64::from(self.last_sequence);
         self.producer_id.is_some().then(|| [partition, self.producer_id.get(), batch, self.index.into()])
     }
 }

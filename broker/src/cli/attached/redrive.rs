@@ -57,7 +57,7 @@ pub fn run(options: &RedriveOptions, output: &mut Output) -> Result<(), CliError
     for RedriveStop { partition, offset, remaining, reason, .. } in report.stops.iter().filter(|it| it.next.is_none()) {
         let reason = printable(reason);
         output.note(format!(
-            "note: {remaining} letters from {partition}:{offset} on wait, because {reason}; run the command again later"
+            "note: the letters from {partition}:{offset} on wait ({remaining}), because {reason}; run the command again later"
         ));
     }
     let failure = failure(&report);

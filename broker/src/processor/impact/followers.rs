@@ -27,7 +27,7 @@ impl<'a> Attached<'a> {
     }
 
     /// Returns the plugin with its topic and its name in another image.
-    fn within<'b>(self, image: &'b Image) -> Option<Attached<'b>> {
+    fn within(self, image: &Image) -> Option<Attached<'_>> {
         let topic = image.topic_by_id(self.topic.id)?;
         Attached::of(topic, &topic.attachments).find(|it| it.follow.name == self.follow.name)
     }
