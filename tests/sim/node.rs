@@ -465,16 +465,15 @@ impl Start {
         }
         setup.history.note(format!("{machine}: the node serves"));
         let list_problems = async {
-            while setup.lists_problems {
+            loop {
                 *console.problems.lock().unwrap() = Some(node.problems());
                 tokio::time::sleep(PROBLEMS_INTERVAL).await;
             }
-            std::future::pending().await
         };
         tokio::select! {
             biased;
             _ = shutdown.wait_for(|is_due| *is_due) => {}
-            () = list_problems => {}
+            () = list_problems, if setup.lists_problems => {}
         }
         console.clear();
         node.shutdown().await.map_err(|error| error.to_string())
