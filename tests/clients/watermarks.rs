@@ -155,12 +155,7 @@ fn dedupe_and_a_plugin_that_only_knows_the_stream_time_follow_the_slowest_partit
     apply(&broker, &[("in", "partitions = 3")]);
     // Each origin occurs in two consecutive minutes of every hour, in different partitions.
     let flight = |minute: i64| (minute as i32 % 3, minute, format!("o{}", minute % 60 / 2));
-    produce(
-        &broker.bootstrap(),
-        "in",
-        first,
-        &Vec::from_iter((0..600).map(flight).chain([(1, 700, "end".to_owned())])),
-    );
+    produce(&broker.bootstrap(), "in", first, &Vec::from_iter((0..600).map(flight)));
     let aggregate = "stage = 'follow'\nstate = '1MiB'\nlimits.time = '10s'";
     let mixed = format!(
         "[[plugin]]\nuse = 'dedupe'\n{aggregate}\noutputs = ['unique']\nconfig.within = '10m'\n\
@@ -170,6 +165,9 @@ fn dedupe_and_a_plugin_that_only_knows_the_stream_time_follow_the_slowest_partit
     let dir = files(&[("in", &source), ("mixed", &mixed), ("unique", ""), ("hours", "")]);
     std::fs::write(dir.path().join("hours.wasm"), guest("hours")).unwrap();
     done(&broker, &["apply", dir.path().to_str().unwrap()], "");
+    // This plugin closes windows only when it gets a record, so the one that closes the last hour must be the last of its topic.
+    until(|| read(&broker.bootstrap(), "mixed").len(), |found| *found == 600);
+    produce(&broker.bootstrap(), "in", first, &[(1, 700, "end".to_owned())]);
     expect_values(&broker, "hours", &["60"; 10].join(" "));
     let unique = until(|| read(&broker.bootstrap(), "unique").len(), |found| *found > 300);
     assert_eq!(unique, 301);

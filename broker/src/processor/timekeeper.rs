@@ -267,7 +267,9 @@ impl Timekeeper {
         let wait = (self.lineage.upstream_idle + LAST_RECORD.0).min(LAST_RECORD.1);
         let deadline = known.unwrap_or_else(|| Instant::now() + wait);
         let is_first = chunk.offsets.len() == 1 && state.bytes() == 0;
-        if is_first || self.watermark.at(offset) >= timestamp || deadline <= Instant::now() {
+        // All records of a chunk get the time of its first one.
+        let time = self.watermark.at(chunk.offsets.first().copied().unwrap_or(offset));
+        if is_first || time >= timestamp || deadline <= Instant::now() {
             return Ok(None);
         }
         self.last_record = Some(LastRecord { offset, timestamp, stable, deadline });
