@@ -12,7 +12,7 @@ use super::lineage::Lineage;
 use super::progress::{Progress, timestamps};
 use super::source::{self, Chunk};
 use super::task::Task;
-use super::upstream::{Survey, Watcher};
+use super::upstream::{Survey, Surveys, Watcher};
 use super::watermark::Watermark;
 use crate::partition::{PartitionHandle, Waiter};
 use crate::plugins::{KeyedStore, Processed};
@@ -21,7 +21,6 @@ use millrace_metadata::Follow;
 use millrace_model::{Batch, Offset, TopicId};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 /// How long an aggregate waits for its first survey. Without one, its state only grows.
@@ -81,7 +80,7 @@ struct LastRecord {
 pub(super) struct Timekeeper {
     lineage: Arc<Lineage>,
     /// The watcher of the upstream partitions, if their times are needed.
-    watcher: Option<(Arc<Watcher>, watch::Receiver<Option<Arc<Survey>>>)>,
+    watcher: Option<(Arc<Watcher>, Surveys)>,
     /// The last survey for the current lineage.
     survey: Option<Arc<Survey>>,
     first_survey_by: Instant,

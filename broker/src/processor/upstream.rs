@@ -113,10 +113,13 @@ impl Survey {
     }
 }
 
+/// The last survey of a watcher, if it has taken one.
+pub(super) type Surveys = watch::Receiver<Option<Arc<Survey>>>;
+
 /// Takes surveys until it is dropped.
 #[derive(Debug)]
 pub(super) struct Watcher {
-    pub surveys: watch::Receiver<Option<Arc<Survey>>>,
+    pub surveys: Surveys,
     /// The largest timestamp that the tasks have read. Clients may write later ones than any plugin.
     read: Arc<AtomicI64>,
     task: JoinHandle<()>,
