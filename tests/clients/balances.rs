@@ -19,7 +19,7 @@ const ATTACHMENTS: [(&str, &str, &[&str]); 4] = [
 /// Returns for each attachment its lag, the records that it has read, and their results. Checks that its counters add up.
 fn counters(http: u16) -> [(Option<u64>, [u64; 2]); 4] {
     let answer = || serde_json::from_str::<Value>(&rest::call(http, "GET", "/v1/usage", None)?.1).ok();
-    let is_complete = |usage: &Value| usage["unanswered"].as_array().is_some_and(Vec::is_empty);
+    let is_complete = |usage: &Value| usage["unanswered"].is_null();
     let usage = until(answer, |usage| usage.as_ref().is_some_and(is_complete)).unwrap();
     ATTACHMENTS.map(|(topic, plugin, _)| {
         let is_it = |one: &&Value| one["topic"] == topic && one["plugin"].as_str().unwrap().starts_with(plugin);
