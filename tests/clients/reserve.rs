@@ -15,7 +15,7 @@ use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
 use std::fs::{self, File};
 use std::process::Command;
 
-/// Starts nodes with file systems of their own, and with the topics `small` and `big`. The latter has 4 MB in one segment.
+/// Starts nodes with file systems of their own, and with the topics `small` and `big`. The latter has at least 3 MB in one segment.
 fn start(nodes: usize) -> Option<Cluster> {
     if skipped_on_kafka("it has no reserve") {
         return None;
@@ -46,10 +46,16 @@ fn apply(cluster: &Cluster, topic: &str, config: &str) {
     run(cluster, 1, &["apply", file.to_str().unwrap()]);
 }
 
-/// Writes 4 MB to the topic `big`.
+/// Writes 40 records of 100 KB to the topic `big`.
 fn grow(cluster: &Cluster) {
     let file = cluster.file(1).with_file_name("records");
-    fs::write(&file, format!("{}\n", "x".repeat(100_000)).repeat(40)).unwrap();
+    // The records must not shrink much when they are compressed.
+    let mut state = 1_u64;
+    let byte = |at: u32| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        if at.is_multiple_of(100_000) { b'\n' } else { b'0' + state.to_be_bytes()[0] / 4 }
+    };
+    fs::write(&file, (1..=4_000_000).map(byte).collect::<Vec<u8>>()).unwrap();
     let mut produce = Command::new(millrace());
     produce.env("MILLRACE_BROKER", format!("127.0.0.1:{}", cluster.http(1))).args(["produce", "big"]);
     millrace_tests::tools::stdout(produce.stdin(File::open(file).unwrap()));
