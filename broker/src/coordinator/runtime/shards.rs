@@ -303,6 +303,10 @@ impl<M: Machine> Shards<M> {
         if let Some(topic) = self.node_context.cluster.image().topic(self.topic.name) {
             return Ok(Arc::clone(topic));
         }
+        // The creation would wait for a controller, and so would all later requests of the client's connection.
+        if !self.node_context.cluster.has_lease() && self.node_context.cluster.live_controller().is_none() {
+            return Err(CoordinatorError::NotAvailable);
+        }
         let _turn = self.creating.lock().await;
         if self.node_context.cluster.image().topic(self.topic.name).is_none() {
             self.create().await?;
