@@ -233,7 +233,11 @@ async fn quorum(kafka: &mut Kafka) -> Result<(i32, Vec<(ReplicaState, bool)>), C
     let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
     let began = Instant::now();
     let partition = loop {
-        let answer = kafka.ask(DESCRIBE_QUORUM, &request).await?;
+        let answer = match kafka.ask(DESCRIBE_QUORUM, &request).await {
+            // A node without a controller closes the connections of its clients now and then.
+            Err(KafkaError::Connection { .. }) => kafka.ask(DESCRIBE_QUORUM, &request).await?,
+            answer => answer?,
+        };
         check(answer.error_code, answer.error_message.as_ref())?;
         let partition = answer.topics.into_iter().flat_map(|topic| topic.partitions).next();
         let partition = partition.ok_or_else(|| KafkaError::Incomplete(METADATA_LOG.to_owned()))?;
