@@ -232,6 +232,10 @@ fn count_through_crashes(bootstrap: &str, http: u16, mut crash: impl FnMut()) {
         assert!(found.iter().map(|(airport, line)| (&**airport, line.clone())).eq(expected), "{output}");
     }
     crate::balances::expect_sums(bootstrap, http, |key| {
+        for key in [key, "closes all windows"] {
+            producer.send(BaseRecord::to("airports").key(key).payload("1")).unwrap();
+        }
+        producer.flush(PATIENCE).unwrap();
         // Some are late, and the last one closes the window of the others.
         let times = [vec![first + 80_000_000; 500], vec![first; 5], vec![first + 80_010_000]].concat();
         for (turn, half) in (kills..).zip(times.chunks(times.len() / 2)) {
