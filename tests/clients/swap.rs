@@ -156,7 +156,8 @@ fn recorded_at_follow(cluster: &Cluster) -> Recorded {
         || (1..=3).flat_map(|node| ask(cluster.address(node), &request).unwrap().groups.remove(0).topics).next();
     let mut recorded = Recorded::new();
     for position in until(of_coordinator, Option::is_some).unwrap().partitions {
-        for entry in position.metadata.unwrap().split(' ').skip(1) {
+        // The other words are the index of a command, and event times.
+        for entry in position.metadata.unwrap().split(' ').filter(|word| word.contains(':')) {
             let [first, _, hash] = entry.split(':').collect::<Vec<_>>()[..] else { panic!("{entry}") };
             recorded.insert((position.partition_index, first.parse().unwrap()), hash.to_owned());
         }
