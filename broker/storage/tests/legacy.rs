@@ -138,7 +138,7 @@ fn a_crash_at_any_operation_of_the_conversion_loses_no_message() {
 fn a_conversion_that_fails_on_a_full_disk_keeps_the_old_files() {
     let disk = old_log(1, &[]);
     let before = disk.list(Path::new(DIR)).unwrap();
-    disk.set_capacity(Some(2500));
+    disk.set_capacity(Some(disk.used() + 100));
     open(&disk, stopped()).unwrap_err();
     disk.set_capacity(None);
     // The next start has no recovery point, and `foreign` is not set any more.
