@@ -154,10 +154,10 @@ fn do_harm(scenario: &str, mut harmless: Vec<&str>) {
         let harmed = |line: &str, kind| line.contains(&format!("{kind} ends after harm")) && !line.contains("harm 0;");
         harmless.retain(|kind| !history.lines().any(|line| harmed(line, *kind)));
         if harmless.is_empty() {
-            return;
+            break;
         }
     }
-    panic!("these faults had no effect: {harmless:?}");
+    assert!(harmless.is_empty(), "these faults had no effect: {harmless:?}");
 }
 
 #[test]
