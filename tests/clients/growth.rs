@@ -51,13 +51,13 @@ fn internal_topics_get_their_replicas_when_brokers_join() {
     };
     let (of_coordinators, of_plugins) = (["consumer_offsets", "transaction_state"], ["repartition", "state"]);
     have(&cluster, of_coordinators, 1);
-    for count in [2, 3] {
+    for (count, least) in [(2, "1"), (3, "2")] {
         let node = cluster.add_node();
         cluster.spawn(node);
         have(&cluster, of_coordinators, count);
+        let log = topics(&cluster).into_iter().find(|it| it["name"] == "__transaction_state").unwrap();
+        assert_eq!(log["config"]["min.insync.replicas"], least);
     }
-    let log = topics(&cluster).into_iter().find(|it| it["name"] == "__transaction_state").unwrap();
-    assert_eq!(log["config"]["min.insync.replicas"], "2");
 
     have(&cluster, of_plugins, 1);
     run(&cluster, 1, &["cluster", "reassign", "clicks", "--replication-factor", "3"]);

@@ -48,9 +48,11 @@ impl Image {
         let topic = self.topic(TRANSACTION_STATE)?;
         let current: usize = topic.config.get(MIN_INSYNC_REPLICAS)?.trim().parse().ok()?;
         let grows = moves.iter().find(|it| it.at.topic == topic.id && it.after.len() > it.before.len())?;
-        let wanted = factors.transactions_in_sync.min(grows.after.len());
+        // Until it has all its replicas, one of them may stop. Else a second broker would make all transactions depend on both.
+        let replicas = grows.after.len();
+        let wanted = factors.transactions_in_sync.min(replicas - usize::from(replicas < factors.transactions));
         let set = BTreeMap::from([(MIN_INSYNC_REPLICAS.to_owned(), Some(wanted.to_string()))]);
-        (grows.before.len()..wanted).contains(&current).then_some(Command::SetTopicConfig {
+        (grows.before.len().saturating_sub(1)..wanted).contains(&current).then_some(Command::SetTopicConfig {
             topic: topic.id,
             set,
             replace: false,
