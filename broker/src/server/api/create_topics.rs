@@ -7,7 +7,7 @@
 
 use super::{Asked, Context, errors, text};
 use crate::config::kafka_keys::{KeyError, describe_topic, validate_topic};
-use millrace_metadata::{Command, CreatedTopic, NewTopic, Placement, Response};
+use millrace_metadata::{ApplyError, Command, CreatedTopic, NewTopic, Placement, Response};
 use millrace_model::{NodeId, PartitionId, TopicId};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -155,7 +155,12 @@ async fn create(
     match response {
         Ok(Response::Created(created)) => {
             if !validate_only {
-                let names: Vec<_> = created.iter().flatten().map(|topic| topic.name.as_str()).collect();
+                // Another request may have created a topic a moment ago. This client then uses it at once, too.
+                let names = created.iter().filter_map(|outcome| match outcome {
+                    Ok(CreatedTopic { name, .. }) | Err(ApplyError::TopicExists { name }) => Some(name.as_str()),
+                    Err(_) => None,
+                });
+                let names: Vec<_> = names.collect();
                 context.partitions.opened(context.cluster.image().index(), &names).await;
             }
             let refused = |error| (errors::apply(&error), error.to_string());
