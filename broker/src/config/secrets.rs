@@ -2,7 +2,8 @@
 //!
 //! The broker does not know the schema of a plugin's config, so the name of a field decides. A value is a secret if
 //! the last word of its field's name is in [`SECRET`], as in `api-key`, `clientSecret` or the `hash` key of
-//! `mask-fields`. That holds for texts, numbers, and everything in lists and tables, but not for `true` and `false`.
+//! `mask-fields`. That holds for texts, numbers, and everything in lists and tables, but not for `true` and `false`. A URL with a password is
+//! a secret under any name.
 //!
 //! A reference such as `${file:PATH:KEY}` is shown, because it is a grant. Its secret is never stored: each node reads it when it starts the plugin.
 
@@ -172,6 +173,10 @@ fn hidden(value: &Value, replaced: Option<&Value>, scope: Scope, found: &mut Vec
         }
         Value::Null | Value::Bool(_) => return value.clone(),
         Value::String(text) if is_reference(text) => return value.clone(),
+        Value::String(text) if let Some(password) = password_of_url(text) => {
+            found.extend([text.clone(), password.to_owned()]);
+            return hidden_instead(value, replaced);
+        }
         other => {
             found.extend(
                 (scope == Scope::Secret).then(|| other.as_str().map_or_else(|| other.to_string(), str::to_owned)),
@@ -183,12 +188,24 @@ fn hidden(value: &Value, replaced: Option<&Value>, scope: Scope, found: &mut Vec
     if scope != Scope::Secret || has_public_part(value) {
         return shown;
     }
+    hidden_instead(value, replaced)
+}
+
+fn hidden_instead(value: &Value, replaced: Option<&Value>) -> Value {
     Value::from(if replaced.is_some_and(|replaced| replaced != value) { CHANGED } else { HIDDEN })
 }
 
-/// Returns true if the last word of a name is in [`SECRET`]. The name can have any of the usual spellings, and be
-/// singular or plural.
+/// Returns the password in a text such as `postgres://user:password@host/db`, unless it is a reference.
+fn password_of_url(text: &str) -> Option<&str> {
+    let authority = text.split_once("://")?.1.split(['/', ' ']).next()?;
+    let (_, password) = authority.rsplit_once('@')?.0.split_once(':')?;
+    (!password.is_empty() && !has_references(password)).then_some(password)
+}
+
+/// Returns true if the last word of a name is in [`SECRET`]. The name can have any of the usual spellings, be
+/// singular or plural, and end with a number.
 pub fn names_a_secret(name: &str) -> bool {
+    let name = name.trim_end_matches(|c: char| c.is_ascii_digit()).trim_end_matches(['-', '_', '.']);
     let word = name.rsplit(|c: char| !c.is_ascii_alphanumeric()).next().unwrap_or(name);
     // The last word of `clientSecret` begins with its last capital letter. `TOKEN` is one word.
     let camel =
@@ -202,6 +219,15 @@ pub fn names_a_secret(name: &str) -> bool {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn numbered_secrets_and_urls_with_passwords_are_hidden() {
+        let shown = json!({"a": "https://u@h:80/x:y@z", "b": "redis://:${env:P}@h", "sha256": "c"});
+        assert_eq!(hide(&shown.to_string(), None), shown);
+        let config = json!({"password2": "one", "api_key_1": "two", "url": "postgres://u:SEKRET@h/db"}).to_string();
+        assert_eq!(hide(&config, None), json!({"password2": HIDDEN, "api_key_1": HIDDEN, "url": HIDDEN}));
+        assert_eq!(without(&written_in(&config), "not SEKRET"), "not (hidden)");
+    }
 
     #[test]
     fn secrets_of_a_config_are_hidden_and_everything_else_is_shown() {
