@@ -97,16 +97,28 @@ fn a_filter_and_a_router_agree_on_the_value_of_a_number() {
 }
 
 #[test]
-fn a_tombstone_gets_the_new_key_of_its_record_or_is_rejected() {
+fn a_tombstone_gets_the_new_key_of_its_record_if_its_old_key_has_that() {
     let records =
         [json!({"key": r#"{"id":7}"#, "value": r#"{"id":7}"#}), json!({"key": r#"{"id":7}"#}), json!({"key": "old"})];
     let set_key =
         |attachment: &str| results(&plugin("set-key"), &format!("{attachment}\nconfig.field = 'id'"), &records);
-    let followed = set_key("stage = 'follow'\noutputs = ['o']");
-    assert_eq!([&followed[0]["key"], &followed[1]], [&json!("7"), &json!({"key": "7"})]);
-    assert!(followed[2]["rejected"].as_str().is_some_and(|reason| reason.contains("`tombstones`")), "{followed:?}");
-    for attachment in ["stage = 'produce'", "stage = 'follow'\noutputs = ['o']\nconfig.tombstones = 'keep'"] {
+    for attachment in ["stage = 'produce'", "stage = 'follow'\noutputs = ['o']"] {
         assert_eq!(set_key(attachment)[1..], [json!({"key": "7"}), json!({"key": "old"})]);
+    }
+}
+
+#[test]
+fn plan_warns_of_tombstones_that_keep_their_old_key() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let broker = Broker::start();
+    let file = "config.'cleanup.policy' = 'compact'\n\
+                [[plugin]]\nuse = 'set-key'\nstage = 'follow'\noutputs = ['o']\nconfig.field = 'id'\n";
+    for (choice, warns) in [("", true), ("config.tombstones = 'keep'", false)] {
+        let dir = files(&[("in", &format!("{file}{choice}")), ("o", "")]);
+        let (_, out, err) = commands::run(&broker, &["plan", dir.path().to_str().unwrap()], "");
+        assert_eq!([&out, &err].iter().any(|text| text.contains("keeps the old one")), warns, "{out}{err}");
     }
 }
 

@@ -1,13 +1,14 @@
 //! Consequences of a change of a topic that its differences do not show.
 
 use super::repartition;
-use millrace_metadata::{Attachment, Follow, Image, Topic};
+use millrace_metadata::{Attachment, Follow, Image, Stage, Topic};
 
 /// Returns the warnings about a topic that is created or changed. `image` has it as it is planned.
 pub(super) fn of_change(existing: Option<&Topic>, planned: &Topic, image: &Image) -> Vec<String> {
     let is_new = |one: &&Attachment| existing.is_none_or(|topic| !topic.attachments.contains(one));
     let new = planned.attachments.iter().filter(is_new);
-    let of_new = new.flat_map(|one| [dead_letters(one, image), outdated_values(one, planned, image)]).flatten();
+    let of_one = |one| [dead_letters(one, image), outdated_values(one, planned, image), old_keys(one, planned, image)];
+    let of_new = new.flat_map(of_one).flatten();
     let Some(existing) = existing else { return of_new.collect() };
     let followers = existing.followers().filter_map(|(attachment, old)| follower(attachment, old, planned, image));
     of_new.chain(moved_keys(existing, planned)).chain(followers).collect()
@@ -37,6 +38,19 @@ fn outdated_values(attachment: &Attachment, source: &Topic, image: &Image) -> Op
         format!(
             "if {} does not write the new value of a key of {} to {output}, the old value stays there; `retract = true` deletes it",
             follow.name, source.name
+        )
+    })
+}
+
+/// Returns a warning if set-key reads a compacted topic, and its config does not say what becomes of tombstones.
+fn old_keys(attachment: &Attachment, topic: &Topic, image: &Image) -> Option<String> {
+    let is_table = attachment.stage != Stage::Produce && image.source(topic).has_policy("compact") == Some(true);
+    let config = serde_json::from_str::<serde_json::Value>(&attachment.config).unwrap_or_default();
+    (is_table && attachment.plugin.name == "set-key" && config.get("tombstones").is_none()).then(|| {
+        format!(
+            "a tombstone of {} has no fields for its new key, so it keeps the old one unless that is an object with these fields; \
+             set `tombstones` of set-key to \"keep\" or \"drop\"",
+            topic.name
         )
     })
 }

@@ -3,15 +3,10 @@
 use millrace::{Change, NewRecord, Record};
 use toolkit::{Fallbacks, Json, Kind, Path, Table, ValueError, push_string, separate};
 
-const NO_NEW_KEY: &str = "a tombstone has no fields for its new key, and with the old one it may delete nothing or another record; \
-                          set `tombstones` to \"keep\" or \"drop\"";
-
 #[derive(serde::Deserialize)]
 #[serde(try_from = "Table")]
 struct Config {
     key: Key,
-    /// Whether a tombstone is rejected if its new key is not known.
-    needs_new_key: bool,
     fallbacks: Fallbacks,
 }
 
@@ -32,9 +27,7 @@ impl TryFrom<Table> for Config {
             (None, Some(fields)) => Key::Object(fields.paths()?.list),
             _ => return Err("give either `field` or `fields`".to_owned()),
         };
-        // A producer knows the keys that its topic stores, and has no other way to delete one.
-        let needs_new_key = !table.has("tombstones") && millrace::stage() != "produce";
-        Ok(Self { key, needs_new_key, fallbacks: Fallbacks::take(&mut table)? })
+        Ok(Self { key, fallbacks: Fallbacks::take(&mut table)? })
     }
 }
 
@@ -44,11 +37,7 @@ fn set_key(record: &Record, config: &Config) -> Change {
     let change = config.fallbacks.with_object(record, &|reader| config.key.of(reader.value()?).map(with_key));
     let (Change::Keep, Some(old), None) = (&change, record.key(), record.value()) else { return change };
     // The keys of change events are objects with the columns of the primary key.
-    match Json::parse(old).and_then(|old| config.key.of(old)) {
-        Ok(key) => with_key(key),
-        Err(_) if config.needs_new_key => Change::Reject(NO_NEW_KEY.to_owned()),
-        Err(_) => Change::Keep,
-    }
+    Json::parse(old).and_then(|old| config.key.of(old)).map_or(Change::Keep, with_key)
 }
 
 impl Key {

@@ -23,11 +23,6 @@ impl Table {
         }
     }
 
-    /// Returns true if the table has a key.
-    pub fn has(&self, key: &str) -> bool {
-        self.entries.contains_key(key)
-    }
-
     /// Removes an optional key.
     pub fn take(&mut self, key: &str) -> Option<Setting> {
         self.entries.remove(key).map(|value| Setting { key: format!("{}{key}", self.prefix), value })
