@@ -52,7 +52,8 @@ impl Attachment {
             return Err(AttachError::Http);
         }
         // The WASI of the other engine always has both, for its timeouts and for TLS.
-        let needs = [("clock", plugin.0.uses_clock, options.clock), ("random", plugin.0.uses_random, options.random)];
+        let [uses_clock, uses_random] = plugin.needs().map(|need| need == crate::Need::Certain);
+        let needs = [("clock", uses_clock, options.clock), ("random", uses_random, options.random)];
         if let Some((grant, ..)) = needs.into_iter().find(|(_, uses, has)| (*uses || granted.is_some()) && !has) {
             return Err(Fault::NotGranted(grant).into());
         }

@@ -101,12 +101,16 @@ where
 }
 
 fn define_state<T: AsMut<State> + 'static>(instance: &mut LinkerInstance<'_, T>) -> Result<()> {
-    define_function(instance, "begin-record", |host, (time,): (i64,)| Ok((state(host)?.begin_record(time),)))?;
+    define_function(instance, "begin-record", |host, (time,): (i64,)| {
+        let mut state = state(host)?;
+        let stream_time = state.begin_record(time);
+        Ok((if host.can_close_windows { stream_time } else { state.record_time() },))
+    })?;
     define_function(instance, "undo-record", |host, ()| state(host).map(|mut state| state.undo_record()))?;
     define_function(instance, "get", |host, (key,): (Vec<u8>,)| Ok((state(host)?.get(&key)?,)))?;
     define_function(instance, "put", |host, (key, value, expires): (Vec<u8>, Vec<u8>, Option<i64>)| {
         let mut state = state(host)?;
-        let expires = expires.map(|expires| state.with_lead(expires));
+        let expires = expires.map(|expires| if host.can_close_windows { state.with_lead(expires) } else { expires });
         Ok(state.put(&key, &value, expires)?)
     })?;
     define_function(instance, "delete", |host, (key,): (Vec<u8>,)| Ok(state(host)?.delete(&key)?))?;

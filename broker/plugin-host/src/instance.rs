@@ -103,6 +103,7 @@ impl Instance {
         let (mut state, interrupt, exports) =
             (State::new(runtime, options), runtime.interrupt, (*kind, &**lifecycle, &**interface));
         (state.cancel, state.log_rate) = (cancel.clone(), Arc::clone(log_rate));
+        state.can_close_windows = plugin.0.can_close_windows;
         let (store, func) = match granted {
             None => {
                 start(runtime, (pre, state), exports, options).map(|(store, func)| (AnyStore::Inline(store), func))?

@@ -78,8 +78,7 @@ pub(crate) struct Compiled {
     pub uses_http: bool,
     /// Whether it needs the clock, and random numbers.
     pub needs: [Need; 2],
-    pub uses_clock: bool,
-    pub uses_random: bool,
+    pub can_close_windows: bool,
     pub linked: Linked,
 }
 
@@ -137,15 +136,14 @@ impl Plugin {
         if direction.is_some() {
             let pre = connector::link(engine)?.instantiate_pre(component);
             let linked = Linked::Connector(pre.map_err(|error| LoadError::Link(format!("{error:#}")))?);
-            let [uses_table, uses_http, uses_clock, uses_random] = [false; 4];
+            let ([uses_table, uses_http, can_close_windows], needs) = ([false; 3], [Need::None; 2]);
             return Ok(Self(Arc::new(Compiled {
                 hash,
                 direction,
                 uses_table,
                 uses_http,
-                needs: [Need::None; 2],
-                uses_clock,
-                uses_random,
+                needs,
+                can_close_windows,
                 linked,
             })));
         }
@@ -174,10 +172,9 @@ impl Plugin {
         let pre = linker.instantiate_pre(component).map_err(|error| LoadError::Link(format!("{error:#}")))?;
         let [uses_table, uses_http] = ["millrace:plugin/table@", "wasi:http/"]
             .map(|prefix| ty.imports(engine).any(|(name, _)| name.starts_with(prefix)));
-        let needs = needs::of(&ty, engine);
-        let [uses_clock, uses_random] = needs.map(|need| need == Need::Certain);
+        let (needs, can_close_windows) = (needs::of(&ty, engine), needs::can_close_windows(&ty, engine));
         let linked = Linked::OfRecords { kind, pre, lifecycle, interface };
-        Ok(Self(Arc::new(Compiled { hash, direction, uses_table, uses_http, needs, uses_clock, uses_random, linked })))
+        Ok(Self(Arc::new(Compiled { hash, direction, uses_table, uses_http, needs, can_close_windows, linked })))
     }
 }
 

@@ -49,6 +49,8 @@ pub(crate) struct State {
     pub(crate) is_packed: bool,
     /// Whether the guest accepts calls without records.
     pub(crate) can_wake: bool,
+    /// Whether the guest gets a stream time that is behind its record. Others have no use for that, and get the time of the record.
+    pub(crate) can_close_windows: bool,
     /// Whether a call may wait, so that its duration says nothing about its work.
     pub(crate) waits: bool,
     /// The cause and the next step, if a source has reported input that waits.
@@ -136,6 +138,7 @@ impl State {
             reads: [true; 3],
             is_packed: false,
             can_wake: false,
+            can_close_windows: false,
             logs: Arc::clone(&host.logs),
             log_rate: Arc::default(),
             written: Default::default(),
