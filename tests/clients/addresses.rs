@@ -153,9 +153,36 @@ fn a_cluster_returns_at_new_addresses_and_the_old_copy_of_a_moved_node_is_refuse
     cluster.spawn(copy);
     until(|| is_ready(&cluster, copy), |is_ready| *is_ready);
     let log = cluster.refused_start(3);
-    assert!(log.contains(&format!("node 3 already runs at {}", node_address(&cluster, copy))), "{log}");
+    assert!(log.contains(&format!(" at {}", node_address(&cluster, copy))), "{log}");
     let port = i32::from(cluster.port(copy));
     cluster.wait(1, "the moved node", |it| it.brokers.iter().any(|it| (it.node_id.0, it.port) == (3, port)));
+
+    // It does not take the place of the moved node while that restarts, however often it tries.
+    cluster.stop(copy);
+    for _ in 0..2 {
+        let log = cluster.refused_start(3);
+        assert!(log.lines().last().unwrap().contains("since this data directory was copied"), "{log}");
+    }
+    let marker = cluster.data_dir(3).join("cluster/restored");
+    fs::write(&marker, "").unwrap();
+    cluster.spawn(3);
+    until(|| is_ready(&cluster, 3), |is_ready| *is_ready);
+    assert!(!marker.exists() && cluster.log(3).contains("its replicas must catch up"));
+}
+
+#[test]
+fn a_cluster_returns_when_its_nodes_have_the_client_addresses_of_each_other() {
+    let Some(mut cluster) = start() else { return };
+    create(&mut cluster, 1);
+    run(&cluster, 1, &["produce", "t", "kept"]);
+    (1..=3).for_each(|node| cluster.signal(node, Signal::STOP));
+    cluster.kill_all();
+    for node in 1..=3 {
+        cluster.edit(node, cluster.address(node), cluster.address(node % 3 + 1));
+    }
+    (1..=3).for_each(|node| cluster.spawn(node));
+    until(|| (1..=3).all(|node| is_ready(&cluster, node)), |are_ready| *are_ready);
+    assert_eq!(read(&cluster.bootstrap(), "t").len(), 1);
 }
 
 #[test]

@@ -58,7 +58,9 @@ pub(super) fn serve(arguments: &NodeArguments) -> Result<ExitCode, CliError> {
         // The node of a cluster waits here until a majority of the voters runs.
         let Some(running) = stop.or(Running::start(&options)).await else { return Ok(ExitCode::SUCCESS) };
         let running = match running {
-            Err(StartError::Cluster(error @ ClusterError::Duplicate { .. })) => return Ok(end_for_good(&error)),
+            Err(StartError::Cluster(error @ (ClusterError::Duplicate { .. } | ClusterError::OldCopy { .. }))) => {
+                return Ok(end_for_good(&error));
+            }
             running => running?,
         };
         if let Some((dir, files)) = &topics {

@@ -18,13 +18,24 @@ pub enum ClusterError {
     },
     /// Another process is this node.
     #[error(
-        "node {id} already runs at {address}, with a copy of this data directory; if that is the right one, disable this service and delete its \
-         data directory, and otherwise stop the other one first"
+        "node {id} already runs at {address}, with a copy of this data directory; if that is the right one, disable this service, and \
+         otherwise stop the other one first"
     )]
     Duplicate {
         /// This node.
         id: NodeId,
         /// The address of the other process.
+        address: String,
+    },
+    /// The node has moved, and this is the directory that it has left behind.
+    #[error(
+        "node {id} has run at {address} since this data directory was copied, and has newer records there; disable this service. If that \
+         directory is lost, create the empty file cluster/restored in this one, and start the node again"
+    )]
+    OldCopy {
+        /// This node.
+        id: NodeId,
+        /// Its registered address.
         address: String,
     },
     /// The data directory is from another cluster than the seeds.

@@ -277,9 +277,10 @@ impl ClusterHandle {
     /// Returns when this process learns that another one is this node.
     pub(super) async fn duplicate(&self) -> ClusterError {
         if let Some(quorum) = self.quorum()
-            && let Ok(address) = quorum.duplicate_of.subscribe().wait_for(Option::is_some).await
+            && let Ok(other) = quorum.duplicate_of.subscribe().wait_for(Option::is_some).await
         {
-            return ClusterError::Duplicate { id: self.node_id(), address: address.clone().unwrap_or_default() };
+            let (id, (address, runs)) = (self.node_id(), other.clone().unwrap_or_default());
+            return if runs { ClusterError::Duplicate { id, address } } else { ClusterError::OldCopy { id, address } };
         }
         std::future::pending().await
     }

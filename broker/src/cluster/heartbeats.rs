@@ -143,6 +143,7 @@ impl Quorum {
             cannot_lead,
             time_ms,
             process: Some(self.process),
+            start: self.start.clone().filter(|_| self.known().broker.is_none()),
         };
         let text = serde_json::to_vec(&NodeRequest::Heartbeat(heartbeat)).unwrap_or_default();
         let response = connection.ask_node(&text, &[], LIMIT).await?;
@@ -163,7 +164,12 @@ impl Quorum {
             // Only the controller decides between two processes that were both admitted.
             HeartbeatResponse::Duplicate { address, is_controller } => {
                 if is_controller || !self.is_admitted.load(Ordering::Relaxed) {
-                    self.duplicate_of.send_replace(Some(address));
+                    self.duplicate_of.send_replace(Some((address, true)));
+                }
+            }
+            HeartbeatResponse::OldCopy(address) => {
+                if !self.is_admitted.load(Ordering::Relaxed) {
+                    self.duplicate_of.send_replace(Some((address, false)));
                 }
             }
             HeartbeatResponse::Leaving => self.contact.lose(),
@@ -223,11 +229,20 @@ impl Quorum {
                 return HeartbeatResponse::Duplicate { address, is_controller: self.has_authority() };
             }
             Sender::Unconfirmed => return HeartbeatResponse::NotController(None),
-            Sender::Reached | Sender::Unreached => self.links.claim(from, &heartbeat.member.addr),
+            Sender::Reached | Sender::Unreached => {}
         }
+        // This comes before the claim, because a copy that has got the newer metadata can no longer tell that it is old.
+        if let Some((broker, start)) = image.broker(from).zip(heartbeat.start.as_ref())
+            && start.stored.is_some_and(|stored| broker.served_at > Some(stored))
+            && let Some(address) = broker.registration.node_address.clone().filter(|it| *it != heartbeat.member.addr)
+        {
+            self.links.list_duplicate(&self.group.problems, from, &heartbeat.member.addr);
+            return HeartbeatResponse::OldCopy(address);
+        }
+        self.links.claim(from, &heartbeat.member.addr);
         // The clock of an earlier release is not in the responses to probes.
         if let (Some(time_ms), None) = (heartbeat.time_ms, heartbeat.process) {
-            self.links.read_clock(from, time_ms, Instant::now());
+            self.links.read_clock(from, time_ms, 0, Instant::now());
         }
         let minutes = heartbeat.time_ms.map_or(0, |time| time.abs_diff(self.clock.now().get()) / 60_000);
         if minutes >= CLOCK_TOLERANCE_MINUTES {
@@ -239,7 +254,10 @@ impl Quorum {
         let is_caught_up = heartbeat.applied >= image.index();
         // A broker that shuts down is fenced, too. Only a heartbeat that arrives after the fencing shows that the broker is running.
         let is_fenced = |broker: &BrokerEpoch| image.broker(broker.id).is_some_and(|known| known.fenced);
-        let has_moved = image.broker(from).is_some_and(|broker| !broker.has_node_address(&heartbeat.member.addr));
+        let has_moved = image.broker(from).is_some_and(|broker| {
+            !broker.has_node_address(&heartbeat.member.addr)
+                || heartbeat.start.as_ref().is_some_and(|it| it.has_moved(broker))
+        });
         self.sessions.hear(from, heartbeat.broker.filter(is_fenced), is_caught_up, heartbeat.cannot_lead || has_moved);
         if !self.is_controller() {
             return HeartbeatResponse::NotController(self.controller_address());

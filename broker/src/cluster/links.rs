@@ -9,6 +9,7 @@ use super::messages::ProbeResponse;
 use crate::problems::{Code, Problems, Slot};
 use millrace_model::NodeId;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -27,6 +28,8 @@ pub(super) struct Links {
     links: Mutex<BTreeMap<NodeId, Link>>,
     /// The listed problems of nodes whose copies were refused, and when that happened last.
     duplicates: Mutex<BTreeMap<NodeId, (Slot, Instant)>>,
+    /// What the responses to probes say about the clock of this node.
+    pub(super) doubted_ms: AtomicI64,
     /// Changes when the next probes must not wait for their interval.
     pub(super) urgent: watch::Sender<()>,
 }
@@ -41,6 +44,8 @@ struct Link {
     reached: Option<Instant>,
     /// The wall clock of the node in milliseconds, and when it showed that.
     clock: Option<(i64, Instant)>,
+    /// The part of that time which the node doubts.
+    doubted_ms: i64,
     /// The processes that send heartbeats as this node and do not answer its probes, with the time of the first heartbeat.
     claimants: BTreeMap<u64, Instant>,
 }
@@ -88,6 +93,8 @@ pub struct ClockOffset {
     pub node: NodeId,
     /// The milliseconds by which its clock is ahead; negative if it is behind. The error is less than a second.
     pub ahead_ms: i64,
+    /// The milliseconds by which its clock is ahead of the time that it believes.
+    pub doubted_ms: i64,
     /// The time since its clock was read.
     pub age: Duration,
 }
@@ -203,7 +210,7 @@ impl Links {
         *refused = Instant::now();
         slot.report(
             format!("a copy of its data directory was started with the address {address}, and was refused"),
-            "disable the service of the copy, and delete its data directory",
+            "disable the service at that address, unless it has the right directory; then stop the other one first",
         );
     }
 
@@ -214,15 +221,22 @@ impl Links {
     }
 
     /// Records the wall clock in the response to a request that was `sent` then. A slow response does not say when the clock was read.
-    pub(super) fn read_clock(&self, node: NodeId, time_ms: i64, sent: Instant) {
+    pub(super) fn read_clock(&self, node: NodeId, time_ms: i64, doubted_ms: i64, sent: Instant) {
         let took = sent.elapsed();
         if took < Duration::from_secs(1) {
-            self.links().entry(node).or_default().clock = Some((time_ms, sent + took / 2));
+            let mut links = self.links();
+            let link = links.entry(node).or_default();
+            (link.clock, link.doubted_ms) = (Some((time_ms, sent + took / 2)), doubted_ms);
         }
     }
 }
 
 impl ClusterHandle {
+    /// Tells the other nodes by how many milliseconds the wall clock of this one is ahead of the time that it believes.
+    pub fn doubt_clock(&self, by_ms: i64) {
+        self.quorum().inspect(|quorum| quorum.links.doubted_ms.store(by_ms, Ordering::Relaxed));
+    }
+
     /// Compares the wall clocks of the nodes that have answered in the last 30 seconds with that of this node. Each is read about once a second, and
     /// continued with the monotonic clock. So a step of this node's clock shows at once, in all offsets.
     pub fn clock_offsets(&self) -> Vec<ClockOffset> {
@@ -231,7 +245,7 @@ impl ClusterHandle {
         let offset = |(node, link): (&NodeId, &Link)| {
             let (time_ms, age) = link.clock.map(|(time_ms, at)| (time_ms, at.elapsed()))?;
             let ahead_ms = time_ms.saturating_add(i64::try_from(age.as_millis()).ok()?).saturating_sub(now);
-            (age < OLDEST_CLOCK).then_some(ClockOffset { node: *node, ahead_ms, age })
+            (age < OLDEST_CLOCK).then_some(ClockOffset { node: *node, ahead_ms, doubted_ms: link.doubted_ms, age })
         };
         links.iter().filter_map(offset).collect()
     }

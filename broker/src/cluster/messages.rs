@@ -5,7 +5,7 @@
 
 use super::types::{LogId, Member, SnapshotMeta, Types, Vote};
 use super::voters::VoterChange;
-use millrace_metadata::{ApplyError, Attachment, BrokerEpoch, Command, ContentHash, Response};
+use millrace_metadata::{ApplyError, Attachment, Broker, BrokerEpoch, Command, ContentHash, Response};
 use millrace_model::{NodeId, TopicId};
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use serde::{Deserialize, Serialize};
@@ -221,6 +221,25 @@ pub(super) struct Heartbeat {
     /// The random id of its process. A node that states it knows [`HeartbeatResponse::Lease`] and [`HeartbeatResponse::Duplicate`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) process: Option<u64>,
+    /// What the process has started with, until it can serve. A node that states it knows [`HeartbeatResponse::OldCopy`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) start: Option<BrokerStart>,
+}
+
+/// What the process of a broker has started with.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct BrokerStart {
+    /// The last index of the metadata log in its data directory. `None` if an operator has accepted the directory however old it is.
+    pub(super) stored: Option<u64>,
+    /// The host and the port for clients.
+    pub(super) advertised: (String, u16),
+}
+
+impl BrokerStart {
+    /// Returns true if a registration has another address for clients. It is then that of an earlier process.
+    pub(super) fn has_moved(&self, registered: &Broker) -> bool {
+        (registered.host(), registered.port()) != (&self.advertised.0, self.advertised.1)
+    }
 }
 
 /// The lease that the controller grants with its response to a heartbeat.
@@ -252,6 +271,9 @@ pub(super) struct ProbeResponse {
     pub(super) controller: Option<(NodeId, u64)>,
     /// Its wall clock, in milliseconds since 1970.
     pub(super) time_ms: i64,
+    /// The milliseconds by which that is ahead of the time that it believes, while it doubts a step of the clocks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) doubted_ms: Option<i64>,
     /// The nodes that it reaches at other addresses than the stored ones.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) moved: BTreeMap<NodeId, String>,
@@ -272,6 +294,8 @@ pub(super) enum HeartbeatResponse {
         /// Whether the node that says so is the controller.
         is_controller: bool,
     },
+    /// The node has run at this other address since the sender's data directory was copied.
+    OldCopy(String),
     /// The node is not the controller. It may know which one is, with its address.
     NotController(Option<(NodeId, String)>),
     /// The node is the controller and shuts down.

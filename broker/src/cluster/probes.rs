@@ -136,7 +136,7 @@ impl Prober {
         };
         if let Some(response) = &response {
             let links = &self.quorum.links;
-            links.read_clock(self.node, response.time_ms, sent);
+            links.read_clock(self.node, response.time_ms, response.doubted_ms.unwrap_or(0), sent);
             let missing = response.moved.iter().filter(|(node, _)| links.answer(**node).is_none());
             missing.for_each(|(node, address)| links.claim(*node, address));
         }
@@ -231,6 +231,7 @@ impl Quorum {
             applied: self.image().index(),
             controller: self.live_controller().map(|controller| (controller, silent_ms)),
             time_ms: self.clock.now().get(),
+            doubted_ms: Some(self.links.doubted_ms.load(Ordering::Relaxed)).filter(|ms| *ms != 0),
             moved: self.links.moved(),
         }
     }

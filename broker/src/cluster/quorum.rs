@@ -5,6 +5,7 @@ use super::lease::Lease;
 use super::links::Links;
 use super::log_store::LogStore;
 use super::machine::Published;
+use super::messages::BrokerStart;
 use super::network::{NodeClient, node_id};
 use super::progress::StartProgress;
 use super::proposer::PendingProposal;
@@ -42,8 +43,10 @@ pub(super) struct Quorum {
     pub(super) process: u64,
     /// Set once a controller has reached this process under the address of the node, and no other one.
     pub(super) is_admitted: AtomicBool,
-    /// The address of another process that is this node.
-    pub(super) duplicate_of: watch::Sender<Option<String>>,
+    /// What this process has started with, if it is a broker.
+    pub(super) start: Option<BrokerStart>,
+    /// The address of another process that is this node, and whether that still runs.
+    pub(super) duplicate_of: watch::Sender<Option<(String, bool)>>,
     /// The addresses at which the cluster can be found, sorted.
     pub(super) seeds: Vec<String>,
     /// The cluster's id.
@@ -108,6 +111,7 @@ impl Quorum {
     pub(super) fn new(
         me: NodeId,
         others: &OtherNodes,
+        start: Option<BrokerStart>,
         cluster: String,
         group: Group,
         queue: mpsc::Sender<PendingProposal>,
@@ -126,6 +130,7 @@ impl Quorum {
             },
             process: random.u64(),
             is_admitted: AtomicBool::new(false),
+            start,
             duplicate_of: watch::Sender::new(None),
             seeds: others.sorted_seeds(),
             cluster,

@@ -12,6 +12,7 @@ use super::lease;
 use super::links::Links;
 use super::log_store::LogStore;
 use super::machine::Machine;
+use super::messages::BrokerStart;
 use super::messages::NodeStatus;
 use super::network::{Network, NodeClient};
 use super::probes;
@@ -136,6 +137,9 @@ pub struct Seams {
     pub random: Arc<dyn Random>,
 }
 
+/// The file with which an operator says that the data directory is the only one left of its node, although it is an old copy.
+const RESTORED: &str = "restored";
+
 /// The metadata group on this node.
 #[derive(Clone, Copy, Debug)]
 pub struct Cluster;
@@ -183,6 +187,8 @@ impl Cluster {
         let machine = Machine::restore(snapshot, file, Arc::clone(&seams.offload), Arc::clone(&closing));
         let (published, newest_snapshot) = (machine.published(), machine.newest_snapshot());
         let stored_index = last.map_or(0, |last| last.index).max(published.current.load().index());
+        let marker = options.dir.join(RESTORED);
+        let is_restored = options.others.is_some() && seams.disk.stat(&marker).is_ok();
         let links = Arc::<Links>::default();
         let network = Network(options.others.as_ref().map(|others| {
             others.peers.join(&cluster);
@@ -194,7 +200,17 @@ impl Cluster {
         let (queue, waiting) = mpsc::channel(QUEUE);
         let quorum = options.others.as_ref().map(|others| {
             let (group, queue, random) = (group.clone(), queue.clone(), Arc::clone(&seams.random));
-            Arc::new(Quorum::new(options.node_id, others, cluster, group, queue, random))
+            let stored = Some(stored_index).filter(|_| !is_restored);
+            let start = |it: &BrokerRegistration| BrokerStart { stored, advertised: (it.host.clone(), it.port) };
+            Arc::new(Quorum::new(
+                options.node_id,
+                others,
+                options.broker.as_ref().map(start),
+                cluster,
+                group,
+                queue,
+                random,
+            ))
         });
         let handle = ClusterHandle::new(ClusterNode {
             node_id: options.node_id,
@@ -223,6 +239,10 @@ impl Cluster {
             error = handle.duplicate() => return Err(error),
             error = handle.other_cluster(options.dir.clone()) => return Err(error),
             settled = handle.settle(options, is_founder) => settled?,
+        }
+        if is_restored {
+            let removed = seams.disk.remove_file(&marker);
+            removed.map_err(|source| ClusterError::Io { operation: "remove", path: marker, source })?;
         }
         Ok(handle)
     }

@@ -2,10 +2,11 @@
 //!
 //! The *observed* time is the median of the wall clocks of all nodes. The *believed* time advances with the monotonic clock and follows the observed
 //! one, but it takes a step only after that has lasted for [`PROBATION`]. While these times differ, the node deletes by the earliest of them, and
-//! stamps with the latest.
+//! stamps with the latest, unless only other clocks have stepped.
 //!
 //! Invariants:
 //! - A step of the wall clock has no effect on deletions before it was examined, because the believed time does not read that clock.
+//! - A node that starts during a probation takes the believed time of the others, and not their wall clocks.
 //! - The believed time never stands still, so retention continues during a probation.
 
 use crate::cluster::ClusterHandle;
@@ -34,6 +35,8 @@ struct Findings {
     stepped_at: Option<i64>,
     /// Whether a majority of at least three clocks contradicts that of this node.
     is_outvoted: bool,
+    /// Whether the clocks have agreed on the believed time.
+    has_agreed: bool,
     /// The most clocks in one comparison. It is 0 before the first.
     clocks: usize,
 }
@@ -61,7 +64,14 @@ impl GuardedClock {
         let started = wall.monotonic().get();
         let own = wall.now().get().saturating_sub(started);
         let clocks = usize::from(!has_others);
-        let findings = Findings { believed: own, observed: (own, own), stepped_at: None, is_outvoted: false, clocks };
+        let findings = Findings {
+            believed: own,
+            observed: (own, own),
+            stepped_at: None,
+            is_outvoted: false,
+            has_agreed: false,
+            clocks,
+        };
         Self { wall, findings: ArcSwap::from_pointee(findings), started }
     }
 
@@ -72,11 +82,21 @@ impl GuardedClock {
             |time: i64| Some(monotonic.plus_ms(time)).filter(|it| it.since(wall).abs() > TOLERANCE).unwrap_or(wall);
         let believed = at(findings.believed);
         let own = if findings.is_outvoted { believed } else { wall };
-        (own.min(believed).min(at(findings.observed.0)), own.max(believed).max(at(findings.observed.1)))
+        let others = if findings.has_agreed && believed == wall { wall } else { at(findings.observed.1) };
+        (own.min(believed).min(at(findings.observed.0)), own.max(believed).max(others))
     }
 
-    /// Compares the wall clock with the monotonic one, and with those of other nodes, which are `ahead` of it by so many milliseconds.
-    fn compare(&self, ahead: &[i64], has_others: bool) -> Option<Skew> {
+    /// Returns the milliseconds by which the wall clock is ahead of the believed time during a probation, and else 0.
+    fn doubted(&self) -> i64 {
+        let findings = self.findings.load();
+        findings
+            .stepped_at
+            .map_or(0, |_| self.wall.now().since(self.wall.monotonic()).saturating_sub(findings.believed))
+    }
+
+    /// Compares the wall clock with the monotonic one, and with those of other nodes. Each of `ahead` says by how many milliseconds such a clock is
+    /// ahead of this one, and of the time that its node believes.
+    fn compare_with(&self, ahead: &[(i64, i64)], has_others: bool) -> Option<Skew> {
         let (before, now) = (**self.findings.load(), self.wall.monotonic().get());
         let own = self.wall.now().get().saturating_sub(now);
         let is_waiting = before.clocks > 1 || before.clocks == 0 && now - self.started < FIRST_COMPARISON;
@@ -84,25 +104,30 @@ impl GuardedClock {
             // What the others have said counts more than this clock alone.
             return Some(own.saturating_sub(before.believed)).filter(|by| by.abs() > TOLERANCE).map(Skew::FromOthers);
         }
-        let mut times: Vec<_> = ahead.iter().map(|ahead| own.saturating_add(*ahead)).chain([own]).collect();
+        let mut times: Vec<_> = ahead.iter().map(|(ahead, _)| own.saturating_add(*ahead)).chain([own]).collect();
+        let undoubted = |(ahead, doubted): &(i64, i64)| own.saturating_add(*ahead).saturating_sub(*doubted);
+        let mut trusted: Vec<_> = ahead.iter().chain(&[(0, self.doubted())]).map(undoubted).collect();
         times.sort_unstable();
+        trusted.sort_unstable();
         let (low, high) = (*times.get(ahead.len() / 2)?, *times.get(times.len() / 2)?);
         let differs = |a: i64, b: i64| a.saturating_sub(b).abs() > TOLERANCE;
         let stepped_at = before.stepped_at.filter(|_| !differs(low, before.observed.0)).unwrap_or(now);
         // A further clock can change the median without any step.
-        let is_believed =
-            !differs(low, before.believed) || times.len() > before.clocks || now - stepped_at >= PROBATION;
-        let is_outvoted = times.len() > 2 && differs(own, low) && differs(own, high);
+        let believed = if times.len() > before.clocks { *trusted.get(ahead.len() / 2)? } else { before.believed };
+        let is_believed = !differs(low, believed) || now - stepped_at >= PROBATION;
+        let believed = if is_believed { low } else { believed };
+        let agree = times.len() > 1 && [low, high, believed].into_iter().all(|time| !differs(own, time));
         self.findings.store(Arc::new(Findings {
-            believed: if is_believed { low } else { before.believed },
+            believed,
             observed: (low, high),
             stepped_at: (!is_believed).then_some(stepped_at),
-            is_outvoted,
+            is_outvoted: times.len() > 2 && differs(own, low) && differs(own, high),
+            has_agreed: agree || before.has_agreed && !differs(believed, before.believed),
             clocks: before.clocks.max(times.len()),
         }));
         let from_others = [low, high].into_iter().find(|time| differs(own, *time));
         from_others.map(|time| Skew::FromOthers(own.saturating_sub(time))).or_else(|| {
-            let (by, left) = (low.saturating_sub(before.believed), stepped_at + PROBATION - now);
+            let (by, left) = (low.saturating_sub(believed), stepped_at + PROBATION - now);
             (!is_believed).then_some(Skew::Step { by, left })
         })
     }
@@ -128,8 +153,9 @@ pub(super) async fn watch(clock: Arc<GuardedClock>, cluster: ClusterHandle) {
     let slot = cluster.problems().slot(Code::ClockSkewed, format!("node {}", cluster.node_id()));
     let mut was_skewed = false;
     loop {
-        let ahead: Vec<_> = cluster.clock_offsets().iter().map(|offset| offset.ahead_ms).collect();
-        let skew = clock.compare(&ahead, has_others(&cluster));
+        let ahead: Vec<_> = cluster.clock_offsets().iter().map(|it| (it.ahead_ms, it.doubted_ms)).collect();
+        let skew = clock.compare_with(&ahead, has_others(&cluster));
+        cluster.doubt_clock(clock.doubted());
         match skew.map(Skew::describe) {
             Some((cause, next_step)) => {
                 if !was_skewed {
@@ -209,6 +235,12 @@ mod tests {
         }
     }
 
+    impl GuardedClock {
+        fn compare(&self, ahead: &[i64], has_others: bool) -> Option<Skew> {
+            self.compare_with(&Vec::from_iter(ahead.iter().map(|ahead| (*ahead, 0))), has_others)
+        }
+    }
+
     fn start(error: i64, has_others: bool) -> (Arc<Wall>, GuardedClock) {
         let wall = Arc::new(Wall { error: error.into(), ..Wall::default() });
         (Arc::clone(&wall), GuardedClock::new(wall, has_others))
@@ -265,6 +297,29 @@ mod tests {
         wall.error.store(DAY, Relaxed);
         assert_eq!(clock.compare(&[0, 0], true), Some(Skew::Step { by: DAY, left: PROBATION }));
         assert_eq!(errors(&wall, &clock), [0, DAY]);
+    }
+
+    #[test]
+    fn a_node_that_starts_during_a_probation_takes_it_over() {
+        // The clocks of two of three nodes have stepped.
+        for (error, others) in [(0, [(DAY, DAY), (DAY, DAY)]), (DAY, [(0, DAY), (-DAY, 0)])] {
+            let (wall, clock) = start(error, true);
+            for clocks in [1, 2, 2] {
+                assert!(clock.compare_with(&others[..clocks], true).is_some());
+                assert_eq!(errors(&wall, &clock)[0], 0);
+            }
+            assert_eq!(clock.doubted(), error);
+        }
+    }
+
+    #[test]
+    fn a_step_of_the_other_clocks_does_not_change_timestamps() {
+        for others in [1, 2] {
+            let (wall, clock) = start(0, true);
+            clock.compare(&[0, 0][..others], true);
+            assert_eq!(clock.compare(&[DAY, DAY][..others], true), Some(Skew::FromOthers(-DAY)));
+            assert_eq!(errors(&wall, &clock), [0, 0]);
+        }
     }
 
     #[test]
