@@ -159,13 +159,6 @@ impl Member {
             return Ok(None);
         }
         let stored = found.map_or(0, |found| found.committed_offset.max(0));
-        if self.epoch == 0 && stored < acknowledged {
-            // As in Kafka, a former coordinator answers until it learns that it was replaced. Only members are safe from that, because it cannot
-            // commit that they have joined. If the offset is really lost, this client never finishes.
-            self.client.note(format!("OffsetFetch: the old offset {stored} of partition {partition}"));
-            self.client.forget(Role::Groups);
-            return Ok(None);
-        }
         let Progress { attempted, .. } = self.committed.of(partition);
         if !(acknowledged..=attempted).contains(&stored) {
             return Err(format!(
