@@ -8,11 +8,14 @@ use millrace_protocol::messages::delete_records_request::{DeleteRecordsPartition
 use millrace_tests::broker::{Broker, millrace, skipped_on_kafka, skipped_on_several_nodes};
 use millrace_tests::cluster::Cluster;
 use millrace_tests::leash::Leashed;
-use millrace_tests::patience::until;
+use millrace_tests::librdkafka::config;
+use millrace_tests::patience::{Closing, until};
 use millrace_tests::rest;
 use millrace_tests::wire::ask;
+use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
 use serde_json::Value;
 use std::process::Stdio;
+use std::time::Duration;
 
 const HALTING: &str = "[[plugin]]\nuse = 'validate-json'\nstage = 'follow'\noutputs = ['out']\non-fault = 'halt'\n\
                        limits.time = '10s'\nconfig.schema.required = ['id']\n";
@@ -133,4 +136,49 @@ fn a_view_that_stands_at_a_record_and_records_that_a_plugin_has_missed_are_liste
     done(&broker, &["plugin", "resume", "in"], "");
     let skipped = await_problem(broker.http(), "records-skipped", "topic in, plugin validate-json");
     assert!(has(&skipped, "cause", "2 offsets from 0 on"), "{skipped}");
+}
+
+#[test]
+fn the_cause_of_a_halt_is_the_refusal_of_an_output_or_of_the_dead_letter_topic() {
+    if skipped_on_kafka("it has no plugins") || skipped_on_several_nodes("one node must lead both partitions") {
+        return;
+    }
+    let (broker, compact) = (Broker::start(), "config.'cleanup.policy' = 'compact'");
+    let letters = format!("partitions = 2\n{}", HALTING.replace("'halt'", "'dead-letter'"));
+    apply(&broker, &[("a", HALTING), ("b", &letters), ("out", compact), ("b-dead-letters", compact)]);
+    done(&broker, &["produce", "a", r#"{"id":1}"#], "");
+    for partition in ["0", "1"] {
+        done(&broker, &["produce", "b", "{}", "--partition", partition], "");
+    }
+    let causes = || {
+        ["a", "b"].map(|it| await_problem(broker.http(), "plugin-halted", &format!("topic {it}, plugin validate-json")))
+    };
+    until(causes, |[_, b]| has(b, "cause", "and 1 more like it"));
+    // The next attempts must not replace it.
+    for _ in 0..10 {
+        let [a, b] = causes();
+        assert!(has(&a, "cause", "the topic out refuses") && has(&b, "cause", "b-dead-letters refuses"), "{a} {b}");
+        std::thread::sleep(Duration::from_millis(500));
+    }
+}
+
+#[test]
+fn a_plugin_that_waits_long_for_the_transaction_of_a_producer_is_listed() {
+    if skipped_on_kafka("it has no plugins") {
+        return;
+    }
+    let (broker, patience) = (Broker::start(), Duration::from_secs(60));
+    apply(&broker, &[("in", HALTING), ("out", "")]);
+    let mut config = config(&broker.bootstrap());
+    config.set("transactional.id", "app").set("transaction.timeout.ms", "600000");
+    let producer: Closing<ThreadedProducer<DefaultProducerContext>> = config.create().map(Closing::new).unwrap();
+    producer.init_transactions(patience).and_then(|()| producer.begin_transaction()).unwrap();
+    producer.send(BaseRecord::<str, str>::to("in").payload(r#"{"id":1}"#)).unwrap();
+    producer.flush(patience).unwrap();
+    std::thread::sleep(Duration::from_secs(30));
+    assert_eq!(list(broker.http(), ""), [] as [Value; 0]);
+    let waiting = await_problem(broker.http(), "plugin-halted", "topic in, plugin validate-json");
+    assert!(has(&waiting, "cause", "open transaction of a producer at offset 0"), "{waiting}");
+    producer.commit_transaction(patience).unwrap();
+    until(|| list(broker.http(), ""), Vec::is_empty);
 }

@@ -3,12 +3,17 @@
 use crate::aggregates::{TALLY, apply, expect_values, files, read};
 use crate::commands::{done, run};
 use crate::hostile::produce_batch;
+use crate::probe::topics::name;
+use crate::problems::await_problem;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Clock as _, ProducerEpoch, ProducerId, SystemClock, Timestamp};
+use millrace_protocol::messages::DeleteRecordsRequest;
+use millrace_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use millrace_tests::broker::{Broker, millrace, skipped_on_kafka, skipped_on_several_nodes};
 use millrace_tests::librdkafka::config;
 use millrace_tests::patience::{Closing, until};
+use millrace_tests::wire::ask;
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
 use serde_json::Value;
 use std::process::{Command, Stdio};
@@ -234,6 +239,55 @@ fn a_plugin_that_begins_anew_does_not_get_a_record_from_its_topic_and_from_its_l
     done(&broker, &["plugin", "reset", "in", "--to", "2"], "");
     says(&broker, REDRIVE, 0, &["1 left out: its reader has begun anew", "sent back: 0"]);
     expect_values(&broker, "routed", &format!(r#"{us} {{"r":"eu"}} {marker}"#));
+}
+
+#[test]
+fn a_letter_that_fails_again_does_not_retract_the_newer_value_of_its_key() {
+    let Some(broker) = start() else { return };
+    apply(&broker, &[("in", &format!("{}retract = true", router("eu"))), (LETTERS, ""), ("routed", "")]);
+    done(&broker, &["produce", "in", "--key", "k"], "{\"r\":\"xx\"}\n{\"r\":\"eu\"}\n");
+    await_letters(&broker, 1);
+    says(&broker, REDRIVE, 0, &["they replace newer values", "sent back: 1"]);
+    await_letters(&broker, 1);
+    let routed = read(&broker.bootstrap(), "routed");
+    assert_eq!(Vec::from_iter(routed.iter().map(|(_, value)| value.as_str())), ["", r#"{"r":"eu"}"#]);
+}
+
+#[test]
+fn redriven_records_that_halt_their_plugin_or_are_deleted_are_in_the_list_of_problems() {
+    let Some(broker) = start() else { return };
+    let subject = "topic in, plugin route-by-field";
+    apply(&broker, &[("in", &router("eu")), (LETTERS, ""), ("routed", "")]);
+    done(&broker, &["produce", "in", r#"{"r":"us"}"#], "");
+    await_letters(&broker, 1);
+    apply(&broker, &[("in", &router("eu").replace("dead-letter", "halt"))]);
+    says(&broker, REDRIVE, 0, &["sent back: 1"]);
+    let cause = await_problem(broker.http(), "plugin-halted", subject)["cause"].to_string();
+    let inbox = cause.split_once("topic delete ").unwrap().1.split('`').next().unwrap();
+    says(&broker, &format!("topic delete {inbox} --dry-run"), 0, &["skips 1 record", "its inbox"]);
+
+    let renamed = files(&[("in", &format!("{}name = 'other'\nfrom = 'now'", router("us")))]);
+    says(&broker, &format!("plan {}", renamed.path().display()), 0, &["skips 1 record"]);
+
+    let all = DeleteRecordsPartition::default().with_offset(-1);
+    let topic = DeleteRecordsTopic::default().with_name(name(inbox)).with_partitions(vec![all]);
+    ask(&broker.bootstrap(), &DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(30_000))
+        .unwrap();
+    assert!(await_problem(broker.http(), "records-skipped", subject)["cause"].to_string().contains(inbox));
+}
+
+#[test]
+fn a_redrive_with_the_kafka_port_of_one_cluster_leaves_the_cluster_at_the_http_port_alone() {
+    let Some([named, other]) = start().zip(start()).map(<[Broker; 2]>::from) else { return };
+    for broker in [&named, &other] {
+        apply(broker, &[("in", DYNAMIC), (LETTERS, "")]);
+        done(broker, &["produce", "in", "reject"], "");
+        apply(broker, &[("in", "")]);
+    }
+    let command = format!("{REDRIVE} --kafka {}", named.bootstrap());
+    says(&other, &command, 1, &["no broker of the cluster at --kafka"]);
+    says(&other, &format!("{command} --reprocess"), 0, &["sent back: 1"]);
+    assert_eq!([named, other].map(|broker| read(&broker.bootstrap(), "in").len()), [1, 0]);
 }
 
 #[test]

@@ -53,12 +53,14 @@ fn the_letter_of_a_source_passes_its_transforms_again() {
     deploy(http, "in", config("missing"));
     stored(&broker.bootstrap(), "dead", 3);
     says(http, "dead-letters redrive dead", false, "3 records are refused again");
+    says(http, "topic delete dead --dry-run", true, "skips 3 records: its dead-letter topic dead is deleted");
     deploy(http, "in", config("n"));
     for count in [3, 0] {
         says(http, "dead-letters redrive dead", true, &format!("records sent back: {count}"));
     }
     assert_eq!(numbers(&stored(&broker.bootstrap(), "numbers", 3), 0), [0, 1, 2]);
     says(http, "connector offsets in --reset --dry-run", true, "the source in repeats up to 3 records");
+    says(http, "topic delete numbers", true, "its output numbers is deleted");
 }
 
 #[test]

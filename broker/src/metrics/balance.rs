@@ -44,8 +44,9 @@ impl RecordBalance {
     }
 
     /// Changes the outcome of written records, of which an output has refused so many results.
-    pub const fn refuse(&mut self, records: u64, results: u64, are_dead_letters: bool) {
-        // The tombstone that retracts a filtered record can be refused, too.
+    pub fn refuse(&mut self, records: u64, results: u64, are_dead_letters: bool) {
+        // The tombstone that retracts a filtered record can be refused, too. So can that of a record at fault, which keeps its outcome.
+        let records = records.min(self.written + self.filtered);
         self.filtered = self.filtered.saturating_sub(records.saturating_sub(self.written));
         self.written = self.written.saturating_sub(records);
         self.results = self.results.saturating_sub(results);
@@ -120,4 +121,16 @@ pub(super) fn encode(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_at_fault_whose_tombstone_is_refused_has_one_outcome() {
+        let mut balance = RecordBalance::all_faulty(1, false);
+        balance.refuse(1, 1, false);
+        assert_eq!(balance, RecordBalance::all_faulty(1, false));
+    }
 }

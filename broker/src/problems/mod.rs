@@ -93,21 +93,24 @@ impl Problems {
         probes.iter().filter_map(Weak::upgrade).for_each(|probe| probe.check());
     }
 
-    /// Returns the problems, sorted by code and subject. Of several with the same code and subject, it has the oldest.
+    /// Returns the problems, sorted by code and subject. Of several with the same code and subject, it has the oldest, and counts the others.
     pub fn list(&self, now: Timestamp) -> Vec<Problem> {
         let board = self.board();
         let mut reports: Vec<&Report> = board.reports.values().filter(|report| report.is_current()).collect();
         reports.sort_by_key(|report| (report.code, &report.subject, report.since));
-        reports.dedup_by_key(|report| (report.code, &report.subject));
-        let problem = |report: &Report| Problem {
-            code: report.code.name().to_owned(),
-            subject: report.subject.clone(),
-            since: now.get().saturating_sub(i64::try_from(report.since.elapsed().as_millis()).unwrap_or(i64::MAX)),
-            cause: report.cause.clone(),
-            next_step: report.next_step.clone(),
-            nodes: Vec::new(),
+        let problem = |same: &[&Report]| {
+            let (report, others) = same.split_first()?;
+            let more = if others.is_empty() { String::new() } else { format!(" (and {} more like it)", others.len()) };
+            Some(Problem {
+                code: report.code.name().to_owned(),
+                subject: report.subject.clone(),
+                since: now.get().saturating_sub(i64::try_from(report.since.elapsed().as_millis()).unwrap_or(i64::MAX)),
+                cause: format!("{}{more}", report.cause),
+                next_step: report.next_step.clone(),
+                nodes: Vec::new(),
+            })
         };
-        reports.into_iter().map(problem).collect()
+        reports.chunk_by(|a, b| (a.code, &a.subject) == (b.code, &b.subject)).filter_map(problem).collect()
     }
 
     fn board(&self) -> MutexGuard<'_, Board> {

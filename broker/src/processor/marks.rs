@@ -65,11 +65,13 @@ impl BatchMark {
         })
     }
 
-    /// Returns true if a stored batch is this one after its plugins. They can add offsets, and a batch without records has no base timestamp.
+    /// Returns true if a stored batch is this one after its plugins. They can add offsets. A batch has lost its base timestamp if it
+    /// has no records, or if compaction has put the time there at which it removes the tombstones.
     pub fn is_of(&self, stored: &BatchHeader) -> bool {
         let is_same = match self.producer_id.is_some() {
             true => (stored.producer_epoch, stored.last_sequence()) == (self.producer_epoch, self.last_sequence),
-            false => stored.base_timestamp == self.base_timestamp || stored.records_count == 0,
+            false if stored.records_count == 0 || stored.attributes.has_delete_horizon() => true,
+            false => stored.base_timestamp == self.base_timestamp,
         };
         is_same && stored.producer_id == self.producer_id && stored.last_offset_delta >= self.last_offset_delta
     }
@@ -122,6 +124,17 @@ impl fmt::Display for AttachmentMark {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_batch_without_a_producer_is_recognised_after_compaction_has_replaced_its_timestamp() {
+        let mut batch = millrace_model::builder::BatchBuilder::new();
+        batch.append(Timestamp::new(5), Some(b"k"), None, millrace_model::record::encode::HeaderSource::None).unwrap();
+        let produced = *batch.build().unwrap().header();
+        let mark = BatchMark::new(TopicId::new(uuid::Uuid::nil()), Offset::ZERO, &produced);
+        let later = BatchHeader { base_timestamp: Timestamp::new(9), ..produced };
+        assert!(mark.is_of(&produced) && !mark.is_of(&later));
+        assert!(mark.is_of(&BatchHeader { attributes: later.attributes.with_delete_horizon(true), ..later }));
+    }
 
     #[test]
     fn stored_marks_stay_readable() {

@@ -211,7 +211,13 @@ impl Producer {
             .with_transaction_timeout_ms(TRANSACTION_TIMEOUT_MS)
             .with_producer_id((-1).into())
             .with_producer_epoch(-1);
-        let answer = parts.brokers.ask(coordinator, &request).await?;
+        let (until, mut pause) = (Instant::now() + PATIENCE.0, Duration::from_millis(5));
+        let mut answer = parts.brokers.ask(coordinator, &request).await?;
+        // The coordinator first has to end the transaction of the earlier producer.
+        while answer.error_code == ErrorCode::ConcurrentTransactions.code() && Instant::now() < until {
+            sleep(pause).await;
+            (answer, pause) = (parts.brokers.ask(coordinator, &request).await?, PATIENCE.1.min(2 * pause));
+        }
         check("InitProducerId", answer.error_code)?;
         let producer = (ProducerId::new(answer.producer_id.0), ProducerEpoch::new(answer.producer_epoch));
         Ok(Self { parts, id, producer, sequences: BTreeMap::new(), is_patient: false })

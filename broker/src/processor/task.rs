@@ -114,7 +114,7 @@ pub(super) struct Task {
 impl Task {
     /// Runs until it is dropped. Calls `started` when the position has been committed, so that later records are seen.
     pub async fn run(self, started: impl Fn()) {
-        let _lag = super::lag::report(&self, &self.follower.stage);
+        let (_lag, watch) = super::lag::report(&self, &self.follower.stage);
         let (mut backoff, mut stopped_at, mut timekeeper) = (Backoff::new(), None, Timekeeper::new(&self));
         let mut portion = Portion::new();
         loop {
@@ -123,6 +123,9 @@ impl Task {
             attempt.has_advanced &= !std::mem::take(&mut timekeeper.has_failed);
             stopped_at = error.record.or(stopped_at);
             let (pause, is_stuck) = backoff.after(attempt, began.elapsed());
+            if is_stuck {
+                watch.note_failure(error.to_string(), pause + began.elapsed());
+            }
             // The pipeline has reported the records at fault.
             if is_stuck && error.record.is_none() {
                 self.follower.stage.keep_refusal(&self.context(RecordOffsets::None), error.to_string(), Effect::Halted);
@@ -363,7 +366,8 @@ impl Task {
                     Ok(processed) => {
                         next = processed.deferred.and_then(|at| offsets.get(at).copied()).unwrap_or(next);
                         timekeeper.note_records(&records, &processed)?;
-                        balance += self.produce(producer, (records, offsets), processed, codec).await?;
+                        let retracts = self.follower.follow.retracts;
+                        balance += self.produce(producer, (records, offsets), processed, codec, retracts).await?;
                     }
                     Err(error) => {
                         // The records before these do not wait until the plugin accepts these.
@@ -400,7 +404,7 @@ impl Task {
         let (reader, last_stable) = (partition.reader().clone(), partition.last_stable_offset());
         let (position, from) = (range.start, range.start.max(reader.start_offset()));
         if from != position {
-            super::lag::report_skipped(self, position..from);
+            super::lag::report_skipped(self, &self.position.topic, position..from);
         }
         let most = self.follower.follow.state_bytes.map_or(usize::MAX, |_| RECORDS_OF_AGGREGATE);
         self.parts.compute(move || source::read(&reader, from..range.end, last_stable, most)).await?
@@ -429,6 +433,7 @@ impl Task {
         (records, offsets): (Batch, Arc<[Offset]>),
         processed: Processed,
         codec: Compression,
+        retracts: bool,
     ) -> Result<RecordBalance, FollowError> {
         let partition = self.at.partition;
         let outputs = self.follower.outputs(&self.parts)?;
@@ -436,7 +441,7 @@ impl Task {
         dead_letters.extend(late_letters);
         let mut balance = balances.first().copied().unwrap_or_default();
         let (kept, to) = (kept.unwrap_or_else(|| records.clone()), Arc::clone(&outputs));
-        let retracted = self.follower.follow.retracts.then(|| records.clone());
+        let retracted = retracts.then(|| records.clone());
         let distribute = move || match &retracted {
             None => output::distribute(&kept, &routes, partition, codec, &to.plugin),
             Some(read) => {

@@ -223,7 +223,7 @@ impl Timekeeper {
         }
         let upstream = if self.lineage.feeders.is_empty() { None } else { self.survey.as_ref()?.slowest(timeout).0 };
         // A window that has not ended by the clock still gets records that are on time.
-        Some(task.parts.clock.now().get().min(upstream.unwrap_or(i64::MAX)))
+        Some(task.parts.clock.earliest().get().min(upstream.unwrap_or(i64::MAX)))
     }
 
     /// Returns the moment until which the records at a position wait for their time, if they do.

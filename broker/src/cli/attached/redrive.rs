@@ -42,8 +42,12 @@ pub struct RedriveOptions {
 pub fn run(options: &RedriveOptions, output: &mut Output) -> Result<(), CliError> {
     let RedriveOptions { of, dry_run, to, reprocess, unverified, skip } = options.clone();
     let (client, path) = (Client::new(&of.connection.http)?, format!("/v1/topics/{}/redrive", path_segment(&of.topic)));
-    if reprocess && of.connection.kafka.is_some() && client.get::<StatusAnswer>("/v1/status").is_err() {
-        return of.connection.run(async |mut kafka| append_to_topics(options, &mut kafka, output).await);
+    if of.connection.kafka.is_some() && !is_same_cluster(&client, &of)? {
+        if reprocess {
+            return of.connection.run(async |mut kafka| append_to_topics(options, &mut kafka, output).await);
+        }
+        return Err(CliError::new("no broker of the cluster at --kafka answers at the HTTP port")
+            .next("name its HTTP port with --broker, or add --reprocess to append the records to their topics"));
     }
     let request = RedriveRequest { dry_run: true, to, reprocess, unverified, skip, ends: BTreeMap::new() };
     let ask = |request: &RedriveRequest| client.post::<RedriveReport>(&path, request).map_err(advised);
@@ -75,6 +79,17 @@ pub fn run(options: &RedriveOptions, output: &mut Output) -> Result<(), CliError
         None => {}
     }
     Ok(())
+}
+
+/// Returns true if the HTTP port answers, and belongs to the cluster at the Kafka port. It has a default, which may be another cluster.
+fn is_same_cluster(client: &Client, of: &DeadLetterTopic) -> Result<bool, CliError> {
+    let Ok(StatusAnswer { cluster_id, .. }) = client.get("/v1/status") else { return Ok(false) };
+    let mut is_same = false;
+    of.connection.run(async |mut kafka| {
+        is_same = kafka.cluster_id().await? == cluster_id;
+        Ok(())
+    })?;
+    Ok(is_same)
 }
 
 fn advised(error: CliError) -> CliError {
@@ -131,7 +146,7 @@ async fn append_to_topics(options: &RedriveOptions, kafka: &mut Kafka, output: &
         kafka.read(topic, *partition, range.clone(), |_| count += 1).await?;
     }
     output.note(format!(
-        "warning: the HTTP port does not answer, so {count} records are appended to their topics; all readers get those again that were stored"
+        "warning: this cluster does not answer at the HTTP port, so {count} records are appended to their topics; all readers get those again that were stored"
     ));
     for (partition, range) in waiting.into_iter().filter(|_| !options.dry_run) {
         let mut reading = BTreeMap::from([(partition, range.start)]);

@@ -154,6 +154,9 @@ fn status(options: &StatusOptions, output: &mut Output) -> Result<ExitCode, CliE
         problems::show(&problems, output);
     }
     shown?;
+    if options.connection.kafka.is_some() && !options.only_replicas {
+        output.note("note: with --kafka, the list of problems is not read; name the HTTP port with --broker instead");
+    }
     let needs_a_person = is_degraded || !(options.only_replicas || problems.is_empty());
     Ok(if needs_a_person && options.exit_code { ExitCode::from(DIFFERS) } else { ExitCode::SUCCESS })
 }

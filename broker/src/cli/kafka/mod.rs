@@ -24,8 +24,8 @@ use millrace_protocol::messages::produce_request::{PartitionProduceData, TopicPr
 use millrace_protocol::messages::produce_response::PartitionProduceResponse;
 use millrace_protocol::messages::{
     BrokerId, DescribeConfigsRequest, FetchRequest, FetchResponse, FindCoordinatorRequest, GroupId,
-    InitProducerIdRequest, ListOffsetsRequest, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
-    OffsetFetchResponse, ProduceRequest, TopicName,
+    InitProducerIdRequest, ListOffsetsRequest, MetadataRequest, OffsetCommitRequest, OffsetCommitResponse,
+    OffsetFetchRequest, OffsetFetchResponse, ProduceRequest, TopicName,
 };
 use millrace_protocol::{ErrorCode, Request, StrBytes};
 pub use records::Record;
@@ -242,6 +242,15 @@ impl Kafka {
     /// Returns the number of running brokers.
     pub fn broker_count(&self) -> usize {
         self.brokers.addresses().len()
+    }
+
+    /// Returns the id of the cluster.
+    ///
+    /// # Errors
+    /// Fails if no broker answers.
+    pub async fn cluster_id(&mut self) -> Result<Option<String>, KafkaError> {
+        let request = MetadataRequest::default().with_topics(Some(Vec::new()));
+        Ok(self.ask(METADATA, &request).await?.cluster_id.map(|id| id.to_string()))
     }
 
     /// Sends a request that any broker can answer.

@@ -382,6 +382,14 @@ async fn read(
             return Ok(Some(Fetched { at, chunk: Chunk::empty(from), missing: Some(Missing::AfterEnd(end)) }));
         }
     }
+    if data.error_code == ErrorCode::UnknownServerError.code()
+        && let Some(view) = parts.cluster.image().topic_by_id(at.topic).filter(|topic| topic.view_of.is_some())
+    {
+        let view = &view.name;
+        return Err(FollowError::new(format!(
+            "the view {view} stands at offset {from}; `millrace plugin refusals {view}` shows why"
+        )));
+    }
     check("Fetch", data.error_code)?;
     // The last batch of a response may be incomplete.
     let batches: Vec<_> = Batch::all(data.records.clone().unwrap_or_default()).map_while(Result::ok).collect();

@@ -6,6 +6,7 @@ use super::topics::{self, DeadLetter, Refused};
 use super::transforms::{Effects, Rows, Transforms};
 use super::worker::{Attempt, FIRST_PAUSE, Patience, Worker};
 use crate::config::connector::ConnectorSettings;
+use crate::processor::lag::SKIPPED_FOR;
 use crate::processor::output::OutputBatch;
 use crate::processor::producer::{GroupOffset, Producer};
 use crate::processor::redrive::inbox;
@@ -197,6 +198,7 @@ impl SinkTask<'_> {
     async fn pass_over(&mut self, missing: Missing, partition: &str, offsets: Range<Offset>) -> Result<(), Failure> {
         self.flush(true).await?;
         let Range { start: from, end: next } = offsets;
+        let is_deleted = matches!(missing, Missing::Deleted);
         let (subject, reason) = match missing {
             Missing::Unreadable(error) => {
                 (format!("the batch at offset {from} of {partition}"), format!("it cannot be read: {error}"))
@@ -216,6 +218,13 @@ impl SinkTask<'_> {
             }
         };
         topics::skip(self.worker, &self.settings, &subject, &reason)?;
+        if is_deleted {
+            self.worker.missed.report_for(
+                SKIPPED_FOR,
+                format!("{} offsets from {from} on were deleted from {partition} before it got them", next.since(from)),
+                "produce these records again if the target needs them; raise the retention, or keep the sink from falling behind",
+            );
+        }
         self.worker.metrics.skipped.inc_by(next.since(from).unsigned_abs());
         Ok(())
     }

@@ -172,7 +172,7 @@ struct WaitingInput {
 
 impl WaitingInput {
     fn of(worker: &Worker) -> Self {
-        let subject = format!("connector {}, task {}", worker.connector.name, worker.id.task.unwrap_or(0));
+        let subject = super::worker::task_subject(&worker.connector, worker.id);
         Self { slot: worker.parts.cluster.problems().slot(Code::BytesWaiting, &subject), subject, is_listed: false }
     }
 

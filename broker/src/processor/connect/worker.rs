@@ -7,6 +7,7 @@ use crate::cluster::ProposeError;
 use crate::config::connector::{ConnectorSettings, Resolved, for_plugin};
 use crate::config::secrets::without;
 use crate::metrics::ConnectorMetrics;
+use crate::problems::{Code, Slot};
 use crate::processor::Parts;
 use crate::processor::error::FollowError;
 use crate::processor::producer::Producer;
@@ -97,6 +98,8 @@ pub(super) struct Worker {
     pub ledger: Ledger,
     /// Limits the log lines about skipped records.
     pub skipped: LogLimiter,
+    /// The problem of records that were deleted before a sink got them.
+    pub missed: Slot,
     latest: watch::Receiver<Arc<Connector>>,
     closing: watch::Receiver<bool>,
     /// The last report, and its time.
@@ -105,6 +108,11 @@ pub(super) struct Worker {
     failing: Option<Instant>,
     /// The end of the last pause after a failure, and its length.
     paused: Option<(Instant, Duration)>,
+}
+
+/// Returns the subject of a task in the list of problems.
+pub(super) fn task_subject(connector: &Connector, id: RunId) -> String {
+    format!("connector {}, task {}", connector.name, id.task.unwrap_or(0))
 }
 
 fn is_replaced(connector: &Connector, id: RunId) -> bool {
@@ -119,6 +127,7 @@ impl Worker {
             connectors.closing.subscribe(),
         );
         Self {
+            missed: parts.cluster.problems().slot(Code::RecordsSkipped, task_subject(&connector, id)),
             parts,
             connector,
             id,

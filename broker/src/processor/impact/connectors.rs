@@ -5,7 +5,7 @@ use crate::config::connector::ConnectorSettings;
 use crate::processor::ConnectorOffset;
 use crate::processor::connect::mirror::uncopied;
 use crate::processor::error::FollowError;
-use millrace_metadata::{Connector, ConnectorKind, Image, StartAt, Topic};
+use millrace_metadata::{Connector, ConnectorKind, Image, StartAt, Topic, redrive_group};
 use millrace_model::{Offset, PartitionId};
 use serde_json::Value;
 use std::sync::Arc;
@@ -31,6 +31,12 @@ impl Counter<'_> {
                 };
                 impacts.push(self.impact(subject(old, &topic), reason.to_owned(), counts).await);
             }
+            if new.is_some() {
+                impacts.extend(self.of_deleted_outputs(old, after).await);
+            }
+            for topic in &kept {
+                impacts.extend(self.of_inbox(subject(old, topic), (topic, &old.group()), after).await);
+            }
             if new.is_none() && old.spec.kind == ConnectorKind::Source {
                 let reason = "it is deleted; a new source with its name would continue at its offsets".to_owned();
                 impacts.push(
@@ -55,6 +61,30 @@ impl Counter<'_> {
                 let impact = self.of_new_topic(new, twin.map(|twin| &**twin), &topic).await;
                 impacts.extend((old.is_some() || !impact.is_nothing()).then_some(impact));
             }
+        }
+        impacts
+    }
+
+    /// Returns an impact for each deleted topic to which a connector writes its records or its dead letters.
+    async fn of_deleted_outputs(&self, connector: &Connector, after: &Image) -> Vec<Impact> {
+        let deleted = |name: &String| self.image.topic(name).filter(|_| after.topic(name).is_none());
+        let subject = format!("the connector {}", connector.name);
+        let reason = |role, topic: &Topic| {
+            format!("{role} {} is deleted; it creates the topic again without its configs, or stops", topic.name)
+        };
+        let (mut impacts, letters) = (Vec::new(), settings(connector).dead_letter_topic);
+        if let Some(topic) = letters.as_ref().and_then(deleted) {
+            let counts = async {
+                let mut waiting = self.starts(topic, StartAt::Beginning).await?;
+                waiting.extend(offsets(&self.saved(&redrive_group(&topic.name), &topic.name).await?));
+                Ok([Count::default(), self.between(topic, &waiting, &self.starts(topic, StartAt::Now).await?).await?])
+            };
+            impacts.push(self.impact(subject.clone(), reason("its dead-letter topic", topic), counts).await);
+        }
+        let written = connector.topics.iter().filter(|_| connector.spec.kind == ConnectorKind::Source);
+        for topic in written.filter(|name| letters.as_ref() != Some(name)).filter_map(deleted) {
+            let counts = async { Ok(Default::default()) };
+            impacts.push(self.impact(subject.clone(), reason("its output", topic), counts).await);
         }
         impacts
     }

@@ -81,6 +81,7 @@ impl Counter<'_> {
                 (None, None, Some(old)) => Some(self.moved(old, new).await),
                 (None, None, None) => self.added(new).await,
             });
+            impacts.extend(self.of_inbox(new.subject(), (new.topic, &new.group()), after).await);
             if new.follow.deletes_processed && old.is_none_or(|old| !old.follow.deletes_processed) {
                 impacts.extend(self.no_longer_kept(new.topic).await);
             }
@@ -133,7 +134,11 @@ impl Counter<'_> {
         let reason = format!(
             "it replaces {name}, but does not have its position; with name = \"{name}\" it would continue there"
         );
-        self.impact(new.subject(), reason, self.taken_over(old, new)).await
+        let counts = async {
+            let [repeated, skipped] = self.taken_over(old, new).await?;
+            Ok([repeated, skipped + self.unread_in_inbox(old.topic, &old.group()).await?])
+        };
+        self.impact(new.subject(), reason, counts).await
     }
 
     async fn moved(&self, old: Attached<'_>, new: Attached<'_>) -> Impact {

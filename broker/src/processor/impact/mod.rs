@@ -141,10 +141,24 @@ impl Counter<'_> {
     /// Counts the records from these positions to the end of a topic, and those in the reader's inbox.
     async fn unread(&self, topic: &Topic, group: &str, positions: &Offsets) -> Result<Count, FollowError> {
         let count = self.between(topic, positions, &self.starts(topic, StartAt::Now).await?).await?;
-        let Some(inbox) = self.image.topic(&inbox::name(&topic.name, group)) else { return Ok(count) };
+        Ok(count + self.unread_in_inbox(topic, group).await?)
+    }
+
+    async fn unread_in_inbox(&self, topic: &Topic, group: &str) -> Result<Count, FollowError> {
+        let Some(inbox) = self.image.topic(&inbox::name(&topic.name, group)) else { return Ok(Count::default()) };
         let mut positions = self.starts(inbox, StartAt::Beginning).await?;
         positions.extend(offsets(&self.saved(group, &inbox.name).await?));
-        Ok(count + self.between(inbox, &positions, &self.starts(inbox, StartAt::Now).await?).await?)
+        self.between(inbox, &positions, &self.starts(inbox, StartAt::Now).await?).await
+    }
+
+    /// Returns an impact if a reader of a topic remains, and its inbox does not.
+    async fn of_inbox(&self, subject: String, (topic, group): (&Topic, &str), after: &Image) -> Option<Impact> {
+        let name = inbox::name(&topic.name, group);
+        if self.image.topic(&name).is_none() || after.topic(&name).is_some() {
+            return None;
+        }
+        let counts = async { Ok([Count::default(), self.unread_in_inbox(topic, group).await?]) };
+        Some(self.impact(subject, "its inbox with redriven records is deleted".to_owned(), counts).await)
     }
 }
 

@@ -75,12 +75,18 @@ impl Target {
             Reader::Sink { name, .. } => image.connector(name)?.target != TargetState::Running,
             _ => false,
         };
-        let is_sink = matches!(self.reader, Reader::Sink { .. });
-        let order = "after later ones, so in a target with one value for each key they replace newer values";
-        match (is_held, is_sink) {
+        let topic = image.topic(&self.topic)?;
+        let keeps_last = image.source(topic).has_policy("compact") == Some(true)
+            || match &self.reader {
+                Reader::Follower { name, .. } => topic.followers().any(|(_, it)| it.name == *name && it.retracts),
+                reader => matches!(reader, Reader::Sink { .. }),
+            };
+        let order =
+            "after later ones, so in a target with one value for each key they replace newer values and deletions";
+        match (is_held, keeps_last) {
             (true, true) => Some(format!("{self} gets its records when it is resumed, and {order}")),
             (true, false) => Some(format!("{self} gets its records when it is resumed")),
-            (false, _) => is_sink.then(|| format!("{self} gets its records {order}")),
+            (false, _) => keeps_last.then(|| format!("{self} gets its records {order}")),
         }
     }
 }
@@ -156,6 +162,8 @@ pub(super) struct Judge<'a> {
     /// The last batch that was looked for in each partition.
     fates: BTreeMap<TopicPartition, (BatchMark, Arc<Fate>)>,
     incomplete: BTreeMap<TopicPartition, IncompleteBatches>,
+    /// What an operator should know about the letters that are sent.
+    pub notes: BTreeSet<String>,
 }
 
 impl<'a> Judge<'a> {
@@ -170,6 +178,7 @@ impl<'a> Judge<'a> {
             positions: BTreeMap::new(),
             fates: BTreeMap::new(),
             incomplete: BTreeMap::new(),
+            notes: BTreeSet::new(),
         }
     }
 
@@ -312,6 +321,12 @@ impl<'a> Judge<'a> {
             };
             if is_read_again {
                 return Ok(Verdict::LeaveOut(READ_AGAIN.into()));
+            }
+            if mark.is_some() {
+                self.notes.insert(format!(
+                    "the plugin {name} of {} has begun anew since some of its letters; if it has done so more than once, it may have processed their records in between",
+                    topic.name
+                ));
             }
         }
         Ok(self.send(letter, Reader::Follower { name, group, since }, mark.is_none().then(|| identity(letter))))

@@ -58,6 +58,7 @@ impl Survey {
             let Some(from) = survey.partitions.get(&partition).map(|it| it.range.end) else { continue };
             survey.judge(&mut judge, &mut last, (topic, partition), from..end).await?;
         }
+        survey.outline.notes.append(&mut judge.notes);
         survey.stop_at_obstacles(request.skip);
         survey.add_notes(parts).await;
         Ok(survey)

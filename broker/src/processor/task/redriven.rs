@@ -8,12 +8,14 @@ use crate::plugins::Stores;
 use crate::processor::Parts;
 use crate::processor::changelog::Changelog;
 use crate::processor::error::FollowError;
+use crate::processor::lag;
 use crate::processor::leaders::{self, Boundary};
 use crate::processor::producer::{Claim, GroupOffset, Pending, PositionKey, group_offsets};
 use crate::processor::redrive::{inbox, judge};
 use crate::processor::source::{self, Chunk};
 use millrace_metadata::{Image, Topic};
 use millrace_model::{LeaderEpoch, Offset, PartitionId};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -26,6 +28,8 @@ const INTERVAL: (Duration, Duration) = (Duration::from_millis(100), Duration::fr
 #[derive(Debug)]
 pub(super) struct Arrival {
     inbox: Arc<Topic>,
+    /// The offsets before them that were deleted unread.
+    deleted: Range<Offset>,
     chunk: Chunk,
 }
 
@@ -52,7 +56,7 @@ async fn watch(parts: Arc<Parts>, key: PositionKey) -> Arrival {
         let found = images.wait_for(|image| find(image).is_some()).await.ok().and_then(|image| find(&image));
         let Some(inbox) = found else { return std::future::pending().await };
         match look(&parts, &inbox, &key).await {
-            Ok(Some(chunk)) => return Arrival { inbox, chunk },
+            Ok(Some(arrival)) => return arrival,
             Ok(None) => drop(timeout(INTERVAL.1, images.changed()).await),
             Err(error) => tracing::debug!(inbox = name, %partition, %error, "an inbox cannot be read now"),
         }
@@ -60,34 +64,35 @@ async fn watch(parts: Arc<Parts>, key: PositionKey) -> Arrival {
     }
 }
 
-async fn look(parts: &Parts, inbox: &Topic, key: &PositionKey) -> Result<Option<Chunk>, FollowError> {
+async fn look(parts: &Parts, inbox: &Arc<Topic>, key: &PositionKey) -> Result<Option<Arrival>, FollowError> {
     let (partition, wanted) = (PartitionId::new(key.partition), [(inbox.name.as_str().into(), key.partition)]);
     let saved = group_offsets(parts, &key.group, Some(&wanted), Pending::Fail).await?.pop();
     let saved = saved.filter(|saved| saved.metadata == inbox.id.get().to_string());
     let position = saved.map_or(Offset::ZERO, |saved| Offset::new(saved.offset));
     let from = leaders::offset(parts, inbox, partition, Boundary::LogStart).await?.max(position);
     let end = leaders::offset(parts, inbox, partition, Boundary::LastStable).await?;
-    if from != position {
-        tracing::warn!(inbox = inbox.name, %partition, %position, %from, "redriven records were deleted before their plugin got them");
-    }
+    let arrival = |chunk| Arrival { inbox: Arc::clone(inbox), deleted: position..from, chunk };
     if from >= end {
-        return Ok((from != position).then(|| Chunk::empty(from)));
+        return Ok((from != position).then(|| arrival(Chunk::empty(from))));
     }
     let (batches, aborted) = leaders::batches(parts, inbox, partition, from).await?;
     let chunk = parts.compute(move || source::merge(batches, aborted, from..end, RECORDS_OF_AGGREGATE)).await??;
-    Ok((chunk.next > from).then_some(chunk))
+    Ok((chunk.next > from).then(|| arrival(chunk)))
 }
 
 impl Task {
     /// Processes records of the inbox in one transaction. `position` is that in the topic, which does not change.
     pub(super) async fn process_redriven(
         &self,
-        Arrival { inbox, chunk }: Arrival,
+        Arrival { inbox, deleted, chunk }: Arrival,
         claim: &mut Claim,
         changelog: Option<&Changelog>,
         position: Offset,
     ) -> Result<(), FollowError> {
         let _turn = self.follower.turns.acquire().await.map_err(FollowError::new)?;
+        if !deleted.is_empty() {
+            lag::report_skipped(self, &inbox.name, deleted);
+        }
         let (name, start) = (&inbox.name, self.control.reset.map_or(self.follower.follow.from, |(start, _)| start));
         // A plugin that has begun anew since the redrive may read the record from its topic.
         let is_wanted = |offset, since| since == self.position.since || !judge::reads(&claim.history, start, offset);
@@ -107,7 +112,9 @@ impl Task {
             let origins = Arc::from(origins);
             let processed = self.call_plugin(&records, &origins, &stores).await.map_err(failed)?;
             next = processed.deferred.and_then(|at| offsets.get(at).copied()).unwrap_or(next);
-            balance = self.produce(&mut claim.producer, (records, origins), processed, codec).await.map_err(failed)?;
+            // The record has retracted its key when it became a letter. Doing so again would delete the values that came after it.
+            let produced = self.produce(&mut claim.producer, (records, origins), processed, codec, false);
+            balance = produced.await.map_err(failed)?;
         }
         if let Some(changelog) = changelog {
             changelog.write(&self.parts, &mut claim.producer, position).await?;
