@@ -1,49 +1,188 @@
-//! A data directory that the release with metadata version 6 has written. Every later release must continue with it.
+//! Data directories that earlier versions have written. Every later release must continue with them.
 //!
-//! `frozen-6.tar.gz` has the journal, a log with generations of plugins, a changelog, offsets of groups, transactions and the components.
-//! It must never be written again. For a new format, add another archive: `MILLRACE_BLESS=1` creates one that is missing. Use a
-//! binary of `examples/deploy/build-release` for that (`MILLRACE_BIN`), because components contain the paths of their sources.
+//! | archive | written by | has |
+//! |---|---|---|
+//! | `frozen-1.tar.gz` | the release `4698598` | a topic with a plugin, a committed and an aborted transaction, the offsets of a group |
+//! | `frozen-6.tar.gz` | metadata version 6 | generations of plugins, a changelog, the offsets of a group |
+//! | `frozen-8.tar.gz` | the release `c61ddea` | the same, an open window, a rate limit after a repartition, a dead letter, the offsets of a connector |
+//!
+//! An archive must never be written again. `MILLRACE_BLESS=1` creates one that is missing, with the binary in `MILLRACE_BIN`. Build that with
+//! `examples/deploy/build-release`, because components contain the paths of their sources.
 
-use crate::aggregates::{apply, expect_values};
+use crate::aggregates::{apply, expect_values, read};
 use crate::commands::done;
+use millrace_metadata::MetadataVersion;
+use millrace_model::{Clock as _, SystemClock};
+use millrace_protocol::messages::UpdateFeaturesRequest;
+use millrace_protocol::messages::update_features_request::FeatureUpdateKey;
 use millrace_tests::broker::{Broker, Options, skipped_on_kafka, skipped_on_several_nodes};
+use millrace_tests::librdkafka::config;
+use millrace_tests::patience::{Closing, until};
+use millrace_tests::wire::ask;
 use millrace_tests::{paths, tools};
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
+use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
+use rdkafka::{Offset, TopicPartitionList};
 use std::process::Command;
+use std::time::Duration;
 
-const PLUGINS: &str = "[[plugin]]\nuse = 'add-headers'\nstage = 'produce'\nconfig.texts.x = 'y'\n\
+const PATIENCE: Duration = Duration::from_secs(60);
+const MASK: &str = "[[plugin]]\nuse = 'mask-fields'\nstage = 'produce'\nconfig.fields = ['card']";
+const DEDUPE: &str = "[[plugin]]\nuse = 'add-headers'\nstage = 'produce'\nconfig.texts.x = 'y'\n\
     [[plugin]]\nuse = 'dedupe'\nstage = 'follow'\noutputs = ['out']\nstate = '1MiB'\nconfig = { within = '36500d', by.field = 'id' }";
+const COUNT: &str = "[[plugin]]\nuse = 'count-by-window'\nstage = 'follow'\noutputs = ['counts']\nstate = '1MiB'\n\
+    config = { window.tumbling = '36500d', updates = true }";
 
-#[test]
-fn a_node_continues_with_the_data_directory_of_an_earlier_release() {
+const LIMIT: &str = "[[plugin]]\nuse = 'set-key'\nstage = 'follow'\nrepartition = 2\nconfig.field = 'u'\n\
+    [[plugin]]\nuse = 'rate-limit'\nstage = 'follow'\noutputs = ['limited']\nstate = '1MiB'\nconfig = { records = 10, per = '1m' }";
+
+/// Starts a node in the data directory of an archive. `fill` is what the old node did.
+fn continue_with(version: u8, fill: impl FnOnce(&Broker)) -> Option<Broker> {
     if skipped_on_kafka("it has no plugins") || skipped_on_several_nodes("the directory is that of one node") {
-        return;
+        return None;
     }
     let century = (100 * 365 * 24 * 60).to_string();
     let keys = ["log.retention.minutes", "offsets.retention.minutes"];
     let config = keys.map(|key| (key.to_owned(), century.clone())).to_vec();
     let mut broker = Broker::with(Options { config, ..Options::default() });
-    let (archive, dir) = (paths::root().join("tests/clients/frozen-6.tar.gz"), broker.data_dir());
+    let (archive, dir) = (paths::root().join(format!("tests/clients/frozen-{version}.tar.gz")), broker.data_dir());
     let tar = |arguments: &[&str]| {
         tools::stdout(Command::new("tar").arg("-C").arg(&dir).arg("-f").arg(&archive).args(arguments))
     };
     if !archive.exists() && std::env::var_os("MILLRACE_BLESS").is_some() {
-        apply(&broker, &[("in", PLUGINS), ("out", "")]);
-        done(&broker, &["produce", "in"], "{\"id\":1}\n");
-        expect_values(&broker, "out", r#"{"id":1}"#);
-        done(&broker, &["consume", "in", "--group", "readers"], "");
+        fill(&broker);
         broker.stop();
-        tar(&["-cz", "--owner=0", "--group=0", "--exclude=compiled", "."]);
+        tar(&["-cz", "--owner=0", "--group=0", "--exclude=compiled", "--exclude=*.cwasm", "--exclude=.reserve", "."]);
     }
     broker.kill();
     std::fs::remove_dir_all(&dir).and_then(|()| std::fs::create_dir(&dir)).unwrap();
     tar(&["-xz", "--no-same-owner"]);
     broker.restart();
+    Some(broker)
+}
 
+/// Writes each value to `in` in a transaction of its own, and commits or aborts that.
+fn transact(broker: &Broker, values: &[(&str, bool)]) {
+    let producer: Closing<ThreadedProducer<DefaultProducerContext>> =
+        config(&broker.bootstrap()).set("transactional.id", "app").create().map(Closing::new).unwrap();
+    producer.init_transactions(PATIENCE).unwrap();
+    for (value, commits) in values {
+        producer.begin_transaction().unwrap();
+        producer.send(BaseRecord::<str, str>::to("in").payload(value)).unwrap();
+        producer.flush(PATIENCE).unwrap();
+        if *commits { producer.commit_transaction(PATIENCE) } else { producer.abort_transaction(PATIENCE) }.unwrap();
+    }
+}
+
+#[test]
+fn a_node_continues_with_the_data_directory_of_the_first_release() {
+    let Some(broker) = continue_with(1, |broker| {
+        apply(broker, &[("in", MASK)]);
+        transact(broker, &[(r#"{"id":1,"card":"1234"}"#, true), (r#"{"id":2}"#, false)]);
+        let consumer: Closing<BaseConsumer> =
+            config(&broker.bootstrap()).set("group.id", "readers").create().map(Closing::new).unwrap();
+        let mut offsets = TopicPartitionList::new();
+        offsets.add_partition_offset("in", 0, Offset::Offset(1)).unwrap();
+        until(|| consumer.commit(&offsets, CommitMode::Sync), Result::is_ok).unwrap();
+    }) else {
+        return;
+    };
+    transact(&broker, &[(r#"{"id":3,"card":"5678"}"#, true)]);
+    expect_values(&broker, "in", r#"{"id":1,"card":"***"} {"id":3,"card":"***"}"#);
+    let unread = done(&broker, &["consume", "in", "--group", "readers", "--values"], "");
+    assert_eq!(unread, "{\"id\":3,\"card\":\"***\"}\n");
+}
+
+fn dedupe_a_record(broker: &Broker) {
+    apply(broker, &[("in", DEDUPE), ("out", "")]);
+    done(broker, &["produce", "in"], "{\"id\":1}\n");
+    expect_values(broker, "out", r#"{"id":1}"#);
+    done(broker, &["consume", "in", "--group", "readers"], "");
+}
+
+fn continue_to_dedupe(broker: &Broker) {
     let later = "{\"id\":1}\n{\"id\":2}\n";
-    done(&broker, &["produce", "in"], later);
-    expect_values(&broker, "in", r#"{"id":1} {"id":1} {"id":2}"#);
-    expect_values(&broker, "out", r#"{"id":1} {"id":2}"#);
-    assert_eq!(done(&broker, &["consume", "in", "--group", "readers", "--values"], ""), later);
-    let topics = done(&broker, &["topics", "--json"], "");
+    done(broker, &["produce", "in"], later);
+    expect_values(broker, "in", r#"{"id":1} {"id":1} {"id":2}"#);
+    expect_values(broker, "out", r#"{"id":1} {"id":2}"#);
+    assert_eq!(done(broker, &["consume", "in", "--group", "readers", "--values"], ""), later);
+    let topics = done(broker, &["topics", "--json"], "");
     assert_eq!(topics.matches("first_offset").count(), 1, "one generation: {topics}");
+}
+
+#[test]
+fn a_node_continues_with_a_data_directory_of_metadata_version_6() {
+    continue_with(6, dedupe_a_record).inspect(continue_to_dedupe);
+}
+
+fn router(region: &str) -> String {
+    format!(
+        "[[plugin]]\nuse = 'route-by-field'\nstage = 'follow'\noutputs = ['routed']\non-fault = 'dead-letter'\n\
+         config = {{ field = 'r', routes = {{ {region} = 'routed' }} }}"
+    )
+}
+
+/// Copies a file with two lines to the topic `lines`, and stops the connector.
+fn copy_a_file(broker: &Broker) {
+    let dir = tempfile::tempdir().unwrap();
+    let (lines, connector) = (dir.path().join("lines.txt"), dir.path().join("lines.toml"));
+    std::fs::write(&lines, "one\ntwo\n").unwrap();
+    let (config, grants) = (format!("{{ file = {lines:?}, topic = 'lines' }}"), format!("[{:?}]", dir.path()));
+    let text = format!("[connector]\nname = 'lines'\nuse = 'file-source'\nconfig = {config}\ngrants.read = {grants}");
+    std::fs::write(&connector, text).unwrap();
+    done(broker, &["apply", connector.to_str().unwrap()], "");
+    expect_values(broker, "lines", "one two");
+    done(broker, &["connector", "stop", "lines"], "");
+}
+
+fn raise_the_metadata_version(broker: &Broker) {
+    let update = FeatureUpdateKey::default()
+        .with_feature("millrace.metadata.version".into())
+        .with_max_version_level(MetadataVersion::NEWEST.level());
+    let response = ask(&broker.bootstrap(), &UpdateFeaturesRequest::default().with_feature_updates(vec![update]));
+    assert_eq!(response.unwrap().error_code, 0);
+}
+
+#[test]
+fn a_node_continues_with_the_data_directory_of_the_second_release() {
+    let count = |count| format!(r#"{{"start":0,"end":3153600000000,"count":{count}}}"#);
+    let Some(broker) = continue_with(8, |broker| {
+        dedupe_a_record(broker);
+        let outputs = ["counts", "routed", "orders-dead-letters", "limited", "lines"].map(|name| (name, ""));
+        apply(broker, &[&[("clicks", COUNT), ("calls", LIMIT), ("orders", &router("eu"))], &outputs[..]].concat());
+        done(broker, &["produce", "clicks", "a", "--key", "k"], "");
+        expect_values(broker, "counts", &count(1));
+        done(broker, &["produce", "orders"], "{\"r\":\"us\"}\n{\"r\":\"eu\"}\n");
+        expect_values(broker, "routed", r#"{"r":"eu"}"#);
+        copy_a_file(broker);
+    }) else {
+        return;
+    };
+    continue_to_dedupe(&broker);
+    done(&broker, &["produce", "clicks", "b", "--key", "k"], "");
+    expect_values(&broker, "counts", &format!("{} {}", count(1), count(2)));
+    expect_values(&broker, "lines", "one two");
+    let offsets = done(&broker, &["connector", "offsets", "lines"], "");
+    assert!(offsets.contains(r#""position":8"#), "{offsets}");
+
+    // The old component knows nothing of records that are ahead of the stream time. These are within its limit.
+    let producer: Closing<ThreadedProducer<DefaultProducerContext>> =
+        config(&broker.bootstrap()).create().map(Closing::new).unwrap();
+    done(&broker, &["plugin", "pause", "calls"], "");
+    let first = SystemClock::default().now().get() - 3_600_000;
+    for time in (first..).step_by(12_000).take(300) {
+        producer.send(BaseRecord::<str, str>::to("calls").payload(r#"{"u":"a"}"#).timestamp(time)).unwrap();
+    }
+    producer.flush(PATIENCE).unwrap();
+    done(&broker, &["plugin", "resume", "calls"], "");
+    until(|| read(&broker.bootstrap(), "limited").len(), |passed| *passed == 300);
+
+    // The window stays open when the plugin is upgraded, and the letter goes back to its router.
+    raise_the_metadata_version(&broker);
+    apply(&broker, &[("clicks", COUNT), ("orders", &router("us"))]);
+    done(&broker, &["produce", "clicks", "c", "--key", "k"], "");
+    expect_values(&broker, "counts", &format!("{} {} {}", count(1), count(2), count(3)));
+    done(&broker, &["dead-letters", "redrive", "orders-dead-letters"], "");
+    expect_values(&broker, "routed", r#"{"r":"eu"} {"r":"us"}"#);
+    expect_values(&broker, "orders", r#"{"r":"us"} {"r":"eu"}"#);
 }
