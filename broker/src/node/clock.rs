@@ -60,7 +60,7 @@ pub(super) struct GuardedClock {
 
 impl GuardedClock {
     /// Creates it. A node that `has_others` deletes nothing by age until it has compared its clock with theirs.
-    pub(super) fn new(wall: Arc<dyn Clock>, has_others: bool) -> Self {
+    fn new(wall: Arc<dyn Clock>, has_others: bool) -> Self {
         let started = wall.monotonic().get();
         let own = wall.now().get().saturating_sub(started);
         let clocks = usize::from(!has_others);
@@ -73,6 +73,20 @@ impl GuardedClock {
             clocks,
         };
         Self { wall, findings: ArcSwap::from_pointee(findings), started }
+    }
+
+    /// Creates it for a node that has joined its cluster, and so has already read the clocks of the others.
+    pub(super) fn of_node(wall: Arc<dyn Clock>, cluster: &ClusterHandle) -> Self {
+        let clock = Self::new(wall, has_others(cluster));
+        clock.compare_in(cluster);
+        clock
+    }
+
+    fn compare_in(&self, cluster: &ClusterHandle) -> Option<Skew> {
+        let ahead: Vec<_> = cluster.clock_offsets().iter().map(|it| (it.ahead_ms, it.doubted_ms)).collect();
+        let skew = self.compare_with(&ahead, has_others(cluster));
+        cluster.doubt_clock(self.doubted());
+        skew
     }
 
     /// Returns the earliest and the latest time that can be right. Both are that of the wall clock if nothing contradicts it.
@@ -153,9 +167,7 @@ pub(super) async fn watch(clock: Arc<GuardedClock>, cluster: ClusterHandle) {
     let slot = cluster.problems().slot(Code::ClockSkewed, format!("node {}", cluster.node_id()));
     let mut was_skewed = false;
     loop {
-        let ahead: Vec<_> = cluster.clock_offsets().iter().map(|it| (it.ahead_ms, it.doubted_ms)).collect();
-        let skew = clock.compare_with(&ahead, has_others(&cluster));
-        cluster.doubt_clock(clock.doubted());
+        let skew = clock.compare_in(&cluster);
         match skew.map(Skew::describe) {
             Some((cause, next_step)) => {
                 if !was_skewed {
@@ -179,7 +191,7 @@ pub(super) async fn watch(clock: Arc<GuardedClock>, cluster: ClusterHandle) {
 }
 
 /// Returns true if the cluster has other nodes than this one.
-pub(super) fn has_others(cluster: &ClusterHandle) -> bool {
+fn has_others(cluster: &ClusterHandle) -> bool {
     let image = cluster.image();
     image.brokers().map(|broker| broker.id()).chain(cluster.voters()).any(|id| id != cluster.node_id())
 }

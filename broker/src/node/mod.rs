@@ -141,7 +141,7 @@ impl Node {
         }
         let cluster = joining::join(&mut dirs, options, &seams, listeners.advertised, requests).await?;
         // The nodes compare their wall clocks as they are. All else uses the guarded one.
-        let clock = Arc::new(clock::GuardedClock::new(Arc::clone(&seams.clock), clock::has_others(&cluster)));
+        let clock = Arc::new(clock::GuardedClock::of_node(Arc::clone(&seams.clock), &cluster));
         let seams = Seams { clock: Arc::<clock::GuardedClock>::clone(&clock), ..seams };
         // Only a registration shows that the node has the newest metadata.
         if options.cluster.is_some() && options.roles().broker {

@@ -84,7 +84,8 @@ struct Producer {
     coordinator_epoch: i32,
     transaction_start: Option<Offset>,
     last_timestamp: Timestamp,
-    /// The broker's time of its last write, or of the start if that is later. Timestamps of records can be arbitrarily old.
+    /// The monotonic time of its last write, or of the start if that is later. Timestamps of records can be arbitrarily old, and the wall
+    /// clock may be wrong when the node starts.
     written_at: Timestamp,
 }
 
@@ -230,7 +231,7 @@ impl Producers {
     }
 
     /// Updates the state for a batch that was appended at `base_offset`. `marker` is its transaction marker, if it has one. `now` is
-    /// the broker's time.
+    /// the time of the monotonic clock.
     pub(crate) fn update(
         &mut self,
         header: &BatchHeader,

@@ -701,6 +701,9 @@ fn a_transaction_whose_marker_was_compacted_away_is_not_open_after_a_start_from_
     filler(&mut log);
     // The producer expires, so compaction can remove all of its batches.
     drop(retain(&mut log, TIME.plus_ms(2000), Offset::ZERO).unwrap());
+    assert_eq!(log.producers().count(), 1, "a step of the wall clock ends no producer");
+    bench.clock.0.fetch_add(2000, Ordering::Relaxed);
+    drop(retain(&mut log, TIME.plus_ms(2000), Offset::ZERO).unwrap());
     assert_eq!(log.producers().count(), 0);
     let mut clean = None;
     for _ in 0..4 {

@@ -119,7 +119,7 @@ impl Log {
     /// # Errors
     /// If the disk fails.
     pub fn retain(&mut self, now: Timestamp, upto: Offset) -> Result<Retained, StorageError> {
-        self.producers.expire(now, self.config.producer_id_expiration_ms);
+        self.producers.expire(self.clock.monotonic(), self.config.producer_id_expiration_ms);
         let segments = self.shared.segments.load_full();
         let count = self.expired(&segments, now, upto)?;
         let expired = segments.get(..count).unwrap_or_default().to_vec();

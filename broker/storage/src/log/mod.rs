@@ -435,7 +435,7 @@ impl Log {
     }
 
     fn note_written(&mut self, batches: &[Batch], marker: Option<&Marker>) {
-        let now = self.clock.now();
+        let now = self.clock.monotonic();
         let active = &mut self.active;
         for batch in batches {
             let header = batch.header();

@@ -256,7 +256,7 @@ impl Log {
         if self.generations.cut_end(end) {
             self.show_generations();
         }
-        self.producers.expire(self.clock.earliest(), self.config.producer_id_expiration_ms);
+        self.producers.expire(self.clock.monotonic(), self.config.producer_id_expiration_ms);
         Ok(())
     }
 
@@ -517,7 +517,7 @@ impl Log {
             match read.and_then(|bytes| Producers::decode(&bytes)) {
                 Ok(producers) => {
                     self.producers = producers;
-                    self.producers.loaded_at(self.clock.now());
+                    self.producers.loaded_at(self.clock.monotonic());
                     from = Some(offset);
                     break;
                 }
@@ -607,7 +607,7 @@ impl Log {
             return Ok(());
         }
         let Some((position, _)) = segment.find(walk_from, size, Access::WAITS)? else { return Ok(()) };
-        let now = self.clock.now();
+        let now = self.clock.monotonic();
         let (file, path) = (segment.read_file(Kind::Log, Access::WAITS)?, segment.path(Kind::Log));
         self.recovered.replayed_bytes += size - position;
         let mut walk = Walk::new(&*file, &path, position, size, segment.base, SCAN, false);

@@ -27,7 +27,7 @@ impl Clock for HandClock {
     }
 
     fn monotonic_ns(&self) -> u64 {
-        0
+        self.0.load(Ordering::Relaxed).unsigned_abs().saturating_mul(1_000_000)
     }
 }
 
