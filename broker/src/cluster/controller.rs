@@ -126,12 +126,9 @@ impl Quorum {
             return (applied >= self.group.log.last()).then(|| self.form_cluster());
         }
         // This node sends no heartbeats to itself.
-        let can_lead = !self.must_be_fenced();
+        let can_lead = !self.cannot_lead();
         let is_dead = |broker: &Broker| match broker.id() {
-            id if id == self.me => {
-                let has_moved = self.start.as_ref().is_some_and(|start| start.has_moved(broker));
-                !can_lead || has_moved || !broker.has_node_address(&self.member.addr)
-            }
+            id if id == self.me => !can_lead || !broker.has_node_address(&self.member.addr),
             id => {
                 dead.contains(&broker.broker_epoch())
                     || self.silence_of(id) >= self.session_timeout && self.sessions.is_attentive()

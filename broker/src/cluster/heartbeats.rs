@@ -21,6 +21,8 @@ pub(super) const INTERVAL: Duration = Duration::from_millis(100);
 const PAUSE: Duration = Duration::from_millis(10);
 /// The time for a response.
 const LIMIT: Duration = Duration::from_millis(400);
+/// The time without an answer to a probe after which the connection for heartbeats is replaced.
+const UNREACHED: Duration = Duration::from_secs(3);
 /// The smallest difference between the clocks of two nodes that is logged.
 const CLOCK_TOLERANCE_MINUTES: u64 = 10;
 
@@ -34,7 +36,7 @@ struct Target {
 
 /// Sends heartbeats while this node is not the controller.
 pub(super) async fn run(quorum: Arc<Quorum>) {
-    let mut connected: Option<(Target, SharedConnection)> = None;
+    let (mut connected, mut opened) = (None::<(Target, SharedConnection)>, Instant::now());
     for turn in 0_usize.. {
         if quorum.is_controller() {
             quorum.is_admitted.store(true, Ordering::Relaxed);
@@ -47,7 +49,11 @@ pub(super) async fn run(quorum: Arc<Quorum>) {
             tokio::time::sleep(INTERVAL).await;
             continue;
         };
+        // A firewall may block only new connections. An old one must not keep a controller in office that nobody else can reach.
+        connected
+            .take_if(|(_, it)| quorum.links.reached(it.node()).is_some_and(|at| at.max(opened).elapsed() >= UNREACHED));
         if connected.as_ref().is_none_or(|(before, connection)| *before != target || connection.is_closed()) {
+            opened = Instant::now();
             connected = tokio::select! {
                 biased;
                 connection = quorum.connect(&target) => connection.map(|connection| (target.clone(), connection)),
@@ -134,7 +140,7 @@ impl Quorum {
         connection: &SharedConnection,
     ) -> Result<HeartbeatResponse, CallError> {
         let broker = self.serving();
-        let (applied, cannot_lead) = (self.image().index(), self.must_be_fenced());
+        let (applied, cannot_lead) = (self.image().index(), self.cannot_lead());
         let time_ms = Some(self.clock.now().get());
         let heartbeat = Heartbeat {
             member: self.member.clone(),
@@ -143,7 +149,7 @@ impl Quorum {
             cannot_lead,
             time_ms,
             process: Some(self.process),
-            start: self.start.clone().filter(|_| self.known().broker.is_none()),
+            stored: self.stored.filter(|_| self.known().broker.is_none()),
         };
         let text = serde_json::to_vec(&NodeRequest::Heartbeat(heartbeat)).unwrap_or_default();
         let response = connection.ask_node(&text, &[], LIMIT).await?;
@@ -232,8 +238,8 @@ impl Quorum {
             Sender::Reached | Sender::Unreached => {}
         }
         // This comes before the claim, because a copy that has got the newer metadata can no longer tell that it is old.
-        if let Some((broker, start)) = image.broker(from).zip(heartbeat.start.as_ref())
-            && start.stored.is_some_and(|stored| broker.served_at > Some(stored))
+        if let Some((broker, stored)) = image.broker(from).zip(heartbeat.stored)
+            && broker.served_at > Some(stored)
             && let Some(address) = broker.registration.node_address.clone().filter(|it| *it != heartbeat.member.addr)
         {
             self.links.list_duplicate(&self.group.problems, from, &heartbeat.member.addr);
@@ -254,10 +260,7 @@ impl Quorum {
         let is_caught_up = heartbeat.applied >= image.index();
         // A broker that shuts down is fenced, too. Only a heartbeat that arrives after the fencing shows that the broker is running.
         let is_fenced = |broker: &BrokerEpoch| image.broker(broker.id).is_some_and(|known| known.fenced);
-        let has_moved = image.broker(from).is_some_and(|broker| {
-            !broker.has_node_address(&heartbeat.member.addr)
-                || heartbeat.start.as_ref().is_some_and(|it| it.has_moved(broker))
-        });
+        let has_moved = image.broker(from).is_some_and(|broker| !broker.has_node_address(&heartbeat.member.addr));
         self.sessions.hear(from, heartbeat.broker.filter(is_fenced), is_caught_up, heartbeat.cannot_lead || has_moved);
         if !self.is_controller() {
             return HeartbeatResponse::NotController(self.controller_address());

@@ -169,7 +169,7 @@ fn first_request_seeds() -> Vec<Vec<u8>> {
             cannot_lead: false,
             time_ms: None,
             process: None,
-            start: None,
+            stored: None,
         }),
         NodeRequest::Plugins(PluginRequest::Part { hash: ContentHash::of(b""), offset: 7 }),
         NodeRequest::Plugins(PluginRequest::Keep { hash: ContentHash::of(b"") }),

@@ -5,7 +5,7 @@
 
 use super::types::{LogId, Member, SnapshotMeta, Types, Vote};
 use super::voters::VoterChange;
-use millrace_metadata::{ApplyError, Attachment, Broker, BrokerEpoch, Command, ContentHash, Response};
+use millrace_metadata::{ApplyError, Attachment, BrokerEpoch, Command, ContentHash, Response};
 use millrace_model::{NodeId, TopicId};
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use serde::{Deserialize, Serialize};
@@ -221,25 +221,10 @@ pub(super) struct Heartbeat {
     /// The random id of its process. A node that states it knows [`HeartbeatResponse::Lease`] and [`HeartbeatResponse::Duplicate`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) process: Option<u64>,
-    /// What the process has started with, until it can serve. A node that states it knows [`HeartbeatResponse::OldCopy`].
+    /// The last index of the metadata log that a broker has found at its start, until it can serve. A node that states it knows
+    /// [`HeartbeatResponse::OldCopy`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) start: Option<BrokerStart>,
-}
-
-/// What the process of a broker has started with.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct BrokerStart {
-    /// The last index of the metadata log in its data directory. `None` if an operator has accepted the directory however old it is.
     pub(super) stored: Option<u64>,
-    /// The host and the port for clients.
-    pub(super) advertised: (String, u16),
-}
-
-impl BrokerStart {
-    /// Returns true if a registration has another address for clients. It is then that of an earlier process.
-    pub(super) fn has_moved(&self, registered: &Broker) -> bool {
-        (registered.host(), registered.port()) != (&self.advertised.0, self.advertised.1)
-    }
 }
 
 /// The lease that the controller grants with its response to a heartbeat.

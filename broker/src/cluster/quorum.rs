@@ -5,7 +5,6 @@ use super::lease::Lease;
 use super::links::Links;
 use super::log_store::LogStore;
 use super::machine::Published;
-use super::messages::BrokerStart;
 use super::network::{NodeClient, node_id};
 use super::progress::StartProgress;
 use super::proposer::PendingProposal;
@@ -43,8 +42,9 @@ pub(super) struct Quorum {
     pub(super) process: u64,
     /// Set once a controller has reached this process under the address of the node, and no other one.
     pub(super) is_admitted: AtomicBool,
-    /// What this process has started with, if it is a broker.
-    pub(super) start: Option<BrokerStart>,
+    started: Instant,
+    /// The last index of the metadata log at the start, unless an operator has accepted the data directory however old it is.
+    pub(super) stored: Option<u64>,
     /// The address of another process that is this node, and whether that still runs.
     pub(super) duplicate_of: watch::Sender<Option<(String, bool)>>,
     /// The addresses at which the cluster can be found, sorted.
@@ -111,7 +111,7 @@ impl Quorum {
     pub(super) fn new(
         me: NodeId,
         others: &OtherNodes,
-        start: Option<BrokerStart>,
+        stored: Option<u64>,
         cluster: String,
         group: Group,
         queue: mpsc::Sender<PendingProposal>,
@@ -130,7 +130,8 @@ impl Quorum {
             },
             process: random.u64(),
             is_admitted: AtomicBool::new(false),
-            start,
+            started: Instant::now(),
+            stored,
             duplicate_of: watch::Sender::new(None),
             seeds: others.sorted_seeds(),
             cluster,
@@ -227,6 +228,12 @@ impl Quorum {
     /// Returns true if a disk keeps this node from leading partitions.
     pub(super) fn must_be_fenced(&self) -> bool {
         !self.can_lead.load(Ordering::Relaxed) || self.is_blocked.load(Ordering::Relaxed)
+    }
+
+    /// Returns true if the registration of this broker must be fenced. A process that does not get through its start must not keep that of its
+    /// predecessor alive.
+    pub(super) fn cannot_lead(&self) -> bool {
+        self.must_be_fenced() || self.known().broker.is_none() && self.started.elapsed() >= self.session_timeout
     }
 
     /// Returns the registration of this broker if it can lead partitions.

@@ -12,7 +12,6 @@ use super::lease;
 use super::links::Links;
 use super::log_store::LogStore;
 use super::machine::Machine;
-use super::messages::BrokerStart;
 use super::messages::NodeStatus;
 use super::network::{Network, NodeClient};
 use super::probes;
@@ -201,16 +200,7 @@ impl Cluster {
         let quorum = options.others.as_ref().map(|others| {
             let (group, queue, random) = (group.clone(), queue.clone(), Arc::clone(&seams.random));
             let stored = Some(stored_index).filter(|_| !is_restored);
-            let start = |it: &BrokerRegistration| BrokerStart { stored, advertised: (it.host.clone(), it.port) };
-            Arc::new(Quorum::new(
-                options.node_id,
-                others,
-                options.broker.as_ref().map(start),
-                cluster,
-                group,
-                queue,
-                random,
-            ))
+            Arc::new(Quorum::new(options.node_id, others, stored, cluster, group, queue, random))
         });
         let handle = ClusterHandle::new(ClusterNode {
             node_id: options.node_id,

@@ -196,8 +196,10 @@ impl Quorum {
                 }
             }
         }
+        // A voter that sends heartbeats but cannot be reached gets no entries, so the change would never be committed.
         let runs = |voter: &&NodeId| {
-            **voter == self.me || self.sessions.progress_of(**voter).0.is_some_and(|ago| ago < SILENCE)
+            let is_heard = self.sessions.progress_of(**voter).0.is_some_and(|ago| ago < SILENCE);
+            **voter == self.me || is_heard && self.links.answer(**voter).is_some()
         };
         let running = voters.iter().filter(runs).count();
         if running <= voters.len() / 2 {

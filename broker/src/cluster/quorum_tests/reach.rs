@@ -133,6 +133,9 @@ async fn a_node_that_cannot_be_reached_is_fenced_and_knows_it_also_the_controlle
         assert!(victim.cluster.is_cut_off() && other.cluster.term() == term);
         let unreachable = [format!("node-unreachable: node {}", blocked + 1)];
         assert_eq!((problems(other), problems(victim)), (unreachable.to_vec(), unreachable.to_vec()));
+        // Its heartbeats do not make it part of a majority.
+        let change = VoterChange { node: NodeId::new(3), directory: Uuid::from_u128(3), votes: false };
+        assert_eq!(other.cluster.change_voter(change).await, Err(VoterError::NoMajority { running: 1, all: 2 }));
         proposing.abort();
         network.mend();
         all_are_well(&nodes).await;
