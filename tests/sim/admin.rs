@@ -24,12 +24,12 @@ const TOPIC_RESOURCE: i8 = 2;
 pub async fn administrate(
     mut client: Client,
     has_two_disks: bool,
-    is_operated: bool,
-    may_be_busy: bool,
+    may_move: bool,
+    checks_liveness: bool,
 ) -> Outcome<()> {
     let (mut created, mut changes) = (0, 0);
     // Snapshots need many changes, but failovers are tested better on partitions that stay where they are. So the seed decides.
-    let (is_busy, moves) = (client.random.below(8) == 0 && may_be_busy, client.random.below(2) == 0);
+    let (is_busy, moves) = (client.random.below(8) == 0 && !checks_liveness, client.random.below(2) == 0);
     while client.goes_on(changes, CHANGES) {
         changes += 1;
         if !is_busy {
@@ -41,10 +41,10 @@ pub async fn administrate(
         let answer = match done {
             0 => create(&mut client, name).await,
             1 => delete(&mut client, name).await,
-            // The operator waits until no partition moves.
-            2..5 if moves && !is_operated => reassign(&mut client).await,
-            // With fewer nodes, two voters would remain, and no metadata could change while one of them is down.
-            5..7 if client.nodes.len() > 3 => {
+            2..5 if moves && may_move => reassign(&mut client).await,
+            // With fewer nodes, two voters would remain, and no metadata could change while one of them is down. The core of a run that
+            // checks liveness must be a majority of the voters.
+            5..7 if client.nodes.len() > 3 && !checks_liveness => {
                 let node = i32::try_from(client.random.below(client.nodes.len() as u64) + 1).unwrap();
                 set_vote(&mut client, node, None).await
             }

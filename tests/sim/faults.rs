@@ -84,6 +84,7 @@ impl Fault {
                 | Self::FailedDisk
                 | Self::SlowDisk
                 | Self::WrongClock
+                | Self::WrongName
         )
     }
 }

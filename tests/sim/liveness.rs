@@ -111,6 +111,9 @@ impl World {
 
     /// Fills all disks for good. The cluster must say so, serve consumers, and let an administrator make room, also after a restart.
     fn fill_and_free_disks(&mut self, lanes: &mut Vec<Lane>) -> Outcome<()> {
+        // A disk that was full a moment ago has no reserve yet.
+        self.round(lanes)?;
+        self.wait(lanes, 2_000)?;
         self.outsiders = (0..self.servers.len()).collect();
         lanes.push(Lane::of(self.begin_fault(Fault::AllDisksFull, None)));
         self.settle(lanes)?;

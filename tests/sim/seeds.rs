@@ -143,6 +143,7 @@ fn a_cluster_loses_and_duplicates_nothing_whatever_happens_to_its_nodes_and_link
 fn every_kind_of_fault_does_harm() {
     do_harm("cluster", vec!["CutLink", "Reset", "Pause", "FullDisk", "FailedDisk", "SlowDisk", "WrongClock"]);
     do_harm("live-one-way", vec!["CutFromClients"]);
+    do_harm("live-addresses", vec!["WrongName"]);
 }
 
 /// Runs seeds until each of these kinds of faults had an effect. A fault of another kind fails its run if it has none.

@@ -211,8 +211,10 @@ impl World {
                 Work::Transact => Machine::start(transact_and_check(client)),
                 Work::CommitOffsets => Machine::start(commit_and_check(client, committed.clone())),
                 Work::Administrate => {
-                    let may_be_busy = !self.scenario.checks_liveness();
-                    Machine::start(administrate(client, self.setup.has_two_disks, self.setup.is_operated, may_be_busy))
+                    let is_live = self.scenario.checks_liveness();
+                    // The operator waits until no partition moves. Each move restarts the plugins, which may take seconds on a slow disk.
+                    let may_move = !(self.setup.is_operated || is_live && self.scenario.copies);
+                    Machine::start(administrate(client, self.setup.has_two_disks, may_move, is_live))
                 }
                 Work::Operate => Machine::start(Operator { client, nodes }.run()),
                 Work::Clean => Machine::start(clean_and_check(client)),
