@@ -175,7 +175,6 @@ fn a_plugin_that_waits_long_for_the_transaction_of_a_producer_is_listed() {
     producer.init_transactions(patience).and_then(|()| producer.begin_transaction()).unwrap();
     producer.send(BaseRecord::<str, str>::to("in").payload(r#"{"id":1}"#)).unwrap();
     producer.flush(patience).unwrap();
-    std::thread::sleep(Duration::from_secs(30));
     assert_eq!(list(broker.http(), ""), [] as [Value; 0]);
     let waiting = await_problem(broker.http(), "plugin-halted", "topic in, plugin validate-json");
     assert!(has(&waiting, "cause", "open transaction of a producer at offset 0"), "{waiting}");

@@ -278,7 +278,7 @@ impl From<StartError> for CliError {
                 plain.next("another millrace runs on this data directory; stop it, or choose another with --data-dir")
             }
             StartError::Cluster(ClusterError::Corrupt { .. }) => plain.next(
-                "restore the file from a backup; README, \"Operate\", says what a node lacks without its metadata",
+                "restore the file from a backup; broker/docs/operating/recovery.md says what a node lacks without its metadata",
             ),
             StartError::Storage(StorageError::Io { source, .. }) if is_denied(&source) => {
                 plain.next("let this user write to the directory, or choose another with --data-dir")

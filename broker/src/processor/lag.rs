@@ -17,8 +17,6 @@ use tokio::time::Instant;
 
 /// A position that stands for this long while records wait is a problem: the first if the task has named a reason, else the second.
 const STANDSTILL: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(20));
-/// The time for which a plugin waits behind the open transaction of a producer before that is a problem.
-const OPEN_TRANSACTION: Duration = Duration::from_secs(45);
 /// The time for which skipped records are listed.
 pub(super) const SKIPPED_FOR: Duration = Duration::from_secs(3600);
 /// The period of the trend of the lag.
@@ -144,7 +142,7 @@ impl PositionWatch {
             seen.failure.take_if(|(_, until)| self.is_paused || position != seen.position || *until <= Instant::now());
             (seen.position, seen.since, seen.reason) = (position, (Instant::now(), self.parts.clock.now()), None);
             return match &seen.failure {
-                None if !self.is_paused && seen.open.is_some_and(|(_, since)| since.elapsed() >= OPEN_TRANSACTION) => {
+                None if !self.is_paused && seen.open.is_some_and(|(_, since)| since.elapsed() >= STANDSTILL.1) => {
                     self.halted.report(
                         format!("it waits for the open transaction of a producer at offset {end} of partition {}", at.partition),
                         format!(
