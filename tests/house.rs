@@ -1,5 +1,5 @@
 //! Tests of the structure of the repository: imports between layers, the place of each large dependency, the folders at the top level, and
-//! the descriptions of all this in README.md and broker/ARCHITECTURE.md.
+//! the descriptions of all this in broker/docs/internals/source.md and broker/ARCHITECTURE.md.
 //!
 //! Imports are found by text search, without comments and strings. Imports inside macros are not found.
 #![allow(
@@ -343,14 +343,13 @@ fn the_top_level_has_only_the_listed_entries() {
     }
 }
 
-/// The map in README.md is the code block with a line that begins with `broker/`. Each line has a folder and its purpose; indented folders are
+/// The map in the manual is the code block with a line that begins with `broker/`. Each line has a folder and its purpose; indented folders are
 /// inside the folder above. A small folder may be named in the line of its parent instead.
 #[test]
-fn the_folder_map_in_the_readme_is_the_tree() {
-    let readme = fs::read_to_string(root().join("README.md")).unwrap();
-    let map =
-        readme.split("```").skip(1).step_by(2).find(|block| block.lines().any(|line| line.starts_with("broker/")));
-    let map = map.expect("README.md has a map of the folders");
+fn the_folder_map_in_the_manual_is_the_tree() {
+    let page = fs::read_to_string(root().join("broker/docs/internals/source.md")).unwrap();
+    let map = page.split("```").skip(1).step_by(2).find(|block| block.lines().any(|line| line.starts_with("broker/")));
+    let map = map.expect("source.md has a map of the folders");
     let mut drawn: BTreeMap<PathBuf, String> = BTreeMap::new();
     let mut above: Vec<(usize, PathBuf)> = Vec::new();
     for line in map.lines() {
@@ -365,14 +364,14 @@ fn the_folder_map_in_the_readme_is_the_tree() {
         drawn.insert(path, about.trim().to_owned());
     }
     for (path, about) in &drawn {
-        assert!(root().join(path).is_dir(), "README.md names {}, which does not exist", path.display());
-        assert!(!about.is_empty(), "README.md does not describe {}", path.display());
+        assert!(root().join(path).is_dir(), "source.md names {}, which does not exist", path.display());
+        assert!(!about.is_empty(), "source.md does not describe {}", path.display());
     }
     for folder in ["", "broker", "tests"] {
         for name in folders(&root().join(folder)) {
             let path = Path::new(folder).join(&name);
             let mentioned = drawn.get(Path::new(folder)).is_some_and(|about| about.contains(&format!("{name}/")));
-            assert!(mentioned || drawn.contains_key(&path), "README.md does not name {}", path.display());
+            assert!(mentioned || drawn.contains_key(&path), "source.md does not name {}", path.display());
         }
     }
 }

@@ -221,10 +221,9 @@ fn no_cluster_is_formed_for_topic_files_that_cannot_be_read() {
 }
 
 #[test]
-fn a_broker_starts_with_the_node_file_of_the_readme() {
-    let readme = std::fs::read_to_string(paths::root().join("README.md")).unwrap();
-    let file =
-        readme.split("```toml\n").find(|block| block.starts_with("listen = ")).expect("README.md has a node file");
+fn a_broker_starts_with_the_node_file_of_the_manual() {
+    let page = std::fs::read_to_string(paths::root().join("broker/docs/reference/node-file.md")).unwrap();
+    let file = page.split("```toml\n").find(|block| block.starts_with("listen = ")).expect("the page has a node file");
     let dir = tempfile::tempdir().unwrap();
     let node = dir.path().join("node.toml");
     std::fs::write(&node, file.split("```").next().unwrap()).unwrap();

@@ -1,0 +1,112 @@
+//! The keys of node files, topic files and connector files, and their defaults.
+
+use crate::markdown::{rows, spans};
+use crate::{expect_listed, reference};
+use millrace::config::connector::{common_fields, parse_connectors};
+use millrace::config::topic::{SourceFile, parse_all};
+use millrace::config::{NodeOptions, Overrides, Problems};
+use millrace_metadata::ConnectorKind;
+use std::collections::BTreeSet;
+use std::path::Path;
+
+/// A kind of file.
+#[derive(Clone, Copy)]
+pub enum Format {
+    Node,
+    Topic,
+    Connector,
+}
+
+impl Format {
+    /// Returns what the broker reads from a file, as text and without the places of the values.
+    fn parse(self, text: &str) -> Result<String, Problems> {
+        let files = [SourceFile { file: "example".to_owned(), text: text.to_owned() }];
+        let node = || NodeOptions::from_text(Some(("example", text, Path::new(""))), &Overrides::default());
+        let parsed = match self {
+            Self::Node => format!("{:?}", node()?),
+            Self::Topic => format!("{:?}", parse_all(&files)?),
+            Self::Connector => format!("{:?}", parse_connectors(&files)?),
+        };
+        Ok(format!("}}{parsed}").split("Place {").filter_map(|part| Some(part.split_once('}')?.1)).collect())
+    }
+
+    pub fn errors(self, text: &str) -> Vec<String> {
+        self.parse(text).err().into_iter().flat_map(Problems::into_vec).map(|it| it.to_string()).collect()
+    }
+
+    const fn page(self) -> &'static str {
+        match self {
+            Self::Node => "node-file.md",
+            Self::Topic => "topic-file.md",
+            Self::Connector => "connector-file.md",
+        }
+    }
+}
+
+const PLUGIN: &str = "[topic]\nname = 'a'\n[[plugin]]\nuse = 'b'\nstage = 'follow'\noutputs = ['c']\nstate = '1MiB'\n\
+    table.topic = 'd'\n";
+
+/// The tables of the files: the heading of each in the reference, and a valid file that ends in it.
+const TABLES: [(Format, &str, &str); 9] = [
+    (Format::Node, "Top level", ""),
+    (Format::Node, "`[cluster]`", "node-id = 1\n[cluster]\nseeds = ['127.0.0.1:9192']\n"),
+    (Format::Node, "`[plugins]`", "[plugins]\n"),
+    (Format::Node, "`[connectors]`", "[connectors]\n"),
+    (Format::Topic, "`[topic]`", "[topic]\nname = 'a'\n"),
+    (Format::Topic, "`[[plugin]]`", PLUGIN),
+    (Format::Connector, "`[connector]`", "[connector]\nname = 'a'\nuse = 'b'\n"),
+    (Format::Connector, "`[connector.grants]`", "[connector]\nname = 'a'\nuse = 'b'\n[connector.grants]\n"),
+    (Format::Connector, "`[[transform]]`", "[connector]\nname = 'a'\nuse = 'b'\n[[transform]]\nuse = 'c'\n"),
+];
+
+/// The keys for which the parser records that they are set, so that their default gives another result.
+const RECORDED: [&str; 3] = ["http", "keep", "upstream-idle"];
+
+/// Returns the keys that the error for an unknown one lists. `prefix` is empty, or an inner table with a dot.
+fn known_keys(format: Format, file: &str, prefix: &str) -> BTreeSet<String> {
+    let errors = format.errors(&format!("{file}{prefix}zzzzzzzzzzzz = 1"));
+    let lists = errors.iter().filter_map(|error| error.split_once("known here: "));
+    lists.flat_map(|(_, list)| list.split(", ")).map(|key| format!("{prefix}{key}")).collect()
+}
+
+#[test]
+fn the_reference_has_exactly_the_keys_of_the_files() {
+    for (format, heading, file) in TABLES {
+        let rows = rows(&reference(format.page()), heading);
+        let listed: BTreeSet<_> = rows.iter().flat_map(|(keys, _)| spans(keys)).map(str::to_owned).collect();
+        let mut known = known_keys(format, file, "");
+        for inner in listed.iter().filter_map(|key| Some(key.split_once('.')?.0)) {
+            known.remove(inner);
+            known.extend(known_keys(format, file, &format!("{inner}.")));
+        }
+        expect_listed(&format!("{heading} in {}", format.page()), &listed, &known);
+    }
+}
+
+/// Checks the defaults that are one value. Those that are described in words are not checked.
+#[test]
+fn setting_a_key_to_its_default_changes_nothing() {
+    for (format, heading, file) in TABLES {
+        for (keys, default) in rows(&reference(format.page()), heading) {
+            let Some(value) = spans(&default).find(|value| default == format!("`{value}`")) else { continue };
+            for key in spans(&keys).filter(|key| !RECORDED.contains(key)) {
+                let with_key = format.parse(&format!("{file}{key} = {value}")).unwrap();
+                assert!(with_key == format.parse(file).unwrap(), "{value} is not the default of {key} in {heading}");
+            }
+        }
+    }
+}
+
+#[test]
+fn the_reference_has_the_settings_of_all_connectors_with_their_defaults() {
+    let mut listed = BTreeSet::new();
+    for (keys, default) in rows(&reference(Format::Connector.page()), "`[connector.config]`") {
+        let default = spans(&default).next().unwrap_or_default().trim_matches('"');
+        // A part in capitals stands for any text.
+        let names = spans(&keys).filter_map(|key| key.split(char::is_uppercase).next());
+        listed.extend(names.map(|name| format!("{name} = {default}")));
+    }
+    let fields = [ConnectorKind::Source, ConnectorKind::Sink].into_iter().flat_map(common_fields);
+    let fields = fields.map(|field| format!("{} = {}", field.name, field.default.unwrap_or_default()));
+    expect_listed("`[connector.config]` in connector-file.md", &listed, &fields.collect());
+}
