@@ -106,7 +106,8 @@ fn any_node_lists_the_problems_of_the_others_and_those_of_the_replicas() {
 
 #[test]
 fn the_manual_explains_every_code() {
-    let page = std::fs::read_to_string(millrace_tests::paths::root().join("examples/deploy/PROBLEMS.md")).unwrap();
+    let page = millrace_tests::paths::root().join("broker/docs/operating/problems.md");
+    let page = std::fs::read_to_string(page).unwrap();
     let rows =
         page.split("## Codes").nth(1).unwrap().lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
     let codes = millrace::problems::Code::ALL.iter().map(|code| code.name());

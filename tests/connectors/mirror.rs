@@ -151,7 +151,8 @@ fn a_mirror_topic_is_read_only_until_it_is_promoted_and_its_groups_continue() {
         std::fs::write(dir.path().join(name), text).unwrap();
         command(http, &["apply", dir.path().join(name).to_str().unwrap()])
     };
-    let page = std::fs::read_to_string(millrace_tests::paths::root().join("plugins/connectors/mirror.md")).unwrap();
+    let page = millrace_tests::paths::root().join("broker/docs/connectors/mirror.md");
+    let page = std::fs::read_to_string(page).unwrap();
     let example = page.split("```toml\n").nth(1).unwrap().split("```").next().unwrap();
     let (is_applied, printed) = apply("mirror.toml", &example.replace("kafka-1:9092", &from));
     assert!(is_applied, "{printed}");

@@ -1,4 +1,5 @@
-# A cluster of three nodes. Clients in Kubernetes connect to nodes.millrace.svc:9092. ../README.md says how to install and operate it.
+# A cluster of three nodes. Clients in Kubernetes connect to nodes.millrace.svc:9092.
+# broker/docs/operating/kubernetes.md says how to install and operate it.
 apiVersion: v1
 kind: Namespace
 metadata: { name: millrace }

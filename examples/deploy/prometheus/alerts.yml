@@ -1,4 +1,4 @@
-# The page ../README.md says what to do about each alert.
+# broker/docs/operating/monitoring.md says what to do about each alert.
 groups:
   - name: millrace
     rules:

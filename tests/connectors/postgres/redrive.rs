@@ -1,4 +1,5 @@
-//! Deploys, breaks, corrects and redrives a sink with the files and commands that `plugins/connectors/README.md` describes.
+//! Deploys, breaks, corrects and redrives a sink with the files and commands that `broker/docs/connectors/errors.md`
+//! describes.
 
 use millrace_tests::broker::Broker;
 use millrace_tests::patience::until;

@@ -81,7 +81,7 @@ struct Aliases {
     separator: String,
 }
 
-/// The settings of a mirror. `plugins/connectors/mirror.md` describes them.
+/// The settings of a mirror. `broker/docs/connectors/mirror.md` describes them.
 #[derive(Clone, Debug)]
 pub struct MirrorSettings {
     /// True if this cluster is the target, and false if it is the source.

@@ -90,7 +90,7 @@ pub struct TopicCreation {
     pub config: Settings,
 }
 
-/// The settings of a connector that the broker uses. `plugins/connectors/README.md` describes them.
+/// The settings of a connector that the broker uses. `broker/docs/reference/connector-file.md` describes them.
 #[derive(Clone, Debug)]
 pub struct ConnectorSettings {
     /// `tasks.max`.
