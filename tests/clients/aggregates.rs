@@ -383,7 +383,7 @@ fn a_new_key_is_repartitioned_and_a_large_state_is_in_a_file() {
     if skipped_on_kafka("it has no plugins") {
         return;
     }
-    let page = std::fs::read_to_string(paths::root().join("plugins/README.md")).unwrap();
+    let page = std::fs::read_to_string(paths::root().join("broker/docs/plugins/state.md")).unwrap();
     let plugins = page.split_once("## A new key").unwrap().1.split("```").nth(1).unwrap().trim_start_matches("toml");
     let file = format!("partitions = 2\n{}", plugins.replace("= 4", "= 1"));
     let (mut broker, internal) = (Broker::start(), "__repartition.clicks.set-key");

@@ -1,4 +1,5 @@
-//! The first-party plugins beside the transforms of Kafka Connect and Debezium, on the same records. plugins/MIGRATION.md has the results.
+//! The first-party plugins beside the transforms of Kafka Connect and Debezium, on the same records.
+//! `broker/docs/plugins/from-connect.md` has the results.
 
 use crate::first_party::{awkward, run, text_or_hex};
 use millrace_tests::paths;
@@ -184,8 +185,8 @@ fn on_awkward_values_plugins_differ_from_the_transforms_only_as_recorded() {
         format!("| {value} | {outcomes} | {} |\n", if is_all { "all".to_owned() } else { names.join(", ") })
     });
     let table = format!("|---|---|---|\n{}\n", rows.collect::<String>());
-    let page = std::fs::read_to_string(paths::root().join("plugins/MIGRATION.md")).expect("a page");
-    assert!(page.contains(&table), "plugins/MIGRATION.md does not have this table:\n{table}");
+    let page = std::fs::read_to_string(paths::root().join("broker/docs/plugins/from-connect.md")).expect("a page");
+    assert!(page.contains(&table), "from-connect.md does not have this table:\n{table}");
 }
 
 #[test]

@@ -75,7 +75,8 @@ fn a_key_that_is_too_long_for_the_state_is_no_fault() {
 fn the_optional_plugins_are_built_pushed_and_attached_as_their_pages_say() {
     let Some(author) = Author::new() else { return };
     let page = |path: &str| std::fs::read_to_string(paths::root().join("plugins").join(path)).expect("a page");
-    for line in page("README.md").lines().filter(|line| line.starts_with("    ") && line.contains("optional")) {
+    let built_in = page("../broker/docs/plugins/built-in.md");
+    for line in built_in.lines().filter(|line| line.starts_with("    ") && line.contains("optional")) {
         tools::stdout(author.shell(line, &paths::root()).env_remove("CARGO_TARGET_DIR"));
     }
     let dir = tempfile::tempdir().expect("a directory");

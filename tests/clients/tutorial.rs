@@ -9,7 +9,7 @@ use serde_json::json;
 use std::fs;
 use std::path::PathBuf;
 
-const TUTORIAL: &str = "examples/tutorial/README.md";
+const TUTORIAL: &str = "broker/docs/start/first-plugin.md";
 
 fn read(path: &str) -> String {
     fs::read_to_string(paths::root().join(path)).expect("a file of the repository")
