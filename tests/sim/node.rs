@@ -36,6 +36,8 @@ pub const DATA_DIRS: [&str; 2] = ["/data", "/more"];
 const PORTS: [u16; 2] = [9092, 9192];
 /// The delay before a node that has ended is started again.
 const PAUSE_MS: u64 = 100;
+/// Why a node ends that gets a shutdown during its start. Unlike after a complete shutdown, it has not synced its logs.
+const ENDED_START: &str = "its start was ended";
 /// `min.insync.replicas` of a cluster.
 pub const MIN_IN_SYNC: usize = 2;
 /// The interval at which the console gets the problems of its node.
@@ -341,7 +343,10 @@ impl Server {
             // A supervisor would restart the process. Only a failed disk operation may end it. A repaired disk stays
             // offline until the restart, which is left out if the node is already stopping.
             let has_offline_disk = self.hardware.has_failed_disk.load(Ordering::Relaxed) || self.must_restart;
-            if reason.is_err() && self.disk.damage().failed_operations == 0 && !has_offline_disk {
+            if reason.as_ref().is_err_and(|it| it != ENDED_START)
+                && self.disk.damage().failed_operations == 0
+                && !has_offline_disk
+            {
                 return Err(format!("node {} ended: {reason:?}", self.number));
             }
             self.setup.network.stop(self.address(), Stop::Process);
@@ -441,7 +446,12 @@ impl Start {
             advertised: HostPort { host: setup.host(number, name_for_clients), port: PORTS[0] },
             nodes: (setup.nodes > 1).then(|| listen(PORTS[1])),
         };
-        let node = Node::start_on(&options, seams, listeners).await.map_err(|error| error.to_string())?;
+        // As in `millrace serve`, a shutdown also ends a start that waits for the cluster.
+        let node = tokio::select! {
+            biased;
+            started = Node::start_on(&options, seams, listeners) => started.map_err(|error| error.to_string())?,
+            _ = shutdown.wait_for(|is_due| *is_due) => return Err(ENDED_START.to_owned()),
+        };
         *console.view.lock().unwrap() = Some(View {
             cluster: node.cluster().clone(),
             partitions: node.partitions().clone(),
