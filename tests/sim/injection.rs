@@ -142,7 +142,11 @@ impl World {
             Fault::FullDisk | Fault::FullDiskOfLeader => server.disk.set_capacity(Some(0)),
             Fault::AllDisksFull => self.servers.iter().for_each(|it| it.fill_disk(self.random.below(4_000))),
             Fault::FailedDisk => server.hardware.has_failed_disk.store(true, Ordering::Relaxed),
-            Fault::SlowDisk => server.hardware.disk_delay_ms.store(1 + self.random.below(400), Ordering::Relaxed),
+            Fault::SlowDisk => {
+                // If it stays, plugins that advance all the time must still reach their goals within the bound.
+                let longest = if self.scenario.checks_liveness() { 100 } else { 400 };
+                server.hardware.disk_delay_ms.store(1 + self.random.below(longest), Ordering::Relaxed);
+            }
             Fault::CutLink | Fault::CutFromNodes | Fault::CutFromClients => {
                 let flapping = fault == Fault::CutLink && self.scenario.nodes > 1 && self.random.below(4) == 0;
                 let cut = if flapping { Cut::Flapping(20 + self.random.below(700)) } else { Cut::Always };
