@@ -140,6 +140,13 @@ impl PartitionHandle {
         start.is_some_and(|start| self.high_watermark() < start) && !self.inner().is_on_full_disk()
     }
 
+    /// Like [`Self::is_behind_former_leader`], but only during the first second of a leadership, in which the followers usually report.
+    pub fn awaits_first_commit(&self) -> bool {
+        self.high_watermark() < self.reader().end_offset()
+            && self.inner().leadership.age() < Duration::from_secs(1)
+            && self.is_behind_former_leader()
+    }
+
     /// Returns the largest leader epoch in the leader's log that is not larger than `epoch`, and its end offset. Returns (−1, −1) if that is
     /// unknown (KIP-101, KIP-320).
     pub fn epoch_end(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {

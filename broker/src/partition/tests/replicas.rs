@@ -245,7 +245,9 @@ async fn a_new_leader_knows_when_its_high_watermark_may_be_that_of_the_past() {
     append(cluster.replica(1), "b").await;
     cluster.fetch(2).await;
     cluster.elect(2, &[2, 3]);
-    assert!(cluster.replica(2).is_behind_former_leader());
+    assert!(cluster.replica(2).awaits_first_commit());
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(cluster.replica(2).is_behind_former_leader() && !cluster.replica(2).awaits_first_commit());
     for _ in 0..2 {
         cluster.fetch(3).await;
     }

@@ -47,6 +47,8 @@ const INITIAL: i32 = 0;
 const FINAL: i32 = -1;
 /// The longest time that a request waits for records. Without a bound, a client that vanished would keep its connection for weeks.
 const LONGEST_WAIT: Duration = Duration::from_secs(600);
+/// How often a request whose time is over looks whether a new leader still has to be waited for.
+const EARLY_INTERVAL: Duration = Duration::from_millis(50);
 /// The most bytes that are read from one partition: the response has a signed 32-bit field for their number.
 const MAX_PARTITION_BYTES: u32 = i32::MAX as u32;
 
@@ -115,6 +117,8 @@ struct FetchResults {
     useful_bytes: u64,
     /// The client must get the results without waiting.
     urgent: bool,
+    /// A new leader does not know yet what its predecessor has committed. A consumer would take the result for the end of the partition.
+    is_early: bool,
     /// Reads that would have had to wait for the disk. If there are any, the results are incomplete and must not be sent.
     cold: Vec<LogRead>,
     /// Partitions whose records have to pass the plugins of a view, by their places. If there are any, the results must not be sent yet.
@@ -299,7 +303,7 @@ impl FetchResults {
 impl FetchOperation {
     fn is_complete(&self, results: &FetchResults) -> bool {
         let is_empty = self.session.entries.is_empty() && self.session.idle.is_none();
-        results.urgent || results.useful_bytes >= self.min_bytes || is_empty
+        !results.is_early && (results.urgent || results.useful_bytes >= self.min_bytes || is_empty)
     }
 
     /// Returns the partition that an entry reads, if this node serves it.
@@ -318,6 +322,7 @@ impl FetchOperation {
             bytes: 0,
             useful_bytes: 0,
             urgent: false,
+            is_early: false,
             cold: Vec::new(),
             views: Vec::new(),
         };
@@ -339,11 +344,18 @@ impl FetchOperation {
                     PartitionResult::empty(PartitionHead::error(entry.partition, ErrorCode::None))
                 })
             };
+            let is_early = |handle: &PartitionHandle| {
+                follower.is_none() && entry.offset >= handle.last_stable_offset() && handle.awaits_first_commit()
+            };
             let result = match topic.as_ref().and_then(|topic| self.replica(topic, entry.partition)) {
-                Some(handle) => or_cold(self.read_replica(handle, entry, limits)),
+                Some(handle) => {
+                    results.is_early |= is_early(handle);
+                    or_cold(self.read_replica(handle, entry, limits))
+                }
                 None if matches!(self.served_by, ServedBy::Others) => missing_partition(&self.context, by_id, entry),
                 None => match topic.as_ref().and_then(|it| ViewPartition::find(partitions, it, entry.partition)) {
                     Some(found) => {
+                        results.is_early |= is_early(&found.source);
                         let limits = ReadLimits { left: left.min(MAX_VIEW_BYTES), ..limits };
                         let result = or_cold(read_partition(&found.source, entry, limits));
                         if !result.slice.is_empty() {
@@ -383,7 +395,7 @@ impl FetchOperation {
         results
     }
 
-    async fn wait(mut self, until: Instant) -> Outcome {
+    async fn wait(mut self, mut until: Instant) -> Outcome {
         let results = {
             let (waiter, mut waiting) = (Waiter::new(), Vec::new());
             loop {
@@ -405,7 +417,13 @@ impl FetchOperation {
                     () = self.connection.next_request.notified(), if self.follower.is_some() => break results,
                     () = self.connection.warming.ended(), if self.follower.is_some() => {}
                     Some(()) = OptionFuture::from(self.session.idle.as_ref().map(|idle| idle.changes.woken())) => {}
-                    () = tokio::time::sleep_until(until) => break self.read_without_blocking().await,
+                    () = tokio::time::sleep_until(until) => {
+                        let results = self.read_without_blocking().await;
+                        if !results.is_early {
+                            break results;
+                        }
+                        until = Instant::now() + EARLY_INTERVAL;
+                    }
                 }
                 if let Some(idle) = &mut self.session.idle {
                     idle.resume(&mut self.session.entries, []);
