@@ -88,10 +88,16 @@ impl World {
 
     /// Waits until each fault has done harm, and has ended unless it stays.
     fn settle(&mut self, lanes: &mut [Lane]) -> Outcome<()> {
-        while !lanes.iter().all(|lane| lane.schedule.is_over() || self.stays(lane)) {
+        while !lanes.iter().all(|lane| lane.schedule.is_over() || self.stays(lane) || self.is_held_up(lane)) {
             self.step(lanes)?;
         }
         Ok(())
+    }
+
+    /// Returns true if a lane waits for the stop of a machine that stands still, and may go on doing so.
+    fn is_held_up(&self, lane: &Lane) -> bool {
+        let is_still = |victim: &usize| self.setup.network.is_still(self.servers[*victim].address());
+        lane.active_fault.as_ref().is_some_and(|it| it.fault.stops() && it.victims.iter().any(is_still))
     }
 
     /// Gives a fault to each outsider that has none. In some runs, all names are slow in addition.
