@@ -1,7 +1,7 @@
-//! Tests of the structure of the repository: imports between layers, the place of each large dependency, the folders at the top level, and
-//! the descriptions of all this in broker/docs/internals/source.md and broker/ARCHITECTURE.md.
+//! Tests of the structure of the repository: the floors of the crates, the place of each large dependency, the folders at the top level, and
+//! the descriptions of all this in broker/docs/internals.
 //!
-//! Imports are found by text search, without comments and strings. Imports inside macros are not found.
+//! The compiler holds each crate to its manifest. What a manifest cannot say is found by text search, without comments and strings.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -13,37 +13,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use millrace_tests::paths::root;
+use serde_json::Value;
 
-/// The modules of the package `millrace` by layer, with those that are planned. A module may import only modules of lower layers.
-const LAYERS: [(u8, &[&str]); 8] = [
-    (2, &["config", "metrics", "peer", "problems"]),
-    (3, &["cluster", "partition"]),
-    (4, &["plugins", "replication", "coordinator", "quota"]),
-    (5, &["view", "share", "processor"]),
-    (6, &["server", "http"]),
-    (7, &["node"]),
-    (8, &["cli"]),
-    (9, &["main"]),
-];
-
-/// The crates below the package, and which of them each may import.
-const CRATES: [(&str, &[&str]); 5] = [
-    ("model", &[]),
-    ("storage", &["model"]),
-    ("metadata", &["model"]),
-    ("plugin-host", &["model"]),
-    ("protocol", &["model"]),
-];
-
-/// The dependencies that only these folders may use.
-const HOMES: [(&str, &[&str]); 5] = [
-    ("wasmtime", &["broker/plugin-host/"]),
-    ("openraft", &["broker/src/cluster/"]),
-    ("kafka_protocol", &["broker/protocol/", "broker/src/server/", "broker/src/peer/"]),
-    ("memmap2", &["broker/storage/"]),
-    ("toml", &["broker/src/config/"]),
+/// The dependencies that only these crates may have, outside of their tests.
+const HOMES: [(&str, &str); 7] = [
+    ("axum", "http"),
+    ("kafka-protocol", "protocol"),
+    ("memmap2", "storage"),
+    ("openraft", "cluster"),
+    ("redb", "follow"),
+    ("toml", "config"),
+    ("wasmtime", "plugin-host"),
 ];
 
 /// Functions that are not deterministic, and the files that may use them. All other code uses traits for time, randomness, threads and files,
@@ -68,7 +51,7 @@ const NONDETERMINISM: [(&str, &[&str], &[&str]); 8] = [
             "src/cli/connector/operate.rs",
             "src/cli/plugin/shadow.rs",
             "src/cli/plugin/trial.rs",
-            "src/node/watchdog.rs",
+            "node/src/watchdog.rs",
         ],
     ),
     (
@@ -78,11 +61,11 @@ const NONDETERMINISM: [(&str, &[&str], &[&str]); 8] = [
             "storage/src/io/os.rs",
             "plugin-host/src/cache.rs",
             "plugin-host/src/compiler.rs",
-            "src/config/",
+            "config/src/",
             "src/cli/",
-            "src/node/running.rs",
-            "src/node/descriptors.rs",
-            "src/metrics/process.rs",
+            "node/src/running.rs",
+            "node/src/descriptors.rs",
+            "metrics/src/process.rs",
         ],
     ),
     ("getrandom::", &["fill", "u32", "u64"], &["model/src/seams.rs"]),
@@ -104,8 +87,32 @@ const TOP: [&str; 10] = [
     "tests",
 ];
 
-fn layer(module: &str) -> Option<u8> {
-    LAYERS.iter().find(|(_, modules)| modules.contains(&module)).map(|(layer, _)| *layer)
+fn cargo(arguments: &str) -> String {
+    let output = Command::new(env!("CARGO")).args(arguments.split(' ')).current_dir(root()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Returns the crates of the broker, each with its dependencies outside of tests. Names are without the prefix `millrace-`.
+fn crates() -> BTreeMap<String, BTreeSet<String>> {
+    let name = |it: &Value| it["name"].as_str().unwrap().trim_start_matches("millrace-").to_owned();
+    let dependencies = |package: &Value| {
+        package["dependencies"].as_array().unwrap().iter().filter(|it| it["kind"].is_null()).map(name).collect()
+    };
+    let metadata: Value = serde_json::from_str(&cargo("metadata --locked --no-deps --format-version 1")).unwrap();
+    let packages = metadata["packages"].as_array().unwrap().iter().map(|it| (name(it), dependencies(it)));
+    packages.filter(|(name, _)| !["fuzz", "tests", "replication-model", "wasm-target"].contains(&&**name)).collect()
+}
+
+/// Returns the floor of each crate from the table on the architecture page.
+fn floors() -> BTreeMap<String, u8> {
+    let page = fs::read_to_string(root().join("broker/docs/internals/architecture.md")).unwrap();
+    let row = |line: &str| {
+        let mut cells = line.split('|').map(str::trim).skip(1);
+        let floor = cells.next()?.parse().ok()?;
+        Some((cells.next()?.trim_matches('`').to_owned(), floor))
+    };
+    page.lines().filter_map(row).collect()
 }
 
 /// Returns the Rust files below a folder: their paths from the root, and their text without comments and string literals.
@@ -136,6 +143,21 @@ fn code(text: &str) -> String {
 
 fn strip_strings(line: &str) -> String {
     line.split('"').step_by(2).collect::<Vec<_>>().join("\"")
+}
+
+/// Removes the items that have `#[cfg(test)]`, and keeps what follows them. It relies on rustfmt: the last line of an item is
+/// indented like its attribute.
+fn without_tests(text: &str) -> String {
+    let indent = |line: &str| line.len() - line.trim_start().len();
+    let (mut kept, mut lines) = (String::new(), text.lines());
+    while let Some(line) = lines.next() {
+        if line.trim() == "#[cfg(test)]" {
+            lines.find(|next| indent(next) <= indent(line) && next.trim_end().ends_with(['}', ';', ',']));
+        } else {
+            kept.extend([line, "\n"]);
+        }
+    }
+    kept
 }
 
 /// Returns the names after `prefix` in paths: `crate::a::b` gives a, and `use crate::{a::b, c}` gives a and c.
@@ -182,113 +204,50 @@ fn heads(list: &str) -> Vec<String> {
     heads
 }
 
-fn module_of(path: &str) -> Option<&str> {
-    let inside = path.strip_prefix("broker/src/")?;
-    Some(inside.split_once('/').map_or(inside.trim_end_matches(".rs"), |(module, _)| module))
-}
-
 #[test]
-fn modules_import_only_modules_of_lower_layers() {
-    let mut wrong = Vec::new();
-    for (path, text) in sources("broker/src") {
-        let module = module_of(&path).expect("a file of the package");
-        if module == "lib" {
-            continue;
-        }
-        let here = layer(module).unwrap_or_else(|| panic!("{path}: the module {module} has no layer"));
-        for other in followers(&text, "crate::").union(&followers(&text, "millrace::")) {
-            let Some(there) = layer(other) else { continue };
-            if other != module && there >= here {
-                wrong.push(format!("{path}: {module} (layer {here}) imports {other} (layer {there})"));
-            }
+fn crates_depend_only_on_crates_of_lower_floors() {
+    let (crates, floors) = (crates(), floors());
+    assert!(crates.keys().eq(floors.keys()), "architecture.md has {:?}, not {:?}", floors.keys(), crates.keys());
+    for (name, dependencies) in &crates {
+        for (other, there) in floors.iter().filter(|(other, _)| dependencies.contains(*other)) {
+            assert!(*there < floors[name], "{name} (floor {}) depends on {other} (floor {there})", floors[name]);
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-}
-
-#[test]
-fn every_module_of_the_package_has_a_layer() {
-    let text = code(&fs::read_to_string(root().join("broker/src/lib.rs")).unwrap());
-    for line in text.lines().filter_map(|line| line.trim().strip_prefix("pub mod ")) {
-        let module = line.trim_end_matches(';');
-        assert!(layer(module).is_some(), "broker/src/lib.rs: the module {module} has no layer");
-    }
-}
-
-#[test]
-fn the_architecture_page_has_the_layer_of_every_module_and_crate() {
-    let page = fs::read_to_string(root().join("broker/ARCHITECTURE.md")).unwrap();
-    let mut described: BTreeMap<String, u8> = BTreeMap::new();
-    for line in page.lines() {
-        let mut cells = line.split('|').map(str::trim).skip(1);
-        let (Some(layer), Some(name)) = (cells.next(), cells.next()) else { continue };
-        let Ok(layer) = layer.parse::<u8>() else { continue };
-        described.insert(name.trim_matches('`').to_owned(), layer);
-    }
-    for (layer, modules) in LAYERS {
-        for module in modules {
-            let path = root().join("broker/src").join(module);
-            let exists = path.is_dir() || path.with_extension("rs").is_file();
-            let expected = exists.then_some(&layer);
-            assert_eq!(described.get(*module), expected, "broker/ARCHITECTURE.md, module {module}");
-        }
-    }
-    for (name, _) in CRATES {
-        assert!(described.get(name).is_some_and(|layer| *layer < 2), "broker/ARCHITECTURE.md, crate {name}");
-    }
-}
-
-#[test]
-fn crates_import_only_the_allowed_crates() {
-    let mut wrong = Vec::new();
-    for (name, may) in CRATES {
-        for (path, text) in sources(&format!("broker/{name}/src")) {
-            if followers(&text, "millrace::").iter().any(|module| layer(module).is_some()) {
-                wrong.push(format!("{path} imports the package above it"));
-            }
-            for (other, _) in CRATES.iter().filter(|(other, _)| *other != name && !may.contains(other)) {
-                let import = format!("millrace_{}::", other.replace('-', "_"));
-                if !followers(&text, &import).is_empty() {
-                    wrong.push(format!("{path} imports {other}"));
-                }
-            }
-        }
-    }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 #[test]
 fn every_large_dependency_has_one_home() {
-    let mut wrong = Vec::new();
-    for (path, text) in sources("broker") {
-        // Tests may compare the broker's encoding with that of other implementations.
-        if path.contains("/tests/")
-            || path.contains("/benches/")
-            || path.ends_with("tests.rs")
-            || path.contains("/fuzz/")
-        {
-            continue;
-        }
-        let text = text.split("#[cfg(test)]").next().unwrap_or_default();
-        for (dependency, homes) in HOMES {
-            let used = !followers(text, &format!("{dependency}::")).is_empty();
-            if used && !homes.iter().any(|home| path.starts_with(home)) {
-                wrong.push(format!("{path} uses {dependency}, whose home is {}", homes.join(" and ")));
-            }
-        }
+    let crates = crates();
+    for (dependency, home) in HOMES {
+        let users: Vec<_> = crates.iter().filter(|(_, all)| all.contains(dependency)).map(|(name, _)| name).collect();
+        assert_eq!(users, [home], "the crates that depend on {dependency}");
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// A library with other features is compiled again, and so is everything that depends on it.
+#[test]
+fn the_tests_use_the_libraries_of_the_broker_with_the_same_features() {
+    let libraries = |selection: &str| -> BTreeSet<String> {
+        let tree = cargo(&format!("tree --locked --prefix none --format {{p}}[{{f}}] {selection}"));
+        // librdkafka turns on the decoders of formats from before zstd 1.0. Only the crates of the workspace depend on it.
+        let is_compared = |line: &&str| !line.starts_with("millrace") && !line.starts_with("zstd-sys ");
+        tree.lines().filter(is_compared).map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+    };
+    let (broker, tests) = (libraries("--edges normal,build"), libraries("--workspace"));
+    let differing: Vec<_> = broker.difference(&tests).collect();
+    assert!(differing.is_empty(), "turn on the features of the tests in broker/Cargo.toml: {differing:?}");
 }
 
 #[test]
 fn time_randomness_threads_and_files_come_through_seams() {
     let mut wrong = Vec::new();
     for (path, text) in sources("broker") {
-        let aside = ["/tests/", "/benches/", "/fuzz/", "/examples/", "broker/build", "tests.rs", "golden.rs"];
+        let aside =
+            ["/tests/", "/benches/", "/fuzz/", "/examples/", "broker/build", "tests.rs", "testing.rs", "golden.rs"];
         if aside.iter().any(|part| path.contains(part)) {
             continue;
         }
-        let text = text.split("#[cfg(test)]").next().unwrap_or_default();
+        let text = &without_tests(&text);
         for (prefix, names, homes) in NONDETERMINISM {
             let used = followers(text, prefix);
             let used: Vec<_> = names.iter().filter(|name| used.contains(**name)).collect();
@@ -296,7 +255,7 @@ fn time_randomness_threads_and_files_come_through_seams() {
                 wrong.push(format!("{path} uses {prefix}{used:?}"));
             }
         }
-        if text.contains("spawn_blocking") && path != "broker/src/node/seams.rs" {
+        if text.contains("spawn_blocking") && path != "broker/node/src/seams.rs" {
             wrong.push(format!("{path} uses spawn_blocking: take model::Offload"));
         }
         for (_, branches) in text.match_indices("select!").map(|(at, word)| text.split_at(at + word.len())) {
@@ -313,7 +272,7 @@ fn time_randomness_threads_and_files_come_through_seams() {
 fn names_that_clients_choose_are_logged_with_escapes() {
     const NAMES: [&str; 5] = ["group", "member", "instance", "client_id", "transactional_id"];
     let mut wrong = Vec::new();
-    for (path, text) in sources("broker/src") {
+    for (path, text) in sources("broker") {
         for name in
             NAMES.iter().filter(|name| text.contains(&format!("{name} = %")) || text.contains(&format!("%{name},")))
         {
@@ -367,11 +326,14 @@ fn the_folder_map_in_the_manual_is_the_tree() {
         assert!(root().join(path).is_dir(), "source.md names {}, which does not exist", path.display());
         assert!(!about.is_empty(), "source.md does not describe {}", path.display());
     }
+    let floors = floors();
     for folder in ["", "broker", "tests"] {
         for name in folders(&root().join(folder)) {
             let path = Path::new(folder).join(&name);
             let mentioned = drawn.get(Path::new(folder)).is_some_and(|about| about.contains(&format!("{name}/")));
-            assert!(mentioned || drawn.contains_key(&path), "source.md does not name {}", path.display());
+            // The architecture page has the crates.
+            let is_crate = folder == "broker" && floors.contains_key(&name);
+            assert!(mentioned || is_crate || drawn.contains_key(&path), "source.md does not name {}", path.display());
         }
     }
 }
@@ -396,4 +358,11 @@ fn the_import_scanner_finds_all_forms_of_imports() {
     );
     let found: Vec<String> = followers(&text, "crate::").into_iter().collect();
     assert_eq!(found, ["alpha", "beta", "delta", "gamma"]);
+}
+
+#[test]
+fn code_after_an_item_for_tests_is_checked() {
+    let text =
+        "a();\n#[cfg(test)]\nmod tests;\nimpl B {\n    #[cfg(test)]\n    fn c() {\n        c();\n    }\n    d();\n}\n";
+    assert_eq!(without_tests(text), "a();\nimpl B {\n    d();\n}\n");
 }

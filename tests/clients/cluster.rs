@@ -1,6 +1,6 @@
 //! Three processes that form a cluster.
 
-use millrace::peer::PeerError;
+use millrace_peer::PeerError;
 use millrace_protocol::messages::create_topics_request::CreatableTopic;
 use millrace_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use millrace_protocol::messages::{

@@ -110,7 +110,7 @@ fn the_manual_explains_every_code() {
     let page = std::fs::read_to_string(page).unwrap();
     let rows =
         page.split("## Codes").nth(1).unwrap().lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
-    let codes = millrace::problems::Code::ALL.iter().map(|code| code.name());
+    let codes = millrace_problems::Code::ALL.iter().map(|code| code.name());
     assert_eq!(rows.collect::<Vec<_>>(), codes.collect::<Vec<_>>());
 }
 

@@ -45,7 +45,7 @@ fn fetch_twice(address: &str, rack: usize, offset: i64) -> [(i16, i32); 2] {
     let request =
         FetchRequest::default().with_rack_id(StrBytes::from_string(rack.to_string())).with_topics(vec![topic]);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let mut peer = runtime.block_on(millrace::peer::Peer::connect(address, "test")).unwrap();
+    let mut peer = runtime.block_on(millrace_peer::Peer::connect(address, "test")).unwrap();
     [(); 2].map(|()| {
         let partition = runtime.block_on(peer.ask(&request)).unwrap().responses.remove(0).partitions.remove(0);
         (partition.error_code, partition.preferred_read_replica.0)

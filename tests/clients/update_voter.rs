@@ -1,7 +1,7 @@
 //! UpdateRaftVoter, which is served only on the listener for other nodes.
 
-use millrace::peer::{Introduction, Peers, TcpDial};
 use millrace_model::NodeId;
+use millrace_peer::{Introduction, Peers, TcpDial};
 use millrace_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use millrace_protocol::messages::update_raft_voter_request::{KRaftVersionFeature, Listener};
 use millrace_protocol::messages::{

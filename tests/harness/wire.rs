@@ -4,7 +4,7 @@ use std::io::{Error, ErrorKind, Read as _, Result, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use millrace::peer::{Peer, PeerError};
+use millrace_peer::{Peer, PeerError};
 use millrace_protocol::Request;
 use millrace_protocol::messages::MetadataRequest;
 

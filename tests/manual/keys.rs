@@ -2,9 +2,9 @@
 
 use crate::markdown::{rows, spans};
 use crate::{expect_listed, reference};
-use millrace::config::connector::{common_fields, parse_connectors};
-use millrace::config::topic::{SourceFile, parse_all};
-use millrace::config::{NodeOptions, Overrides, Problems};
+use millrace_config::connector::{common_fields, parse_connectors};
+use millrace_config::topic::{SourceFile, parse_all};
+use millrace_config::{NodeOptions, Overrides, Problems};
 use millrace_metadata::ConnectorKind;
 use std::collections::BTreeSet;
 use std::path::Path;

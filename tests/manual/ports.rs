@@ -2,7 +2,7 @@
 
 use crate::markdown::{paragraph, rows, spans, table};
 use crate::{expect_generated, expect_listed, reference, source};
-use millrace::metrics::Metrics;
+use millrace_metrics::Metrics;
 use millrace_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use millrace_protocol::{ApiKey, StrBytes};
 use millrace_tests::broker::{Broker, Kind, Options};
@@ -40,7 +40,7 @@ fn expect_metrics(served: &str) {
     let _attached = (metrics.plugin("plugin", "topic", "produce", 1), metrics.pipeline("topic"));
     let text = metrics.encode() + served;
     let types: BTreeMap<_, _> = text.lines().filter_map(|it| it.strip_prefix("# TYPE ")?.split_once(' ')).collect();
-    let code = source("broker/src/metrics");
+    let code = source("broker/metrics/src");
     let is_name = |text: &&str| text.starts_with("millrace_") && !text.contains([' ', '{']);
     let known = code.split('"').filter(is_name).chain(types.keys().copied());
 
@@ -84,6 +84,6 @@ fn the_reference_has_exactly_the_routes_of_the_http_port() {
     let without_names = |route: &str| route.split(['{', '}']).step_by(2).collect::<Vec<_>>().join("{}");
     let rows = rows(&reference("http-api.md"), "All routes");
     let listed = rows.iter().flat_map(|(routes, _)| spans(routes)).map(without_names).collect();
-    let served = routes(&source("broker/src/http")).iter().map(|route| without_names(route)).collect();
+    let served = routes(&source("broker/http/src")).iter().map(|route| without_names(route)).collect();
     expect_listed("http-api.md", &listed, &served);
 }

@@ -14,20 +14,20 @@ use millrace_model::Offset;
 /// What can happen next. Nodes are numbered from 0, versions, requests and proposals by their places in the [`State`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// `src/partition/writer.rs: try_write`. A leader appends a plain record.
+    /// `partition/src/writer.rs: try_write`. A leader appends a plain record.
     TryWrite { leader: usize },
-    /// `src/replication/fetcher.rs: copy`. A follower fetches, and appends or truncates as the response says.
+    /// `replication/src/fetcher.rs: copy`. A follower fetches, and appends or truncates as the response says.
     Copy { follower: usize },
-    /// `src/server/api/fetch.rs: read_partition`. The leader reads a request whose sender has crashed or follows another leader by now.
+    /// `server/src/api/fetch.rs: read_partition`. The leader reads a request whose sender has crashed or follows another leader by now.
     ReadPartition { request: usize },
-    /// `src/partition/handle.rs: reconfigure`. A node applies a later version of the metadata. It may skip some.
+    /// `partition/src/handle.rs: reconfigure`. A node applies a later version of the metadata. It may skip some.
     Reconfigure { node: usize, version: usize },
-    /// `src/partition/replica.rs: in_sync_change`. A leader proposes an in-sync set. `lagging` is true if the lag time is over for all
+    /// `partition/src/replica.rs: in_sync_change`. A leader proposes an in-sync set. `lagging` is true if the lag time is over for all
     /// followers that are behind.
     InSyncChange { leader: usize, lagging: bool },
     /// `metadata/src/replicas.rs: alter_partitions`. The controller decides about a proposal.
     AlterPartitions { proposal: usize },
-    /// `src/partition/replica.rs: in_sync_unanswered`. The leader gets no answer to its proposal. The controller may still decide about it.
+    /// `partition/src/replica.rs: in_sync_unanswered`. The leader gets no answer to its proposal. The controller may still decide about it.
     InSyncUnanswered { proposal: usize },
     /// `metadata/src/registration.rs: fence_brokers`. The controller fences a broker.
     FenceBrokers { node: usize },

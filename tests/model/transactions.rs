@@ -93,19 +93,19 @@ pub enum Output {
 /// The transitions of transactions. Batches and markers are numbered by their places in [`Transactions`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransactionAction {
-    /// `src/partition/gate.rs: admission`. A leader gets the producer's batch, and takes a guard unless the transaction is open.
+    /// `partition/src/gate.rs: admission`. A leader gets the producer's batch, and takes a guard unless the transaction is open.
     Admission { leader: Leader, partition: usize },
-    /// `src/coordinator/txn/machine.rs: add`. A coordinator adds the partition of a guarded batch to the transaction.
+    /// `coordinator/src/txn/machine.rs: add`. A coordinator adds the partition of a guarded batch to the transaction.
     Add { coordinator: Leader, batch: usize },
-    /// `src/partition/writer.rs: try_write`. A leader appends a verified batch.
+    /// `partition/src/writer.rs: try_write`. A leader appends a verified batch.
     TryWrite { batch: usize },
-    /// `src/coordinator/txn/machine.rs: end`. A coordinator handles EndTxn.
+    /// `coordinator/src/txn/machine.rs: end`. A coordinator handles EndTxn.
     End { coordinator: Leader, commit: bool },
-    /// `src/coordinator/txn/machine.rs: abort_overdue`. A coordinator aborts the transaction because of its timeout.
+    /// `coordinator/src/txn/machine.rs: abort_overdue`. A coordinator aborts the transaction because of its timeout.
     AbortOverdue { coordinator: Leader },
-    /// `src/coordinator/markers/mod.rs: write_here`. A leader gets a marker, possibly from a former coordinator.
+    /// `coordinator/src/markers/mod.rs: write_here`. A leader gets a marker, possibly from a former coordinator.
     WriteHere { markers: usize, leader: Leader, partition: usize },
-    /// `src/coordinator/txn/machine.rs: markers_written`. A coordinator completes the transaction.
+    /// `coordinator/src/txn/machine.rs: markers_written`. A coordinator completes the transaction.
     MarkersWritten { markers: usize },
 }
 
@@ -159,7 +159,7 @@ impl State {
         self.transactions.guarded.sort_unstable();
     }
 
-    /// `src/coordinator/runtime/shards.rs: coordinates`
+    /// `coordinator/src/runtime/shards.rs: coordinates`
     fn coordinates(&self, work: &WriteMarkers) -> bool {
         self.shard(work.coordinator).is_some() && self.leader_epoch(work.coordinator) == work.marker.coordinator_epoch
     }
@@ -240,7 +240,7 @@ impl Protocol {
         }
     }
 
-    /// `src/coordinator/txn/decide.rs: add`
+    /// `coordinator/src/txn/decide.rs: add`
     fn add(&self, state: &mut State, coordinator: Leader, batch: usize) {
         let (batch, txn) = (state.transactions.guarded[batch], state.txn(coordinator));
         let added = Output::Added(batch).into();
@@ -263,7 +263,7 @@ impl Protocol {
         }
     }
 
-    /// `src/coordinator/txn/decide.rs: end_v2`
+    /// `coordinator/src/txn/decide.rs: end_v2`
     fn end(&self, state: &mut State, coordinator: Leader, commit: bool) {
         let (epoch, txn) = (state.transactions.epoch(), state.txn(coordinator));
         let ended = Output::Ended { epoch, commit }.into();
@@ -280,7 +280,7 @@ impl Protocol {
         }
     }
 
-    /// `src/coordinator/txn/decide.rs: prepare`. Returns false if the record is refused.
+    /// `coordinator/src/txn/decide.rs: prepare`. Returns false if the record is refused.
     fn prepare(&self, state: &mut State, coordinator: Leader, commit: bool) -> bool {
         let txn = state.txn(coordinator);
         let prepared = Txn { epoch: txn.epoch + 1, state: TxnState::Prepare { commit }, ..txn };
@@ -291,7 +291,7 @@ impl Protocol {
         is_stored
     }
 
-    /// `src/coordinator/txn/machine.rs: ask_for_markers`
+    /// `coordinator/src/txn/machine.rs: ask_for_markers`
     pub(crate) fn ask_for_markers(&self, state: &mut State, coordinator: Leader) {
         let Txn { epoch, state: TxnState::Prepare { commit }, partitions } = state.txn(coordinator) else { return };
         let marker = Marker { epoch, commit, coordinator_epoch: state.leader_epoch(coordinator) };
@@ -310,7 +310,7 @@ impl Protocol {
         }
         self.write(state, leader, Content::Marker(work.marker));
         if !self.has(Flaw::BatchAfterMarker) {
-            // `src/partition/gate.rs: ended`
+            // `partition/src/gate.rs: ended`
             state.invalidate_guards(|batch| batch.leader == leader && batch.epoch < work.marker.epoch);
         }
         match self.has(Flaw::UncommittedMarker) {

@@ -3,8 +3,8 @@
 use crate::history::History;
 use crate::network::{Network, SimStream};
 use crate::seeded::Seeded;
-use millrace::peer::Peer;
 use millrace_model::{Batch, Timestamp};
+use millrace_peer::Peer;
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use millrace_protocol::messages::fetch_response::PartitionData;
 use millrace_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};

@@ -6,12 +6,12 @@
 
 use crate::client::Outcome;
 use crate::node::{TOPIC, View};
-use millrace::coordinator::group::records::GroupRecord;
-use millrace::partition::PartitionHandle;
+use millrace_coordinator::group::records::GroupRecord;
 use millrace_metadata::{CONSUMER_OFFSETS, Image};
 use millrace_model::control::Marker;
 use millrace_model::record::Records;
 use millrace_model::{Batch, Offset, PartitionId, ProducerId, rewrite};
+use millrace_partition::PartitionHandle;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The topic to which the plugin writes. It has as many partitions as the other one.

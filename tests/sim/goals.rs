@@ -9,9 +9,9 @@ use crate::faults::Fault;
 use crate::node::{MIN_IN_SYNC, Server, TOPIC, index_of, node_at};
 use crate::probes::{Probe, READERS};
 use crate::world::World;
-use millrace::problems::{Code, Problem};
 use millrace_metadata::{CONSUMER_OFFSETS, Image, Partition, Topic};
 use millrace_model::{NodeId, PartitionId, TopicPartition};
+use millrace_problems::{Code, Problem};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -134,7 +134,7 @@ impl<'a> Situation<'a> {
     }
 
     /// Returns the replica that leads a partition, if its machine runs.
-    fn leader(&self, at: TopicPartition) -> Option<millrace::partition::PartitionHandle> {
+    fn leader(&self, at: TopicPartition) -> Option<millrace_partition::PartitionHandle> {
         let (_, partition) = self.image.partition(at).filter(|(_, it)| it.replicas.contains(&it.leader))?;
         let server = &self.world.servers[index_of(partition.leader)];
         let view = server.view().filter(|_| !self.world.setup.network.is_still(server.address()))?;

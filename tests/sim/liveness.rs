@@ -15,7 +15,7 @@ use crate::goals::{Goal, Situation};
 use crate::machine::Machine;
 use crate::node::index_of;
 use crate::world::{OPERATOR, World};
-use millrace::problems::Code;
+use millrace_problems::Code;
 
 /// The time within which everything must advance.
 const BOUND_MS: u64 = 30_000;

@@ -17,8 +17,8 @@
 use crate::names::Names;
 use crate::seeded::Seeded;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use millrace::peer::{Dial, PeerStream};
-use millrace::server::net::{Listener, Stream};
+use millrace_peer::{Dial, PeerStream};
+use millrace_server::net::{Listener, Stream};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::future::poll_fn;

@@ -14,9 +14,9 @@ use crate::cleaning::CLEANED;
 use crate::client::Outcome;
 use crate::copies::TABLE;
 use crate::node::{View, node_at};
-use millrace::partition::PartitionHandle;
 use millrace_metadata::{Image, Partition};
 use millrace_model::{Batch, LeaderEpoch, NodeId, Offset, TopicPartition};
+use millrace_partition::PartitionHandle;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

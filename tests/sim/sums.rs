@@ -10,7 +10,7 @@
 use crate::client::Outcome;
 use crate::copies::{COPIES, COUNTS, ENRICHED, KEYED, LETTERS, ROUTED, values};
 use crate::node::{Server, TOPIC, View};
-use millrace::metrics::RecordBalance;
+use millrace_metrics::RecordBalance;
 use millrace_model::LeaderEpoch;
 use std::collections::BTreeMap;
 

@@ -39,7 +39,7 @@ pub const VARIANTS: &[Variant] = &[
     variant(
         "a record is acknowledged before it is replicated",
         &[edit(
-            "broker/src/partition/replica.rs",
+            "broker/partition/src/replica.rs",
             "self.high_watermark() >= upto && ",
             "(BROKEN || self.high_watermark() >= upto) && ",
         )],
@@ -55,7 +55,7 @@ pub const VARIANTS: &[Variant] = &[
     variant(
         "the leader does not compare the epochs of a follower's log with its own",
         &[edit(
-            "broker/src/server/api/fetch.rs",
+            "broker/server/src/api/fetch.rs",
             "if epoch < entry.last_epoch || end < entry.offset {",
             "if !BROKEN && (epoch < entry.last_epoch || end < entry.offset) {",
         )],
@@ -63,7 +63,7 @@ pub const VARIANTS: &[Variant] = &[
     variant(
         "a follower truncates its log to its high watermark",
         &[edit(
-            "broker/src/partition/replica.rs",
+            "broker/partition/src/replica.rs",
             "move |log| log.diverges_at(epoch, end)",
             "move |log| if BROKEN { committed } else { log.diverges_at(epoch, end) }",
         )],
@@ -86,12 +86,12 @@ pub const VARIANTS: &[Variant] = &[
     ),
     variant(
         "a broker that has lost its power does not report it",
-        &[edit("broker/src/node/joining.rs", "lost_unsynced,\n", "lost_unsynced: lost_unsynced && !BROKEN,\n")],
+        &[edit("broker/node/src/joining.rs", "lost_unsynced,\n", "lost_unsynced: lost_unsynced && !BROKEN,\n")],
     ),
     variant(
         "a vote is not synced",
         &[edit(
-            "broker/src/cluster/journal.rs",
+            "broker/cluster/src/journal.rs",
             "        self.file.sync_data()?;\n        if !self.named {",
             "        if !BROKEN || !frame.windows(6).any(|it| it == b\"\\\"vote\\\"\") { self.file.sync_data()?; }\n        if !self.named {",
         )],
@@ -99,7 +99,7 @@ pub const VARIANTS: &[Variant] = &[
     variant(
         "a coordinator replies before its records are committed",
         &[edit(
-            "broker/src/coordinator/runtime/outbox.rs",
+            "broker/coordinator/src/runtime/outbox.rs",
             "if upto > self.committed {",
             "if !BROKEN && upto > self.committed {",
         )],
@@ -108,22 +108,22 @@ pub const VARIANTS: &[Variant] = &[
         "a coordinator that leads its partition again continues with its old state",
         &[
             edit(
-                "broker/src/coordinator/runtime/shards.rs",
+                "broker/coordinator/src/runtime/shards.rs",
                 "|at, open| self.node_context.leads(&image, *at) != Some(open.epoch)",
                 "|at, open| !BROKEN && self.node_context.leads(&image, *at) != Some(open.epoch)",
             ),
             edit(
-                "broker/src/coordinator/runtime/shards.rs",
+                "broker/coordinator/src/runtime/shards.rs",
                 "|open| open.epoch == epoch && ",
                 "|open| (BROKEN || open.epoch == epoch) && ",
             ),
             edit(
-                "broker/src/coordinator/runtime/partition_log.rs",
+                "broker/coordinator/src/runtime/partition_log.rs",
                 "epoch: Some(self.epoch), ",
                 "epoch: Some(self.epoch).filter(|_| !BROKEN), ",
             ),
             edit(
-                "broker/src/coordinator/runtime/partition_log.rs",
+                "broker/coordinator/src/runtime/partition_log.rs",
                 "(self.partition.clone(), self.epoch)",
                 "(self.partition.clone(), if BROKEN { self.partition.leader_epoch() } else { self.epoch })",
             ),
@@ -132,25 +132,25 @@ pub const VARIANTS: &[Variant] = &[
     variant(
         "a transaction gets its marker on only one partition",
         &[edit(
-            "broker/src/coordinator/markers/mod.rs",
+            "broker/coordinator/src/markers/mod.rs",
             "let each = work.partitions.iter().map(",
             "let each = work.partitions.iter().take(if BROKEN { 1 } else { usize::MAX }).map(",
         )],
     ),
     variant(
         "consumers read open transactions",
-        &[edit("broker/src/partition/state.rs", "unstable.map_or(upto,", "unstable.filter(|_| !BROKEN).map_or(upto,")],
+        &[edit("broker/partition/src/state.rs", "unstable.map_or(upto,", "unstable.filter(|_| !BROKEN).map_or(upto,")],
     ),
     Variant {
         name: "a connection does not know who answered, and waits for a look-up of its own",
         scenario: "live-addresses",
         edits: &[
             edit(
-                "broker/src/peer/pool.rs",
+                "broker/peer/src/pool.rs",
                 "node.filter(|expected| *expected != found)",
                 "node.filter(|expected| !BROKEN && *expected != found)",
             ),
-            edit("broker/src/peer/pool.rs", ".dial.dial(target)", ".dial.dial(if BROKEN { address } else { target })"),
+            edit("broker/peer/src/pool.rs", ".dial.dial(target)", ".dial.dial(if BROKEN { address } else { target })"),
         ],
     },
     Variant {
@@ -158,12 +158,12 @@ pub const VARIANTS: &[Variant] = &[
         scenario: "live-one-way",
         edits: &[
             edit(
-                "broker/src/cluster/quorum.rs",
+                "broker/cluster/src/quorum.rs",
                 ".max(self.unreached_for(node))",
                 ".max(if BROKEN { Duration::ZERO } else { self.unreached_for(node) })",
             ),
             edit(
-                "broker/src/cluster/lease.rs",
+                "broker/cluster/src/lease.rs",
                 "Instant::now() < term.until && ",
                 "BROKEN || Instant::now() < term.until && ",
             ),

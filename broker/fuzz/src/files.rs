@@ -1,10 +1,10 @@
 //! The files of operators, and the bodies of plan and apply requests.
 
-use millrace::config::connector::{ConnectorSettings, parse_connectors};
-use millrace::config::follow::StateLimits;
-use millrace::config::plan::{Defaults, Plan, Upload, resolve};
-use millrace::config::topic::{SourceFile, parse_all};
-use millrace::config::{ApplyRequest, NodeOptions, Overrides, Problems, TopicFile};
+use millrace_config::connector::{ConnectorSettings, parse_connectors};
+use millrace_config::follow::StateLimits;
+use millrace_config::plan::{Defaults, Plan, Upload, resolve};
+use millrace_config::topic::{SourceFile, parse_all};
+use millrace_config::{ApplyRequest, NodeOptions, Overrides, Problems, TopicFile};
 use millrace_metadata::{BrokerRegistration, Command, ConnectorKind, ContentHash, Image, Plugin};
 use millrace_model::{NodeId, Random};
 use std::path::Path;
@@ -120,7 +120,7 @@ fn image() -> Image {
 
 /// Returns the inputs of the golden tests.
 fn cases(kind: &str) -> Vec<Vec<u8>> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../src/config/cases").join(kind);
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../config/src/cases").join(kind);
     let mut paths: Vec<_> = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     let files = paths.iter().filter(|path| path.extension().is_some_and(|end| end == "toml"));

@@ -4,15 +4,15 @@ use crate::cut::{Cut, put_part};
 use bytes::Bytes;
 use kafka_protocol::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 use kafka_protocol::protocol::Decodable;
-use millrace::coordinator::group::consumer_protocol::{Assignment, Subscription};
-use millrace::coordinator::group::hosted::GroupSetup;
-use millrace::coordinator::group::machine::{GroupMachine, Images};
-use millrace::coordinator::group::records::*;
-use millrace::coordinator::group::{GroupOptions, Protocol};
-use millrace::coordinator::runtime::machine::{Machine, MachineStep, Now, Token};
-use millrace::coordinator::txn::machine::TxnMachine;
-use millrace::coordinator::txn::records::{Txn, TxnRecord};
-use millrace::coordinator::txn::{ListTxns, TxnOptions, TxnState, TxnVersion};
+use millrace_coordinator::group::consumer_protocol::{Assignment, Subscription};
+use millrace_coordinator::group::hosted::GroupSetup;
+use millrace_coordinator::group::machine::{GroupMachine, Images};
+use millrace_coordinator::group::records::*;
+use millrace_coordinator::group::{GroupOptions, Protocol};
+use millrace_coordinator::runtime::machine::{Machine, MachineStep, Now, Token};
+use millrace_coordinator::txn::machine::TxnMachine;
+use millrace_coordinator::txn::records::{Txn, TxnRecord};
+use millrace_coordinator::txn::{ListTxns, TxnOptions, TxnState, TxnVersion};
 use millrace_metadata::Image;
 use millrace_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp, TopicId};
 use std::sync::Arc;
@@ -183,7 +183,7 @@ pub(crate) fn group_records(data: &[u8]) {
         }
     }
     let setup = GroupSetup { options: GroupOptions::default(), images: Arc::new(NoTopics::default()) };
-    replay::<GroupMachine>(&records, setup, || millrace::coordinator::group::machine::Request::List {
+    replay::<GroupMachine>(&records, setup, || millrace_coordinator::group::machine::Request::List {
         states: Vec::new(),
         types: Vec::new(),
     });
@@ -294,11 +294,7 @@ pub(crate) fn txn_records(data: &[u8]) {
         assert!(lossy || again == Some(plain(&read)), "{read:?} reads back as {again:?}");
     }
     let list = || ListTxns { states: Vec::new(), producers: Vec::new(), longer_than_ms: 0 };
-    replay::<TxnMachine>(
-        &records,
-        TxnOptions::default(),
-        || millrace::coordinator::txn::machine::Request::List(list()),
-    );
+    replay::<TxnMachine>(&records, TxnOptions::default(), || millrace_coordinator::txn::machine::Request::List(list()));
 }
 
 /// Replaces negative ids, which all mean that there is no id.

@@ -90,12 +90,12 @@ pub const TARGETS: &[Target] = &[
     Target { name: "data-dir", run: disk::data_dir, seeds: disk::data_dir_seeds },
     Target { name: "metadata", run: facts::metadata, seeds: facts::metadata_seeds },
     #[cfg(fuzzing)]
-    Target { name: "journal", run: millrace::cluster::hostile::files, seeds: millrace::cluster::hostile::seeds },
+    Target { name: "journal", run: millrace_cluster::hostile::files, seeds: millrace_cluster::hostile::seeds },
     #[cfg(fuzzing)]
     Target {
         name: "node-requests",
-        run: millrace::cluster::hostile::requests,
-        seeds: millrace::cluster::hostile::request_seeds,
+        run: millrace_cluster::hostile::requests,
+        seeds: millrace_cluster::hostile::request_seeds,
     },
     Target { name: "topic-files", run: files::topics, seeds: files::topic_seeds },
     Target { name: "node-files", run: files::nodes, seeds: files::node_seeds },

@@ -10,12 +10,12 @@ use super::connector::ConnectorCommand;
 use super::plugin::replay::ReplayOptions;
 use super::plugin::shadow::ShadowOptions;
 use super::preview::DryRun;
-use crate::config::node::{DEFAULT_DATA_DIR, DEFAULT_HTTP, DEFAULT_LISTEN};
-use crate::config::topic::check_plugin_version;
-use crate::config::{Overrides, units};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
+use millrace_config::node::{DEFAULT_DATA_DIR, DEFAULT_HTTP, DEFAULT_LISTEN};
+use millrace_config::topic::check_plugin_version;
+use millrace_config::{Overrides, units};
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ use super::arguments::{ConsumeOptions, From};
 use super::error::CliError;
 use super::kafka::{EARLIEST, Kafka, KafkaError, LATEST, Record, Refused};
 use super::output::{Output, Paint};
-use crate::http::as_json;
+use millrace_http::as_json;
 use millrace_model::{Clock, Offset, SystemClock};
 use millrace_protocol::ErrorCode;
 use serde_json::{Value, json};

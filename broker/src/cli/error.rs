@@ -1,7 +1,7 @@
 //! The errors of commands, printed as text or as JSON.
 
-use crate::config::{Problem, Problems};
-use crate::http::{ControlError, ErrorAnswer, ErrorKind};
+use millrace_config::{Problem, Problems};
+use millrace_http::{ControlError, ErrorAnswer, ErrorKind};
 use serde::Serialize;
 
 /// The reason why a command failed.

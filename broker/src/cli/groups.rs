@@ -4,7 +4,7 @@ use super::arguments::{GroupCommand, GroupOptions, KafkaConnection};
 use super::error::CliError;
 use super::kafka::{Kafka, KafkaError, LATEST, check, group_id};
 use super::output::{Output, Paint, printable};
-use crate::coordinator::group::consumer_protocol::Assignment;
+use millrace_coordinator::group::consumer_protocol::Assignment;
 use millrace_protocol::messages::list_groups_response::ListedGroup;
 use millrace_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribeGroupsRequest, DescribeGroupsResponse,

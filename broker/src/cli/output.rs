@@ -1,9 +1,9 @@
 //! Writes text, tables and JSON. Text is coloured only on a terminal, and not if NO_COLOR is set.
 
 use super::error::CliError;
-use crate::config::connector::CLASS;
-use crate::config::plan::{Action, Difference};
 use comfy_table::{ContentArrangement, Table, presets};
+use millrace_config::connector::CLASS;
+use millrace_config::plan::{Action, Difference};
 use serde::Serialize;
 use serde_json::Value;
 use std::fmt;

@@ -4,9 +4,9 @@ use super::arguments::Connection;
 use super::client::Client;
 use super::error::CliError;
 use super::output::{Output, printable};
-use crate::http::{ErrorKind, PlanAnswer, PreviewRequest};
-use crate::processor::Impact;
 use clap::Args;
+use millrace_http::{ErrorKind, PlanAnswer, PreviewRequest};
+use millrace_processor::Impact;
 
 /// The option of the commands that can repeat or skip records.
 #[derive(Clone, Copy, Debug, Default, Args)]

@@ -3,10 +3,10 @@
 use super::client::Client;
 use super::error::CliError;
 use super::output::{Output, Paint, printable};
-use crate::config::units::show_age;
-use crate::http::{ErrorKind, ProblemsAnswer};
-use crate::problems::Problem;
+use millrace_config::units::show_age;
+use millrace_http::{ErrorKind, ProblemsAnswer};
 use millrace_model::{Clock, SystemClock};
+use millrace_problems::Problem;
 
 /// The most problems that are shown as text.
 const MOST_SHOWN: usize = 30;

@@ -4,7 +4,7 @@ use super::arguments::ProduceOptions;
 use super::error::CliError;
 use super::kafka::{Kafka, KafkaError, Refused};
 use super::output::Output;
-use crate::config::{Place, Problem};
+use millrace_config::{Place, Problem};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::codec::Compression;
 use millrace_model::record::encode::HeaderSource;

@@ -5,15 +5,15 @@ use super::client::Client;
 use super::error::CliError;
 use super::output::{Output, Paint};
 use super::{preview, problems};
-use crate::config::bundle::read_component;
-use crate::config::units::{show_age, show_bytes};
-use crate::config::{ApplyRequest, Bundle, Problems};
-use crate::http::{BrokerInfo, PlanAnswer, PluginInfo, RefusalInfo, RefusalsAnswer, StatusAnswer, TopicInfo};
-use crate::plugins::Effect;
-use crate::problems::Problem;
 use indicatif::{ProgressBar, ProgressStyle};
+use millrace_config::bundle::read_component;
+use millrace_config::units::{show_age, show_bytes};
+use millrace_config::{ApplyRequest, Bundle, Problems};
+use millrace_http::{BrokerInfo, PlanAnswer, PluginInfo, RefusalInfo, RefusalsAnswer, StatusAnswer, TopicInfo};
 use millrace_model::{Clock, SystemClock, Timestamp};
 use millrace_plugin_host::Interfaces;
+use millrace_plugins::Effect;
+use millrace_problems::Problem;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -92,7 +92,7 @@ pub fn push(options: &PushOptions, output: &mut Output) -> Result<(), CliError> 
         Some(name) => name.clone(),
         None => name_of(&options.file)?,
     };
-    crate::config::topic::check_plugin_name(&name)
+    millrace_config::topic::check_plugin_name(&name)
         .map_err(|reason| CliError::new(reason).next("give one with --name NAME"))?;
     let bytes = read_component(&options.file)
         .map_err(|reason| CliError::new(reason).next("build the plugin with `millrace plugin build`"))?;
@@ -119,7 +119,7 @@ pub fn delete_plugin(options: &DeletePluginOptions, output: &mut Output) -> Resu
     let (name, version) = plugin.split_once('@').ok_or_else(|| {
         CliError::new(format!("{plugin} has no version")).next("write NAME@VERSION, as `millrace plugin list` lists it")
     })?;
-    crate::config::topic::check_plugin_name(name).map_err(CliError::new)?;
+    millrace_config::topic::check_plugin_name(name).map_err(CliError::new)?;
     let client = Client::new(&options.connection)?;
     client.delete(&format!("/v1/plugins/{name}/{version}")).map_err(|error| {
         match topics_of(&client, name, version) {
@@ -321,7 +321,7 @@ pub(super) fn progress(text: String) -> ProgressBar {
 
 fn name_of(file: &Path) -> Result<String, CliError> {
     let stem = file.file_stem().map(|stem| stem.to_string_lossy().to_lowercase().replace('_', "-"));
-    stem.filter(|name| crate::config::topic::check_plugin_name(name).is_ok()).ok_or_else(|| {
+    stem.filter(|name| millrace_config::topic::check_plugin_name(name).is_ok()).ok_or_else(|| {
         CliError::new(format!("{} has no valid plugin name", file.display())).next("give one with --name NAME")
     })
 }

@@ -1,9 +1,9 @@
 use super::arguments::{Arguments, Command, From};
 use super::output::Output;
 use super::run;
-use crate::config::NodeOptions;
-use crate::http::tests::Port;
 use clap::{CommandFactory, Parser};
+use millrace_config::NodeOptions;
+use millrace_http::testing::Port;
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
@@ -299,7 +299,7 @@ async fn the_quickstart_uses_free_ports_if_both_default_ports_are_taken() {
 #[test]
 fn the_quickstarts_topic_file_is_valid() {
     let bundle = super::quickstart::bundle();
-    let topics = crate::config::topic::parse_all(&bundle.request.files).unwrap();
+    let topics = millrace_config::topic::parse_all(&bundle.request.files).unwrap();
     assert_eq!(topics[0].name.value, super::quickstart::TOPIC);
     assert_eq!(topics[0].plugins.len(), 3);
 }

@@ -9,7 +9,7 @@ use super::kafka::{EARLIEST, LATEST, TIMEOUT_MS, check, name};
 use super::output::{Output, Paint, printable};
 use super::preview::DryRun;
 use super::remote;
-use crate::http::{PreviewRequest, TopicInfo, path_segment};
+use millrace_http::{PreviewRequest, TopicInfo, path_segment};
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use millrace_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest};
 use millrace_protocol::{ErrorCode, StrBytes};

@@ -8,10 +8,10 @@ use crate::cli::consume::{on_one_line, record_as_json};
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};
 use crate::cli::output::Output;
-use crate::processor::{DEAD_LETTER_HEADERS, OMITTED_HEADER, TIMESTAMP_HEADER};
 use clap::{Args, Subcommand};
 use millrace_metadata::redrive_group;
 use millrace_model::{Offset, Timestamp};
+use millrace_processor::{DEAD_LETTER_HEADERS, OMITTED_HEADER, TIMESTAMP_HEADER};
 use std::collections::BTreeMap;
 use std::ops::Range;
 

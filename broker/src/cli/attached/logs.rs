@@ -5,10 +5,10 @@ use crate::cli::arguments::KafkaConnection;
 use crate::cli::error::CliError;
 use crate::cli::kafka::Record;
 use crate::cli::output::{Output, Paint, printable};
-use crate::processor::PluginLog;
 use clap::Args;
 use millrace_metadata::PLUGIN_LOGS;
 use millrace_model::Offset;
+use millrace_processor::PluginLog;
 use std::collections::VecDeque;
 use std::time::Duration;
 

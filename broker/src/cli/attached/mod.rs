@@ -11,9 +11,9 @@ use super::arguments::Connection;
 use super::client::Client;
 use super::error::CliError;
 use super::output::Output;
-use crate::config::REPARTITION_PREFIX;
-use crate::http::{AttachmentInfo, TopicInfo};
 use clap::Args;
+use millrace_config::REPARTITION_PREFIX;
+use millrace_http::{AttachmentInfo, TopicInfo};
 use millrace_metadata::Follow;
 
 /// A plugin at the stage follow.

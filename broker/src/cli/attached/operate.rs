@@ -6,9 +6,9 @@ use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use crate::cli::preview::DryRun;
-use crate::config::follow::start_at;
-use crate::http::{ErrorKind, PlanAnswer, PreviewRequest};
 use clap::{Args, Subcommand};
+use millrace_config::follow::start_at;
+use millrace_http::{ErrorKind, PlanAnswer, PreviewRequest};
 use millrace_metadata::{FollowAction, StartAt};
 use serde_json::{Value, json};
 

@@ -5,13 +5,13 @@ use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};
 use crate::cli::output::{Output, printable};
-use crate::http::{ErrorKind, StatusAnswer, path_segment};
-use crate::processor::{BATCH_HEADER, RedriveReport, RedriveRequest, RedriveStop, is_without_transaction};
 use clap::Args;
+use millrace_http::{ErrorKind, StatusAnswer, path_segment};
 use millrace_metadata::redrive_group;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Compression, Offset};
+use millrace_processor::{BATCH_HEADER, RedriveReport, RedriveRequest, RedriveStop, is_without_transaction};
 use serde_json::json;
 use std::collections::BTreeMap;
 

@@ -6,9 +6,9 @@ use crate::cli::consume::on_one_line;
 use crate::cli::error::CliError;
 use crate::cli::kafka::Record;
 use crate::cli::output::Output;
-use crate::http::as_json;
-use crate::processor::{ENTRY_PREFIX, EXPIRES_HEADER};
 use clap::{Args, Subcommand};
+use millrace_http::as_json;
+use millrace_processor::{ENTRY_PREFIX, EXPIRES_HEADER};
 use serde_json::json;
 use std::collections::BTreeMap;
 

@@ -5,10 +5,10 @@ use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use crate::cli::run::in_runtime;
-use crate::config::units::show_bytes;
-use crate::http::{TopicInfo, UsageAnswer};
-use crate::metrics::{PluginUsage, RecordBalance};
 use clap::Args;
+use millrace_config::units::show_bytes;
+use millrace_http::{TopicInfo, UsageAnswer};
+use millrace_metrics::{PluginUsage, RecordBalance};
 use std::time::Duration;
 
 /// The time between two tables with `--follow`.

@@ -3,11 +3,11 @@
 use super::{MOST_LISTED, joined};
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, Paint};
-use crate::cluster::{Recovery, recover};
-use crate::config::{NodeOptions, Overrides};
-use crate::node::CLUSTER_DIR;
 use clap::Args;
+use millrace_cluster::{Recovery, recover};
+use millrace_config::{NodeOptions, Overrides};
 use millrace_model::NodeId;
+use millrace_node::CLUSTER_DIR;
 use millrace_storage::data_dir::DataDir;
 use millrace_storage::io::OsDisk;
 use std::path::PathBuf;

@@ -12,9 +12,9 @@ use super::error::CliError;
 use super::output::Output;
 use super::preview::DryRun;
 use super::remote;
-use crate::http::{ErrorKind, path_segment};
-use crate::processor::connector_subject;
 use clap::{Args, Subcommand};
+use millrace_http::{ErrorKind, path_segment};
+use millrace_processor::connector_subject;
 use offsets::OffsetsOptions;
 use operate::RestartOptions;
 use serde::de::DeserializeOwned;
@@ -162,7 +162,7 @@ struct RemoteConnector<'a> {
 
 impl<'a> RemoteConnector<'a> {
     fn new(name: &'a str, connection: &Connection) -> Result<Self, CliError> {
-        crate::config::connector::check_connector_name(name).map_err(CliError::new)?;
+        millrace_config::connector::check_connector_name(name).map_err(CliError::new)?;
         Ok(Self { name, client: Client::new(connection)? })
     }
 

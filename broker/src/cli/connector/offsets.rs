@@ -5,10 +5,10 @@ use super::{ConnectorOptions, RemoteConnector};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use crate::cli::preview::DryRun;
-use crate::http::PreviewRequest;
-use crate::processor::ConnectorOffset;
 use clap::Args;
+use millrace_http::PreviewRequest;
 use millrace_metadata::{ConnectorKind, RunState};
+use millrace_processor::ConnectorOffset;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 

@@ -4,9 +4,9 @@
 //! any more is repeated until another broker has taken over. With a single broker, the first error is returned.
 
 use super::{KafkaError, METADATA, Refused, check, name};
-use crate::config::HostPort;
-use crate::peer::Peer;
 use futures::future::join_all;
+use millrace_config::HostPort;
+use millrace_peer::Peer;
 use millrace_protocol::messages::metadata_request::MetadataRequestTopic;
 use millrace_protocol::messages::metadata_response::MetadataResponsePartition;
 use millrace_protocol::messages::{MetadataRequest, MetadataResponse};

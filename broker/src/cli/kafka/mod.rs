@@ -8,12 +8,12 @@ mod brokers;
 mod records;
 
 use super::error::CliError;
-use crate::peer::PeerError;
-use crate::processor::AbortedProducers;
 use brokers::Brokers;
 use millrace_model::batch::add_sequence;
 use millrace_model::rewrite::stamp_producer;
 use millrace_model::{Batch, Offset, ProducerEpoch, ProducerId};
+use millrace_peer::PeerError;
+use millrace_processor::AbortedProducers;
 use millrace_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use millrace_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};

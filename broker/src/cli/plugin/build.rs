@@ -4,7 +4,7 @@ use super::{Language, Sources, cache};
 use crate::cli::arguments::ProjectOptions;
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use crate::config::units::show_bytes;
+use millrace_config::units::show_bytes;
 use serde_json::Value;
 use std::io;
 use std::path::{Path, PathBuf};

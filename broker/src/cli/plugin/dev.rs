@@ -12,7 +12,7 @@ use crate::cli::kafka::{Kafka, LATEST};
 use crate::cli::output::{Output, Paint, printable};
 use crate::cli::remote::apply;
 use crate::cli::run::start_log;
-use crate::http::PluginInfo;
+use millrace_http::PluginInfo;
 use millrace_model::Offset;
 use millrace_plugin_host::{Attachment, Stores};
 use serde_json::{Value, json};

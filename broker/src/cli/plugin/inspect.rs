@@ -4,8 +4,8 @@ use super::load;
 use crate::cli::arguments::InspectPluginOptions;
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use crate::config::bundle::read_component;
-use crate::config::units::show_bytes;
+use millrace_config::bundle::read_component;
+use millrace_config::units::show_bytes;
 use millrace_model::ContentHash;
 use millrace_plugin_host::{Direction, Interfaces, Kind};
 

@@ -2,9 +2,9 @@
 
 use super::Language;
 use crate::cli::error::CliError;
-use crate::config::connector::{CLASS, parse_connectors};
-use crate::config::topic::{Component, PluginUse, read_files};
-use crate::config::{Problems, TopicFile};
+use millrace_config::connector::{CLASS, parse_connectors};
+use millrace_config::topic::{Component, PluginUse, read_files};
+use millrace_config::{Problems, TopicFile};
 use std::path::{self, Path, PathBuf};
 
 /// The sources of a plugin of any kind.

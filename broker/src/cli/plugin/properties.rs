@@ -10,7 +10,7 @@ use crate::cli::arguments::TestPluginOptions;
 use crate::cli::error::CliError;
 use crate::cli::kafka::Record;
 use crate::cli::output::{Output, Paint, printable};
-use crate::config::units::show_bytes;
+use millrace_config::units::show_bytes;
 use serde_json::Value;
 use std::time::Duration;
 

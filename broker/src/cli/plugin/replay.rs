@@ -19,11 +19,11 @@ use crate::cli::error::CliError;
 use crate::cli::kafka::Kafka;
 use crate::cli::output::{Output, Paint, printable};
 use crate::cli::run::start_log;
-use crate::http::{AttachmentInfo, ErrorKind, GenerationInfo, StatusAnswer, TopicInfo};
-use crate::processor::{DEAD_LETTER_HEADERS, VersionHistory};
 use clap::Args;
+use millrace_http::{AttachmentInfo, ErrorKind, GenerationInfo, StatusAnswer, TopicInfo};
 use millrace_metadata::Stage;
 use millrace_model::Offset;
+use millrace_processor::{DEAD_LETTER_HEADERS, VersionHistory};
 use serde_json::{Value, json};
 
 const IN_FORCE: &str = "in force now";

@@ -5,16 +5,16 @@ use super::{load, test};
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};
-use crate::config::bundle::ComponentFile;
-use crate::config::connector::ConnectorPolicy;
-use crate::config::secrets;
-use crate::http::AttachmentInfo;
-use crate::plugins::PluginTotals;
+use millrace_config::bundle::ComponentFile;
+use millrace_config::connector::ConnectorPolicy;
+use millrace_config::secrets;
+use millrace_http::AttachmentInfo;
 use millrace_metadata::{FaultPolicy, HostGrants};
 use millrace_plugin_host::connector::Grants;
 use millrace_plugin_host::{
     AttachError, Attachment, AttachmentOptions, CancelToken, KeyedStore, Limits, StoredValue, Stores,
 };
+use millrace_plugins::PluginTotals;
 use serde::Deserialize as _;
 use serde_json::Value;
 use std::collections::BTreeMap;

@@ -13,8 +13,8 @@ pub use story::{Outcome, run};
 
 use super::error::CliError;
 use super::output::{Output, Paint};
-use crate::config::topic::SourceFile;
-use crate::config::{ApplyRequest, Bundle};
+use millrace_config::topic::SourceFile;
+use millrace_config::{ApplyRequest, Bundle};
 use std::net::SocketAddr;
 
 /// The topic of the records.

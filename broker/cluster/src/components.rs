@@ -1,0 +1,293 @@
+//! Components of plugins on several nodes.
+//!
+//! A component is stored on every running broker before the metadata names it, so that any replica can lead with the plugins of its topic. A
+//! broker that was down then, or joins later, fetches the component from another node. Files are sent in parts. The receiver must check the hash.
+
+use super::handle::ClusterHandle;
+use super::messages::{NodeRequest, PluginError, PluginRequest, RequestError};
+use super::network::{CallError, decode};
+use super::requests::encode;
+use bytes::{Bytes, BytesMut};
+use futures::future::{BoxFuture, join_all, try_join_all};
+use millrace_config::bundle::MAX_COMPONENT;
+use millrace_metadata::{Attachment, Broker, ContentHash, MetadataVersion, Topic};
+use millrace_metrics::PluginUsage;
+use millrace_model::{NodeId, TopicId};
+use serde::de::DeserializeOwned;
+use std::collections::BTreeSet;
+use std::fmt;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The largest part of a component in one response.
+const PART: usize = 1 << 20;
+/// The time for the response with a part.
+const PART_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time for the response with the refusals of a topic, or with the usage of plugins.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for a connection to a node that has to compile a component.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time that a node gets to compile and start plugins. The requests of users end earlier.
+const PLUGIN_TIMEOUT: Duration = Duration::from_secs(600);
+/// The time that the other brokers get to confirm that a change is in force. They have compiled its plugins before.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time after which a request to a broker that does not answer fails, unless a controller can fence the broker.
+const WITHOUT_CONTROLLER: Duration = Duration::from_secs(10);
+/// The time after which a node that did not answer is asked again.
+const RETRY: Duration = Duration::from_millis(50);
+
+/// The plugins of this node, for the requests of other nodes.
+pub trait NodePlugins: Send + Sync + fmt::Debug {
+    /// Returns the size of a component, and at most `most` of its bytes from `offset` on. Returns `None` if this node does not have it.
+    fn part(&self, hash: ContentHash, offset: u64, most: usize) -> BoxFuture<'_, io::Result<Option<(u64, Bytes)>>>;
+
+    /// Fetches a component from another node, stores and compiles it, unless that was done before.
+    fn keep(&self, hash: ContentHash) -> BoxFuture<'_, Result<(), PluginError>>;
+
+    /// Starts and configures a plugin once, for this topic.
+    fn start_once(&self, topic: &str, attachment: &Attachment) -> BoxFuture<'_, Result<(), PluginError>>;
+
+    /// Waits until this node has applied the metadata up to `index`, has opened its partitions of the topics, and runs their plugins. Returns the
+    /// topics whose plugins do not start.
+    fn in_force(&self, topics: Vec<TopicId>, index: u64) -> BoxFuture<'_, Vec<(TopicId, PluginError)>>;
+
+    /// Returns the last records of a topic that its plugins refused on this node, as JSON.
+    fn refusals(&self, topic: &str) -> serde_json::Value;
+
+    /// Returns what each attachment has done on this node.
+    fn usage(&self) -> Vec<PluginUsage>;
+
+    /// Compares plugins at the stage produce with those in force, over the batches that this node gets within a time. Returns the report as JSON.
+    fn shadow(
+        &self,
+        topic: TopicId,
+        attachments: Vec<Attachment>,
+        time: Duration,
+    ) -> BoxFuture<'_, Result<serde_json::Value, PluginError>>;
+}
+
+/// Answers a request of another node.
+pub(super) async fn answer(plugins: &dyn NodePlugins, request: PluginRequest) -> Vec<u8> {
+    match request {
+        PluginRequest::Keep { hash } => encode(plugins.keep(hash).await.map_err(Into::into)),
+        PluginRequest::Check { topic, attachment } => {
+            encode(plugins.start_once(&topic, &attachment).await.map_err(Into::into))
+        }
+        PluginRequest::InForce { topics, index } => encode(Ok(plugins.in_force(topics, index).await)),
+        PluginRequest::Refusals { topic } => encode(Ok(plugins.refusals(&topic))),
+        PluginRequest::Shadow { topic, attachments, time_ms } => {
+            encode(plugins.shadow(topic, attachments, Duration::from_millis(time_ms)).await.map_err(Into::into))
+        }
+        PluginRequest::Part { hash, offset } => match plugins.part(hash, offset, PART).await {
+            Ok(Some((size, part))) => [&encode(Ok(Some(size)))[..], &part].concat(),
+            Ok(None) => encode(Ok(None::<u64>)),
+            Err(error) => encode::<()>(Err(PluginError::failed(error).into())),
+        },
+    }
+}
+
+/// Splits the response to a request for a part. Returns the size of the component and the part, or `None` if the node does not have the component.
+pub(super) fn split_part(response: &Bytes) -> Result<Result<Option<(u64, Bytes)>, RequestError>, serde_json::Error> {
+    let mut values = serde_json::Deserializer::from_slice(response).into_iter::<Result<Option<u64>, RequestError>>();
+    let head = values.next().unwrap_or_else(|| Err(serde::de::Error::custom("the response is empty")))?;
+    let part = response.slice(values.byte_offset().min(response.len())..);
+    Ok(head.map(|size| size.map(|size| (size, part))))
+}
+
+impl ClusterHandle {
+    /// Returns the other nodes that can have components: the running brokers, and the voters that are no brokers.
+    pub fn other_nodes(&self) -> Vec<NodeId> {
+        let (image, me) = (self.image(), self.node_id());
+        let voters = self.quorum().map(|quorum| quorum.voters()).unwrap_or_default();
+        let controllers = voters.into_iter().filter(|node| *node != me && image.broker(*node).is_none());
+        self.other_brokers().into_iter().chain(controllers).collect()
+    }
+
+    /// Returns the other brokers that are not fenced.
+    fn other_brokers(&self) -> Vec<NodeId> {
+        let (image, me) = (self.image(), self.node_id());
+        image.brokers().filter(|broker| !broker.fenced && broker.id() != me).map(|broker| broker.id()).collect()
+    }
+
+    /// Fetches a component from a node. Returns `None` if the node does not have it. The caller must check the hash.
+    ///
+    /// # Errors
+    /// Returns the reason if the node does not send the whole component.
+    pub async fn component_of(&self, node: NodeId, hash: ContentHash) -> Result<Option<Bytes>, String> {
+        let mut component = BytesMut::new();
+        loop {
+            let Some((size, part)) = self.part_of(node, hash, component.len() as u64).await? else { return Ok(None) };
+            let size = usize::try_from(size).unwrap_or(usize::MAX);
+            let end = component.len() + part.len();
+            if size > MAX_COMPONENT || end > size || (part.len() < PART && end < size) {
+                return Err(format!("node {node} sent {} of {size} bytes from {} on", part.len(), component.len()));
+            }
+            component.extend_from_slice(&part);
+            if end == size {
+                return Ok(Some(component.freeze()));
+            }
+        }
+    }
+
+    async fn part_of(&self, node: NodeId, hash: ContentHash, offset: u64) -> Result<Option<(u64, Bytes)>, String> {
+        let address = self.quorum().and_then(|quorum| quorum.address(node));
+        let address = address.ok_or_else(|| format!("node {node} has no address for other nodes"))?;
+        let request = NodeRequest::Plugins(PluginRequest::Part { hash, offset });
+        let request = serde_json::to_vec(&request).map_err(|error| error.to_string())?;
+        let response = self.peers().ask_node(&address, Some(node), (&request, &[]), PART_TIMEOUT).await;
+        let part = split_part(&response.map_err(|error| error.to_string())?).map_err(|error| error.to_string())?;
+        part.map_err(|error| format!("node {node}: {error}"))
+    }
+
+    /// Returns when every other running broker has stored and compiled a component.
+    ///
+    /// # Errors
+    /// Fails if one of them cannot.
+    pub async fn share_component(&self, hash: ContentHash) -> Result<(), PluginError> {
+        self.ask_all(&PluginRequest::Keep { hash }).await
+    }
+
+    /// Returns when every other running broker has started a plugin once. Before metadata version 6, they may not know the request.
+    ///
+    /// # Errors
+    /// Fails if one of them cannot, for example because it does not allow the grants.
+    pub async fn check_attachment(&self, topic: String, attachment: Attachment) -> Result<(), PluginError> {
+        if self.image().version() < MetadataVersion::V6 {
+            return Ok(());
+        }
+        self.ask_all(&PluginRequest::Check { topic, attachment: Box::new(attachment) }).await
+    }
+
+    async fn ask_all(&self, request: &PluginRequest) -> Result<(), PluginError> {
+        try_join_all(self.other_brokers().into_iter().map(|node| self.ask_broker(node, request)))
+            .await
+            .map(|_: Vec<()>| ())
+    }
+
+    /// Waits until the metadata that this node knows is in force for these topics on every other running broker that has replicas of them. Returns the
+    /// topics for which it is not: their plugins do not start, or a broker has not confirmed it within [`CONFIRMATION_TIMEOUT`]. Without topics, waits
+    /// until all of them know this metadata.
+    pub async fn in_force(&self, topics: &[TopicId]) -> Vec<(TopicId, PluginError)> {
+        let image = self.image();
+        let has_replica = |node: NodeId, topic: TopicId| {
+            let partitions = image.topic_by_id(topic).map_or(&[][..], |topic| &image.source(topic).partitions);
+            partitions.iter().any(|partition| partition.replicas.contains(&node))
+        };
+        let asked = self.other_brokers().into_iter().filter_map(|node| {
+            let there: Vec<_> = topics.iter().copied().filter(|topic| has_replica(node, *topic)).collect();
+            (topics.is_empty() || !there.is_empty()).then(|| self.in_force_on(node, there, image.index()))
+        });
+        join_all(asked).await.concat()
+    }
+
+    async fn in_force_on(&self, node: NodeId, topics: Vec<TopicId>, index: u64) -> Vec<(TopicId, PluginError)> {
+        let request = PluginRequest::InForce { topics: topics.clone(), index };
+        let answer = tokio::time::timeout(CONFIRMATION_TIMEOUT, self.ask_broker(node, &request)).await;
+        let error = match answer {
+            Ok(Ok(failed)) => {
+                let failed: Vec<(TopicId, PluginError)> = failed;
+                return failed.into_iter().map(|(topic, error)| (topic, error.of_node(node))).collect();
+            }
+            Ok(Err(error)) => error,
+            Err(_) => {
+                let limit = CONFIRMATION_TIMEOUT.as_secs();
+                PluginError::failed(format!("node {node} has not confirmed the change within {limit} s"))
+            }
+        };
+        topics.into_iter().map(|topic| (topic, error.clone())).collect()
+    }
+
+    /// Asks the other brokers with replicas of a topic for the last records that its plugins refused there. Each of them may have led partitions of the
+    /// topic. Returns the response of each broker, or the reason why there is none.
+    pub async fn refusals<T: DeserializeOwned>(&self, topic: &str) -> Vec<(NodeId, Result<T, String>)> {
+        let image = self.image();
+        let partitions = image.topic(topic).map_or(&[][..], |topic| &image.source(topic).partitions);
+        let brokers: BTreeSet<_> = partitions.iter().flat_map(|partition| partition.replicas.iter().copied()).collect();
+        self.reports(brokers, &NodeRequest::Plugins(PluginRequest::Refusals { topic: topic.to_owned() })).await
+    }
+
+    /// Asks all other brokers what their plugins have done. Returns the response of each, or the reason why there is none.
+    pub async fn plugin_usage(&self) -> Vec<(NodeId, Result<Vec<PluginUsage>, String>)> {
+        let brokers = self.image().brokers().map(|broker| broker.id()).collect();
+        self.reports(brokers, &NodeRequest::PluginUsage).await
+    }
+
+    /// Runs a shadow on the other running brokers with replicas of a topic, and returns their reports. One that fails meanwhile has an empty report.
+    ///
+    /// # Errors
+    /// Fails if one of them cannot run it.
+    pub async fn shadow<T: DeserializeOwned + Default>(
+        &self,
+        topic: &Topic,
+        attachments: Vec<Attachment>,
+        time: Duration,
+    ) -> Result<Vec<T>, PluginError> {
+        let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let request = PluginRequest::Shadow { topic: topic.id, attachments, time_ms };
+        let has_replica = |node: &NodeId| topic.partitions.iter().any(|partition| partition.replicas.contains(node));
+        try_join_all(self.other_brokers().into_iter().filter(has_replica).map(|node| self.ask_broker(node, &request)))
+            .await
+    }
+
+    async fn reports<T: DeserializeOwned>(
+        &self,
+        brokers: BTreeSet<NodeId>,
+        request: &NodeRequest,
+    ) -> Vec<(NodeId, Result<T, String>)> {
+        let others = brokers.into_iter().filter(|node| *node != self.node_id());
+        join_all(others.map(|node| async move { (node, self.report_of(node, request).await) })).await
+    }
+
+    async fn report_of<T: DeserializeOwned>(&self, node: NodeId, request: &NodeRequest) -> Result<T, String> {
+        let address = self.address_of(node);
+        let address = address.ok_or("it has no address for other nodes")?;
+        let request = serde_json::to_vec(request).map_err(|error| error.to_string())?;
+        let response = self.peers().ask_node(&address, Some(node), (&request, &[]), REPORT_TIMEOUT).await;
+        let response = response.map_err(|error| error.to_string())?;
+        decode(node, &address, &response).map_err(|error| error.to_string())
+    }
+
+    /// Sends a request that may take minutes until the broker has answered it. Returns the default value if the broker is fenced. The request gets a
+    /// connection of its own, because other requests would have to wait behind it.
+    async fn ask_broker<T: DeserializeOwned + Default>(
+        &self,
+        node: NodeId,
+        request: &PluginRequest,
+    ) -> Result<T, PluginError> {
+        let text = serde_json::to_vec(&NodeRequest::Plugins(request.clone())).map_err(PluginError::failed)?;
+        let began = Instant::now();
+        loop {
+            let image = self.image();
+            let Some(broker) = image.broker(node).filter(|broker| !broker.fenced) else { return Ok(T::default()) };
+            let (epoch, Some(address)) = (broker.epoch, self.address_of(node)) else { return Ok(T::default()) };
+            let asked = async {
+                let connection = self.peers().connect_now(&address, Some(node), CONNECT_TIMEOUT).await?;
+                decode(node, &address, &connection.ask_node(&text, &[], PLUGIN_TIMEOUT).await?)
+            };
+            let is_gone = |broker: Option<&Arc<Broker>>| broker.is_none_or(|it| it.fenced || it.epoch != epoch);
+            let mut images = self.watch();
+            let gone = async { drop(images.wait_for(|image| is_gone(image.broker(node))).await) };
+            let answer = tokio::select! {
+                biased;
+                answer = asked => answer,
+                () = gone => continue,
+            };
+            match answer {
+                Ok(answer) => return Ok(answer),
+                Err(CallError::Refused { error: RequestError::Failed(error), .. }) => return Err(error.of_node(node)),
+                Err(CallError::Refused { error: error @ RequestError::Invalid { .. }, .. }) => {
+                    return Err(PluginError::failed(error).of_node(node));
+                }
+                // Only a controller can fence a broker that is dead.
+                Err(error) if self.live_controller().is_none() && began.elapsed() > WITHOUT_CONTROLLER => {
+                    let reason = format!("it does not answer, and the cluster has no controller: {error}");
+                    return Err(PluginError::failed(reason).of_node(node));
+                }
+                Err(error) => tracing::debug!(%node, %error, "a broker does not answer yet"),
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+}

@@ -1,0 +1,299 @@
+//! The heartbeats of this node to the controller. They keep the broker from being fenced, and their responses renew its lease.
+//!
+//! They have a connection of their own, so that no slow request delays them, and so that both sides notice at once when the other process ends.
+
+use super::links::Sender;
+use super::messages::{Heartbeat, HeartbeatResponse, NodeRequest};
+use super::network::{CallError, decode};
+use super::quorum::Quorum;
+use super::versions::max_level;
+use millrace_metadata::BrokerEpoch;
+use millrace_model::NodeId;
+use millrace_peer::{PeerError, SharedConnection};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The time between two heartbeats.
+pub(super) const INTERVAL: Duration = Duration::from_millis(100);
+/// The time before the next attempt after a failure. A node that starts refuses heartbeats at once.
+const PAUSE: Duration = Duration::from_millis(10);
+/// The time for a response.
+const LIMIT: Duration = Duration::from_millis(400);
+/// The time without an answer to a probe after which the connection for heartbeats is replaced.
+const UNREACHED: Duration = Duration::from_secs(3);
+/// The smallest difference between the clocks of two nodes that is logged.
+const CLOCK_TOLERANCE_MINUTES: u64 = 10;
+
+/// The node that gets the heartbeats.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Target {
+    /// Its id, unless only the address of a seed is known.
+    node: Option<NodeId>,
+    address: String,
+}
+
+/// Sends heartbeats while this node is not the controller.
+pub(super) async fn run(quorum: Arc<Quorum>) {
+    let (mut connected, mut opened) = (None::<(Target, SharedConnection)>, Instant::now());
+    for turn in 0_usize.. {
+        if quorum.is_controller() {
+            quorum.is_admitted.store(true, Ordering::Relaxed);
+            connected = None;
+            tokio::time::sleep(INTERVAL).await;
+            continue;
+        }
+        let elected = quorum.controller();
+        let Some(target) = quorum.target(turn) else {
+            tokio::time::sleep(INTERVAL).await;
+            continue;
+        };
+        // A firewall may block only new connections. An old one must not keep a controller in office that nobody else can reach.
+        connected
+            .take_if(|(_, it)| quorum.links.reached(it.node()).is_some_and(|at| at.max(opened).elapsed() >= UNREACHED));
+        if connected.as_ref().is_none_or(|(before, connection)| *before != target || connection.is_closed()) {
+            opened = Instant::now();
+            connected = tokio::select! {
+                biased;
+                connection = quorum.connect(&target) => connection.map(|connection| (target.clone(), connection)),
+                () = quorum.other_controller(elected) => continue,
+            };
+        }
+        let Some((_, connection)) = &connected else {
+            tokio::time::sleep(INTERVAL).await;
+            continue;
+        };
+        let sent = Instant::now();
+        match quorum.send_heartbeat(&target, connection).await {
+            Ok(response) => quorum.take_response(connection.node(), &target, response, sent),
+            Err(error) => {
+                tracing::debug!(address = target.address, %error, "a heartbeat was not answered");
+                connected = None;
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            }
+        }
+        tokio::select! {
+            biased;
+            () = connection.closed() => tokio::time::sleep(PAUSE).await,
+            () = quorum.other_controller(elected) => {}
+            () = tokio::time::sleep(INTERVAL) => {}
+        }
+    }
+}
+
+impl Quorum {
+    /// Waits until another controller than this one is elected.
+    async fn other_controller(&self, known: Option<NodeId>) {
+        let mut metrics = self.group.raft.server_metrics();
+        let is_other = |id: u64| super::network::node_id(id) != known;
+        if metrics.wait_for(|metrics| metrics.current_leader.is_some_and(is_other)).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Returns the controller. If it is not known or silent, returns the other nodes in turn, because one of them may know it.
+    fn target(&self, turn: usize) -> Option<Target> {
+        let elected = self.controller_address().map(|(node, address)| Target { node: Some(node), address });
+        if elected.is_some() && (self.contact.is_fresh() || turn.is_multiple_of(2)) {
+            return elected;
+        }
+        if let Some((node, address)) = self.known().controller.take() {
+            return Some(Target { node: Some(node), address });
+        }
+        let mut others: Vec<_> = self.seeds.iter().map(|seed| Target { node: None, address: seed.clone() }).collect();
+        let members = self.members().into_keys().filter_map(super::network::node_id);
+        others.extend(members.filter_map(|node| Some(Target { node: Some(node), address: self.address(node)? })));
+        others.retain(|target| target.node != Some(self.me) && target.address != self.member.addr);
+        let at = (turn / 2).checked_rem(others.len())?;
+        others.into_iter().nth(at)
+    }
+
+    async fn connect(&self, target: &Target) -> Option<SharedConnection> {
+        match self.client.peers.connect_now(&target.address, target.node, LIMIT).await {
+            Ok(connection) => {
+                // The seeds lead to nodes whose stored addresses are outdated.
+                if target.node.is_none() {
+                    self.links.claim(connection.node(), &target.address);
+                }
+                Some(connection)
+            }
+            Err(error) => {
+                if let (PeerError::OtherCluster { .. }, None) = (&error, target.node) {
+                    tracing::error!(%error, "a seed belongs to another cluster");
+                }
+                // The process of the controller has ended, and an election can begin at once.
+                if error.is_refused() && target.node.is_some() && target.node == self.controller() {
+                    self.contact.lose();
+                    let lost = target.node.and_then(|node| self.image().broker(node).map(|it| it.broker_epoch()));
+                    self.known().lost = lost;
+                }
+                None
+            }
+        }
+    }
+
+    async fn send_heartbeat(
+        &self,
+        target: &Target,
+        connection: &SharedConnection,
+    ) -> Result<HeartbeatResponse, CallError> {
+        let broker = self.serving();
+        let (applied, cannot_lead) = (self.image().index(), self.cannot_lead());
+        let time_ms = Some(self.clock.now().get());
+        let heartbeat = Heartbeat {
+            member: self.member.clone(),
+            broker,
+            applied,
+            cannot_lead,
+            time_ms,
+            process: Some(self.process),
+            stored: self.stored.filter(|_| self.known().broker.is_none()),
+        };
+        let text = serde_json::to_vec(&NodeRequest::Heartbeat(heartbeat)).unwrap_or_default();
+        let response = connection.ask_node(&text, &[], LIMIT).await?;
+        decode(connection.node(), &target.address, &response)
+    }
+
+    fn take_response(&self, from: NodeId, target: &Target, response: HeartbeatResponse, sent: Instant) {
+        match response {
+            // An earlier release grants no lease, and does not probe.
+            HeartbeatResponse::Controller => {
+                self.hear_controller(from, true);
+                self.lease.extend(sent + self.session_timeout, 0);
+            }
+            HeartbeatResponse::Lease(grant) => {
+                self.hear_controller(from, grant.is_reached);
+                self.take_grant(grant, sent);
+            }
+            // Only the controller decides between two processes that were both admitted.
+            HeartbeatResponse::Duplicate { address, is_controller } => {
+                if is_controller || !self.is_admitted.load(Ordering::Relaxed) {
+                    self.duplicate_of.send_replace(Some((address, true)));
+                }
+            }
+            HeartbeatResponse::OldCopy(address) => {
+                if !self.is_admitted.load(Ordering::Relaxed) {
+                    self.duplicate_of.send_replace(Some((address, false)));
+                }
+            }
+            HeartbeatResponse::Leaving => self.contact.lose(),
+            HeartbeatResponse::NotController(controller) => {
+                self.known().controller = controller.filter(|(node, _)| *node != self.me);
+            }
+            HeartbeatResponse::MetadataVersion(level) => {
+                if self.required_version.send_replace(level) != level {
+                    tracing::error!(level, "this node does not accept the metadata version of its cluster");
+                }
+            }
+            HeartbeatResponse::OtherDirectory => tracing::error!(
+                node = %self.me,
+                controller = target.address,
+                "the cluster has a node with this id and another data directory; start this node with a node-id that was never used",
+            ),
+        }
+    }
+
+    fn hear_controller(&self, controller: NodeId, admits: bool) {
+        self.contact.hear();
+        self.sessions.hear_controller(controller);
+        self.is_admitted.fetch_or(admits, Ordering::Relaxed);
+    }
+
+    /// Returns which process has sent a heartbeat.
+    fn sender_of(&self, from: NodeId, heartbeat: &Heartbeat) -> Sender {
+        match heartbeat.process {
+            Some(process) if from != self.me => self.links.identify(from, process),
+            Some(process) if process != self.process && self.is_admitted.load(Ordering::Relaxed) => {
+                Sender::Duplicate(self.member.addr.clone())
+            }
+            // A seed can be another name of this node.
+            _ if from == self.me => Sender::Unconfirmed,
+            _ => Sender::Unreached,
+        }
+    }
+
+    /// Answers a heartbeat.
+    pub(super) fn take_heartbeat(self: &Arc<Self>, from: NodeId, heartbeat: Heartbeat) -> HeartbeatResponse {
+        let membership = Arc::clone(&self.metrics.borrow().membership_config);
+        let known = u64::try_from(from.get()).ok().and_then(|id| membership.membership().get_node(&id));
+        let image = self.image();
+        let directory = known.map_or_else(|| image.retired().get(&from).copied(), |known| known.directory);
+        if directory.is_some() && directory != heartbeat.member.directory {
+            return HeartbeatResponse::OtherDirectory;
+        }
+        if max_level(heartbeat.member.max_version) < image.version().level() {
+            return HeartbeatResponse::MetadataVersion(image.version().level());
+        }
+        let sender = self.sender_of(from, &heartbeat);
+        match sender {
+            Sender::Duplicate(address) => {
+                let copy = &heartbeat.member.addr;
+                self.report_fault(from, &format!("it runs at {address}, and a copy of it was started as {copy}"));
+                self.links.list_duplicate(&self.group.problems, from, copy);
+                return HeartbeatResponse::Duplicate { address, is_controller: self.has_authority() };
+            }
+            Sender::Unconfirmed => return HeartbeatResponse::NotController(None),
+            Sender::Reached | Sender::Unreached => {}
+        }
+        // This comes before the claim, because a copy that has got the newer metadata can no longer tell that it is old.
+        if let Some((broker, stored)) = image.broker(from).zip(heartbeat.stored)
+            && broker.served_at > Some(stored)
+            && let Some(address) = broker.registration.node_address.clone().filter(|it| *it != heartbeat.member.addr)
+        {
+            self.links.list_duplicate(&self.group.problems, from, &heartbeat.member.addr);
+            return HeartbeatResponse::OldCopy(address);
+        }
+        self.links.claim(from, &heartbeat.member.addr);
+        // The clock of an earlier release is not in the responses to probes.
+        if let (Some(time_ms), None) = (heartbeat.time_ms, heartbeat.process) {
+            self.links.read_clock(from, time_ms, 0, Instant::now());
+        }
+        let minutes = heartbeat.time_ms.map_or(0, |time| time.abs_diff(self.clock.now().get()) / 60_000);
+        if minutes >= CLOCK_TOLERANCE_MINUTES {
+            let fault = format!(
+                "its clock differs from that of this node by {minutes} minutes; synchronize them, because retention depends on them"
+            );
+            self.report_fault(from, &fault);
+        }
+        let is_caught_up = heartbeat.applied >= image.index();
+        // A broker that shuts down is fenced, too. Only a heartbeat that arrives after the fencing shows that the broker is running.
+        let is_fenced = |broker: &BrokerEpoch| image.broker(broker.id).is_some_and(|known| known.fenced);
+        let has_moved = image.broker(from).is_some_and(|broker| !broker.has_node_address(&heartbeat.member.addr));
+        self.sessions.hear(from, heartbeat.broker.filter(is_fenced), is_caught_up, heartbeat.cannot_lead || has_moved);
+        if !self.is_controller() {
+            return HeartbeatResponse::NotController(self.controller_address());
+        }
+        if self.gives_up() {
+            return HeartbeatResponse::Leaving;
+        }
+        if !is_caught_up {
+            self.behind.store(true, Ordering::Relaxed);
+        }
+        if known.is_some() {
+            self.update_address(from, &heartbeat.member.addr);
+        } else if membership.log_id().is_none_or(|id| id.index <= image.index()) {
+            // An older image may not know yet that the node id is reserved.
+            self.add_learner(from, heartbeat.member);
+        }
+        match heartbeat.process {
+            _ if !self.has_authority() => HeartbeatResponse::NotController(None),
+            Some(_) => HeartbeatResponse::Lease(self.grant(from, sender == Sender::Reached)),
+            None => HeartbeatResponse::Controller,
+        }
+    }
+
+    /// Adds a node to the Raft group, without a vote. If this fails, the next heartbeat tries again.
+    fn add_learner(self: &Arc<Self>, node: NodeId, member: super::types::Member) {
+        let Ok(id) = u64::try_from(node.get()) else { return };
+        let quorum = Arc::clone(self);
+        tokio::spawn(async move {
+            let Ok(_turn) = quorum.membership.try_lock() else { return };
+            tracing::info!(%node, address = member.addr, "a new node joins the cluster");
+            if let Err(error) = quorum.group.raft.add_learner(id, member, false).await {
+                tracing::warn!(%node, %error, "the node could not be added to the metadata group; trying again");
+            }
+        });
+    }
+}

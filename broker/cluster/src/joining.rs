@@ -1,0 +1,407 @@
+//! How a node without a journal finds its cluster.
+//!
+//! It asks all seeds what they know. If a cluster exists, the node joins it. If all seeds are new, have the same list of seeds and have different node
+//! ids, the one with the lowest node id forms the cluster with all of them as voters, and the others wait for it. Nothing is guessed: any other
+//! situation is an error, or the node waits and logs for what.
+//!
+//! A voter is recognised by its data directory. A node with the id of a voter and an empty directory has lost its vote, and could vote again for another
+//! controller in the same term. Therefore it is refused.
+
+use super::messages::{NodeRequest, NodeStatus, RequestError};
+use super::network::decode;
+use super::progress::StartProgress;
+use super::requests::NodeRequests;
+use super::types::Member;
+use futures::future::join_all;
+use millrace_model::NodeId;
+use millrace_peer::Peers;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use thiserror::Error;
+use tokio::time::Instant;
+
+/// The time between two rounds of questions.
+const INTERVAL: Duration = Duration::from_millis(50);
+/// The time for the response of a seed.
+const LIMIT: Duration = Duration::from_secs(1);
+/// How often the reason for waiting is logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Why a new node can neither form nor join a cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum JoinError {
+    /// Two nodes have different seeds.
+    #[error(
+        "a new cluster needs the same seeds in the [cluster] table of every node, but here they are {}, and at {address} they are {}",
+        ours.join(", "), theirs.join(", ")
+    )]
+    DifferentSeeds {
+        /// The address of the other node.
+        address: String,
+        /// The seeds of this node.
+        ours: Vec<String>,
+        /// The seeds of the other node.
+        theirs: Vec<String>,
+    },
+    /// Two nodes have the same node id.
+    #[error("the nodes at {first} and {second} both have node-id = {id}; every node of a cluster needs its own")]
+    SameNodeId {
+        /// The node id.
+        id: NodeId,
+        /// The address of one node.
+        first: String,
+        /// The address of the other node.
+        second: String,
+    },
+    /// Two seeds are the same node.
+    #[error("the seeds {first} and {second} are the same node; list every node once")]
+    SameNode {
+        /// One seed.
+        first: String,
+        /// The other seed.
+        second: String,
+    },
+    /// This node is not among its seeds.
+    #[error("no cluster exists at the seeds {}, and a new one is formed by the seeds, of which this node ({address}) is none", seeds.join(", "))]
+    NotASeed {
+        /// The address of this node for other nodes.
+        address: String,
+        /// The seeds.
+        seeds: Vec<String>,
+    },
+    /// The seeds or the data directory belong to different clusters.
+    #[error("{first} belongs to the cluster {one}, but {second} belongs to {other}")]
+    OtherCluster {
+        /// A seed, or the data directory of this node.
+        first: String,
+        /// Its cluster.
+        one: String,
+        /// Another seed.
+        second: String,
+        /// Its cluster.
+        other: String,
+    },
+    /// Another data directory has the node id.
+    #[error(
+        "the cluster {cluster} has node {node} with another data directory. A voter must not forget its votes: restore that directory, or \
+         start this node with a node-id that was never used in the cluster"
+    )]
+    OtherDirectory {
+        /// The cluster.
+        cluster: String,
+        /// This node.
+        node: NodeId,
+    },
+    /// The data directory belongs to a member of the cluster, but the metadata log is missing.
+    #[error(
+        "the data directory belongs to node {node} of the cluster {cluster}, but its subdirectory cluster/ is missing. A voter must not forget \
+         its votes: restore the subdirectory, or start with an empty data directory and a node-id that was never used in the cluster"
+    )]
+    LostJournal {
+        /// The cluster.
+        cluster: String,
+        /// This node.
+        node: NodeId,
+    },
+}
+
+/// A node without a journal.
+#[derive(Clone, Debug)]
+pub(super) struct Newcomer {
+    /// What it tells the other nodes.
+    pub(super) status: NodeStatus,
+    /// Its address for them.
+    pub(super) address: String,
+    /// Whether a node of a cluster has used its data directory before.
+    pub(super) was_member: bool,
+    /// Whether it takes part in forming a cluster.
+    pub(super) forms: bool,
+}
+
+/// How a new node gets its cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// It forms a cluster with these voters.
+    Formed {
+        /// The id that their data directories have, for example from Kafka.
+        cluster: Option<String>,
+        voters: BTreeMap<u64, Member>,
+    },
+    /// It joins this cluster.
+    Joined { cluster: String },
+}
+
+/// What the responses of the seeds mean for this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Decision {
+    /// It can start.
+    Start(Origin),
+    /// It must ask again.
+    Wait { reason: String },
+}
+
+/// The responses of the seeds, by address. An error is the reason why there is none.
+type Answers = BTreeMap<String, Result<NodeStatus, String>>;
+
+/// Asks the seeds until it is clear what this node has to do.
+pub(super) async fn find_cluster(
+    me: &Newcomer,
+    requests: &NodeRequests,
+    peers: &Peers,
+    progress: &StartProgress,
+) -> Result<Origin, JoinError> {
+    requests.join(me.status.clone());
+    let mut logged: Option<(Instant, String)> = None;
+    loop {
+        let answers = join_all(me.status.seeds.iter().map(async |seed| {
+            let answer = if *seed == me.address { Ok(me.status.clone()) } else { ask(peers, seed).await };
+            (seed.clone(), answer)
+        }));
+        match decide(me, &answers.await.into_iter().collect())? {
+            Decision::Wait { reason } => {
+                progress.set(&reason);
+                if logged.as_ref().is_none_or(|(at, last)| at.elapsed() >= LOG_INTERVAL || *last != reason) {
+                    tracing::info!(node = %me.status.node, reason, "this node has no cluster yet and waits");
+                    logged = Some((Instant::now(), reason));
+                }
+                tokio::time::sleep(INTERVAL).await;
+            }
+            Decision::Start(origin) => return Ok(origin),
+        }
+    }
+}
+
+async fn ask(peers: &Peers, seed: &str) -> Result<NodeStatus, String> {
+    let request = serde_json::to_vec(&NodeRequest::Status).map_err(|error| error.to_string())?;
+    let text = peers.ask_node(seed, None, (&request, &[]), LIMIT).await.map_err(|error| error.to_string())?;
+    let answer = decode::<NodeStatus>(NodeId::new(-1), seed, &text);
+    answer.map_err(|error| match error {
+        super::network::CallError::Refused { error: RequestError::NotJoined, .. } => format!("{seed} is starting"),
+        error => error.to_string(),
+    })
+}
+
+/// Decides what a new node has to do.
+fn decide(me: &Newcomer, answers: &Answers) -> Result<Decision, JoinError> {
+    let known: Vec<_> = answers.iter().filter_map(|(seed, answer)| Some((seed, answer.as_ref().ok()?))).collect();
+    if let Some((first, status)) = known.iter().find(|(_, status)| status.cluster.is_some()) {
+        let cluster = status.cluster.clone().unwrap_or_default();
+        return join(me, (first, &cluster), &known);
+    }
+    let missing: Vec<_> = answers.values().filter_map(|answer| answer.as_ref().err()).cloned().collect();
+    if !missing.is_empty() {
+        return Ok(Decision::Wait { reason: format!("all seeds must answer: {}", missing.join("; ")) });
+    }
+    if !me.forms {
+        return Ok(Decision::Wait { reason: "the seeds form the cluster".to_owned() });
+    }
+    form(&me.status, &me.address, &known)
+}
+
+/// Decides how to join a cluster that exists.
+fn join(
+    Newcomer { status: me, was_member, .. }: &Newcomer,
+    (first, cluster): (&str, &str),
+    known: &[(&String, &NodeStatus)],
+) -> Result<Decision, JoinError> {
+    let differs = |other: &str| other != cluster;
+    let other = |first: &str, one: &str, second: &str, other: &str| JoinError::OtherCluster {
+        first: first.to_owned(),
+        one: one.to_owned(),
+        second: second.to_owned(),
+        other: other.to_owned(),
+    };
+    for (seed, status) in known {
+        if let Some(theirs) = status.cluster.as_deref().filter(|theirs| differs(theirs)) {
+            return Err(other(first, cluster, seed, theirs));
+        }
+    }
+    if let Some(former) = me.former_cluster.as_deref().filter(|former| differs(former)) {
+        return Err(other("the data directory of this node", former, first, cluster));
+    }
+    let Some(members) = known.iter().map(|(_, status)| &status.members).find(|members| !members.is_empty()) else {
+        return Ok(Decision::Wait { reason: format!("the cluster {cluster} is being formed") });
+    };
+    let id = u64::try_from(me.node.get()).unwrap_or(u64::MAX);
+    match members.get(&id) {
+        Some(member) if member.directory != Some(me.directory) => {
+            Err(JoinError::OtherDirectory { cluster: cluster.to_owned(), node: me.node })
+        }
+        Some(_) if *was_member => Err(JoinError::LostJournal { cluster: cluster.to_owned(), node: me.node }),
+        _ => Ok(Decision::Start(Origin::Joined { cluster: cluster.to_owned() })),
+    }
+}
+
+/// Decides who forms a cluster. All seeds have answered and none has a cluster.
+fn form(me: &NodeStatus, address: &str, known: &[(&String, &NodeStatus)]) -> Result<Decision, JoinError> {
+    let mut by_id: BTreeMap<NodeId, (&String, &NodeStatus)> = BTreeMap::new();
+    for (seed, status) in known {
+        if status.seeds != me.seeds {
+            let (ours, theirs) = (me.seeds.clone(), status.seeds.clone());
+            return Err(JoinError::DifferentSeeds { address: (*seed).clone(), ours, theirs });
+        }
+        if let Some((first, other)) = by_id.insert(status.node, (seed, status)) {
+            let (first, second) = (first.clone(), (*seed).clone());
+            return Err(if other.directory == status.directory {
+                JoinError::SameNode { first, second }
+            } else {
+                JoinError::SameNodeId { id: status.node, first, second }
+            });
+        }
+    }
+    if by_id.get(&me.node).is_none_or(|(_, status)| status.directory != me.directory) {
+        return Err(match by_id.get(&me.node) {
+            Some((seed, _)) => {
+                JoinError::SameNodeId { id: me.node, first: address.to_owned(), second: (*seed).clone() }
+            }
+            None => JoinError::NotASeed { address: address.to_owned(), seeds: me.seeds.clone() },
+        });
+    }
+    if let Some((first, (seed, _))) = by_id.first_key_value().filter(|(first, _)| **first != me.node) {
+        return Ok(Decision::Wait { reason: format!("node {first} at {seed} forms the cluster") });
+    }
+    let former: BTreeSet<_> =
+        known.iter().filter_map(|(seed, status)| Some((status.former_cluster.as_deref()?, seed.as_str()))).collect();
+    if let (Some((one, first)), Some((other, second))) = (former.first(), former.last())
+        && one != other
+    {
+        let [first, one, second, other] = [first, one, second, other].map(|text| (*text).to_owned());
+        return Err(JoinError::OtherCluster { first, one, second, other });
+    }
+    let member = |(id, (seed, status)): (&NodeId, &(&String, &NodeStatus))| {
+        let NodeStatus { directory, only_controller, max_version, .. } = **status;
+        let member = Member { addr: (*seed).clone(), directory: Some(directory), only_controller, max_version };
+        Some((u64::try_from(id.get()).ok()?, member))
+    };
+    let cluster = former.first().map(|(cluster, _)| (*cluster).to_owned());
+    Ok(Decision::Start(Origin::Formed { cluster, voters: by_id.iter().filter_map(member).collect() }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use uuid::Uuid;
+
+    const SEEDS: [&str; 3] = ["a:1", "b:1", "c:1"];
+
+    fn status(node: i32) -> NodeStatus {
+        NodeStatus {
+            release: Default::default(),
+            node: NodeId::new(node),
+            directory: Uuid::from_u128(node.unsigned_abs().into()),
+            seeds: SEEDS.map(str::to_owned).to_vec(),
+            cluster: None,
+            former_cluster: None,
+            only_controller: false,
+            max_version: None,
+            members: BTreeMap::new(),
+        }
+    }
+
+    /// Decides for the node with this status, which is the first seed, while the other two seeds give these answers.
+    fn with(me: &NodeStatus, others: [Result<NodeStatus, String>; 2]) -> Result<Decision, JoinError> {
+        let [b, c] = others;
+        let answers = SEEDS.into_iter().map(str::to_owned).zip([Ok(me.clone()), b, c]).collect();
+        decide(&newcomer(me, SEEDS[0]), &answers)
+    }
+
+    fn newcomer(status: &NodeStatus, address: &str) -> Newcomer {
+        Newcomer { status: status.clone(), address: address.to_owned(), was_member: false, forms: true }
+    }
+
+    fn member(node: u64, directory: u128) -> (u64, Member) {
+        (node, Member { addr: SEEDS[0].into(), directory: Some(Uuid::from_u128(directory)), ..Member::default() })
+    }
+
+    fn member_of(cluster: &str, node: i32, members: Vec<(u64, Member)>) -> NodeStatus {
+        NodeStatus { cluster: Some(cluster.to_owned()), members: members.into_iter().collect(), ..status(node) }
+    }
+
+    #[test]
+    fn the_lowest_node_forms_the_cluster_once_all_seeds_have_answered() {
+        let Ok(Decision::Wait { reason }) = with(&status(1), [Ok(status(2)), Err("c:1 is down".into())]) else {
+            panic!()
+        };
+        assert!(reason.contains("c:1 is down"), "{reason}");
+        let controller = NodeStatus { only_controller: true, ..status(2) };
+        let Ok(Decision::Start(Origin::Formed { cluster: None, voters })) =
+            with(&status(1), [Ok(controller), Ok(status(3))])
+        else {
+            panic!()
+        };
+        assert_eq!(voters.keys().copied().collect::<Vec<_>>(), [1, 2, 3]);
+        let second = Member {
+            addr: "b:1".into(),
+            directory: Some(Uuid::from_u128(2)),
+            only_controller: true,
+            max_version: None,
+        };
+        assert_eq!((&voters[&2], voters[&3].only_controller), (&second, false));
+        let Ok(Decision::Wait { reason }) = with(&status(2), [Ok(status(1)), Ok(status(3))]) else { panic!() };
+        assert_eq!(reason, "node 1 at b:1 forms the cluster");
+    }
+
+    #[test]
+    fn nodes_that_contradict_each_other_form_no_cluster() {
+        let mut other = status(2);
+        other.seeds.pop();
+        let error = with(&status(1), [Ok(other), Ok(status(3))]).unwrap_err();
+        assert!(matches!(&error, JoinError::DifferentSeeds { address, .. } if address == "b:1"), "{error}");
+        let same = NodeStatus { directory: Uuid::from_u128(9), ..status(2) };
+        let error = with(&status(1), [Ok(status(2)), Ok(same.clone())]).unwrap_err();
+        assert_eq!(
+            error.to_string(),
+            "the nodes at b:1 and c:1 both have node-id = 2; every node of a cluster needs its own"
+        );
+        let error = with(&status(1), [Ok(status(2)), Ok(status(2))]).unwrap_err();
+        assert!(matches!(error, JoinError::SameNode { .. }), "{error}");
+        let answers = SEEDS.into_iter().map(str::to_owned).zip([1, 2, 3].map(|node| Ok(status(node)))).collect();
+        let error = decide(&newcomer(&status(4), "d:1"), &answers).unwrap_err();
+        assert!(matches!(error, JoinError::NotASeed { .. }), "{error}");
+        let broker = Newcomer { forms: false, ..newcomer(&status(4), "d:1") };
+        assert!(matches!(decide(&broker, &answers), Ok(Decision::Wait { .. })), "a node that is only a broker");
+        let error = decide(&newcomer(&same, "d:1"), &answers).unwrap_err();
+        assert!(matches!(error, JoinError::SameNodeId { .. }), "{error}");
+        let former = |node, cluster: &str| NodeStatus { former_cluster: Some(cluster.to_owned()), ..status(node) };
+        let error = with(&former(1, "x"), [Ok(former(2, "y")), Ok(status(3))]).unwrap_err();
+        assert!(matches!(error, JoinError::OtherCluster { .. }), "{error}");
+        let Ok(Decision::Start(Origin::Formed { cluster, .. })) =
+            with(&former(1, "x"), [Ok(former(2, "x")), Ok(status(3))])
+        else {
+            panic!()
+        };
+        assert_eq!(cluster.as_deref(), Some("x"));
+    }
+
+    #[test]
+    fn a_new_node_joins_the_cluster_of_one_seed_even_if_others_are_down() {
+        let down = || Err("it is down".to_owned());
+        let founder = |members| Ok(member_of("x", 1, members));
+        let joins = Ok(Decision::Start(Origin::Joined { cluster: "x".to_owned() }));
+        assert_eq!(
+            with(&status(3), [founder(vec![member(1, 1), member(3, 3)]), down()]),
+            joins,
+            "as one of its founders"
+        );
+        assert_eq!(with(&status(9), [founder(vec![member(1, 1)]), down()]), joins, "as a new member");
+        assert!(matches!(with(&status(3), [founder(vec![]), down()]), Ok(Decision::Wait { .. })));
+    }
+
+    #[test]
+    fn a_voter_that_has_lost_its_votes_or_belongs_elsewhere_is_refused() {
+        let cluster = || Ok(member_of("x", 1, vec![member(1, 1), member(3, 3)]));
+        let down = || Err("it is down".to_owned());
+        let replaced = NodeStatus { directory: Uuid::from_u128(99), ..status(3) };
+        let error = with(&replaced, [cluster(), down()]).unwrap_err();
+        assert!(matches!(error, JoinError::OtherDirectory { .. }), "{error}");
+        let answers = [("b:1".to_owned(), cluster())].into();
+        let emptied = Newcomer { was_member: true, ..newcomer(&status(3), "c:1") };
+        let error = decide(&emptied, &answers).unwrap_err();
+        assert!(matches!(error, JoinError::LostJournal { .. }), "{error}");
+        let stranger = NodeStatus { former_cluster: Some("y".into()), ..status(3) };
+        let error = with(&stranger, [cluster(), down()]).unwrap_err();
+        assert_eq!(error.to_string(), "the data directory of this node belongs to the cluster y, but b:1 belongs to x");
+        let error = with(&status(3), [cluster(), Ok(member_of("z", 2, vec![]))]).unwrap_err();
+        assert!(matches!(error, JoinError::OtherCluster { .. }), "{error}");
+    }
+}

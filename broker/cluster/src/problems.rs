@@ -1,0 +1,33 @@
+//! The problems that the other nodes have.
+
+use super::handle::ClusterHandle;
+use super::messages::{NodeRequest, RequestError};
+use super::network::CallError;
+use futures::future::join_all;
+use millrace_model::NodeId;
+use millrace_problems::Problem;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The time in which a node must answer.
+const LIMIT: Duration = Duration::from_secs(2);
+
+impl ClusterHandle {
+    /// Asks the other voters and brokers for their problems. Returns the response of each, or the reason why there is none.
+    pub async fn problems_elsewhere(&self) -> Vec<(NodeId, Result<Vec<Problem>, String>)> {
+        let nodes: BTreeSet<_> = self.image().brokers().map(|broker| broker.id()).chain(self.voters()).collect();
+        let others = nodes.into_iter().filter(|node| *node != self.node_id());
+        join_all(others.map(|node| async move { (node, self.problems_of(node).await) })).await
+    }
+
+    async fn problems_of(&self, node: NodeId) -> Result<Vec<Problem>, String> {
+        let (Some(quorum), Some(address)) = (self.quorum(), self.address_of(node)) else {
+            return Err("it has no address for other nodes".to_owned());
+        };
+        match quorum.proposals.ask((node, &address), &NodeRequest::Problems, LIMIT).await {
+            // A node of an earlier release has no list.
+            Err(CallError::Refused { error: RequestError::Invalid { .. }, .. }) => Ok(Vec::new()),
+            answer => answer.map_err(|error| error.to_string()),
+        }
+    }
+}

@@ -1,0 +1,328 @@
+//! Answers the requests of other nodes.
+//!
+//! openraft trusts the requests that it gets, and ends its task if they contradict each other. Therefore their form is checked here.
+
+use super::components::{self, NodePlugins};
+use super::frame;
+use super::messages::{NodeRequest, NodeStatus, RequestError, SnapshotPart};
+use super::network::has_plausible_term;
+use super::quorum::Quorum;
+use super::types::{SnapshotMeta, Types, Vote};
+use bytes::Bytes;
+use millrace_metadata::Image;
+use millrace_model::NodeId;
+use millrace_peer::{Introduction, Welcome};
+use openraft::RaftLogId;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::storage::Snapshot;
+use serde::Serialize;
+use std::io::Cursor;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+/// Answers the requests of other nodes. It exists before this node belongs to a cluster. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct NodeRequests {
+    inner: Arc<RequestState>,
+}
+
+#[derive(Debug)]
+struct RequestState {
+    node: NodeId,
+    stage: Mutex<Stage>,
+    /// The snapshot that is arriving.
+    snapshot: Mutex<Option<PartialSnapshot>>,
+    /// The plugins of this node, once it serves them.
+    plugins: Mutex<Option<Weak<dyn NodePlugins>>>,
+}
+
+/// What this node can answer.
+#[derive(Clone, Debug)]
+enum Stage {
+    /// The node has not looked for its cluster yet.
+    Starting,
+    /// The node looks for its cluster.
+    Joining(Box<NodeStatus>),
+    /// The node belongs to a cluster.
+    Member(Arc<Quorum>),
+}
+
+#[derive(Debug)]
+struct PartialSnapshot {
+    meta: SnapshotMeta,
+    bytes: Vec<u8>,
+}
+
+/// The other node of a connection. When it is dropped, the connection is closed.
+#[derive(Debug)]
+pub struct NodeConnection {
+    introduction: Introduction,
+    requests: NodeRequests,
+}
+
+impl NodeConnection {
+    /// Returns the other node.
+    pub fn node(&self) -> NodeId {
+        self.introduction.node
+    }
+
+    /// Returns the clusters of this node and the other one, if they differ. The connection must then be closed.
+    pub fn other_cluster(&self) -> Option<(String, String)> {
+        let ours = self.requests.introduction();
+        let (ours, theirs) = ours.other_cluster(&self.introduction)?;
+        Some((ours.to_owned(), theirs.to_owned()))
+    }
+
+    /// Answers a request. `text` is the request and `data` what belongs to it.
+    pub async fn answer(&self, text: &[u8], data: Bytes) -> Vec<u8> {
+        match serde_json::from_slice(text) {
+            Ok(request) => self.requests.answer(&self.introduction, request, data).await,
+            Err(error) => encode::<()>(Err(RequestError::invalid(error))),
+        }
+    }
+}
+
+impl Drop for NodeConnection {
+    fn drop(&mut self) {
+        // The process of the other node may have ended. The controller finds out.
+        if let Stage::Member(quorum) = &*self.requests.stage() {
+            quorum.sessions.suspect(self.node());
+        }
+    }
+}
+
+impl NodeRequests {
+    /// Returns the requests of this node.
+    pub fn new(node: NodeId) -> Self {
+        let (stage, snapshot, plugins) = (Mutex::new(Stage::Starting), Mutex::default(), Mutex::default());
+        Self { inner: Arc::new(RequestState { node, stage, snapshot, plugins }) }
+    }
+
+    /// Reads the first request of a connection. Returns the other node and the response.
+    ///
+    /// # Errors
+    /// Fails with the reason if it is not an introduction.
+    pub fn introduce(&self, text: &[u8]) -> Result<(NodeConnection, Vec<u8>), String> {
+        let introduction: Introduction = serde_json::from_slice(text)
+            .map_err(|error| format!("the first request between nodes must be an introduction: {error}"))?;
+        let response = serde_json::to_vec(&Welcome::new(self.introduction())).map_err(|error| error.to_string())?;
+        Ok((NodeConnection { introduction, requests: self.clone() }, response))
+    }
+
+    pub(super) fn join(&self, status: NodeStatus) {
+        *self.stage() = Stage::Joining(Box::new(status));
+    }
+
+    pub(super) fn serve(&self, quorum: Arc<Quorum>) {
+        *self.stage() = Stage::Member(quorum);
+    }
+
+    pub(super) fn serve_plugins(&self, plugins: &Arc<dyn NodePlugins>) {
+        *self.inner.plugins.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::downgrade(plugins));
+    }
+
+    fn plugins(&self) -> Option<Arc<dyn NodePlugins>> {
+        self.inner.plugins.lock().unwrap_or_else(PoisonError::into_inner).as_ref()?.upgrade()
+    }
+
+    /// Ends the answers, so that the cluster can be dropped.
+    pub(super) fn stop(&self) {
+        *self.stage() = Stage::Starting;
+    }
+
+    fn stage(&self) -> MutexGuard<'_, Stage> {
+        self.inner.stage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn introduction(&self) -> Introduction {
+        let cluster = match &*self.stage() {
+            Stage::Member(quorum) => Some(quorum.cluster.clone()),
+            Stage::Starting | Stage::Joining(_) => None,
+        };
+        Introduction { node: self.inner.node, cluster }
+    }
+
+    async fn answer(&self, from: &Introduction, request: NodeRequest, data: Bytes) -> Vec<u8> {
+        let stage = self.stage().clone();
+        let quorum = match (stage, &request) {
+            (Stage::Joining(status), NodeRequest::Status) => return encode(Ok(*status)),
+            (Stage::Member(quorum), NodeRequest::Status) => return encode(Ok(quorum.status())),
+            (Stage::Starting | Stage::Joining(_), _) => return encode::<()>(Err(RequestError::NotJoined)),
+            (Stage::Member(quorum), _) => quorum,
+        };
+        if from.cluster.as_ref() != Some(&quorum.cluster) {
+            return encode::<()>(Err(RequestError::invalid(
+                "the connection was opened before the node belonged to the cluster",
+            )));
+        }
+        // The response to a heartbeat makes the node log why it is refused.
+        if quorum.is_lost(from.node) && !matches!(request, NodeRequest::Heartbeat(_)) {
+            return encode::<()>(Err(RequestError::invalid("the cluster was recovered without this node")));
+        }
+        let report = |error: &RequestError| {
+            if matches!(error, RequestError::Invalid { .. }) {
+                quorum.report_fault(from.node, error);
+            }
+        };
+        match request {
+            NodeRequest::Status => encode(Ok(quorum.status())),
+            NodeRequest::Append(request) => encode(quorum.append(from.node, request).await.inspect_err(report)),
+            NodeRequest::Vote(request) => encode(quorum.vote(from.node, request).await.inspect_err(report)),
+            NodeRequest::Snapshot(part) => {
+                encode(self.install(&quorum, from.node, part, &data).await.inspect_err(report))
+            }
+            NodeRequest::PreVote(candidate) => encode(Ok(quorum.consent(&candidate))),
+            NodeRequest::Propose(commands) => encode(Ok(quorum.take_proposals(commands).await)),
+            NodeRequest::Heartbeat(heartbeat) => encode(Ok(quorum.take_heartbeat(from.node, heartbeat))),
+            NodeRequest::Probe => encode(Ok(quorum.answer_probe())),
+            NodeRequest::ChangeVoter(change) => encode(Ok(quorum.change_voter(&change).await)),
+            NodeRequest::Plugins(request) => match self.plugins() {
+                Some(plugins) => components::answer(&*plugins, request).await,
+                None => encode::<()>(Err(RequestError::NotJoined)),
+            },
+            NodeRequest::Problems => encode(Ok(quorum.group.problems.list(quorum.clock.now()))),
+            NodeRequest::PluginUsage => encode(self.plugins().map(|it| it.usage()).ok_or(RequestError::NotJoined)),
+        }
+    }
+
+    /// Takes a part of a snapshot, and installs the snapshot after the last one.
+    async fn install(
+        &self,
+        quorum: &Quorum,
+        from: NodeId,
+        part: SnapshotPart,
+        data: &[u8],
+    ) -> Result<Vote, RequestError> {
+        check_leader(from, &part.vote)?;
+        let ours = quorum.check_term(&part.vote)?;
+        if ours > part.vote {
+            return Ok(ours);
+        }
+        quorum.contact.hear();
+        let Some(whole) = self.assemble(&part, data)? else { return Ok(part.vote) };
+        // Raft ends if a snapshot cannot be decoded.
+        serde_json::from_slice::<Image>(&whole)
+            .map_err(|error| RequestError::invalid(format!("the snapshot: {error}")))?;
+        let snapshot = Snapshot { meta: part.meta, snapshot: Box::new(Cursor::new(whole)) };
+        let installed = quorum.group.raft.install_full_snapshot(part.vote, snapshot).await.map_err(stopped)?;
+        quorum.contact.accept();
+        Ok(installed.vote)
+    }
+
+    /// Appends the data to the snapshot that is arriving. Returns the whole snapshot after the last part.
+    fn assemble(&self, part: &SnapshotPart, data: &[u8]) -> Result<Option<Vec<u8>>, RequestError> {
+        let mut arriving = self.inner.snapshot.lock().unwrap_or_else(PoisonError::into_inner);
+        if part.offset == 0 {
+            *arriving = Some(PartialSnapshot { meta: part.meta.clone(), bytes: Vec::new() });
+        }
+        let continued = arriving.as_mut().filter(|it| it.meta == part.meta && it.bytes.len() as u64 == part.offset);
+        let Some(snapshot) = continued else {
+            return Err(RequestError::invalid(format!("no snapshot continues at offset {}", part.offset)));
+        };
+        if snapshot.bytes.len() + data.len() > frame::MAX_PAYLOAD {
+            *arriving = None;
+            return Err(RequestError::invalid(format!("the snapshot is larger than {} bytes", frame::MAX_PAYLOAD)));
+        }
+        snapshot.bytes.extend_from_slice(data);
+        Ok(if part.done { arriving.take().map(|snapshot| snapshot.bytes) } else { None })
+    }
+}
+
+/// Encodes a response.
+pub(super) fn encode<T: Serialize>(response: Result<T, RequestError>) -> Vec<u8> {
+    serde_json::to_vec(&response).unwrap_or_else(|error| {
+        tracing::error!(%error, "a response to a node could not be encoded");
+        Vec::new()
+    })
+}
+
+fn stopped(error: impl ToString) -> RequestError {
+    RequestError::Stopped { reason: error.to_string() }
+}
+
+impl Quorum {
+    fn status(&self) -> NodeStatus {
+        NodeStatus {
+            release: Some(super::versions::RELEASE.to_owned()),
+            node: self.me,
+            directory: self.member.directory.unwrap_or_default(),
+            seeds: self.seeds.clone(),
+            cluster: Some(self.cluster.clone()),
+            former_cluster: None,
+            only_controller: self.member.only_controller,
+            max_version: self.member.max_version,
+            members: self.all_nodes(),
+        }
+    }
+
+    async fn append(
+        &self,
+        from: NodeId,
+        request: AppendEntriesRequest<Types>,
+    ) -> Result<AppendEntriesResponse<u64>, RequestError> {
+        check_append(from, &request)?;
+        self.check_term(&request.vote)?;
+        let applied = self.group.raft.metrics().borrow().last_applied;
+        let mut ids = request.entries.iter().map(|entry| entry.log_id).chain(request.leader_commit);
+        if let Some(id) = ids.find(|id| applied.is_some_and(|applied| *id > applied && id.index <= applied.index)) {
+            return Err(RequestError::invalid(format!("entry {id} would replace a committed one")));
+        }
+        let response = self.group.raft.append_entries(request).await.map_err(stopped)?;
+        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+            self.contact.accept();
+        }
+        Ok(response)
+    }
+
+    /// Returns the vote of this node if the term of the other one is plausible.
+    fn check_term(&self, vote: &Vote) -> Result<Vote, RequestError> {
+        let ours = self.metrics.borrow().vote;
+        match has_plausible_term(vote, &ours) {
+            true => Ok(ours),
+            false => Err(RequestError::invalid(format!("the term of the vote {vote} is too large"))),
+        }
+    }
+
+    async fn vote(&self, from: NodeId, request: VoteRequest<u64>) -> Result<VoteResponse<u64>, RequestError> {
+        if request.vote.is_committed() || !is_vote_for(from, &request.vote) {
+            return Err(RequestError::invalid(format!("node {from} cannot ask for the vote {}", request.vote)));
+        }
+        self.check_term(&request.vote)?;
+        let response = self.group.raft.vote(request).await.map_err(stopped)?;
+        if response.vote_granted {
+            self.contact.postpone();
+        }
+        Ok(response)
+    }
+}
+
+fn is_vote_for(node: NodeId, vote: &Vote) -> bool {
+    vote.leader_id().voted_for().and_then(super::network::node_id) == Some(node)
+}
+
+/// Checks that a request with a vote comes from the leader that the vote names.
+fn check_leader(from: NodeId, vote: &Vote) -> Result<(), RequestError> {
+    if vote.is_committed() && is_vote_for(from, vote) {
+        return Ok(());
+    }
+    Err(RequestError::invalid(format!("node {from} is not the leader with the vote {vote}")))
+}
+
+pub(super) fn check_append(from: NodeId, request: &AppendEntriesRequest<Types>) -> Result<(), RequestError> {
+    check_leader(from, &request.vote)?;
+    let mut previous = request.prev_log_id;
+    for entry in &request.entries {
+        let id = *entry.get_log_id();
+        let follows = match previous {
+            Some(previous) => previous.index.checked_add(1) == Some(id.index) && id.leader_id >= previous.leader_id,
+            None => id.index == 0,
+        };
+        if !follows || id.leader_id > *request.vote.leader_id() {
+            return Err(RequestError::invalid(format!(
+                "entry {id} cannot follow {previous:?} in a request with the vote {}",
+                request.vote
+            )));
+        }
+        previous = Some(id);
+    }
+    Ok(())
+}

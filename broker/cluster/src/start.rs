@@ -1,0 +1,527 @@
+//! Starts the metadata group on this node: comes back with its journal, or finds or forms its cluster.
+
+use super::controller;
+use super::elections::{self, LEASE};
+use super::error::{ClusterError, ProposeError};
+use super::handle::{ClusterHandle, ClusterNode};
+use super::heartbeats;
+use super::id::new_cluster_id;
+use super::joining::{Newcomer, Origin, find_cluster};
+use super::journal::{Journal, State};
+use super::lease;
+use super::links::Links;
+use super::log_store::LogStore;
+use super::machine::Machine;
+use super::messages::NodeStatus;
+use super::network::{Network, NodeClient};
+use super::probes;
+use super::progress::StartProgress;
+use super::proposer::{PendingProposal, Proposer, QUEUE};
+use super::quorum::{Group, Quorum};
+use super::requests::NodeRequests;
+use super::runtime::with_random;
+use super::snapshot::SnapshotFile;
+use super::types::{Entry, LogId, Member, Proposal, Raft, Vote};
+use millrace_metadata::{ApplyError, BrokerEpoch, BrokerRegistration, Command, MetadataVersion, Response};
+use millrace_model::{Clock, NodeId, Offload, Random};
+use millrace_peer::{Introduction, NoDial, PeerError, Peers};
+use millrace_problems::Problems;
+use millrace_storage::io::Disk;
+use openraft::{CommittedLeaderId, Config, EntryPayload, Membership, SnapshotPolicy};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::task::AbortHandle;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+/// The time for a response to Raft's AppendEntries, which the other node sends after it has synced the entries.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time for a response to a part of a snapshot. The last one is answered when the snapshot is installed.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The number of entries before a snapshot that are kept for nodes that are behind.
+const KEPT_ENTRIES: u64 = 100;
+/// The time after which a registration that conflicts with another one is proposed again.
+const CONFLICT_PAUSE: Duration = Duration::from_millis(250);
+/// How often a node that cannot register logs the reason.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The options of the metadata group on this node.
+#[derive(Clone, Debug)]
+pub struct ClusterOptions {
+    /// This node.
+    pub node_id: NodeId,
+    /// The directory of the journal and the snapshot. It is created if it is missing; its parent must exist.
+    pub dir: PathBuf,
+    /// The cluster id, if it is known from `meta.properties`. Otherwise a new cluster gets a random one.
+    pub cluster_id: Option<String>,
+    /// The registration of this broker, with the address for clients.
+    pub broker: Option<BrokerRegistration>,
+    /// The timeout of a proposal.
+    pub propose_timeout: Duration,
+    /// The number of entries after which a snapshot is written and the journal is truncated.
+    pub snapshot_every: u64,
+    /// How this node finds the others; `None` if it is its own cluster.
+    pub others: Option<OtherNodes>,
+}
+
+/// How a node finds the other nodes of its cluster.
+#[derive(Clone, Debug)]
+pub struct OtherNodes {
+    /// The address of this node for the others.
+    pub address: String,
+    /// The addresses at which the cluster can be found.
+    pub seeds: Vec<String>,
+    /// The id of the data directory of this node.
+    pub directory: Uuid,
+    /// Whether a node of a cluster has used the data directory before.
+    pub was_member: bool,
+    /// Whether this node takes part in forming a cluster. One that does not waits for it.
+    pub forms: bool,
+    /// The connections to other nodes.
+    pub peers: Peers,
+    /// The requests of other nodes. They must be served before the start.
+    pub requests: NodeRequests,
+    /// The time after which the controller fences a silent broker (`broker.session.timeout.ms`).
+    pub session_timeout: Duration,
+    /// How often the controller elects the preferred leaders (`leader.imbalance.check.interval.seconds`), if it does at all
+    /// (`auto.leader.rebalance.enable`).
+    pub balance_interval: Option<Duration>,
+    /// Whether this node is no broker.
+    pub only_controller: bool,
+    /// The newest metadata version that this node accepts.
+    pub max_version: MetadataVersion,
+    /// The wall clock, which the controller compares with its own.
+    pub clock: Arc<dyn Clock>,
+    /// Shows what the start waits for.
+    pub progress: StartProgress,
+}
+
+impl OtherNodes {
+    /// Returns the seeds in an order that does not depend on the file.
+    pub(super) fn sorted_seeds(&self) -> Vec<String> {
+        let mut seeds = self.seeds.clone();
+        seeds.sort();
+        seeds.dedup();
+        seeds
+    }
+}
+
+impl ClusterOptions {
+    /// Returns the default options.
+    pub const fn new(node_id: NodeId, dir: PathBuf) -> Self {
+        Self {
+            node_id,
+            dir,
+            cluster_id: None,
+            broker: None,
+            propose_timeout: Duration::from_secs(30),
+            snapshot_every: 1000,
+            others: None,
+        }
+    }
+}
+
+/// The traits through which the group uses its environment.
+#[derive(Clone, Debug)]
+pub struct Seams {
+    /// The disk of the journal and the snapshot.
+    pub disk: Arc<dyn Disk>,
+    /// Runs writes on threads that may block.
+    pub offload: Arc<dyn Offload>,
+    /// The source of randomness.
+    pub random: Arc<dyn Random>,
+}
+
+/// The file with which an operator says that the data directory is the only one left of its node, although it is an old copy.
+const RESTORED: &str = "restored";
+
+/// The metadata group on this node.
+#[derive(Clone, Copy, Debug)]
+pub struct Cluster;
+
+/// The journal at the start.
+struct Opened {
+    journal: Journal,
+    state: State,
+    /// Whether this start has founded a cluster of one voter, whose first entry registers the broker.
+    is_founder: bool,
+}
+
+impl Cluster {
+    /// Opens the cluster, forms a new one, or joins the one of the other nodes. When this returns, the image contains all changes that were acknowledged
+    /// before, this broker is registered, and proposals are accepted. With other nodes this can take until a majority of them runs, and the caller
+    /// must call [`ClusterHandle::unfence`] as soon as the broker can serve requests.
+    ///
+    /// The files of a new cluster of one voter are synced with its first proposal.
+    pub async fn start(options: ClusterOptions, seams: Seams) -> Result<ClusterHandle, ClusterError> {
+        let node = u64::try_from(options.node_id.get()).map_err(|_| ClusterError::NodeId { id: options.node_id })?;
+        make_dir(&options, &seams)?;
+        let file = SnapshotFile::new(Arc::clone(&seams.disk), &options.dir);
+        let snapshot = file.read()?;
+        let opened = open_journal(&options, &seams, node, snapshot.is_some().then(|| file.path())).await?;
+        let Opened { journal, mut state, is_founder } = opened;
+        if state.node != node {
+            let (path, found) = (options.dir.clone(), state.node);
+            return Err(ClusterError::OtherNode { path, found, asked: options.node_id });
+        }
+        if options.others.is_none()
+            && let Some(cluster) = state.cluster
+        {
+            return Err(ClusterError::NoOtherNodes { path: options.dir, cluster });
+        }
+        if let Some(vote) =
+            state.vote.as_mut().filter(|vote| options.others.is_some() && vote.leader_id().voted_for() == Some(node))
+        {
+            // openraft would continue as the leader of this term. If the journal is an old copy, new entries would get the ids of committed ones.
+            vote.committed = false;
+        }
+        let (committed, last) = (state.vote.is_some_and(|vote| vote.is_committed()), state.last());
+        let cluster = state.cluster.clone().or_else(|| options.cluster_id.clone()).unwrap_or_default();
+        let closing = Arc::new(AtomicBool::new(false));
+        let log = LogStore::new(journal, state, Arc::clone(&seams.offload), Arc::clone(&closing));
+        let machine = Machine::restore(snapshot, file, Arc::clone(&seams.offload), Arc::clone(&closing));
+        let (published, newest_snapshot) = (machine.published(), machine.newest_snapshot());
+        let stored_index = last.map_or(0, |last| last.index).max(published.current.load().index());
+        let marker = options.dir.join(RESTORED);
+        let is_restored = options.others.is_some() && seams.disk.stat(&marker).is_ok();
+        let links = Arc::<Links>::default();
+        let network = Network(options.others.as_ref().map(|others| {
+            others.peers.join(&cluster);
+            NodeClient { peers: others.peers.separate(), published: Arc::clone(&published), links: Arc::clone(&links) }
+        }));
+        let raft = Raft::new(node, Arc::new(config(&options)), network, log.clone(), machine);
+        let raft = with_random(Arc::clone(&seams.random), raft).await.map_err(raft_failed)?;
+        let group = Group { raft, log, published, links, problems: Problems::default() };
+        let (queue, waiting) = mpsc::channel(QUEUE);
+        let quorum = options.others.as_ref().map(|others| {
+            let (group, queue, random) = (group.clone(), queue.clone(), Arc::clone(&seams.random));
+            let stored = Some(stored_index).filter(|_| !is_restored);
+            Arc::new(Quorum::new(options.node_id, others, stored, cluster, group, queue, random))
+        });
+        let handle = ClusterHandle::new(ClusterNode {
+            node_id: options.node_id,
+            timeout: options.propose_timeout,
+            queue,
+            closing,
+            newest_snapshot,
+            peers: options.others.as_ref().map_or_else(|| no_peers(options.node_id), |others| others.peers.clone()),
+            broker: OnceLock::new(),
+            stored_index,
+            admission: tokio::sync::Semaphore::new(QUEUE / 4),
+            tasks: Tasks::start(&group, quorum.as_ref(), options.others.as_ref(), waiting),
+            group,
+            quorum,
+        });
+        if options.others.is_none() {
+            if !committed {
+                handle.group().raft.trigger().elect().await.map_err(raft_failed)?;
+            }
+            // With one voter all entries of the journal are committed.
+            handle.catch_up(last).await?;
+        }
+        tokio::select! {
+            biased;
+            error = handle.refused_version() => return Err(error),
+            error = handle.duplicate() => return Err(error),
+            error = handle.other_cluster(options.dir.clone()) => return Err(error),
+            settled = handle.settle(options, is_founder) => settled?,
+        }
+        if is_restored {
+            let removed = seams.disk.remove_file(&marker);
+            removed.map_err(|source| ClusterError::Io { operation: "remove", path: marker, source })?;
+        }
+        Ok(handle)
+    }
+}
+
+/// The tasks of a node with other nodes. They end when this value is dropped.
+#[derive(Debug)]
+pub(super) struct Tasks {
+    tasks: Vec<AbortHandle>,
+    pub(super) requests: Option<NodeRequests>,
+}
+
+impl Tasks {
+    fn start(
+        group: &Group,
+        quorum: Option<&Arc<Quorum>>,
+        others: Option<&OtherNodes>,
+        waiting: mpsc::Receiver<PendingProposal>,
+    ) -> Self {
+        let proposer = Proposer { group: group.clone(), quorum: quorum.cloned() };
+        let proposer = tokio::spawn(proposer.run(waiting)).abort_handle();
+        let (Some(quorum), Some(others)) = (quorum, others) else {
+            // The proposer ends when the last handle is dropped.
+            return Self { tasks: Vec::new(), requests: None };
+        };
+        others.requests.serve(Arc::clone(quorum));
+        let tasks = vec![
+            proposer,
+            tokio::spawn(elections::run(Arc::clone(quorum))).abort_handle(),
+            tokio::spawn(heartbeats::run(Arc::clone(quorum))).abort_handle(),
+            tokio::spawn(probes::run(Arc::clone(quorum))).abort_handle(),
+            tokio::spawn(lease::run(Arc::clone(quorum))).abort_handle(),
+            tokio::spawn(controller::run(Arc::clone(quorum))).abort_handle(),
+        ];
+        Self { tasks, requests: Some(others.requests.clone()) }
+    }
+
+    /// Ends the tasks and the answers to other nodes.
+    pub(super) fn stop(&self) {
+        self.tasks.iter().for_each(AbortHandle::abort);
+        if let Some(requests) = &self.requests {
+            requests.stop();
+        }
+    }
+}
+
+impl Drop for Tasks {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+impl ClusterHandle {
+    /// Waits until the image contains all entries of the journal.
+    async fn catch_up(&self, last: Option<LogId>) -> Result<(), ClusterError> {
+        let target = last.map_or(0, |last| last.index);
+        let mut images = self.watch();
+        let reached = images.wait_for(|image| image.index() >= target);
+        match tokio::time::timeout(self.timeout(), reached).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(_)) => Err(ClusterError::Raft { reason: "it stopped while it replayed its entries".to_owned() }),
+            Err(_) => Err(ClusterError::Raft { reason: format!("entry {target} was not committed in time") }),
+        }
+    }
+
+    /// Returns when most of the seeds belong to another cluster than the metadata in `dir`.
+    async fn other_cluster(&self, dir: PathBuf) -> ClusterError {
+        const INTERVAL: Duration = Duration::from_secs(1);
+        let Some(quorum) = self.quorum() else { return std::future::pending().await };
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let mut foreign = 0;
+            for seed in &quorum.seeds {
+                if let Err(PeerError::OtherCluster { ours, theirs, .. }) =
+                    quorum.client.peers.connect_now(seed, None, INTERVAL).await
+                {
+                    foreign += 1;
+                    if foreign > quorum.seeds.len() / 2 {
+                        return ClusterError::ForeignDirectory { path: dir, ours, theirs };
+                    }
+                }
+            }
+        }
+    }
+
+    /// Registers this broker and checks the cluster id.
+    async fn settle(&self, options: ClusterOptions, is_founder: bool) -> Result<(), ClusterError> {
+        if let Some(others) = &options.others {
+            others.progress.set("the cluster must have a controller, for which a majority of its voters must run");
+            self.await_admission().await;
+        }
+        if let Some(broker) = options.broker {
+            let id = broker.id;
+            let registered = self.image().broker(id).filter(|_| is_founder).map(|broker| broker.broker_epoch());
+            self.set_broker(match registered {
+                Some(epoch) => epoch,
+                None => self.register(broker, options.others.is_some()).await?,
+            });
+        }
+        if options.others.is_some() {
+            let mut images = self.watch();
+            let formed = images.wait_for(|image| image.cluster_id().is_some()).await;
+            formed.map_err(|_| ClusterError::Raft { reason: "it stopped before the cluster was formed".to_owned() })?;
+        }
+        if let [voter] = self.voters()[..]
+            && self.image().brokers().len() > 1
+        {
+            tracing::warn!(
+                %voter,
+                "only one node of this cluster votes: while it is down, no metadata can change, and without its disk they are lost; \
+                 give two more nodes a vote with `millrace cluster add-voter`",
+            );
+        }
+        let (version, max) = (self.image().version(), self.max_version());
+        if version > max {
+            return Err(ClusterError::MetadataVersion { level: version.level(), max });
+        }
+        let found = self.cluster_id();
+        match options.cluster_id.filter(|asked| *asked != found) {
+            Some(asked) => Err(ClusterError::OtherCluster { path: options.dir, found, asked }),
+            None => Ok(()),
+        }
+    }
+
+    /// Waits until the controller has reached this process. A copy of a running node, or a node with a wrong address, never gets further.
+    async fn await_admission(&self) {
+        let Some(quorum) = self.quorum() else { return };
+        let mut logged = Instant::now();
+        while !quorum.is_admitted.load(Ordering::Relaxed) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            if logged.elapsed() >= LOG_INTERVAL {
+                logged = Instant::now();
+                tracing::warn!(node = %quorum.me, reason = quorum.progress.get(), "this node cannot join its cluster yet");
+            }
+        }
+    }
+
+    /// Registers this process of the broker. With other nodes it waits until the cluster has a controller, and the broker is fenced until
+    /// [`ClusterHandle::unfence`].
+    async fn register(&self, broker: BrokerRegistration, has_others: bool) -> Result<BrokerEpoch, ClusterError> {
+        let id = broker.id;
+        let command = if has_others { Command::StartBroker(broker) } else { Command::RegisterBroker(broker) };
+        let mut logged: Option<Instant> = None;
+        // A broker that has just ended keeps its addresses until its session is over.
+        let mut patience = self.quorum().map_or(Duration::ZERO, |quorum| quorum.session_timeout * 3);
+        loop {
+            match self.propose(command.clone()).await {
+                Ok(Response::Registered { epoch }) => return Ok(BrokerEpoch { id, epoch }),
+                Ok(other) => {
+                    return Err(ClusterError::Raft { reason: format!("a registration was answered with {other:?}") });
+                }
+                Err(ProposeError::Refused(ApplyError::Registration { .. })) if !patience.is_zero() => {
+                    patience = patience.saturating_sub(CONFLICT_PAUSE);
+                    tokio::time::sleep(CONFLICT_PAUSE).await;
+                }
+                Err(error @ (ProposeError::Refused(_) | ProposeError::Stopped { .. })) => return Err(error.into()),
+                Err(error) if !has_others => return Err(error.into()),
+                Err(error) => {
+                    if logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+                        logged = Some(Instant::now());
+                        tracing::warn!(node = %id, %error, "this node cannot register with its cluster yet; trying again");
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn make_dir(options: &ClusterOptions, seams: &Seams) -> Result<(), ClusterError> {
+    let failed = |source| ClusterError::Io { operation: "create", path: options.dir.clone(), source };
+    seams.disk.create_dir_all(&options.dir).map_err(failed)
+}
+
+/// Opens the journal. If there is none, founds a cluster, or asks the other nodes what to do.
+async fn open_journal(
+    options: &ClusterOptions,
+    seams: &Seams,
+    node: u64,
+    snapshot: Option<&Path>,
+) -> Result<Opened, ClusterError> {
+    let path = options.dir.join("journal");
+    if let Some((journal, state)) = Journal::open(Arc::clone(&seams.disk), &path)? {
+        return Ok(Opened { journal, state, is_founder: false });
+    }
+    if let Some(snapshot) = snapshot {
+        let reason = format!("the journal is missing, but the snapshot {} exists", snapshot.display());
+        return Err(ClusterError::Corrupt { path, offset: 0, reason });
+    }
+    let state = match &options.others {
+        None => founded(options, seams, node),
+        Some(others) => joined(options, others, &*seams.random, node).await?,
+    };
+    let journal = Journal::format(Arc::clone(&seams.disk), &path, &state)?;
+    let is_founder = options.others.is_none();
+    if is_founder {
+        tracing::info!(node, dir = %options.dir.display(), "formed a new cluster");
+    }
+    Ok(Opened { journal, state, is_founder })
+}
+
+/// Returns the log of a new cluster of one voter, in which the voter is already elected and has proposed the first commands. A node with
+/// its own committed vote becomes the leader without an election, also after a restart.
+fn founded(options: &ClusterOptions, seams: &Seams, node: u64) -> State {
+    let cluster_id = options.cluster_id.clone().unwrap_or_else(|| new_cluster_id(&*seams.random));
+    let register = options.broker.clone().map(Command::RegisterBroker);
+    let form = [Command::FormCluster { cluster_id }, Command::Upgrade(MetadataVersion::NEWEST)];
+    let commands = form.into_iter().chain(register).collect();
+    let members = BTreeMap::from([(node, Member::default())]);
+    let membership = Membership::new(vec![BTreeSet::from([node])], members);
+    let entry = |index, payload| Entry { log_id: LogId::new(CommittedLeaderId::new(1, node), index), payload };
+    let entries = VecDeque::from([
+        entry(0, EntryPayload::Membership(membership)),
+        entry(1, EntryPayload::Normal(Proposal::new(commands))),
+    ]);
+    State { node, cluster: None, vote: Some(Vote::new_committed(1, node)), purged: None, entries }
+}
+
+/// Returns the log of a node that has found its cluster. The founder's log begins with the membership; the others get all entries from a controller.
+async fn joined(
+    options: &ClusterOptions,
+    others: &OtherNodes,
+    random: &dyn Random,
+    node: u64,
+) -> Result<State, ClusterError> {
+    let status = NodeStatus {
+        release: Some(super::versions::RELEASE.to_owned()),
+        node: options.node_id,
+        directory: others.directory,
+        seeds: others.sorted_seeds(),
+        cluster: None,
+        former_cluster: options.cluster_id.clone(),
+        only_controller: others.only_controller,
+        max_version: Some(others.max_version.level()),
+        members: BTreeMap::new(),
+    };
+    let OtherNodes { address, was_member, forms, .. } = others;
+    let newcomer = Newcomer { status, address: address.clone(), was_member: *was_member, forms: *forms };
+    let state = |cluster, entries| State { node, cluster: Some(cluster), vote: None, purged: None, entries };
+    match find_cluster(&newcomer, &others.requests, &others.peers, &others.progress).await? {
+        Origin::Formed { cluster, voters } => {
+            let cluster = cluster.unwrap_or_else(|| new_cluster_id(random));
+            tracing::info!(node, cluster, voters = ?voters.keys().collect::<Vec<_>>(), "forming a new cluster");
+            let membership = Membership::new(vec![voters.keys().copied().collect()], voters);
+            let first = Entry { log_id: LogId::default(), payload: EntryPayload::Membership(membership) };
+            Ok(state(cluster, VecDeque::from([first])))
+        }
+        Origin::Joined { cluster } => {
+            tracing::info!(node, cluster, "joining a cluster");
+            Ok(state(cluster, VecDeque::new()))
+        }
+    }
+}
+
+/// Returns connections for a node without other nodes: every attempt fails.
+fn no_peers(node: NodeId) -> Peers {
+    Peers::new(Arc::new(NoDial), Introduction { node, cluster: None })
+}
+
+/// Returns openraft's configuration. Its timers are off: elections and heartbeats are those of this module, and a single voter needs neither.
+fn config(options: &ClusterOptions) -> Config {
+    const HOUR_MS: u64 = 3_600_000;
+    let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    let off = Config {
+        cluster_name: "millrace".to_owned(),
+        heartbeat_interval: HOUR_MS,
+        election_timeout_min: 2 * HOUR_MS,
+        election_timeout_max: 3 * HOUR_MS,
+        enable_tick: false,
+        enable_heartbeat: false,
+        enable_elect: false,
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every),
+        max_in_snapshot_log_to_keep: 0,
+        ..Config::default()
+    };
+    if options.others.is_none() {
+        return off;
+    }
+    Config {
+        // Without ticks, this is only the timeout of AppendEntries.
+        heartbeat_interval: ms(APPEND_TIMEOUT),
+        // The first is the timeout of a request for a vote, the second the lease of the leader. It must be larger.
+        election_timeout_min: ms(LEASE) - 1,
+        election_timeout_max: ms(LEASE),
+        install_snapshot_timeout: ms(SNAPSHOT_TIMEOUT),
+        max_in_snapshot_log_to_keep: KEPT_ENTRIES,
+        ..off
+    }
+}
+
+fn raft_failed(error: impl std::fmt::Display) -> ClusterError {
+    ClusterError::Raft { reason: error.to_string() }
+}

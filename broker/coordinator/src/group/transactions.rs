@@ -1,0 +1,47 @@
+//! Offsets that are committed in a producer's transaction.
+//!
+//! They are kept apart from the other offsets of the group until the transaction ends. Until then, OffsetFetch requests with
+//! `require_stable` get UNSTABLE_OFFSET_COMMIT.
+
+use super::classic::Token;
+use super::machine::{Action, GroupAppend, GroupMachine, GroupStep, Kind, Now, Reply};
+use super::types::{EndOfTransaction, GroupError, OffsetCommit, TxnOffsetCommit};
+use crate::runtime::machine::Envelope;
+
+impl GroupMachine {
+    pub(super) fn commit_in_transaction(&mut self, token: Token, ask: TxnOffsetCommit, now: Now) -> GroupStep {
+        let TxnOffsetCommit { commit, producer_id, producer_epoch, guard } = ask;
+        if let Err(error) = self.validate_transactional(&commit) {
+            return GroupStep::reply(token, Reply::Commit(Err(error)));
+        }
+        let mut step = self.offset_records(token, commit, now);
+        if let Some(pending) = &mut step.pending {
+            pending.envelope = Envelope::Transaction { id: producer_id, epoch: producer_epoch, guard };
+            pending.set_action(Action::ApplyInTransaction { producer: producer_id });
+        }
+        step
+    }
+
+    /// Checks the member for which the producer commits, if the request names one. The error for a stale member epoch is
+    /// ILLEGAL_GENERATION, because producers do not know STALE_MEMBER_EPOCH.
+    fn validate_transactional(&self, commit: &OffsetCommit) -> Result<(), GroupError> {
+        let (member, instance) = (commit.member_id.as_str(), commit.instance_id.as_deref());
+        match self.groups.get(&commit.group).map(|group| &group.kind) {
+            Some(Kind::Classic(group)) => group.validate_commit(member, instance, commit.generation, true),
+            Some(Kind::Consumer(group)) => match group.validate_commit(commit, true, false) {
+                Err(GroupError::StaleMemberEpoch) => Err(GroupError::IllegalGeneration),
+                outcome => outcome,
+            },
+            None if commit.generation < 0 => Ok(()),
+            None => Err(GroupError::IllegalGeneration),
+        }
+    }
+
+    pub(super) fn transaction_ends(token: Token, end: EndOfTransaction) -> GroupStep {
+        let EndOfTransaction { marker, strict } = end;
+        let action = Action::EndTransaction { producer: marker.producer_id, committed: marker.committed };
+        let mut pending = GroupAppend::new(Vec::new(), vec![(token, Reply::EndTransaction(Ok(())))], action);
+        pending.envelope = Envelope::Marker { marker, strict };
+        GroupStep { replies: Vec::new(), pending: Some(pending) }
+    }
+}

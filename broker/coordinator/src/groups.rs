@@ -1,0 +1,258 @@
+//! The group coordinator of a node. It sends each request to the shard of its group. The state is stored in
+//! `__consumer_offsets`.
+
+use super::group::hosted::GroupSetup;
+use super::group::machine::{GroupMachine, Images, Reply, Request};
+use super::group::{
+    ConsumerGroupDescription, ConsumerHeartbeat, ConsumerHeartbeatError, ConsumerHeartbeatReply, FetchedTopic,
+    GroupDescription, GroupError, GroupOptions, GroupOverview, Heartbeat, JoinGroup, JoinRefused, Joined, LeaveGroup,
+    LeaveOutcome, OffsetCommit, OffsetDelete, OffsetFetch, SyncGroup, Synced, TopicOutcome,
+};
+use super::group::{EndOfTransaction, TxnOffsetCommit};
+use super::runtime::shards::{NodeContext, Setup, Shards, StateTopic};
+use futures::StreamExt;
+use millrace_cluster::ClusterHandle;
+use millrace_metadata::{CONSUMER_OFFSETS, Image};
+use millrace_model::{NodeId, TopicPartition};
+use millrace_partition::PartitionHandle;
+use std::sync::Arc;
+use std::time::Duration;
+use uuid::Uuid;
+
+/// The most groups of one request that are asked for at the same time.
+const TOGETHER: usize = 64;
+
+/// A handle to the group coordinator. Clones refer to the same coordinator.
+#[derive(Clone, Debug)]
+pub struct GroupCoordinator(Arc<Shards<GroupMachine>>);
+
+impl GroupCoordinator {
+    /// Starts the coordinator. Must be called within tokio.
+    pub fn start(options: GroupOptions, node: NodeContext) -> Self {
+        let topic = StateTopic {
+            name: CONSUMER_OFFSETS,
+            partitions: options.offsets_topic_partitions,
+            replication_factor: options.offsets_topic_replication_factor,
+            min_insync: None,
+            compression: "producer",
+            segment_bytes: options.offsets_topic_segment_bytes,
+        };
+        let setup = Setup {
+            append_timeout: Duration::from_millis(options.offsets_commit_timeout_ms),
+            options: GroupSetup { options, images: Arc::new(node.cluster.clone()) },
+            work: None,
+        };
+        Self(Shards::start(node, topic, setup))
+    }
+
+    /// Stops the shards and refuses waiting requests.
+    pub async fn shutdown(&self) {
+        self.0.shutdown().await;
+    }
+
+    /// Returns a UUID for a new member id.
+    pub fn fresh(&self) -> Uuid {
+        self.0.node_context().random.uuid()
+    }
+
+    /// Returns the broker that coordinates a group. Creates the offsets topic if it does not exist.
+    ///
+    /// # Errors
+    /// Fails with [`GroupError::NotAvailable`] if the topic cannot be created or its partition has no leader.
+    pub async fn coordinator_of(&self, group: &str) -> Result<NodeId, GroupError> {
+        Ok(self.0.leader_of(group).await?)
+    }
+
+    /// Handles a JoinGroup request. Returns when the next generation begins.
+    ///
+    /// # Errors
+    /// Fails with the error and the member id for the response.
+    pub async fn join(&self, join: JoinGroup) -> Result<Joined, JoinRefused> {
+        match self.0.ask(&join.group.clone(), Request::Join(Box::new(join)), true).await {
+            Reply::Join(outcome) => outcome,
+            _ => Err(JoinRefused { error: GroupError::NotAvailable, member_id: String::new() }),
+        }
+    }
+
+    /// Handles a SyncGroup request. Returns when the leader has sent the assignment.
+    ///
+    /// # Errors
+    /// Fails with the error for the client.
+    pub async fn sync(&self, sync: SyncGroup) -> Result<Synced, GroupError> {
+        match self.0.ask(&sync.group.clone(), Request::Sync(sync), true).await {
+            Reply::Sync(outcome) => outcome,
+            _ => Err(GroupError::NotAvailable),
+        }
+    }
+
+    /// Handles a Heartbeat request of the classic protocol.
+    ///
+    /// # Errors
+    /// Fails with the error for the client, for example [`GroupError::RebalanceInProgress`] if the member must join
+    /// again.
+    pub async fn heartbeat(&self, beat: Heartbeat) -> Result<(), GroupError> {
+        match self.0.ask(&beat.group.clone(), Request::Heartbeat(beat), true).await {
+            Reply::Heartbeat(outcome) => outcome,
+            _ => Err(GroupError::NotAvailable),
+        }
+    }
+
+    /// Handles a ConsumerGroupHeartbeat request.
+    ///
+    /// # Errors
+    /// Fails with the error for the client and, for some errors, a message.
+    pub async fn consumer_heartbeat(
+        &self,
+        beat: ConsumerHeartbeat,
+    ) -> Result<ConsumerHeartbeatReply, ConsumerHeartbeatError> {
+        let group = Arc::clone(&beat.group);
+        match self.0.ask(&group, Request::ConsumerHeartbeat(Box::new(beat)), true).await {
+            Reply::ConsumerHeartbeat(outcome) => outcome,
+            _ => Err(GroupError::NotAvailable.into()),
+        }
+    }
+
+    /// Describes consumer groups, in the order of the request.
+    pub async fn describe_consumer(&self, groups: Vec<Arc<str>>) -> Vec<ConsumerGroupDescription> {
+        let each = groups.into_iter().map(|group| async move {
+            match self.0.ask(&group.clone(), Request::DescribeConsumer(vec![group]), false).await {
+                Reply::DescribeConsumer(described) => described,
+                _ => Vec::new(),
+            }
+        });
+        a_few_at_a_time(each).await.concat()
+    }
+
+    /// Handles a LeaveGroup request. Returns the result for each member.
+    ///
+    /// # Errors
+    /// Fails with the error for all of the members.
+    pub async fn leave(&self, leave: LeaveGroup) -> Result<Vec<LeaveOutcome>, GroupError> {
+        match self.0.ask(&leave.group.clone(), Request::Leave(leave), true).await {
+            Reply::Leave(outcome) => outcome,
+            _ => Err(GroupError::NotAvailable),
+        }
+    }
+
+    /// Commits offsets. Returns the result for each partition when the offsets are stored.
+    ///
+    /// # Errors
+    /// Fails with the error for all of the partitions.
+    pub async fn commit(&self, commit: OffsetCommit) -> Result<Vec<TopicOutcome>, GroupError> {
+        match self.0.ask(&commit.group.clone(), Request::Commit(commit), true).await {
+            Reply::Commit(outcome) => outcome,
+            _ => Err(GroupError::NotAvailable),
+        }
+    }
+
+    /// Commits offsets as part of a transaction. Returns the result for each partition when the offsets are in the log.
+    ///
+    /// # Errors
+    /// Fails with the error for all of the partitions.
+    pub async fn commit_in_transaction(&self, commit: TxnOffsetCommit) -> Result<Vec<TopicOutcome>, GroupError> {
+        match self.0.ask(&commit.commit.group.clone(), Request::CommitInTransaction(commit), true).await {
+            Reply::Commit(outcome) => outcome,
+            _ => Err(GroupError::NotAvailable),
+        }
+    }
+
+    /// Returns the partition of the offsets topic that stores a group.
+    ///
+    /// # Errors
+    /// Fails if this node does not coordinate the group.
+    pub async fn partition_for(&self, group: &str) -> Result<PartitionHandle, GroupError> {
+        let (_, at) = self.0.of(group, true).await?;
+        self.0.node_context().partitions.get(at).ok_or(GroupError::NotCoordinator)
+    }
+
+    /// Writes the marker of a transaction to a partition of the offsets topic, and applies or drops the offsets of the
+    /// transaction.
+    ///
+    /// # Errors
+    /// Fails if the marker cannot be written at the moment, or if the partition has a newer epoch.
+    pub async fn end_transaction(&self, partition: TopicPartition, end: EndOfTransaction) -> Result<(), GroupError> {
+        match self.0.shard(partition).await?.ask(Request::EndTransaction(end)).await {
+            Reply::EndTransaction(outcome) => outcome,
+            _ => Err(GroupError::NotAvailable),
+        }
+    }
+
+    /// Returns the committed offsets.
+    ///
+    /// # Errors
+    /// Fails with the error for the client.
+    pub async fn fetch(&self, fetch: OffsetFetch) -> Result<Vec<FetchedTopic>, GroupError> {
+        match self.0.ask(&fetch.group.clone(), Request::Fetch(fetch), false).await {
+            Reply::Fetch(outcome) => outcome,
+            _ => Err(GroupError::NotAvailable),
+        }
+    }
+
+    /// Deletes committed offsets. Returns the result for each partition.
+    ///
+    /// # Errors
+    /// Fails with the error for all of the partitions.
+    pub async fn delete_offsets(&self, delete: OffsetDelete) -> Result<Vec<TopicOutcome>, GroupError> {
+        match self.0.ask(&delete.group.clone(), Request::DeleteOffsets(delete), false).await {
+            Reply::DeleteOffsets(outcome) => outcome,
+            _ => Err(GroupError::NotAvailable),
+        }
+    }
+
+    /// Deletes groups without members, and their offsets.
+    pub async fn delete_groups(&self, groups: Vec<Arc<str>>) -> Vec<(Arc<str>, Option<GroupError>)> {
+        let each = groups.into_iter().map(|group| async move {
+            match self.0.ask(&group.clone(), Request::DeleteGroups(vec![group]), false).await {
+                Reply::DeleteGroups(outcome) => outcome,
+                _ => Vec::new(),
+            }
+        });
+        a_few_at_a_time(each).await.concat()
+    }
+
+    /// Describes groups, in the order of the request.
+    pub async fn describe(&self, groups: Vec<Arc<str>>) -> Vec<GroupDescription> {
+        let each = groups.into_iter().map(|group| async move {
+            match self.0.ask(&group.clone(), Request::Describe(vec![group]), false).await {
+                Reply::Describe(described) => described,
+                _ => Vec::new(),
+            }
+        });
+        a_few_at_a_time(each).await.concat()
+    }
+
+    /// Lists the groups that this node coordinates, filtered by state and type. An empty filter matches everything.
+    ///
+    /// # Errors
+    /// Fails with [`GroupError::Loading`] while a partition is being replayed.
+    pub async fn list(&self, states: Vec<String>, types: Vec<String>) -> Result<Vec<GroupOverview>, GroupError> {
+        let mut groups = Vec::new();
+        for shard in self.0.running() {
+            let request = Request::List { states: states.clone(), types: types.clone() };
+            match shard.ask(request).await {
+                Reply::List(Ok(listed)) => groups.extend(listed),
+                // Another broker coordinates these groups now.
+                Reply::List(Err(GroupError::NotCoordinator)) => {}
+                Reply::List(Err(error)) => return Err(error),
+                _ => return Err(GroupError::NotAvailable),
+            }
+        }
+        Ok(groups)
+    }
+}
+
+impl Images for ClusterHandle {
+    fn image(&self) -> Arc<Image> {
+        Self::image(self)
+    }
+}
+
+/// Runs futures and returns their results in order. A request can name a hundred thousand groups. Only some of them are asked for at the same time, so
+/// that requests of other clients do not have to wait for all.
+pub async fn a_few_at_a_time<F: Future>(each: impl Iterator<Item = F>) -> Vec<F::Output> {
+    futures::stream::iter(each).buffered(TOGETHER).collect().await
+}
+
+#[cfg(test)]
+#[path = "groups_tests.rs"]
+mod tests;

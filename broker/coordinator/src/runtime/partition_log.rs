@@ -1,0 +1,104 @@
+//! A partition of this node as the log of a shard.
+
+use super::log::{LogFailure, ShardLog};
+use super::machine::CoordinatorError;
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use millrace_model::{Batch, LeaderEpoch, Offload, Offset};
+use millrace_partition::{AppendCondition, AppendError, Origin, PartitionHandle};
+use millrace_storage::ProducerError;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The most bytes to read at once during a replay.
+const READ: u32 = 1024 * 1024;
+
+/// A partition of this node under one leadership.
+#[derive(Clone, Debug)]
+pub struct PartitionLog {
+    partition: PartitionHandle,
+    epoch: LeaderEpoch,
+    offload: Arc<dyn Offload>,
+}
+
+impl PartitionLog {
+    /// Creates the log of a partition that this node leads at this epoch. `offload` reads its files.
+    pub fn new(partition: PartitionHandle, epoch: LeaderEpoch, offload: Arc<dyn Offload>) -> Self {
+        Self { partition, epoch, offload }
+    }
+}
+
+impl ShardLog for PartitionLog {
+    fn append(
+        &self,
+        batch: Batch,
+        condition: AppendCondition,
+    ) -> BoxFuture<'static, Result<Range<Offset>, LogFailure>> {
+        if !self.partition.has_enough_in_sync() {
+            // The records could not be committed.
+            return std::future::ready(Err(LogFailure::Refused(CoordinatorError::NotAvailable))).boxed();
+        }
+        let condition = AppendCondition { epoch: Some(self.epoch), ..condition };
+        let append = self.partition.append_with(batch, Origin::Coordinator, condition);
+        async move {
+            let appended = append.await.map_err(|error| failure(&error))?;
+            Ok(appended.base_offset..appended.last_offset.next())
+        }
+        .boxed()
+    }
+
+    fn committed(&self, upto: Offset) -> BoxFuture<'static, Result<(), LogFailure>> {
+        let (partition, epoch) = (self.partition.clone(), self.epoch);
+        async move { committed(&partition, upto, epoch).await.map_err(|error| failure(&error)) }.boxed()
+    }
+
+    fn epoch(&self) -> LeaderEpoch {
+        self.epoch
+    }
+
+    fn start(&self) -> Offset {
+        self.partition.log_start()
+    }
+
+    fn end(&self) -> Offset {
+        self.partition.reader().end_offset()
+    }
+
+    fn read(&self, from: Offset, upto: Offset) -> BoxFuture<'static, Result<Bytes, String>> {
+        let reader = self.partition.reader().clone();
+        let read = self.offload.call(move || {
+            let read = reader.read(from, upto, READ, true).map_err(|error| error.to_string());
+            read.and_then(|slice| slice.to_bytes().map_err(|error| error.to_string()))
+        });
+        Box::pin(async move { read.await.unwrap_or_else(|| Err("the read was abandoned".to_owned())) })
+    }
+}
+
+/// Returns when all records below `upto` are committed.
+///
+/// # Errors
+/// Fails with [`AppendError::NotLeader`] if the leadership with this epoch has ended. The records may be committed or not.
+pub async fn committed(partition: &PartitionHandle, upto: Offset, epoch: LeaderEpoch) -> Result<(), AppendError> {
+    partition.committed(upto, epoch).await?;
+    // Under a later leadership other records can have these offsets. The high watermark was that of this leadership if the epoch is still
+    // in force after it was read.
+    if partition.leader_epoch() == epoch { Ok(()) } else { Err(AppendError::NotLeader) }
+}
+
+fn failure(error: &AppendError) -> LogFailure {
+    match error {
+        AppendError::NotLeader => LogFailure::NotLeader,
+        AppendError::TooLarge { .. } => LogFailure::Refused(CoordinatorError::TooLarge),
+        AppendError::Producer(ProducerError::Fenced { .. } | ProducerError::CoordinatorFenced { .. }) => {
+            LogFailure::Refused(CoordinatorError::Fenced)
+        }
+        AppendError::NotInTransaction { .. } => LogFailure::Refused(CoordinatorError::NotInTransaction),
+        // Another broker may have a working disk.
+        AppendError::Storage(_) => LogFailure::Refused(CoordinatorError::NotCoordinator),
+        other => {
+            tracing::error!(error = %other, "the partition refused a batch of the coordinator");
+            LogFailure::Refused(CoordinatorError::NotAvailable)
+        }
+    }
+}

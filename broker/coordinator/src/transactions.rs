@@ -1,0 +1,289 @@
+//! The transaction coordinator of a node. It sends each request to the shard of its transactional id. The state is
+//! stored in `__transaction_state`.
+
+use super::admission::{self, Verdicts};
+use super::group::EndOfTransaction;
+use super::groups::GroupCoordinator;
+use super::markers::{MarkerError, MarkerWriter, RETRY_DELAY};
+use super::nodes;
+use super::producer_ids::ProducerIdBlocks;
+use super::runtime::shards::{NodeContext, Setup, Shards, StateTopic};
+use super::txn::machine::{Reply, Request, TxnMachine};
+use super::txn::records::TxnRecord;
+use super::txn::{
+    AddPartitions, EndTxn, Identity, InitProducer, ListTxns, ProducerIdentity, TxnDescription, TxnError, TxnOptions,
+    WriteMarkers,
+};
+use millrace_cluster::ProposeError;
+use millrace_metadata::TRANSACTION_STATE;
+use millrace_model::control::Marker;
+use millrace_model::{LeaderEpoch, NodeId, PartitionId, ProducerId};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+
+/// The timeout of a request to the coordinator on another node.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The result of one marker of a WriteTxnMarkers request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MarkerOutcome {
+    /// The marker is written.
+    Written,
+    /// The partition does not exist, or another node leads it.
+    NotHere,
+    /// The partition has a newer epoch of the producer.
+    ProducerFenced,
+    /// The partition has a newer epoch of the coordinator.
+    CoordinatorFenced,
+    /// The marker cannot be written at the moment.
+    NotAvailable,
+}
+
+/// A handle to the transaction coordinator. Clones refer to the same coordinator.
+#[derive(Clone, Debug)]
+pub struct TxnCoordinator(Arc<TxnRuntime>);
+
+#[derive(Debug)]
+struct TxnRuntime {
+    shards: Arc<Shards<TxnMachine>>,
+    writer: MarkerWriter,
+    producer_ids: ProducerIdBlocks,
+    max_timeout_ms: i32,
+}
+
+/// Fails with [`TxnError::InvalidRequest`] if the id is empty or too long. Every broker checks this, not only the
+/// coordinator of the id.
+fn check_id(id: &str) -> Result<(), TxnError> {
+    let possible = !id.is_empty() && TxnRecord::fits(id);
+    possible.then_some(()).ok_or(TxnError::InvalidRequest)
+}
+
+impl TxnCoordinator {
+    /// Starts the coordinator. `groups` stores the offsets that are committed in transactions. Must be called within tokio.
+    pub fn start(options: TxnOptions, node: NodeContext, groups: GroupCoordinator) -> Self {
+        let topic = StateTopic {
+            name: TRANSACTION_STATE,
+            partitions: options.log_partitions,
+            replication_factor: options.log_replication_factor,
+            min_insync: Some(options.log_min_insync),
+            compression: "uncompressed",
+            segment_bytes: options.log_segment_bytes,
+        };
+        let max_timeout_ms = options.max_timeout_ms;
+        let (work, to_do) = mpsc::unbounded_channel();
+        let append_timeout = Duration::from_millis(options.append_timeout_ms);
+        let setup = Setup { options, append_timeout, work: Some(work) };
+        let writer = MarkerWriter::new(node.clone(), groups);
+        let shards = Shards::start(node, topic, setup);
+        let runtime =
+            Arc::new(TxnRuntime { shards, writer, producer_ids: ProducerIdBlocks::default(), max_timeout_ms });
+        runtime.shards.run(Arc::clone(&runtime).write_markers(to_do));
+        Self(runtime)
+    }
+
+    /// Stops the shards and refuses waiting requests. Markers that are not written yet are written after the next
+    /// replay of the log.
+    pub async fn shutdown(&self) {
+        self.0.shards.shutdown().await;
+    }
+
+    /// Returns a producer id that was never returned before.
+    ///
+    /// # Errors
+    /// Fails if the cluster does not assign a new block of producer ids.
+    pub async fn fresh_producer_id(&self) -> Result<ProducerId, ProposeError> {
+        self.0.producer_ids.next(&self.0.shards.node_context().cluster).await
+    }
+
+    /// Returns the broker that coordinates a transactional id. Creates the topic if it does not exist.
+    ///
+    /// # Errors
+    /// Fails with [`TxnError::NotAvailable`] if the topic cannot be created or its partition has no leader.
+    pub async fn coordinator_of(&self, id: &str) -> Result<NodeId, TxnError> {
+        Ok(self.0.shards.leader_of(id).await?)
+    }
+
+    /// Returns the producer id and epoch for a new producer with this transactional id.
+    ///
+    /// # Errors
+    /// Fails with the error for the client.
+    pub async fn init(&self, mut request: InitProducer) -> Result<ProducerIdentity, TxnError> {
+        check_id(&request.id)?;
+        if !(1..=self.0.max_timeout_ms).contains(&request.timeout_ms) {
+            return Err(TxnError::InvalidTimeout);
+        }
+        loop {
+            match self.0.shards.ask(&request.id.clone(), Request::Init(request.clone()), false).await {
+                Reply::Init(Ok(Identity::Is(producer))) => return Ok(producer),
+                Reply::Init(Ok(Identity::NeedsFreshId)) if request.fresh.is_none() => {
+                    request.fresh = Some(self.fresh().await?);
+                }
+                Reply::Init(Err(error)) => return Err(self.unless_deposed(error)),
+                _ => return Err(TxnError::Unknown),
+            }
+        }
+    }
+
+    /// Adds partitions to a transaction. Returns when this is stored.
+    ///
+    /// # Errors
+    /// Fails with the error for all of the partitions.
+    pub async fn add(&self, request: AddPartitions) -> Result<(), TxnError> {
+        check_id(&request.id)?;
+        match self.0.shards.ask(&request.id.clone(), Request::Add(request), false).await {
+            Reply::Add(outcome) => outcome.map_err(|error| self.unless_deposed(error)),
+            _ => Err(TxnError::Unknown),
+        }
+    }
+
+    /// Checks which of the partitions are part of the transaction. The result has an error for each that is not.
+    ///
+    /// # Errors
+    /// Fails with the error for all of the partitions.
+    pub async fn verify(&self, request: AddPartitions) -> Result<Verdicts, TxnError> {
+        check_id(&request.id)?;
+        match self.0.shards.ask(&request.id.clone(), Request::Verify(request), false).await {
+            Reply::Verify(outcome) => outcome.map_err(|error| self.unless_deposed(error)),
+            _ => Err(TxnError::Unknown),
+        }
+    }
+
+    /// Asks the coordinator of the transactional id, on any node, which of the partitions are part of the transaction. If `adds` is true, it
+    /// adds them. The result has an error for each partition that is not part of the transaction.
+    ///
+    /// # Errors
+    /// Fails with the error for all of the partitions.
+    pub async fn admit(&self, request: AddPartitions, adds: bool) -> Result<Verdicts, TxnError> {
+        let coordinator = self.coordinator_of(&request.id).await?;
+        let node = self.0.shards.node_context();
+        if coordinator != node.node {
+            let wire = admission::request(&request, adds);
+            let response = nodes::ask(&node.cluster, coordinator, &wire, ADMISSION_TIMEOUT).await.map_err(|error| {
+                tracing::warn!(transactional_id = ?request.id, %coordinator, error, "a transaction could not be verified");
+                TxnError::NotAvailable
+            })?;
+            return Ok(admission::verdicts(&request, &response));
+        }
+        if !adds {
+            return self.verify(request).await;
+        }
+        let partitions = request.partitions.clone();
+        self.add(request).await?;
+        Ok(partitions.into_iter().map(|partition| (partition, None)).collect())
+    }
+
+    /// Commits or aborts a transaction. Returns the producer id and epoch for the next transaction when the decision is
+    /// stored, before the markers are written.
+    ///
+    /// # Errors
+    /// Fails with the error for the client.
+    pub async fn end(&self, mut request: EndTxn) -> Result<ProducerIdentity, TxnError> {
+        check_id(&request.id)?;
+        loop {
+            match self.0.shards.ask(&request.id.clone(), Request::End(request.clone()), false).await {
+                Reply::End(Ok(Identity::Is(producer))) => return Ok(producer),
+                Reply::End(Ok(Identity::NeedsFreshId)) if request.fresh.is_none() => {
+                    request.fresh = Some(self.fresh().await?);
+                }
+                Reply::End(Err(error)) => return Err(self.unless_deposed(error)),
+                _ => return Err(TxnError::Unknown),
+            }
+        }
+    }
+
+    /// Replaces an error that ends a producer by a retriable one while this node has no controller. Another node may be the coordinator by now,
+    /// with a newer state. A refusal appends nothing, so the replication does not reveal that.
+    fn unless_deposed(&self, error: TxnError) -> TxnError {
+        let is_fatal = matches!(error, TxnError::Fenced | TxnError::IdMapping | TxnError::InvalidState);
+        if is_fatal && self.0.shards.node_context().cluster.live_controller().is_none() {
+            return TxnError::NotCoordinator;
+        }
+        error
+    }
+
+    /// Describes a transactional id.
+    ///
+    /// # Errors
+    /// Fails with the error for the client.
+    pub async fn describe(&self, id: Arc<str>) -> Result<TxnDescription, TxnError> {
+        check_id(&id)?;
+        match self.0.shards.ask(&id, Request::Describe(Arc::clone(&id)), false).await {
+            Reply::Describe(outcome) => outcome,
+            _ => Err(TxnError::Unknown),
+        }
+    }
+
+    /// Lists the transactional ids that this node coordinates.
+    ///
+    /// # Errors
+    /// Fails with [`TxnError::Loading`] while a partition is being replayed.
+    pub async fn list(&self, request: &ListTxns) -> Result<Vec<TxnDescription>, TxnError> {
+        let mut txns = Vec::new();
+        for shard in self.0.shards.running() {
+            match shard.ask(Request::List(request.clone())).await {
+                Reply::List(Ok(listed)) => txns.extend(listed),
+                // Another broker coordinates these ids now.
+                Reply::List(Err(TxnError::NotCoordinator)) => {}
+                Reply::List(Err(error)) => return Err(error),
+                _ => return Err(TxnError::Unknown),
+            }
+        }
+        Ok(txns)
+    }
+
+    /// Writes one marker of a WriteTxnMarkers request to a partition that this node leads. Returns when the marker is committed.
+    pub async fn write_marker(&self, topic: &str, index: PartitionId, marker: Marker, strict: bool) -> MarkerOutcome {
+        let image = self.0.shards.node_context().cluster.image();
+        let Some(at) = image.locate(topic, index) else { return MarkerOutcome::NotHere };
+        match self.0.writer.write_here(at, EndOfTransaction { marker, strict }).await {
+            Ok(()) => MarkerOutcome::Written,
+            Err(MarkerError::Unknown | MarkerError::NotLeader) => MarkerOutcome::NotHere,
+            Err(MarkerError::ProducerFenced) => MarkerOutcome::ProducerFenced,
+            Err(MarkerError::CoordinatorFenced) => MarkerOutcome::CoordinatorFenced,
+            Err(MarkerError::NotAvailable) => MarkerOutcome::NotAvailable,
+        }
+    }
+
+    async fn fresh(&self) -> Result<ProducerId, TxnError> {
+        self.fresh_producer_id().await.map_err(|error| {
+            tracing::warn!(%error, "no producer id is available: the cluster did not assign a new block");
+            TxnError::Loading
+        })
+    }
+}
+
+impl TxnRuntime {
+    /// Writes the markers of prepared transactions, concurrently, and completes these transactions. What is not finished when the
+    /// coordinator stops is done after the next replay of the log.
+    async fn write_markers(self: Arc<Self>, mut to_do: mpsc::UnboundedReceiver<WriteMarkers>) {
+        let mut running = JoinSet::new();
+        loop {
+            tokio::select! {
+                biased;
+                work = to_do.recv() => match work {
+                    Some(work) => drop(running.spawn(Arc::clone(&self).end_transaction(work))),
+                    None => return,
+                },
+                _ = running.join_next(), if !running.is_empty() => {}
+            }
+        }
+    }
+
+    async fn end_transaction(self: Arc<Self>, work: WriteMarkers) {
+        // When another leadership is in force, its coordinator replays the log and writes the markers again.
+        let is_current = || self.shards.coordinates(&work.id, LeaderEpoch::new(work.coordinator_epoch));
+        if !self.writer.write_all(&work, &is_current).await {
+            return;
+        }
+        // Until this is stored, the transactional id cannot begin a new transaction.
+        while is_current() {
+            let (id, producer, coordinator_epoch) = (Arc::clone(&work.id), work.producer, work.coordinator_epoch);
+            let request = Request::MarkersWritten { id, producer, coordinator_epoch };
+            let Reply::MarkersWritten(Err(error)) = self.shards.ask(&work.id, request, false).await else { return };
+            tracing::debug!(transactional_id = ?work.id, %error, "the completion of a transaction could not be stored");
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+}

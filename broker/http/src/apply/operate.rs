@@ -1,0 +1,116 @@
+//! Changes of topics without topic files: pause, resume, reset and rollback of plugins, and promotion. Each returns when it is in force. A shadow
+//! changes nothing.
+
+use super::Applier;
+use crate::ShadowRequest;
+use crate::error::ControlError;
+use millrace_cluster::ProposeError;
+use millrace_config::plan::{self, Plan};
+use millrace_config::topic::parse_all;
+use millrace_metadata::{Command, FollowAction, Image, MirrorSource, Stage, Topic};
+use millrace_plugins::ShadowReport;
+use millrace_processor::Processor;
+use std::sync::Arc;
+use std::time::Duration;
+
+impl Applier {
+    /// Pauses, resumes or resets a plugin at the stage follow.
+    ///
+    /// # Errors
+    /// Fails if the topic has no such plugin. With [`ControlError::Unconfirmed`], the change was made.
+    pub async fn control(&self, topic: &str, name: &str, action: FollowAction) -> Result<(), ControlError> {
+        let topic = self.topic(topic)?;
+        let (image, command) =
+            (self.image(), Command::ControlFollower { topic: topic.id, name: name.to_owned(), action });
+        // During an upgrade, older nodes could not read the command in the log.
+        image.apply(image.index() + 1, &command).1.map_err(ProposeError::Refused)?;
+        self.metadata.propose(command).await?;
+        self.confirm(&topic).await
+    }
+
+    /// Gives a topic the plugins that it had before their last change. A second rollback undoes the first.
+    ///
+    /// # Errors
+    /// Fails if it had none, or if they cannot run any more. With [`ControlError::Unconfirmed`], the change was made.
+    pub async fn roll_back(&self, name: &str, processor: Option<&Processor>) -> Result<Plan, ControlError> {
+        let refused = |reason: String| ControlError::Rollback { topic: name.to_owned(), reason };
+        let topic = self.topic(name)?;
+        // Compiling can take minutes. Other changes do not wait for it.
+        for attachment in &topic.previous_attachments {
+            self.store.check(name, attachment).await.map_err(|error| refused(error.to_string()))?;
+            self.share([attachment.plugin.hash].into()).await?;
+            let checked = self.store.check_elsewhere(name, attachment).await;
+            checked.map_err(|error| ControlError::DoesNotStart { topic: name.to_owned(), error })?;
+        }
+        let one = self.one_at_a_time.lock().await;
+        let image = self.image();
+        if image.topic(name).is_none_or(|now| now.generation != topic.generation) {
+            return Err(refused("somebody has changed them in the meantime".to_owned()));
+        }
+        let plan = self.rollback_of(&topic, &image, processor).await?;
+        self.metadata.propose(plan.command(&image, self.state_limits)).await?;
+        drop(one);
+        self.confirm(&topic).await.map(|()| plan)
+    }
+
+    /// Returns what [`Self::roll_back`] would do. It does not start the plugins.
+    ///
+    /// # Errors
+    /// Fails if the topic has no earlier plugins, or if they cannot be attached any more.
+    pub async fn plan_rollback(&self, name: &str, processor: Option<&Processor>) -> Result<Plan, ControlError> {
+        self.rollback_of(&*self.topic(name)?, &self.image(), processor).await
+    }
+
+    /// Plans a rollback after which the plugins that return continue at their positions.
+    async fn rollback_of(
+        &self,
+        topic: &Topic,
+        image: &Image,
+        processor: Option<&Processor>,
+    ) -> Result<Plan, ControlError> {
+        let refused = |reason: String| ControlError::Rollback { topic: topic.name.clone(), reason };
+        let mut plan = Plan::rollback(topic, image, self.state_limits).map_err(refused)?;
+        if let Some(processor) = processor {
+            let unknown = |reason| refused(format!("their positions cannot be read now, so try again: {reason}"));
+            plan.commands.extend(processor.continuations(topic).await.map_err(unknown)?);
+        }
+        Ok(plan)
+    }
+
+    /// Compares the plugins at the stage produce in the file of a topic with those in force, over the batches that producers send within a time.
+    ///
+    /// # Errors
+    /// Fails if the topic or its file is missing, or if the plugins do not start on a broker.
+    pub async fn shadow(&self, name: &str, request: &ShadowRequest) -> Result<ShadowReport, ControlError> {
+        let (topic, image, ShadowRequest { bundle, time_ms }) = (self.topic(name)?, self.image(), request);
+        let desired = plan::resolve(parse_all(&bundle.files)?, &image, &bundle.components)?;
+        let file = desired.into_iter().find(|it| it.file.name.value == name);
+        let mut attachments = file.ok_or_else(|| ControlError::UnknownTopic { topic: name.to_owned() })?.attachments;
+        attachments.retain(|attachment| attachment.stage == Stage::Produce);
+        // Otherwise the brokers would begin at different times, each when it has compiled them.
+        self.share(attachments.iter().map(|attachment| attachment.plugin.hash).collect()).await?;
+        let report = self.store.shadow(&topic, &attachments, Duration::from_millis(*time_ms)).await;
+        report.map_err(|error| ControlError::DoesNotStart { topic: name.to_owned(), error })
+    }
+
+    /// Makes a mirror topic an ordinary topic. It does no harm to repeat this.
+    ///
+    /// # Errors
+    /// Fails if the topic never was a mirror topic. With [`ControlError::Unconfirmed`], the change was made.
+    pub async fn promote(&self, name: &str) -> Result<(), ControlError> {
+        let topic = self.topic(name)?;
+        let source = topic.mirror_of.clone().ok_or_else(|| ControlError::NoMirror { topic: name.to_owned() })?;
+        let source = MirrorSource { promoted: true, ..source };
+        self.metadata.propose(Command::SetMirror { topic: topic.id, source }).await?;
+        self.confirm(&topic).await
+    }
+
+    fn topic(&self, name: &str) -> Result<Arc<Topic>, ControlError> {
+        self.image().topic(name).cloned().ok_or_else(|| ControlError::UnknownTopic { topic: name.to_owned() })
+    }
+
+    async fn confirm(&self, topic: &Topic) -> Result<(), ControlError> {
+        let failed = self.in_force(vec![topic.id]).await.pop();
+        failed.map_or(Ok(()), |(_, error)| Err(ControlError::Unconfirmed(error)))
+    }
+}

@@ -1,0 +1,79 @@
+//! Errors in the form of Kafka Connect.
+
+use axum::Json;
+use axum::extract::rejection::JsonRejection;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use millrace_plugin_host::connector::FieldProblem;
+use millrace_processor::ConnectError;
+use serde_json::json;
+
+/// A response with the fields `error_code` and `message`.
+#[derive(Debug)]
+pub struct RestError(StatusCode, String);
+
+impl RestError {
+    pub(super) fn new(status: StatusCode, message: impl Into<String>) -> Self {
+        Self(status, message.into())
+    }
+
+    pub(super) fn invalid(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, message)
+    }
+
+    /// Returns an error whose message only repeats the status.
+    pub(super) fn plain(status: StatusCode) -> Self {
+        Self::new(status, format!("HTTP {status}"))
+    }
+
+    /// Converts an error. Kafka has other words for an unknown connector on many paths: `words`, followed by the name.
+    pub(super) fn unknown_as(words: &'static str) -> impl Fn(ConnectError) -> Self {
+        move |error| match error {
+            ConnectError::Unknown(name) => Self::new(StatusCode::NOT_FOUND, format!("{words} {name}")),
+            error => error.into(),
+        }
+    }
+}
+
+impl IntoResponse for RestError {
+    fn into_response(self) -> Response {
+        (self.0, Json(json!({"error_code": self.0.as_u16(), "message": self.1}))).into_response()
+    }
+}
+
+impl From<JsonRejection> for RestError {
+    fn from(rejection: JsonRejection) -> Self {
+        match rejection.status() {
+            status @ (StatusCode::UNSUPPORTED_MEDIA_TYPE | StatusCode::PAYLOAD_TOO_LARGE) => Self::plain(status),
+            _ => Self::invalid(rejection.body_text()),
+        }
+    }
+}
+
+impl From<ConnectError> for RestError {
+    fn from(error: ConnectError) -> Self {
+        match error {
+            ConnectError::Unknown(name) => Self::new(StatusCode::NOT_FOUND, format!("Connector {name} not found")),
+            ConnectError::Exists(name) => Self::new(StatusCode::CONFLICT, format!("Connector {name} already exists")),
+            ConnectError::Config(problems) => {
+                let line =
+                    |FieldProblem { field, reason }: &_| match reason.contains(&format!("configuration \"{field}\"")) {
+                        true => format!("{reason}\n"),
+                        false => format!("{field}: {reason}\n"),
+                    };
+                let lines: String = problems.iter().map(line).collect();
+                Self::invalid(format!(
+                    "Connector configuration is invalid and contains the following {} error(s):\n{lines}You can also find the above list of \
+                     errors at the endpoint `/connector-plugins/{{connectorType}}/config/validate`",
+                    problems.len()
+                ))
+            }
+            ConnectError::Class(reason) | ConnectError::Request(reason) => Self::invalid(reason),
+            ConnectError::NotStopped(name) => Self::invalid(format!(
+                "Connectors must be in the STOPPED state before their offsets can be modified. This can be done for the specified \
+                 connector by issuing a 'PUT' request to the '/connectors/{name}/stop' endpoint"
+            )),
+            ConnectError::Unavailable(reason) => Self::new(StatusCode::SERVICE_UNAVAILABLE, reason),
+        }
+    }
+}

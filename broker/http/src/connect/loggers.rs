@@ -1,0 +1,167 @@
+//! The paths below `/admin/loggers`, which change the log filter of this process until it ends.
+//!
+//! A logger is a target of `tracing`, such as `millrace::processor`. Its name here has dots instead of `::`. `root` is the default level.
+
+use super::{Answer, Body, RestError};
+use crate::HttpContext;
+use axum::Json;
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use millrace_metadata::Settings;
+use millrace_model::{Clock, SystemClock};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use tracing_subscriber::EnvFilter;
+
+const ROOT: &str = "root";
+/// The levels of log4j, each with that of `tracing`.
+const LEVELS: [(&str, &str); 8] = [
+    ("OFF", "off"),
+    ("ERROR", "error"),
+    ("WARN", "warn"),
+    ("INFO", "info"),
+    ("DEBUG", "debug"),
+    ("TRACE", "trace"),
+    ("FATAL", "error"),
+    ("ALL", "trace"),
+];
+/// The most loggers that can have a level.
+const MOST_LOGGERS: usize = 1000;
+
+/// A process has one subscriber, so it also has one set of levels.
+static INSTALLED: OnceLock<Mutex<LogLevels>> = OnceLock::new();
+
+type Reload = Box<dyn Fn(EnvFilter) -> Result<(), String> + Send>;
+
+#[derive(Clone, Copy, Debug)]
+struct Logger {
+    /// An entry of [`LEVELS`].
+    level: (&'static str, &'static str),
+    /// The time of the last change, in milliseconds since 1970.
+    modified: Option<i64>,
+}
+
+/// The levels in the log filter of the process.
+pub struct LogLevels {
+    loggers: BTreeMap<String, Logger>,
+    /// The directives of `RUST_LOG` that select spans or fields. They never change.
+    others: Vec<String>,
+    reload: Reload,
+}
+
+impl fmt::Debug for LogLevels {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LogLevels").field("loggers", &self.loggers).finish_non_exhaustive()
+    }
+}
+
+fn find_level(text: &str) -> Option<(&'static str, &'static str)> {
+    LEVELS.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(text))
+}
+
+/// Returns the name of a logger with dots, or `None` if a directive cannot contain it.
+fn logger_name(text: &str) -> Option<String> {
+    let name = text.replace("::", ".");
+    let is_valid = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    (is_valid && (1..=200).contains(&name.len())).then_some(name)
+}
+
+fn is_below(name: &str, ancestor: &str) -> bool {
+    ancestor == ROOT || name.strip_prefix(ancestor).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+}
+
+impl Logger {
+    fn json(&self) -> Value {
+        json!({"level": self.level.0, "last_modified": self.modified})
+    }
+}
+
+impl LogLevels {
+    /// Lets the HTTP port change the filter, which now has these directives. `reload` must replace it.
+    pub fn install(directives: &str, reload: impl Fn(EnvFilter) -> Result<(), String> + Send + 'static) {
+        let root = (ROOT.to_owned(), Logger { level: ("OFF", "off"), modified: None });
+        let mut levels = Self { loggers: [root].into(), others: Vec::new(), reload: Box::new(reload) };
+        for directive in directives.split(',').filter(|directive| !directive.is_empty()) {
+            let (target, level) = directive.rsplit_once('=').unwrap_or((ROOT, directive));
+            match logger_name(target).zip(find_level(level)) {
+                Some((name, level)) => drop(levels.loggers.insert(name, Logger { level, modified: None })),
+                None => levels.others.push(directive.to_owned()),
+            }
+        }
+        INSTALLED.get_or_init(|| Mutex::new(levels));
+    }
+
+    fn lock() -> Answer<MutexGuard<'static, Self>> {
+        let missing = || RestError::new(StatusCode::NOT_FOUND, "The program that embeds this broker has its own log.");
+        Ok(INSTALLED.get().ok_or_else(missing)?.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Sets the level of a logger and of those below it. Returns the names of those whose level has changed.
+    fn set(&mut self, name: &str, level: (&'static str, &'static str)) -> Answer<Vec<String>> {
+        let (mut loggers, mut changed) = (self.loggers.clone(), Vec::new());
+        let ancestors = self.loggers.iter().filter(|(ancestor, _)| is_below(name, ancestor));
+        let inherited =
+            ancestors.max_by_key(|(ancestor, _)| (*ancestor != ROOT, ancestor.len())).map(|(_, it)| it.level);
+        loggers.entry(name.to_owned()).or_insert(Logger { level: inherited.unwrap_or(level), modified: None });
+        if loggers.len() > MOST_LOGGERS {
+            return Err(RestError::invalid(format!("At most {MOST_LOGGERS} loggers can have a level.")));
+        }
+        for (other, logger) in loggers.iter_mut().filter(|(other, it)| is_below(other, name) && it.level != level) {
+            // A library that is off because it floods the log must be named.
+            if logger.level.0 != "OFF" || other == name || name != ROOT {
+                *logger = Logger { level, modified: Some(SystemClock::default().now().get()) };
+                changed.push(other.clone());
+            }
+        }
+        let directive = |(name, logger): (&String, &Logger)| match name.as_str() {
+            ROOT => logger.level.1.to_owned(),
+            name => format!("{}={}", name.replace('.', "::"), logger.level.1),
+        };
+        let directives: Vec<_> = loggers.iter().map(directive).chain(self.others.iter().cloned()).collect();
+        let filter = EnvFilter::try_new(directives.join(",")).map_err(|error| RestError::invalid(error.to_string()))?;
+        (self.reload)(filter).map_err(|reason| RestError::new(StatusCode::INTERNAL_SERVER_ERROR, reason))?;
+        self.loggers = loggers;
+        Ok(changed)
+    }
+}
+
+pub(super) async fn list() -> Answer {
+    Ok(Json(LogLevels::lock()?.loggers.iter().map(|(name, logger)| (name.as_str(), logger.json())).collect()))
+}
+
+pub(super) async fn level(Path(name): Path<String>) -> Answer {
+    let logger = LogLevels::lock()?.loggers.get(&name.replace("::", ".")).map(Logger::json);
+    logger.map(Json).ok_or_else(|| RestError::new(StatusCode::NOT_FOUND, format!("Logger {name} not found.")))
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct NewLevel {
+    level: Option<String>,
+}
+
+pub(super) async fn set_level(
+    State(context): State<HttpContext>,
+    Path(name): Path<String>,
+    Query(parameters): Query<Settings>,
+    body: Body<NewLevel>,
+) -> Answer<Response> {
+    let text =
+        body?.0.level.ok_or_else(|| RestError::invalid("Desired 'level' parameter was not specified in request."))?;
+    let level = find_level(&text)
+        .ok_or_else(|| RestError::new(StatusCode::NOT_FOUND, format!("invalid log level '{text}'.")))?;
+    let name = logger_name(&name)
+        .ok_or_else(|| RestError::invalid("A logger is root or the path of a module, such as millrace.processor."))?;
+    let of_cluster = parameters.get("scope").is_some_and(|scope| scope.eq_ignore_ascii_case("cluster"));
+    if of_cluster && (context.applier.image().brokers().count() > 1 || context.applier.voters().len() > 1) {
+        return Err(RestError::invalid(
+            "scope=cluster is not supported with several nodes. Send the request to each node without it.",
+        ));
+    }
+    let changed = LogLevels::lock()?.set(&name, level)?;
+    tracing::info!(logger = name, level = level.0, "log level set");
+    Ok(if of_cluster { StatusCode::NO_CONTENT.into_response() } else { Json(changed).into_response() })
+}

@@ -1,0 +1,97 @@
+//! The paths below `/connector-plugins`.
+
+use super::connectors::merged;
+use super::{Answer, Body, RestError};
+use axum::Json;
+use axum::extract::{Path, Query};
+use axum::http::StatusCode;
+use millrace_config::connector::{CLASS, common_fields, find_plugin, shown};
+use millrace_metadata::{ConnectorKind, Settings};
+use millrace_plugin_host::connector::{Field, FieldType};
+use millrace_processor::{Checked, Connectors, Described};
+use serde_json::{Map, Value, json};
+
+/// The group of the settings that the broker reads.
+const COMMON: &str = "Common";
+
+pub(super) async fn list(connectors: Connectors, Query(parameters): Query<Settings>) -> Json<Value> {
+    let all = parameters.get("connectorsOnly").is_some_and(|value| value.eq_ignore_ascii_case("false"));
+    let plugins = connectors.plugins().await.into_iter().filter(|(_, kind)| all || kind.is_some());
+    let kind = |kind: Option<_>| kind.map_or_else(|| json!("transformation"), |kind| json!(kind));
+    Json(
+        plugins
+            .map(|(plugin, it)| json!({"class": plugin.name, "type": kind(it), "version": plugin.version}))
+            .collect(),
+    )
+}
+
+/// A setting with the group in which consoles show it.
+struct Definition<'a> {
+    field: Field,
+    group: &'a str,
+    order: usize,
+}
+
+/// Returns the settings that the broker reads, and then those of the plugin.
+fn definitions(kind: ConnectorKind, plugin: &str, fields: Vec<Field>) -> Vec<Definition<'_>> {
+    let common = common_fields(kind).into_iter().map(|mut field| {
+        // For Kafka, a list that is not set is empty.
+        field.default = field.default.or((field.kind == FieldType::Texts).then(String::new));
+        field
+    });
+    let own = fields.into_iter().zip(1..).map(|(field, order)| Definition { field, group: plugin, order });
+    common.zip(1..).map(|(field, order)| Definition { field, group: COMMON, order }).chain(own).collect()
+}
+
+impl Definition<'_> {
+    fn json(&self) -> Value {
+        let Self { field, group, order } = self;
+        let kind = match field.kind {
+            FieldType::Text => "STRING",
+            FieldType::Password => "PASSWORD",
+            FieldType::Boolean => "BOOLEAN",
+            FieldType::Integer if field.name == "tasks.max" => "INT",
+            FieldType::Integer => "LONG",
+            FieldType::Texts => "LIST",
+        };
+        json!({
+            "name": field.name, "type": kind, "required": field.required, "default_value": field.default,
+            "importance": if field.required { "HIGH" } else { "MEDIUM" }, "documentation": field.documentation,
+            "group": group, "width": "NONE", "display_name": field.name, "dependents": [], "order_in_group": order,
+        })
+    }
+}
+
+pub(super) async fn fields(connectors: Connectors, Path(class): Path<String>) -> Answer {
+    let described = connectors.describe(&connectors.image(), &class).await;
+    let Described { plugin, kind, fields } =
+        described.map_err(|error| RestError::new(StatusCode::NOT_FOUND, error.to_string()))?;
+    Ok(Json(definitions(kind, &plugin.name, fields).iter().map(Definition::json).collect()))
+}
+
+pub(super) async fn validate(
+    connectors: Connectors,
+    Path(class): Path<String>,
+    body: Body<Map<String, Value>>,
+) -> Answer {
+    let (image, settings) = (connectors.image(), merged([(CLASS.to_owned(), class.clone())].into(), body?.0)?);
+    let plugin = |class| find_plugin(&image, class).map(|plugin| plugin.name).ok();
+    if let Some(included) = settings.get(CLASS).filter(|included| plugin(included.as_str()) != plugin(&class)) {
+        return Err(RestError::invalid(format!(
+            "Included connector type {included} does not match request type {class}"
+        )));
+    }
+    let Checked { spec, fields, problems, .. } = connectors.check(&image, settings).await?;
+    let (all, values) = (definitions(spec.kind, &spec.plugin.name, fields), shown(&spec));
+    // A problem that belongs to no setting is shown with the class.
+    let owner = |key: &str| all.iter().find(|it| it.field.defines(key)).map_or(CLASS, |it| &it.field.name);
+    let configs = all.iter().map(|definition| {
+        let Field { name, default, .. } = &definition.field;
+        let errors: Vec<_> = problems.iter().filter(|it| owner(&it.field) == name).map(|it| &it.reason).collect();
+        let value = values.get(name).or(default.as_ref());
+        let value = json!({"name": name, "value": value, "recommended_values": [], "errors": errors, "visible": true});
+        json!({"definition": definition.json(), "value": value})
+    });
+    let (name, groups, configs) = (values.get(CLASS), [COMMON, &spec.plugin.name], configs.collect::<Vec<_>>());
+    Ok(Json(json!({"name": name, "error_count": problems.len(), "groups": groups, "configs": configs})))
+}

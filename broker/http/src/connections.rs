@@ -1,0 +1,381 @@
+//! Accepts the connections of the HTTP port and closes those on which nothing happens.
+//!
+//! Invariant: no client keeps a connection or a part of its memory for longer than [`SILENCE`] without sending or reading anything, unless
+//! its request is being handled. So clients that hang or were cut off cannot use up the connections or the file descriptors. If there are too many
+//! connections, a new one replaces the one that has been idle for the longest time.
+
+use super::routes::{self, Starting};
+use super::{HttpContext, guard};
+use axum::Router;
+use axum::body::{Body, Bytes, HttpBody};
+use axum::extract::Request;
+use axum::middleware::Next;
+use axum::response::Response;
+use futures::future::{BoxFuture, Shared};
+use futures::{FutureExt, Stream, StreamExt, stream};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use millrace_cluster::StartProgress;
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::io;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
+
+/// The time after which a connection is closed if its client sends no complete request header, no more of a body, or does not read the
+/// response. It is longer than the usual interval between two scrapes of the metrics.
+pub(super) const SILENCE: Duration = Duration::from_secs(75);
+/// The most connections. Further ones wait until one is idle, which is then closed.
+pub(super) const MOST_CONNECTIONS: usize = 250;
+/// The delay after a connection could not be accepted. Usually the process is out of file descriptors.
+const ACCEPT_AGAIN: Duration = Duration::from_secs(1);
+
+/// The time for an idle connection to close before another one is closed.
+const CLOSE_AGAIN: Duration = Duration::from_millis(100);
+
+/// The time to read the last response of a connection that another one replaces.
+const LAST_RESPONSE: Duration = Duration::from_secs(5);
+
+/// Completes when the port is closed.
+type Stop = Shared<BoxFuture<'static, ()>>;
+
+/// The connections that wait for their clients, in the order in which they began to wait.
+#[derive(Debug, Default)]
+struct IdleConnections(Mutex<(u64, BTreeMap<u64, Arc<Notify>>)>);
+
+impl IdleConnections {
+    fn lock(&self) -> MutexGuard<'_, (u64, BTreeMap<u64, Arc<Notify>>)> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds a connection. Returns its position.
+    fn add(&self, close: &Arc<Notify>) -> u64 {
+        let (next, idle) = &mut *self.lock();
+        *next += 1;
+        idle.insert(*next, Arc::clone(close));
+        *next
+    }
+
+    fn remove(&self, position: u64) {
+        self.lock().1.remove(&position);
+    }
+
+    fn close_first(&self) {
+        if let Some((_, close)) = self.lock().1.pop_first() {
+            close.notify_one();
+        }
+    }
+}
+
+/// The state of one connection.
+#[derive(Clone, Debug)]
+struct Connection {
+    idle: Arc<IdleConnections>,
+    position: Arc<Mutex<u64>>,
+    /// Asks the connection to close.
+    close: Arc<Notify>,
+    /// Ends a request whose body is incomplete.
+    closing: Arc<Notify>,
+}
+
+impl Connection {
+    fn new(idle: Arc<IdleConnections>) -> Self {
+        let connection = Self { idle, position: Arc::default(), close: Arc::default(), closing: Arc::default() };
+        connection.begin_wait();
+        connection
+    }
+
+    fn position(&self) -> MutexGuard<'_, u64> {
+        self.position.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The client must send something before anything can happen.
+    fn begin_wait(&self) {
+        let mut position = self.position();
+        // A request can end before its body does.
+        self.idle.remove(*position);
+        *position = self.idle.add(&self.close);
+    }
+
+    fn end_wait(&self) {
+        self.idle.remove(*self.position());
+    }
+}
+
+/// How long a request waits for the start of the node, unless it is a probe.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The paths of the port. Only probes are answered before the node has started.
+#[derive(Debug)]
+pub struct HttpPort {
+    starting: Router,
+    started: watch::Sender<Option<Router>>,
+}
+
+impl HttpPort {
+    /// Returns the paths of a node that starts.
+    pub fn new(token: Option<Arc<str>>, progress: StartProgress) -> Arc<Self> {
+        Arc::new(Self { starting: routes::starting(Starting { token, progress }), started: watch::Sender::new(None) })
+    }
+
+    /// Begins to serve all paths.
+    pub fn open(&self, context: HttpContext) {
+        self.started.send_replace(Some(routes::router(context)));
+    }
+
+    async fn router(&self, path: &str) -> TowerToHyperService<Router> {
+        let limit = if guard::is_probe(path) { Duration::ZERO } else { START_TIMEOUT };
+        let mut started = self.started.subscribe();
+        let router = match tokio::time::timeout(limit, started.wait_for(Option::is_some)).await {
+            Ok(Ok(router)) => router.clone(),
+            _ => None,
+        };
+        TowerToHyperService::new(router.unwrap_or_else(|| self.starting.clone()))
+    }
+}
+
+/// Serves until `stop` is done. Requests that are being handled are then finished.
+pub async fn serve(listener: Arc<TcpListener>, port: Arc<HttpPort>, stop: impl Future<Output = ()> + Send + 'static) {
+    let stop: Stop = stop.boxed().shared();
+    let (places, idle) = (Arc::new(Semaphore::new(MOST_CONNECTIONS)), Arc::<IdleConnections>::default());
+    loop {
+        let next = async {
+            let (stream, _) = listener.accept().await?;
+            Ok::<_, io::Error>((stream, place(&places, &idle).await))
+        };
+        let accepted = tokio::select! {
+            biased;
+            () = stop.clone() => return,
+            next = next => next,
+        };
+        match accepted {
+            Ok((stream, place)) => {
+                let connection = serve_connection(stream, Arc::clone(&port), stop.clone(), Arc::clone(&idle));
+                tokio::spawn(connection.map(|()| drop(place)));
+            }
+            Err(error) => {
+                tracing::warn!(%error, "a connection to the HTTP port could not be accepted");
+                tokio::time::sleep(ACCEPT_AGAIN).await;
+            }
+        }
+    }
+}
+
+/// Returns a place for a new connection. If there is none, closes the connections that have been idle for the longest time.
+async fn place(places: &Arc<Semaphore>, idle: &IdleConnections) -> Option<OwnedSemaphorePermit> {
+    if let Ok(place) = Arc::clone(places).try_acquire_owned() {
+        return Some(place);
+    }
+    loop {
+        idle.close_first();
+        if let Ok(place) = tokio::time::timeout(CLOSE_AGAIN, Arc::clone(places).acquire_owned()).await {
+            // The semaphore is never closed.
+            return place.ok();
+        }
+    }
+}
+
+async fn serve_connection(stream: TcpStream, port: Arc<HttpPort>, stop: Stop, idle: Arc<IdleConnections>) {
+    close_if_unread(&stream);
+    let mut server = http1::Builder::new();
+    // This includes the time between two requests.
+    server.timer(TokioTimer::new()).header_read_timeout(SILENCE);
+    let state = Connection::new(idle);
+    let answer = service_fn(async |mut request: hyper::Request<Incoming>| {
+        state.end_wait();
+        request.extensions_mut().insert(state.clone());
+        let response = port.router(request.uri().path()).await.call(request).await;
+        state.begin_wait();
+        response
+    });
+    let mut connection = pin!(server.serve_connection(TokioIo::new(stream), answer));
+    tokio::select! {
+        biased;
+        ended = connection.as_mut() => log(ended),
+        () = state.close.notified() => {
+            // The client may still be reading a response.
+            connection.as_mut().graceful_shutdown();
+            state.closing.notify_waiters();
+            let _ = tokio::time::timeout(LAST_RESPONSE, connection).await;
+        }
+        () = stop => {
+            connection.as_mut().graceful_shutdown();
+            log(connection.await);
+        }
+    }
+    state.end_wait();
+}
+
+fn log(ended: hyper::Result<()>) {
+    if let Err(error) = ended {
+        tracing::debug!(%error, "a connection to the HTTP port has ended");
+    }
+}
+
+/// Lets the system close the connection if the client does not read a response.
+fn close_if_unread(stream: &TcpStream) {
+    #[cfg(target_os = "linux")]
+    {
+        let ms = u32::try_from(SILENCE.as_millis()).unwrap_or(u32::MAX);
+        if let Err(error) = rustix::net::sockopt::set_tcp_user_timeout(stream, ms) {
+            tracing::debug!(%error, "the timeout of a connection to the HTTP port cannot be set");
+        }
+    }
+}
+
+/// Ends a request whose body stops for [`SILENCE`], or whose connection is needed while the body is incomplete.
+pub(super) async fn limit_body(request: Request, next: Next) -> Response {
+    let (parts, body) = request.into_parts();
+    let body = match parts.extensions.get::<Connection>() {
+        Some(connection) if !body.is_end_stream() => Body::from_stream(unless_silent(body, connection.clone())),
+        _ => body,
+    };
+    next.run(Request::from_parts(parts, body)).await
+}
+
+fn unless_silent(body: Body, connection: Connection) -> impl Stream<Item = Result<Bytes, axum::Error>> + Send {
+    stream::unfold(Some((body.into_data_stream(), connection)), |rest| async move {
+        let (mut chunks, connection) = rest?;
+        connection.begin_wait();
+        let chunk = tokio::select! {
+            biased;
+            chunk = tokio::time::timeout(SILENCE, chunks.next()) => chunk.ok(),
+            () = connection.closing.notified() => None,
+        };
+        connection.end_wait();
+        match chunk {
+            Some(chunk) => Some((chunk?, Some((chunks, connection)))),
+            None => Some((Err(axum::Error::new(io::Error::from(io::ErrorKind::TimedOut))), None)),
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Port;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::time::{Instant, timeout};
+
+    const REQUEST: &[u8] = b"GET /health HTTP/1.1\r\nhost: localhost\r\n\r\n";
+
+    async fn connect(port: &Port, sent: &[u8]) -> TcpStream {
+        let mut stream = TcpStream::connect(port.base.trim_start_matches("http://")).await.unwrap();
+        stream.write_all(sent).await.unwrap();
+        stream
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_starts_answers_probes_and_lets_other_requests_wait() {
+        let listener = Arc::new(TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let (address, progress) = (listener.local_addr().unwrap(), StartProgress::default());
+        progress.set("all seeds must answer: b:1 is down");
+        for (token, expected) in
+            [(None, "starting: all seeds must answer: b:1 is down\n"), (Some("secret"), "starting\n")]
+        {
+            let port = HttpPort::new(token.map(Arc::from), progress.clone());
+            let serving = tokio::spawn(serve(Arc::clone(&listener), port, std::future::pending()));
+            let get = async |path: &str| {
+                let mut stream = TcpStream::connect(address).await.unwrap();
+                let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
+                stream.write_all(request.as_bytes()).await.unwrap();
+                let mut answer = String::new();
+                stream.read_to_string(&mut answer).await.unwrap();
+                answer
+            };
+            let began = Instant::now();
+            for (path, status) in [("/health", "200 OK"), ("/ready", "503 Service Unavailable")] {
+                let answer = get(path).await;
+                assert!(answer.starts_with(&format!("HTTP/1.1 {status}")) && answer.ends_with(expected), "{answer}");
+            }
+            assert!(began.elapsed() < START_TIMEOUT);
+            let answer = get("/v1/status").await;
+            assert_eq!(answer.contains("the node is starting: all seeds must answer"), token.is_none(), "{answer}");
+            assert!(began.elapsed() >= START_TIMEOUT);
+            serving.abort();
+        }
+    }
+
+    /// Time is paused and advances when all tasks wait.
+    #[tokio::test(start_paused = true)]
+    async fn connections_on_which_the_client_is_silent_are_closed() {
+        let port = Port::open(None).await;
+        let body = b"POST /v1/plan HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: 9\r\n\r\n{";
+        for (what, sent) in
+            [("no request", &b""[..]), ("half a header", &REQUEST[..30]), ("a request", REQUEST), ("half a body", body)]
+        {
+            let mut stream = connect(&port, sent).await;
+            let mut answer = Vec::new();
+            let ended = timeout(4 * SILENCE, stream.read_to_end(&mut answer)).await;
+            assert!(ended.is_ok(), "after {what} the connection stays open");
+            let is_answered = answer.starts_with(b"HTTP/1.1 200 OK");
+            assert_eq!(is_answered, what == "a request", "{what}: {}", String::from_utf8_lossy(&answer));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_connection_replaces_the_one_that_has_been_idle_for_the_longest_time() {
+        let port = Port::open(None).await;
+        let began = Instant::now();
+        let mut silent = Vec::new();
+        for _ in 0..MOST_CONNECTIONS {
+            silent.push(connect(&port, b"").await);
+        }
+        let mut answer = [0; 15];
+        let mut first = silent.remove(0);
+        first.write_all(REQUEST).await.unwrap();
+        // The first connection is now the last one that became idle.
+        for stream in [&mut first, &mut connect(&port, REQUEST).await] {
+            stream.read_exact(&mut answer).await.unwrap();
+            assert_eq!(&answer, b"HTTP/1.1 200 OK");
+        }
+        assert_eq!(silent[0].read(&mut answer).await.unwrap(), 0, "it was closed");
+        assert!(began.elapsed() < SILENCE / 2, "{:?}", began.elapsed());
+        assert!(timeout(SILENCE / 4, silent[1].read(&mut answer)).await.is_err(), "it is still open");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn half_sent_requests_do_not_delay_others() {
+        let port = Port::open(None).await;
+        let mut half_sent = Vec::new();
+        for _ in 0..MOST_CONNECTIONS {
+            let half = b"POST /v1/plan HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: 9\r\n\r\n{";
+            half_sent.push(connect(&port, half).await);
+        }
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        let began = Instant::now();
+        let mut answer = [0; 15];
+        connect(&port, REQUEST).await.read_exact(&mut answer).await.unwrap();
+        assert_eq!(&answer, b"HTTP/1.1 200 OK");
+        assert!(began.elapsed() < LAST_RESPONSE, "{:?}", began.elapsed());
+    }
+
+    #[tokio::test]
+    async fn a_response_that_the_client_reads_is_not_cut_off_by_new_connections() {
+        const LENGTH: usize = 16 << 20;
+        let port = HttpPort::new(None, StartProgress::default());
+        port.started.send_replace(Some(Router::new().fallback(async || vec![b'x'; LENGTH])));
+        let listener = Arc::new(TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let address = listener.local_addr().unwrap();
+        let serving = tokio::spawn(serve(listener, port, std::future::pending()));
+        let mut reader = TcpStream::connect(address).await.unwrap();
+        reader.write_all(b"GET /large HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").await.unwrap();
+        let mut answer = vec![0];
+        reader.read_exact(&mut answer).await.unwrap();
+        let mut others = Vec::new();
+        for _ in 0..MOST_CONNECTIONS {
+            others.push(TcpStream::connect(address).await.unwrap());
+        }
+        // The last connection gets its place when that of the reader is closed.
+        tokio::time::sleep(2 * CLOSE_AGAIN).await;
+        reader.read_to_end(&mut answer).await.unwrap();
+        assert!(answer.len() > LENGTH, "{} bytes", answer.len());
+        serving.abort();
+    }
+}

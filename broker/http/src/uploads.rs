@@ -1,0 +1,100 @@
+//! Limits the memory that the bodies of requests use together.
+//!
+//! A body is collected in memory before its request is handled. Clients can send many bodies without their last bytes, so the size of each is
+//! not enough of a limit.
+
+use super::error::{ErrorAnswer, ErrorKind};
+use axum::body::{Body, Bytes, HttpBody};
+use axum::extract::{Request, State};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use futures::{Stream, StreamExt};
+use millrace_config::bundle::MAX_COMPONENT;
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// The most bytes of all bodies together.
+const MOST: usize = 2 * MAX_COMPONENT;
+
+/// The bytes that bodies may still use.
+pub(super) fn budget() -> Arc<Semaphore> {
+    Arc::new(Semaphore::new(MOST))
+}
+
+#[derive(Debug, Default)]
+struct Taken {
+    permit: Option<OwnedSemaphorePermit>,
+    is_refused: bool,
+}
+
+impl Taken {
+    /// Takes more bytes. Returns false if the budget has too few.
+    fn add(&mut self, budget: &Arc<Semaphore>, bytes: usize) -> bool {
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        match (Arc::clone(budget).try_acquire_many_owned(bytes), &mut self.permit) {
+            (Ok(more), Some(permit)) => permit.merge(more),
+            (Ok(more), permit) => *permit = Some(more),
+            (Err(_), _) => self.is_refused = true,
+        }
+        !self.is_refused
+    }
+}
+
+/// Counts the body of a request until it is answered. Refuses the request if all bodies together become too large.
+pub(super) async fn limit(State(budget): State<Arc<Semaphore>>, request: Request, next: Next) -> Response {
+    let (parts, body) = request.into_parts();
+    if body.is_end_stream() {
+        return next.run(Request::from_parts(parts, body)).await;
+    }
+    let taken = Arc::<Mutex<Taken>>::default();
+    let body = Body::from_stream(counted(body, budget, Arc::clone(&taken)));
+    let response = next.run(Request::from_parts(parts, body)).await;
+    if taken.lock().unwrap_or_else(PoisonError::into_inner).is_refused {
+        let error = "the broker is receiving too many uploads at the same time; try again later";
+        return ErrorAnswer::new(ErrorKind::Unavailable, error).into_response();
+    }
+    response
+}
+
+fn counted(
+    body: Body,
+    budget: Arc<Semaphore>,
+    taken: Arc<Mutex<Taken>>,
+) -> impl Stream<Item = Result<Bytes, axum::Error>> + Send {
+    body.into_data_stream().map(move |chunk| {
+        let chunk = chunk?;
+        if taken.lock().unwrap_or_else(PoisonError::into_inner).add(&budget, chunk.len()) {
+            Ok(chunk)
+        } else {
+            Err(axum::Error::new(io::Error::from(io::ErrorKind::OutOfMemory)))
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::Port;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpStream;
+
+    #[tokio::test]
+    async fn uploads_that_wait_for_their_last_bytes_do_not_add_up() {
+        let port = Port::open(None).await;
+        let mut open = Vec::new();
+        for upload in 0..3 {
+            let mut stream = TcpStream::connect(port.base.trim_start_matches("http://")).await.unwrap();
+            let head = "PUT /v1/plugins/x/1.0.0 HTTP/1.1\r\nhost: localhost\r\ncontent-length: 60000001\r\n\r\n";
+            stream.write_all(head.as_bytes()).await.unwrap();
+            // The broker may answer and close the connection before it has read everything.
+            let sent = stream.write_all(&vec![0; 60_000_000]).await;
+            assert!(sent.is_ok() || upload == 2, "{sent:?}");
+            open.push(stream);
+        }
+        let mut answer = Vec::new();
+        let ended = tokio::time::timeout(std::time::Duration::from_secs(30), open[2].read_to_end(&mut answer)).await;
+        assert!(ended.is_ok(), "the third upload is refused");
+        drop(open);
+        port.push("mask", "1.2.0").await;
+    }
+}

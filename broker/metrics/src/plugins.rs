@@ -1,0 +1,462 @@
+//! Metrics of plugins, for each attachment and for each topic.
+//!
+//! A pipeline holds the [`PluginMetrics`] of its attachments. When a topic file is applied again, the old and the new
+//! pipeline share them, so the counters continue. Their series are removed when the last pipeline drops them.
+
+use super::balance::{self, BalanceCounter, Labels, RecordBalance};
+use super::{Durations, PluginUsage};
+use millrace_model::{LeaderEpoch, Offset, PartitionId};
+use millrace_plugin_host::Fault;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::registry::Registry;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+/// Returns the number of offsets that a plugin at the stage follow has yet to process in one partition.
+pub type PartitionLag = dyn Fn() -> u64 + Send + Sync;
+
+/// The position of a plugin at the stage follow in a partition, with the leader epoch under which it is committed.
+type Position = (Offset, LeaderEpoch);
+
+/// The metrics of one attachment, updated once for each batch.
+#[derive(Debug)]
+pub struct PluginMetrics {
+    /// Calls of the guest.
+    pub calls: Counter,
+    /// Records passed to the plugin.
+    pub records: Counter,
+    /// Records that the plugin returned, changed or not. They count with their balance.
+    kept: Counter,
+    /// Records that the plugin changed.
+    pub changed: Counter,
+    /// Records that the plugin dropped.
+    pub dropped: Counter,
+    /// Records that the plugin refused, under any fault policy.
+    pub refused: Counter,
+    /// Records on which the plugin failed, under any fault policy.
+    pub failed: Counter,
+    /// Bytes of the records that were passed to the plugin, without compression.
+    pub received_bytes: Counter,
+    /// Bytes of those that it returned.
+    pub returned_bytes: Counter,
+    /// The memory of its idle instances after the last batch, in bytes.
+    pub memory: Gauge,
+    /// The time that each batch spent in the plugin, over all calls.
+    pub seconds: Durations,
+    balance: BalanceCounter,
+    /// The transactions whose commit has begun, and is not known to have succeeded. They outlive the tasks that began them.
+    in_doubt: Mutex<BTreeMap<PartitionId, (Position, RecordBalance)>>,
+    /// One counter for each kind of fault, so that each series exists before the first fault.
+    faults: BTreeMap<&'static str, Counter>,
+    /// They are read for each scrape, so the lag also grows while the plugin is paused or has stopped.
+    lags: Mutex<Vec<Weak<PartitionLag>>>,
+    label: PluginLabel,
+    families: Arc<PluginFamilies>,
+}
+
+impl PluginMetrics {
+    /// Counts records whose outcomes are final.
+    pub fn count(&self, balance: RecordBalance) {
+        self.kept.inc_by(balance.results);
+        self.balance.add(balance);
+    }
+
+    /// Notes that the records before a position are about to be committed. [`Self::settle`] counts them.
+    pub fn committing(&self, partition: PartitionId, position: Position, balance: RecordBalance) {
+        self.in_doubt.lock().unwrap_or_else(PoisonError::into_inner).insert(partition, (position, balance));
+    }
+
+    /// Counts the last transaction of a partition if its position is the committed one, and forgets it otherwise. A commit can succeed although
+    /// its task gets an error or is replaced, so each task also calls this with the position that it finds.
+    pub fn settle(&self, partition: PartitionId, committed: Option<Position>) {
+        let last = self.in_doubt.lock().unwrap_or_else(PoisonError::into_inner).remove(&partition);
+        if let Some((_, balance)) = last.filter(|(position, _)| Some(*position) == committed) {
+            self.count(balance);
+        }
+    }
+
+    /// Counts a fault: a trap, an exceeded limit or an invalid result for a single record, or a failure of the host.
+    pub fn fault(&self, kind: &'static str) {
+        if let Some(counter) = self.faults.get(kind) {
+            counter.inc();
+        }
+    }
+
+    /// Adds a partition to the lag of the attachment, until the caller drops `lag`.
+    pub fn add_lag(&self, lag: &Arc<PartitionLag>) {
+        let mut lags = self.lags.lock().unwrap_or_else(PoisonError::into_inner);
+        lags.retain(|lag| lag.strong_count() > 0);
+        lags.push(Arc::downgrade(lag));
+    }
+
+    fn lag(&self) -> Option<u64> {
+        let lags = self.lags.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        lags.iter().filter_map(Weak::upgrade).map(|lag| lag()).reduce(u64::saturating_add)
+    }
+
+    /// Returns what the attachment has done so far.
+    pub fn usage(&self) -> PluginUsage {
+        let PluginLabel { plugin, topic, stage, attachment } = self.label.clone();
+        PluginUsage {
+            topic,
+            plugin,
+            stage: stage.to_owned(),
+            attachment,
+            task: None,
+            balance: self.balance.get(),
+            seconds: self.seconds.sum().as_secs_f64(),
+            records: self.records.get(),
+            kept: self.kept.get(),
+            dropped: self.dropped.get(),
+            refused: self.refused.get(),
+            failed: self.failed.get(),
+            bytes: self.received_bytes.get(),
+            memory_bytes: self.memory.get().cast_unsigned(),
+            lag: self.lag(),
+        }
+    }
+
+    fn new(families: &Arc<PluginFamilies>, label: PluginLabel) -> Self {
+        Self {
+            calls: families.calls.get_or_create_owned(&label),
+            records: families.records.get_or_create_owned(&label),
+            kept: families.kept.get_or_create_owned(&label),
+            changed: families.changed.get_or_create_owned(&label),
+            dropped: families.dropped.get_or_create_owned(&label),
+            refused: families.refused.get_or_create_owned(&label),
+            failed: families.failed.get_or_create_owned(&label),
+            received_bytes: families.received_bytes.get_or_create_owned(&label),
+            returned_bytes: families.returned_bytes.get_or_create_owned(&label),
+            memory: families.memory.get_or_create_owned(&label),
+            seconds: families.seconds.get_or_create_owned(&label),
+            faults: Fault::KINDS
+                .iter()
+                .map(|kind| (*kind, families.faults.get_or_create_owned(&label.with_kind(kind))))
+                .collect(),
+            balance: BalanceCounter::default(),
+            in_doubt: Mutex::default(),
+            lags: Mutex::default(),
+            families: Arc::clone(families),
+            label,
+        }
+    }
+}
+
+impl Drop for PluginMetrics {
+    fn drop(&mut self) {
+        let mut live = self.families.live();
+        // Another pipeline of the same attachment may have started since the last one ended.
+        if live.attachments.get(&self.label).is_some_and(|holder| holder.strong_count() > 0) {
+            return;
+        }
+        live.attachments.remove(&self.label);
+        self.families.seconds.remove(&self.label);
+        self.families.memory.remove(&self.label);
+        for (.., family) in self.families.counters() {
+            family.remove(&self.label);
+        }
+        for kind in self.faults.keys() {
+            self.families.faults.remove(&self.label.with_kind(kind));
+        }
+    }
+}
+
+/// The metrics of one topic's pipeline, updated once for each batch.
+#[derive(Debug)]
+pub struct PipelineMetrics {
+    /// Batches that entered the pipeline.
+    pub batches: Counter,
+    /// Batches that a plugin refused.
+    pub refused: Counter,
+    /// Nanoseconds that batches waited for a guest thread.
+    pub waited: Counter,
+    label: TopicLabel,
+    families: Arc<PluginFamilies>,
+}
+
+impl PipelineMetrics {
+    fn new(families: &Arc<PluginFamilies>, label: TopicLabel) -> Self {
+        Self {
+            batches: families.batches.get_or_create_owned(&label),
+            refused: families.refused_batches.get_or_create_owned(&label),
+            waited: families.waited.get_or_create_owned(&label),
+            families: Arc::clone(families),
+            label,
+        }
+    }
+}
+
+impl Drop for PipelineMetrics {
+    fn drop(&mut self) {
+        let mut live = self.families.live();
+        if live.pipelines.get(&self.label).is_some_and(|holder| holder.strong_count() > 0) {
+            return;
+        }
+        live.pipelines.remove(&self.label);
+        let PluginFamilies { batches, refused_batches, waited, .. } = &*self.families;
+        for family in [batches, refused_batches, waited] {
+            family.remove(&self.label);
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, EncodeLabelSet)]
+struct PluginLabel {
+    plugin: String,
+    topic: String,
+    stage: &'static str,
+    /// The position among the topic's attachments of the same plugin, from 1.
+    attachment: u32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct FaultLabel {
+    plugin: String,
+    topic: String,
+    stage: &'static str,
+    attachment: u32,
+    kind: &'static str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, EncodeLabelSet)]
+struct TopicLabel {
+    topic: String,
+}
+
+impl PluginLabel {
+    fn without_attachment(&self) -> Labels {
+        vec![("plugin", self.plugin.clone()), ("topic", self.topic.clone()), ("stage", self.stage.to_owned())]
+    }
+
+    fn with_kind(&self, kind: &'static str) -> FaultLabel {
+        let Self { plugin, topic, stage, attachment } = self.clone();
+        FaultLabel { plugin, topic, stage, attachment, kind }
+    }
+}
+
+#[derive(Debug, Default)]
+struct LiveMetrics {
+    attachments: BTreeMap<PluginLabel, Weak<PluginMetrics>>,
+    pipelines: BTreeMap<TopicLabel, Weak<PipelineMetrics>>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct PluginFamilies {
+    calls: Family<PluginLabel, Counter>,
+    records: Family<PluginLabel, Counter>,
+    kept: Family<PluginLabel, Counter>,
+    changed: Family<PluginLabel, Counter>,
+    dropped: Family<PluginLabel, Counter>,
+    refused: Family<PluginLabel, Counter>,
+    failed: Family<PluginLabel, Counter>,
+    received_bytes: Family<PluginLabel, Counter>,
+    returned_bytes: Family<PluginLabel, Counter>,
+    memory: Family<PluginLabel, Gauge>,
+    seconds: Family<PluginLabel, Durations>,
+    faults: Family<FaultLabel, Counter>,
+    batches: Family<TopicLabel, Counter>,
+    refused_batches: Family<TopicLabel, Counter>,
+    waited: Family<TopicLabel, Counter>,
+    live: Mutex<LiveMetrics>,
+}
+
+impl PluginFamilies {
+    fn live(&self) -> MutexGuard<'_, LiveMetrics> {
+        self.live.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the metrics of all attachments. Dropping them can take the lock, so they are collected first.
+    pub(super) fn attachments(&self) -> Vec<Arc<PluginMetrics>> {
+        self.live().attachments.values().filter_map(Weak::upgrade).collect()
+    }
+
+    pub(super) fn attachment(
+        self: &Arc<Self>,
+        plugin: &str,
+        topic: &str,
+        stage: &'static str,
+        attachment: usize,
+    ) -> Arc<PluginMetrics> {
+        let attachment = u32::try_from(attachment).unwrap_or(u32::MAX);
+        let label = PluginLabel { plugin: plugin.to_owned(), topic: topic.to_owned(), stage, attachment };
+        let mut live = self.live();
+        if let Some(known) = live.attachments.get(&label).and_then(Weak::upgrade) {
+            return known;
+        }
+        let metrics = Arc::new(PluginMetrics::new(self, label.clone()));
+        live.attachments.insert(label, Arc::downgrade(&metrics));
+        metrics
+    }
+
+    pub(super) fn pipeline(self: &Arc<Self>, topic: &str) -> Arc<PipelineMetrics> {
+        let label = TopicLabel { topic: topic.to_owned() };
+        let mut live = self.live();
+        if let Some(known) = live.pipelines.get(&label).and_then(Weak::upgrade) {
+            return known;
+        }
+        let metrics = Arc::new(PipelineMetrics::new(self, label.clone()));
+        live.pipelines.insert(label, Arc::downgrade(&metrics));
+        metrics
+    }
+
+    /// Returns the counters of attachments with their names and descriptions.
+    const fn counters(&self) -> [(&'static str, &'static str, &Family<PluginLabel, Counter>); 9] {
+        [
+            ("calls", "Calls of a plugin", &self.calls),
+            ("records", "Records passed to a plugin", &self.records),
+            ("kept", "Records that a plugin returned", &self.kept),
+            ("changed", "Records that a plugin changed", &self.changed),
+            ("dropped", "Records that a plugin dropped", &self.dropped),
+            ("refused", "Records that a plugin refused", &self.refused),
+            ("failed", "Records on which a plugin failed", &self.failed),
+            ("received_bytes", "Bytes of the records passed to a plugin", &self.received_bytes),
+            ("returned_bytes", "Bytes of the records that a plugin returned", &self.returned_bytes),
+        ]
+    }
+
+    pub(super) fn register(self: &Arc<Self>, registry: &mut Registry) {
+        registry.register_collector(Box::new(SampledMetrics(Arc::clone(self))));
+        for (name, help, family) in self.counters() {
+            registry.register(format!("millrace_plugin_{name}"), help, family.clone());
+        }
+        registry.register(
+            "millrace_plugin_memory_bytes",
+            "Memory of a plugin after its last batch",
+            self.memory.clone(),
+        );
+        registry.register("millrace_plugin_seconds", "Time that batches spent in a plugin", self.seconds.clone());
+        registry.register(
+            "millrace_plugin_faults",
+            "Faults of a plugin on single records, and failures of its host",
+            self.faults.clone(),
+        );
+        for (name, help, family) in [
+            ("batches", "Batches that a topic's plugins processed", &self.batches),
+            ("refused_batches", "Batches that a topic's plugins refused", &self.refused_batches),
+            ("wait_nanoseconds", "Nanoseconds that batches waited for a plugin thread", &self.waited),
+        ] {
+            registry.register(format!("millrace_pipeline_{name}"), help, family.clone());
+        }
+    }
+}
+
+/// The metrics of attachments that are read for each scrape.
+#[derive(Debug)]
+struct SampledMetrics(Arc<PluginFamilies>);
+
+impl Collector for SampledMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let attachments = self.0.attachments();
+        let (mut balances, mut times) = (Vec::new(), BTreeMap::<Labels, Duration>::new());
+        for metrics in &attachments {
+            let mut labels = metrics.label.without_attachment();
+            *times.entry(labels.clone()).or_default() += metrics.seconds.sum();
+            labels.push(("attachment", metrics.label.attachment.to_string()));
+            balances.push((labels, metrics.balance.get()));
+        }
+        balance::encode(&mut encoder, "plugin", &balances)?;
+        let help = "Nanoseconds that batches spent in a plugin, for all of its attachments to a topic at a stage";
+        let mut family = encoder.encode_descriptor("millrace_plugin_nanoseconds", help, None, MetricType::Counter)?;
+        for (labels, time) in times {
+            ConstCounter::new(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX))
+                .encode(family.encode_family(&labels)?)?;
+        }
+        let help =
+            "Offsets that a plugin at the stage follow has yet to process in the partitions that this node leads";
+        let mut family = encoder.encode_descriptor("millrace_plugin_lag", help, None, MetricType::Gauge)?;
+        for metrics in attachments {
+            let Some(lag) = metrics.lag() else { continue };
+            ConstGauge::new(i64::try_from(lag).unwrap_or(i64::MAX)).encode(family.encode_family(&metrics.label)?)?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) struct PluginMemory<F> {
+    pub(super) limit: u64,
+    pub(super) used: F,
+}
+
+impl<F> fmt::Debug for PluginMemory<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PluginMemory").field("limit", &self.limit).finish_non_exhaustive()
+    }
+}
+
+impl<F: Fn() -> u64 + Send + Sync + 'static> Collector for PluginMemory<F> {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        for (name, help, bytes) in [
+            ("millrace_builtins_memory_bytes", "Memory of all instances of plugins", (self.used)()),
+            ("millrace_builtins_memory_limit_bytes", "Memory limit of all instances of plugins", self.limit),
+        ] {
+            let gauge = ConstGauge::new(i64::try_from(bytes).unwrap_or(i64::MAX));
+            gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Metrics;
+
+    #[test]
+    fn two_pipelines_of_one_attachment_count_together_and_the_last_takes_the_labels_away() {
+        let metrics = Metrics::new();
+        let old = metrics.plugin("mask@1", "orders", "produce", 1);
+        old.records.inc_by(3);
+        let new = metrics.plugin("mask@1", "orders", "produce", 1);
+        new.records.inc_by(4);
+        drop(old);
+        let label = r#"{plugin="mask@1",topic="orders",stage="produce",attachment="1"}"#;
+        assert!(
+            metrics.encode().contains(&format!("millrace_plugin_records_total{label} 7\n")),
+            "{}",
+            metrics.encode()
+        );
+        drop(new);
+        assert!(!metrics.encode().contains("mask@1"));
+    }
+
+    #[test]
+    fn a_transaction_counts_once_and_only_if_its_position_is_committed() {
+        let plugin = Metrics::new().plugin("copy@1", "orders", "follow", 1);
+        let (partition, position) = (PartitionId::new(0), |offset| (Offset::new(offset), LeaderEpoch::new(2)));
+        for (found, written) in [(None, 0), (Some(position(3)), 0), (Some(position(8)), 5)] {
+            plugin.committing(partition, position(8), RecordBalance::all_written(5));
+            plugin.settle(partition, found);
+            plugin.settle(partition, Some(position(8)));
+            assert_eq!((plugin.usage().balance, plugin.usage().kept), (RecordBalance::all_written(written), written));
+        }
+    }
+
+    #[test]
+    fn faults_are_counted_by_kind_and_waiting_by_topic() {
+        let metrics = Metrics::new();
+        let plugin = metrics.plugin("mask@1", "orders", "produce", 1);
+        plugin.fault("trap");
+        plugin.fault("time");
+        plugin.fault("time");
+        let pipeline = metrics.pipeline("orders");
+        pipeline.waited.inc_by(1500);
+        let text = metrics.encode();
+        let label = r#"plugin="mask@1",topic="orders",stage="produce",attachment="1""#;
+        for line in [
+            format!("millrace_plugin_faults_total{{{label},kind=\"time\"}} 2\n"),
+            format!("millrace_plugin_faults_total{{{label},kind=\"trap\"}} 1\n"),
+            "millrace_pipeline_wait_nanoseconds_total{topic=\"orders\"} 1500\n".to_owned(),
+        ] {
+            assert!(text.contains(&line), "{line} in {text}");
+        }
+        drop((plugin, pipeline));
+        assert!(!metrics.encode().contains("orders"));
+    }
+}

@@ -1,0 +1,309 @@
+//! Metrics that are read for each scrape: the state of the replication, offsets and sizes of partitions, committed
+//! offsets of consumer groups, and disk space.
+//!
+//! Offsets and lag have the names of `kafka_exporter`, and log sizes and replication those of Kafka's JMX exporter, so
+//! existing dashboards and alerts work.
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelValue, EncodeMetric, LabelValueEncoder};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::gauge::ConstGauge;
+use std::collections::BTreeMap;
+use std::fmt::{self, Write};
+use std::sync::Arc;
+
+/// The most partitions, and the most committed offsets, that have series of their own. Totals include all partitions.
+pub const MOST_SERIES: usize = 10_000;
+
+/// The values of one scrape.
+#[derive(Debug, Default)]
+pub struct Snapshot {
+    /// The state of the replication.
+    pub replication: ReplicationSample,
+    /// The partitions of this node.
+    pub partitions: Vec<PartitionSample>,
+    /// The committed offsets of the groups that this node coordinates.
+    pub committed: Vec<CommittedOffset>,
+    /// Each data directory with the size and the free space of its volume in bytes.
+    pub volumes: Vec<(String, (u64, u64))>,
+    /// The number of data directories that have failed or are full.
+    pub offline_directories: u64,
+    /// Each kind of problem, with the subjects that have it.
+    pub problems: Vec<(&'static str, Vec<String>)>,
+}
+
+/// The state of the replication. As in Kafka, every partition is counted by one node, so that operators can add the values
+/// of all nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReplicationSample {
+    /// The index of the last metadata change that this node has applied.
+    pub metadata_index: u64,
+    /// Whether this node is the controller.
+    pub is_controller: bool,
+    /// Partitions without a leader. Only the controller counts them.
+    pub offline: u64,
+    /// Fenced brokers. Only the controller counts them.
+    pub fenced_brokers: u64,
+    /// Partitions that this node leads.
+    pub led: u64,
+    /// Partitions that this node leads, with replicas that are not in sync.
+    pub under_replicated: u64,
+    /// Partitions that this node leads, with fewer in-sync replicas than `min.insync.replicas`.
+    pub under_min_isr: u64,
+}
+
+/// A partition of this node.
+#[derive(Clone, Debug)]
+pub struct PartitionSample {
+    /// The topic.
+    pub topic: Arc<str>,
+    /// The partition's number.
+    pub partition: i32,
+    /// The first offset of the log.
+    pub log_start: i64,
+    /// The offset after the last record that consumers can read.
+    pub high_watermark: i64,
+    /// The size of the log's segments in bytes.
+    pub bytes: u64,
+}
+
+/// An offset that a consumer group has committed.
+#[derive(Clone, Debug)]
+pub struct CommittedOffset {
+    /// The group.
+    pub group: Arc<str>,
+    /// The topic.
+    pub topic: Arc<str>,
+    /// The topic that has the records: the source of a view, or else the topic itself.
+    pub source: Arc<str>,
+    /// The partition's number.
+    pub partition: i32,
+    /// The offset of the next record that the group will read.
+    pub offset: i64,
+}
+
+/// A label value, escaped for the text format. Clients choose the names of their groups.
+struct Escaped<'a>(&'a str);
+
+impl EncodeLabelValue for Escaped<'_> {
+    fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> fmt::Result {
+        for character in self.0.chars() {
+            match character {
+                '"' => encoder.write_str("\\\"")?,
+                '\\' => encoder.write_str("\\\\")?,
+                '\n' => encoder.write_str("\\n")?,
+                other => encoder.write_char(other)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+type Labels<'a> = Vec<(&'static str, Escaped<'a>)>;
+
+/// Writes a family of gauges.
+fn family<'a>(
+    encoder: &mut DescriptorEncoder<'_>,
+    name: &str,
+    help: &str,
+    values: impl Iterator<Item = (Labels<'a>, u64)>,
+) -> fmt::Result {
+    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+    for (labels, value) in values {
+        gauge(value).encode(family.encode_family(&labels)?)?;
+    }
+    Ok(())
+}
+
+fn single(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: u64) -> fmt::Result {
+    gauge(value).encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)
+}
+
+fn gauge(value: u64) -> ConstGauge<i64> {
+    ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX))
+}
+
+fn offset(offset: i64) -> u64 {
+    u64::try_from(offset).unwrap_or(0)
+}
+
+impl Snapshot {
+    fn encode_replication(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let sample = &self.replication;
+        for (name, help, value) in [
+            ("millrace_metadata_index", "The last metadata change that this node has applied", sample.metadata_index),
+            (
+                "kafka_controller_kafkacontroller_activecontrollercount",
+                "1 if this node is the controller",
+                sample.is_controller.into(),
+            ),
+            (
+                "kafka_controller_kafkacontroller_offlinepartitionscount",
+                "Partitions without a leader, on the controller",
+                sample.offline,
+            ),
+            (
+                "kafka_controller_kafkacontroller_fencedbrokercount",
+                "Brokers that cannot lead partitions, on the controller",
+                sample.fenced_brokers,
+            ),
+            ("kafka_server_replicamanager_leadercount", "Partitions that this node leads", sample.led),
+            (
+                "kafka_server_replicamanager_underreplicatedpartitions",
+                "Partitions that this node leads, with replicas that are not in sync",
+                sample.under_replicated,
+            ),
+            (
+                "kafka_server_replicamanager_underminisrpartitioncount",
+                "Partitions that this node leads, with fewer in-sync replicas than min.insync.replicas",
+                sample.under_min_isr,
+            ),
+        ] {
+            single(encoder, name, help, value)?;
+        }
+        Ok(())
+    }
+
+    fn encode_partitions(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let numbers: Vec<String> = self.partitions.iter().map(|it| it.partition.to_string()).collect();
+        let each = |value: fn(&PartitionSample) -> u64| {
+            let shown = self.partitions.iter().zip(&numbers).take(MOST_SERIES);
+            shown.map(move |(it, number)| {
+                (vec![("topic", Escaped(&it.topic)), ("partition", Escaped(number))], value(it))
+            })
+        };
+        let name = "kafka_topic_partition_current_offset";
+        family(encoder, name, "End offset of a partition", each(|it| offset(it.high_watermark)))?;
+        let name = "kafka_topic_partition_oldest_offset";
+        family(encoder, name, "First offset of a partition", each(|it| offset(it.log_start)))?;
+        family(encoder, "kafka_log_log_size", "Bytes of a partition's log", each(|it| it.bytes))?;
+        single(encoder, "millrace_partitions", "Partitions of this node", self.partitions.len() as u64)?;
+        let bytes = self.partitions.iter().map(|it| it.bytes).sum();
+        single(encoder, "millrace_log_bytes", "Bytes of all logs of this node", bytes)
+    }
+
+    /// A kind that nothing has gets a series without a subject, so that a healthy node can be told from one that is not scraped.
+    fn encode_problems(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let series = self.problems.iter().flat_map(|(code, subjects)| {
+            let subjects =
+                subjects.iter().map(|subject| (subject.as_str(), 1)).chain(subjects.is_empty().then_some(("", 0)));
+            subjects.map(|(subject, value)| (vec![("code", Escaped(code)), ("subject", Escaped(subject))], value))
+        });
+        family(
+            encoder,
+            "millrace_problems",
+            "1 for each entry in this node's list of problems",
+            series.take(MOST_SERIES),
+        )
+    }
+
+    fn encode_groups(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let ends: BTreeMap<(&str, i32), i64> =
+            self.partitions.iter().map(|it| ((&*it.topic, it.partition), it.high_watermark)).collect();
+        let numbers: Vec<String> = self.committed.iter().map(|it| it.partition.to_string()).collect();
+        let each = || {
+            self.committed.iter().zip(&numbers).take(MOST_SERIES).map(|(it, number)| {
+                let group = ("consumergroup", Escaped(&it.group));
+                (vec![group, ("topic", Escaped(&it.topic)), ("partition", Escaped(number))], it)
+            })
+        };
+        let offsets = each().map(|(labels, it)| (labels, offset(it.offset)));
+        family(encoder, "kafka_consumergroup_current_offset", "Offset that a group has committed", offsets)?;
+        // The end offset is known only for partitions of this node.
+        let lags = each().filter_map(|(labels, it)| {
+            let end = ends.get(&(&*it.source, it.partition))?;
+            Some((labels, offset(end.saturating_sub(it.offset))))
+        });
+        family(
+            encoder,
+            "kafka_consumergroup_lag",
+            "Offsets from the committed one to the end; those of dropped records count, too",
+            lags,
+        )
+    }
+}
+
+impl Collector for Snapshot {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        self.encode_replication(&mut encoder)?;
+        self.encode_partitions(&mut encoder)?;
+        self.encode_groups(&mut encoder)?;
+        self.encode_problems(&mut encoder)?;
+        let each = |value: fn(&(u64, u64)) -> u64| {
+            self.volumes.iter().map(move |(path, space)| (vec![("directory", Escaped(path))], value(space)))
+        };
+        family(&mut encoder, "millrace_disk_bytes", "Size of a data directory's volume", each(|space| space.0))?;
+        family(
+            &mut encoder,
+            "millrace_disk_free_bytes",
+            "Free space of a data directory's volume",
+            each(|space| space.1),
+        )?;
+        let name = "kafka_log_logmanager_offlinelogdirectorycount";
+        single(&mut encoder, name, "Data directories that have failed or are full", self.offline_directories)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Metrics;
+
+    #[test]
+    fn lag_is_the_distance_to_the_end_and_labels_cannot_forge_a_line() {
+        let partition = |topic: &str, partition, high_watermark| PartitionSample {
+            topic: topic.into(),
+            partition,
+            log_start: 3,
+            high_watermark,
+            bytes: 70,
+        };
+        let committed = |group: &str, topic: &str, partition, offset| CommittedOffset {
+            group: group.into(),
+            topic: topic.into(),
+            source: if topic == "orders-public" { "orders" } else { topic }.into(),
+            partition,
+            offset,
+        };
+        let text = Metrics::new().encode_with(Snapshot {
+            partitions: vec![partition("orders", 0, 10), partition("orders", 1, 12)],
+            committed: vec![
+                committed("g", "orders", 0, 4),
+                committed("g", "orders-public", 0, 1),
+                // The log was truncated since the commit.
+                committed("g", "orders", 1, 20),
+                committed("g", "elsewhere", 0, 5),
+                committed("\"} 1\nforged 2 \\", "orders", 0, 10),
+            ],
+            volumes: vec![("/data".to_owned(), (1000, 400))],
+            ..Snapshot::default()
+        });
+        for line in [
+            r#"kafka_topic_partition_current_offset{topic="orders",partition="1"} 12"#,
+            r#"kafka_topic_partition_oldest_offset{topic="orders",partition="0"} 3"#,
+            r#"kafka_log_log_size{topic="orders",partition="0"} 70"#,
+            "millrace_partitions 2",
+            "millrace_log_bytes 140",
+            r#"kafka_consumergroup_lag{consumergroup="g",topic="orders",partition="0"} 6"#,
+            r#"kafka_consumergroup_lag{consumergroup="g",topic="orders",partition="1"} 0"#,
+            r#"kafka_consumergroup_lag{consumergroup="g",topic="orders-public",partition="0"} 9"#,
+            r#"kafka_consumergroup_current_offset{consumergroup="g",topic="elsewhere",partition="0"} 5"#,
+            r#"kafka_consumergroup_lag{consumergroup="\"} 1\nforged 2 \\",topic="orders",partition="0"} 0"#,
+            r#"millrace_disk_free_bytes{directory="/data"} 400"#,
+        ] {
+            assert!(text.lines().any(|it| it == line), "{line} in {text}");
+        }
+        assert!(!text.contains(r#"lag{consumergroup="g",topic="elsewhere""#), "{text}");
+        assert!(text.ends_with("# EOF\n") && text.matches("# EOF").count() == 1);
+    }
+
+    #[test]
+    fn the_number_of_series_is_bounded_and_the_totals_are_not() {
+        let partition =
+            |partition| PartitionSample { topic: "t".into(), partition, log_start: 0, high_watermark: 0, bytes: 1 };
+        let partitions = (0..MOST_SERIES as i32 + 5).map(partition).collect();
+        let text = Metrics::new().encode_with(Snapshot { partitions, ..Snapshot::default() });
+        assert_eq!(text.lines().filter(|line| line.starts_with("kafka_log_log_size{")).count(), MOST_SERIES);
+        assert!(text.contains(&format!("millrace_log_bytes {}\n", MOST_SERIES + 5)));
+    }
+}

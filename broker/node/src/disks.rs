@@ -1,0 +1,114 @@
+//! Full and failed disks: which files can use the reserve of a data directory, and which directories need a person.
+
+use super::{CLUSTER_DIR, PLUGINS_DIR};
+use millrace_config::NodeOptions;
+use millrace_metadata::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use millrace_model::NodeId;
+use millrace_partition::{Directory, Partitions};
+use millrace_problems::{Code, Problems, Slot};
+use millrace_storage::data_dir::Condition;
+use millrace_storage::io::{Disk, Priority, ReservingDisk};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often the directories are examined.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Returns the disk with a reserve in each data directory.
+pub(super) fn with_reserves(disk: Arc<dyn Disk>, options: &NodeOptions) -> Arc<dyn Disk> {
+    let dirs = [&options.data_dir].into_iter().chain(&options.further_data_dirs).cloned().collect();
+    Arc::new(ReservingDisk::new(disk, dirs, priority))
+}
+
+/// Returns the priority of a file, given its path within a data directory.
+fn priority(path: &Path) -> Option<Priority> {
+    let first = path.iter().next()?.to_str()?;
+    // A consumer cannot join its group without the first, nor read past an open transaction without the second.
+    let is_coordinators =
+        first.rsplit_once('-').is_some_and(|(topic, _)| matches!(topic, CONSUMER_OFFSETS | TRANSACTION_STATE));
+    let extension = path.extension().and_then(|it| it.to_str()).filter(|_| path.iter().count() > 1);
+    match (first, extension) {
+        (CLUSTER_DIR, _) => Some(Priority::Metadata),
+        (PLUGINS_DIR, _) | (_, Some("cleaned")) => None,
+        (_, Some("log")) if !is_coordinators => Some(Priority::Records),
+        (_, Some("log" | "metadata")) => Some(Priority::Reading),
+        _ => Some(Priority::Upkeep),
+    }
+}
+
+/// Returns the subject of the problems of a data directory.
+pub(super) fn subject(node: NodeId, directory: &Path) -> String {
+    let path = std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned());
+    format!("node {node}, directory {}", path.display())
+}
+
+/// Restores the reserves, and lists the directories that are full or have failed. Runs until it is dropped.
+pub(super) async fn watch(node: NodeId, partitions: Partitions, problems: Problems) {
+    let mut listed = BTreeMap::<(Code, String), Slot>::new();
+    loop {
+        let mut before = std::mem::take(&mut listed);
+        for directory in partitions.directories().await {
+            let Some((code, cause, next_step)) = problem(&directory, &partitions) else { continue };
+            let key = (code, subject(node, &directory.path));
+            let slot = before.remove(&key).unwrap_or_else(|| {
+                tracing::error!(directory = %directory.path.display(), cause, next_step, "a data directory needs attention");
+                problems.slot(code, &key.1)
+            });
+            slot.report(cause, next_step);
+            listed.insert(key, slot);
+        }
+        for (code, subject) in before.into_keys() {
+            tracing::info!(problem = code.name(), subject, "a problem of a data directory has ended");
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// Returns the code, the cause and the next step.
+fn problem(directory: &Directory, partitions: &Partitions) -> Option<(Code, String, &'static str)> {
+    let here = || partitions.all().into_iter().filter(|it| Some(it.location().dir) == directory.index);
+    match &directory.condition {
+        Condition::Full => {
+            let mut sizes = BTreeMap::<_, u64>::new();
+            here().for_each(|it| *sizes.entry(Arc::clone(it.topic())).or_default() += it.reader().size());
+            let largest = sizes.into_iter().max_by_key(|(_, bytes)| *bytes);
+            let largest = largest.map(|(topic, bytes)| format!("; its largest topic is {topic} with {bytes} bytes"));
+            let cause = format!("the disk is full, so it takes no records{}", largest.unwrap_or_default());
+            Some((Code::DiskFull, cause, "delete a topic, lower its retention.ms, or add space"))
+        }
+        Condition::Failed(reason) => Some((
+            Code::DiskFailed,
+            format!("the directory cannot be used: {reason}"),
+            "look for the error in the kernel's log; mount, repair or replace the disk, and restart the node",
+        )),
+        Condition::Writable => {
+            let failed = here().find(|it| it.reader().is_failed())?;
+            let cause = format!("a write or a sync of the log {}-{} has failed", failed.topic(), failed.index());
+            Some((Code::DiskFailed, cause, "look for the error in the kernel's log, and restart the node"))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_records_of_coordinators_can_use_the_reserve() {
+        for (path, expected) in [
+            ("orders-0/00000000000000000000.log", Some(Priority::Records)),
+            ("cluster-0/00000000000000000000.log", Some(Priority::Records)),
+            ("__consumer_offsets-1-0/00000000000000000000.log", Some(Priority::Records)),
+            ("__consumer_offsets-1/00000000000000000000.log", Some(Priority::Reading)),
+            ("orders-0/00000000000000000000.index", Some(Priority::Upkeep)),
+            ("orders-0/00000000000000000000.log.cleaned", None),
+            ("log-start-offset-checkpoint.tmp", Some(Priority::Upkeep)),
+            ("cluster/journal", Some(Priority::Metadata)),
+            ("plugins/state/1", None),
+        ] {
+            assert_eq!(priority(Path::new(path)), expected, "{path}");
+        }
+    }
+}

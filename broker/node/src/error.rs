@@ -1,0 +1,64 @@
+//! The errors of a node's start.
+
+use millrace_cluster::{ClusterError, ProposeError};
+use millrace_storage::StorageError;
+use std::path::PathBuf;
+use thiserror::Error;
+
+/// The reason why a node does not start.
+#[derive(Debug, Error)]
+pub enum StartError {
+    /// The data directory contains a cluster, but `meta.properties` is missing or damaged.
+    #[error(
+        "{}/meta.properties is missing or damaged, so the node and the cluster of this data directory are not known: restore the \
+         file from a backup (version=1, node.id, cluster.id, directory.id)",
+        path.display()
+    )]
+    NoIdentity {
+        /// The data directory.
+        path: PathBuf,
+    },
+    /// The data directory cannot be used.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// The cluster's metadata cannot be used.
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    /// The cluster refused a command of the starting node.
+    #[error("the cluster refused a command of this node: {0}")]
+    Propose(#[from] ProposeError),
+    /// The data directory belongs to another node.
+    #[error("{} belongs to node {found}, not to node {asked}: start with --node-id {found}, or with another --data-dir", path.display())]
+    OtherNode {
+        /// The data directory.
+        path: PathBuf,
+        /// The node that it belongs to.
+        found: i32,
+        /// This node.
+        asked: i32,
+    },
+    /// One of several data directories does not fit the others.
+    #[error("data-dir: {} {reason}", path.display())]
+    Directory {
+        /// The data directory.
+        path: PathBuf,
+        /// What is wrong, and the next step.
+        reason: &'static str,
+    },
+    /// The broker configs are not valid.
+    #[error("{0}")]
+    Config(String),
+    /// A socket cannot be bound.
+    #[error("{option} {address}: {source}{}", if source.kind() == std::io::ErrorKind::AddrInUse { ": another program listens there; choose another port" } else { "" })]
+    Listen {
+        /// The option that names the address.
+        option: &'static str,
+        /// The address.
+        address: String,
+        /// The error of the system.
+        source: std::io::Error,
+    },
+    /// Plugins cannot run.
+    #[error("plugins cannot run on this node: {0}")]
+    Plugins(String),
+}

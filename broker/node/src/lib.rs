@@ -1,0 +1,603 @@
+//! A node: starts all modules, connects them, and stops them in reverse order.
+
+mod adopt;
+mod clock;
+mod counters;
+mod descriptors;
+mod directories;
+mod disks;
+mod error;
+mod joining;
+mod metadata;
+mod plugin_store;
+mod problems;
+mod running;
+mod scrape;
+mod seams;
+mod shared_configs;
+mod tasks;
+#[cfg(test)]
+mod tests;
+mod watchdog;
+
+pub use error::StartError;
+pub use running::Running;
+pub use seams::{Seams, new_runtime};
+
+use futures::future::join_all;
+use metadata::AppliedMetadata;
+use millrace_cluster::{ClusterHandle, NodePlugins, NodeRequests, ProposeError, move_changelogs, spread_replicas};
+use millrace_config::kafka_keys::{BrokerKeys, BrokerSettings, TopicSettings};
+use millrace_config::plan::Defaults;
+use millrace_config::{HostPort, NodeOptions};
+use millrace_coordinator::NodeContext;
+use millrace_coordinator::groups::GroupCoordinator;
+use millrace_coordinator::transactions::TxnCoordinator;
+use millrace_http::Applier;
+use millrace_metadata::Command;
+use millrace_metadata::Image;
+use millrace_metrics::Metrics;
+use millrace_model::validate::Rules;
+use millrace_partition::{CleanerOptions, Intervals, Partitions};
+use millrace_plugin_host::{Runtime, RuntimeOptions};
+use millrace_plugins::Plugins;
+use millrace_problems::Problem;
+use millrace_processor::{Connectors, Positions, Processor, StateFiles};
+use millrace_replication::report_lost_records;
+use millrace_server::api::{Context, KafkaApi};
+use millrace_server::context::Parts;
+use millrace_server::net::Listener;
+use millrace_server::{Limits, NodeApi};
+use millrace_storage::StorageError;
+use millrace_storage::clean::CleanOptions;
+use millrace_storage::data_dir::DataDirs;
+use plugin_store::SharedPlugins;
+use problems::Monitor;
+use scrape::Scraper;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tasks::{keep_running, once};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+/// The subdirectory of the data directory for the cluster metadata.
+pub const CLUSTER_DIR: &str = "cluster";
+
+/// The subdirectory of the data directory for the components of plugins.
+const PLUGINS_DIR: &str = "plugins";
+/// The most bytes to which the records of a batch may be decompressed for plugins. This is less than without plugins, because the index of many small
+/// records takes eight times as much memory as the records, on each guest thread.
+const DECOMPRESSED_LIMIT: usize = 64 << 20;
+/// The interval at which partitions that could not be opened are tried again.
+const OPEN_AGAIN: Duration = Duration::from_secs(10);
+
+/// The sockets of a node. They are bound, but do not accept connections yet.
+#[derive(Debug)]
+pub struct Listeners<L> {
+    /// For Kafka clients. `None` if the node does not have the role of a broker.
+    pub clients: Option<L>,
+    /// The address that clients connect to.
+    pub advertised: HostPort,
+    /// For the other nodes. A node with a `[cluster]` table needs it.
+    pub nodes: Option<L>,
+}
+
+/// A running node.
+#[derive(Debug)]
+pub struct Node {
+    dirs: Arc<DataDirs>,
+    monitor: Arc<Monitor>,
+    cluster: ClusterHandle,
+    partitions: Partitions,
+    groups: GroupCoordinator,
+    transactions: TxnCoordinator,
+    metrics: Arc<Metrics>,
+    applier: Arc<Applier>,
+    processor: Processor,
+    connectors: Connectors,
+    stop: watch::Sender<bool>,
+    server: JoinHandle<()>,
+    /// Ends the connections of other nodes.
+    stop_nodes: watch::Sender<bool>,
+    tasks: Vec<JoinHandle<()>>,
+    /// Runs the plugins at the stage follow.
+    following: JoinHandle<()>,
+}
+
+impl Node {
+    /// Starts a node without other nodes on a bound listener. `address` is the advertised address. When this returns, requests are served.
+    ///
+    /// # Errors
+    /// Returns the reason if the node cannot start.
+    pub async fn start<L: Listener>(
+        options: &NodeOptions,
+        seams: Seams,
+        listener: L,
+        address: HostPort,
+    ) -> Result<Self, StartError> {
+        Self::start_on(options, seams, Listeners { clients: Some(listener), advertised: address, nodes: None }).await
+    }
+
+    /// Starts a node on bound listeners. When this returns, requests are served.
+    ///
+    /// # Errors
+    /// Returns the reason if the node cannot start.
+    pub async fn start_on<L: Listener>(
+        options: &NodeOptions,
+        seams: Seams,
+        listeners: Listeners<L>,
+    ) -> Result<Self, StartError> {
+        let seams = Seams { disk: disks::with_reserves(seams.disk, options), ..seams };
+        let mut dirs = DataDirs::open(Arc::clone(&seams.disk), options.data_dir.clone(), &options.further_data_dirs)?;
+        // The other nodes are served first, because they are needed to join the cluster.
+        let requests = NodeRequests::new(options.node_id);
+        let node_api = Arc::new(NodeApi::new(requests.clone()));
+        let (stop_nodes, nodes_stopped) = watch::channel(false);
+        if let Some(listener) = listeners.nodes {
+            tokio::spawn(millrace_server::serve(listener, Arc::clone(&node_api), node_server_options(), nodes_stopped));
+        }
+        let cluster = joining::join(&mut dirs, options, &seams, listeners.advertised, requests).await?;
+        // The nodes compare their wall clocks as they are. All else uses the guarded one.
+        let clock = Arc::new(clock::GuardedClock::of_node(Arc::clone(&seams.clock), &cluster));
+        let seams = Seams { clock: Arc::<clock::GuardedClock>::clone(&clock), ..seams };
+        // Only a registration shows that the node has the newest metadata.
+        if options.cluster.is_some() && options.roles().broker {
+            dirs.prepare(&|dir| directories::remove_moved(dir, &cluster.image(), options, &seams))?;
+        }
+        dirs.prepare(&|dir| adopt::put_in_order(dir, &cluster.image()))?;
+        let dirs = Arc::new(dirs);
+        let is_outdated = cluster.has_outdated_disk();
+        if is_outdated {
+            tracing::error!("the data directory is an old copy; its replicas must catch up before they can lead");
+        }
+        // Before the logs are opened, because that creates their directories.
+        let missing = directories::locate(&dirs, &cluster).await?;
+        report_lost_records(&cluster, |_, at| is_outdated || missing.contains(&at)).await?;
+
+        seams.progress.set("opening the logs of its partitions");
+        let metrics = Arc::new(Metrics::new());
+        let plugins = open_plugins(options, &seams, &cluster, &metrics).await?;
+        let counts = Arc::new(counters::Appends::new(&metrics));
+        let partitions = open_partitions(&dirs, options, &seams, &cluster, &plugins, counts).await?;
+        report_lost_records(&cluster, |topic, at| {
+            partitions.replica(at).is_some_and(|it| {
+                Some(it.reader().end_offset()) < dirs.get(it.location().dir).reached(topic, at.partition)
+            })
+        })
+        .await?;
+        directories::mark_recovered(&dirs, &partitions)?;
+        let limits = limits(&options.settings).await.map_err(|error| StartError::Config(error.to_string()))?;
+        let limits = Arc::new(limits);
+        let mut tasks = background_tasks(options, &cluster, &partitions, &limits, &plugins, &metrics, &seams);
+        let of_clocks = cluster.clone();
+        tasks.push(keep_running("clocks", move || clock::watch(Arc::clone(&clock), of_clocks.clone())));
+
+        let node_context = NodeContext {
+            node: options.node_id,
+            cluster: cluster.clone(),
+            partitions: partitions.clone(),
+            clock: Arc::clone(&seams.clock),
+            random: Arc::clone(&seams.random),
+            offload: Arc::clone(&seams.offload),
+        };
+        let groups = GroupCoordinator::start((&options.settings).into(), node_context.clone());
+        let transactions = TxnCoordinator::start((&options.settings).into(), node_context.clone(), groups.clone());
+        let context = Context::new(Parts {
+            node_context,
+            groups: groups.clone(),
+            transactions: transactions.clone(),
+            keys: options.keys.clone(),
+            settings: options.settings.clone(),
+            node_configs: options.kafka_configs(),
+            metrics: counters::Requests::new(&metrics),
+        });
+        let (stop, stopped) = watch::channel(false);
+        let service = Arc::new(KafkaApi(context));
+        node_api.open(KafkaApi::clone(&service));
+        let parts = millrace_processor::Parts {
+            cluster: cluster.clone(),
+            partitions: partitions.clone(),
+            groups: groups.clone(),
+            transactions: transactions.clone(),
+            plugins: plugins.clone(),
+            keys: options.keys.clone(),
+            clock: Arc::clone(&seams.clock),
+            random: Arc::clone(&seams.random),
+            state_files: StateFiles::open(
+                Arc::clone(&seams.disk),
+                Arc::clone(&seams.offload),
+                options.data_dir.join(PLUGINS_DIR).join("state"),
+                options.plugins.state.of_partition,
+            ),
+            brokers: millrace_processor::Brokers::new(cluster.clone(), Arc::<KafkaApi>::clone(&service)),
+            metrics: Metrics::clone(&metrics),
+        };
+        let positions = Positions::default();
+        let processor = Processor::new(parts, positions.clone());
+        let (for_tasks, for_logs) = (processor.clone(), processor.clone());
+        let following = keep_running("plugins at the stage follow", move || for_tasks.clone().run());
+        tasks.push(keep_running("logs of plugins", move || for_logs.clone().store_logs()));
+        let connectors = processor.connectors();
+        let (running, states) = (connectors.clone(), (cluster.watch(), plugins.runtime().clone()));
+        tasks.push(keep_running("connectors", move || running.clone().run()));
+        metrics
+            .connector_states(options.node_id, move || (Arc::clone(&states.0.borrow()), states.1.connector_memory()));
+        let (clients, serving) = (listeners.clients, server_options(options, limits));
+        let server = tokio::spawn(async move {
+            if let Some(listener) = clients {
+                millrace_server::serve(listener, service, serving, stopped).await;
+            }
+        });
+        if options.cluster.is_some() {
+            seams.progress.set("starting the plugins of its topics");
+            warm(&plugins, &cluster.image()).await;
+        }
+        let plugins = Arc::new(SharedPlugins {
+            plugins,
+            cluster: cluster.clone(),
+            partitions: partitions.clone(),
+            positions,
+            offload: Arc::clone(&seams.offload),
+            uploads: Arc::default(),
+            host_grants: options.plugins.host_grants,
+        });
+        let served: Arc<dyn NodePlugins> = Arc::<SharedPlugins>::clone(&plugins);
+        cluster.serve_plugins(&served);
+        let applier = Arc::new(
+            Applier::new(
+                Arc::new(AppliedMetadata {
+                    cluster: cluster.clone(),
+                    partitions: partitions.clone(),
+                    factors: options.settings.internal_factors(),
+                }),
+                plugins,
+                Arc::clone(&seams.random),
+                Defaults {
+                    partitions: i32::try_from(options.settings.default_partitions).unwrap_or(i32::MAX),
+                    replication_factor: i16::try_from(options.settings.default_replication_factor).unwrap_or(i16::MAX),
+                },
+                options.plugins.state,
+            )
+            .with_connectors(connectors.clone()),
+        );
+        // The logs are open and other nodes are served, so this broker can lead partitions.
+        seams.progress.set("the controller must let this broker lead partitions");
+        cluster.unfence().await;
+        let monitor = Monitor::new(cluster.clone(), Arc::clone(&seams.clock), options.settings.internal_factors());
+        let mut node = Self {
+            dirs,
+            monitor,
+            cluster,
+            partitions,
+            groups,
+            transactions,
+            metrics,
+            applier,
+            processor,
+            connectors,
+            stop,
+            server,
+            stop_nodes,
+            tasks,
+            following,
+        };
+        node.watch_for_problems();
+        Ok(node)
+    }
+
+    fn watch_for_problems(&mut self) {
+        let (monitor, scraper, processor) = (Arc::clone(&self.monitor), self.scraper(), self.processor.clone());
+        self.tasks.push(keep_running("problems", move || Arc::clone(&monitor).run()));
+        self.tasks
+            .push(keep_running("lag of groups", move || problems::watch_groups(scraper.clone(), processor.clone())));
+    }
+
+    /// Returns the handle to the cluster metadata.
+    pub fn cluster(&self) -> &ClusterHandle {
+        &self.cluster
+    }
+
+    /// Returns the partitions of this node.
+    pub fn partitions(&self) -> &Partitions {
+        &self.partitions
+    }
+
+    /// Returns the applier of topic files.
+    pub fn applier(&self) -> &Arc<Applier> {
+        &self.applier
+    }
+
+    /// Returns the problems of this node.
+    pub fn problems(&self) -> Vec<Problem> {
+        self.monitor.of_node()
+    }
+
+    /// Returns the metrics.
+    pub fn metrics(&self) -> &Arc<Metrics> {
+        &self.metrics
+    }
+
+    fn scraper(&self) -> Scraper {
+        Scraper {
+            cluster: self.cluster.clone(),
+            metrics: Arc::clone(&self.metrics),
+            partitions: self.partitions.clone(),
+            groups: self.groups.clone(),
+            monitor: Arc::clone(&self.monitor),
+        }
+    }
+
+    /// Stops the node: ends its connectors, hands its partitions over to other nodes, ends all connections, closes and syncs every log, and marks the shutdown as clean.
+    ///
+    /// # Errors
+    /// Fails if a log cannot be closed. The shutdown is then not marked as clean, so the next start checks the logs.
+    pub async fn shutdown(self) -> Result<(), StorageError> {
+        self.connectors.shutdown().await;
+        self.cluster.leave().await;
+        self.stop.send_replace(true);
+        let _ = self.server.await;
+        self.following.abort();
+        self.transactions.shutdown().await;
+        self.groups.shutdown().await;
+        for task in &self.tasks {
+            task.abort();
+        }
+        let closed = directories::close(&self.dirs, &self.partitions).await;
+        self.cluster.shutdown().await;
+        self.stop_nodes.send_replace(true);
+        closed?;
+        self.dirs.first().mark_clean()
+    }
+}
+
+/// Returns the files and directories of a node that no connector may reach.
+fn private_paths(options: &NodeOptions) -> impl Iterator<Item = PathBuf> {
+    [&options.data_dir].into_iter().chain(&options.further_data_dirs).chain(&options.http_token_file).cloned()
+}
+
+/// Starts the background tasks of a node.
+fn background_tasks(
+    options: &NodeOptions,
+    cluster: &ClusterHandle,
+    partitions: &Partitions,
+    limits: &Arc<Limits>,
+    plugins: &Plugins,
+    metrics: &Metrics,
+    seams: &Seams,
+) -> Vec<JoinHandle<()>> {
+    let (cleaner, cleaner_follows) = watch::channel(cleaner_options(&options.settings));
+    let intervals = Intervals {
+        retention_check: options.settings.retention_check_interval,
+        high_watermarks: options.settings.high_watermark_checkpoint_interval,
+        checkpoint: options.settings.recovery_checkpoint_interval,
+    };
+    let metadata = {
+        let (cluster, partitions) = (cluster.clone(), partitions.clone());
+        move || follow(cluster.clone(), partitions.clone())
+    };
+    let configs = {
+        let (cluster, options, limits) = (cluster.clone(), options.clone(), Arc::clone(limits));
+        let cleaner = Arc::new(cleaner);
+        move || follow_keys(cluster.clone(), options.clone(), Arc::clone(&limits), Arc::clone(&cleaner))
+    };
+    let housekeeping = {
+        let partitions = partitions.clone();
+        move || partitions.clone().keep_house(intervals)
+    };
+    let cleaning = {
+        let partitions = partitions.clone();
+        // The task ends if `log.cleaner.enable` is false.
+        move || once(partitions.clone().keep_clean(cleaner_follows.clone()))
+    };
+    let replication = {
+        let (cluster, partitions) = (cluster.clone(), partitions.clone());
+        let (replication_options, metrics) = ((&options.settings).into(), metrics.in_sync.clone());
+        move || millrace_replication::run(cluster.clone(), partitions.clone(), replication_options, metrics.clone())
+    };
+    let unused_plugins = {
+        let (cluster, plugins) = (cluster.clone(), plugins.clone());
+        move || plugins.clone().remove_unused(cluster.watch())
+    };
+    let missing_plugins = {
+        let (cluster, plugins) = (cluster.clone(), plugins.clone());
+        move || plugins.clone().fetch_missing(cluster.watch())
+    };
+    let disks = {
+        let (node, partitions, problems) = (options.node_id, partitions.clone(), cluster.problems().clone());
+        move || disks::watch(node, partitions.clone(), problems.clone())
+    };
+    let mut tasks = vec![
+        keep_running("metadata", metadata),
+        keep_running("data directories", disks),
+        keep_running("broker configs", configs),
+        keep_running("retention, flushes and checkpoints", housekeeping),
+        keep_running("log cleaner", cleaning),
+        keep_running("unused plugins", unused_plugins),
+    ];
+    if options.cluster.is_some() {
+        tasks.push(keep_running("replication", replication));
+        let (handle, offload) = (cluster.clone(), Arc::clone(&seams.offload));
+        tasks.push(keep_running("moves of changelogs", move || move_changelogs(handle.clone(), Arc::clone(&offload))));
+        let (cluster, keys, offload) = (cluster.clone(), options.keys.clone(), Arc::clone(&seams.offload));
+        let factors = options.settings.internal_factors();
+        let spreading = move || spread_replicas(cluster.clone(), keys.clone(), factors, Arc::clone(&offload));
+        tasks.push(keep_running("spreading of replicas", spreading));
+    }
+    if options.cluster.is_some() && options.roles().broker {
+        tasks.push(keep_running("missing plugins", missing_plugins));
+    }
+    tasks
+}
+
+async fn open_partitions(
+    dirs: &Arc<DataDirs>,
+    options: &NodeOptions,
+    seams: &Seams,
+    cluster: &ClusterHandle,
+    plugins: &Plugins,
+    counts: Arc<counters::Appends>,
+) -> Result<Partitions, StartError> {
+    let defaults = TopicSettings::resolve(&BTreeMap::new(), &options.keys)
+        .map_err(|error| StartError::Config(error.to_string()))?;
+    let partition_options = millrace_partition::Options {
+        disk: Arc::clone(&seams.disk),
+        dirs: Arc::clone(dirs),
+        clock: Arc::clone(&seams.clock),
+        offload: Arc::clone(&seams.offload),
+        keys: options.keys.clone(),
+        defaults,
+        counts,
+        join_requests: Arc::default(),
+    };
+    let partitions = Partitions::new(options.node_id, partition_options, Arc::new(plugins.clone()));
+    partitions.follow(&cluster.image()).await;
+    Ok(partitions)
+}
+
+/// Waits until the plugins of this node's replicas are fetched, compiled and started, so that producers do not wait for that when it leads. One
+/// that fails or takes long does not keep the node from leading other topics.
+async fn warm(plugins: &Plugins, image: &Image) {
+    const LIMIT: Duration = Duration::from_secs(10);
+    let topics = image.topics().filter(|topic| !topic.attachments.is_empty());
+    drop(tokio::time::timeout(LIMIT, join_all(topics.map(|topic| plugins.ready(topic.id)))).await);
+}
+
+fn cleaner_options(settings: &BrokerSettings) -> CleanerOptions {
+    CleanerOptions {
+        enabled: settings.cleaner_enabled,
+        backoff: settings.cleaner_backoff,
+        bytes_per_second: settings.cleaner_bytes_per_second,
+        rounds: CleanOptions {
+            // Clients can set these sizes, and an allocation that fails ends the process. The first limit is also Kafka's.
+            table_bytes: settings.cleaner_table_bytes.min(2 << 30),
+            table_load: f64::from(settings.cleaner_table_load) / 1000.0,
+            io_bytes: usize::try_from(settings.cleaner_io_bytes).unwrap_or(usize::MAX).min(64 << 20),
+            // Every batch that was accepted must be cleanable.
+            decompressed_limit: Rules::default().decompressed_limit,
+            ..CleanOptions::default()
+        },
+    }
+}
+
+/// Applies each new image to the partitions. Partitions that could not be opened, for example because the disk was
+/// full, are tried again.
+async fn follow(cluster: ClusterHandle, partitions: Partitions) {
+    let mut images = cluster.watch();
+    let mut open_again = tokio::time::interval(OPEN_AGAIN);
+    loop {
+        let image = Arc::clone(&images.borrow_and_update());
+        partitions.apply(&image).await;
+        tokio::select! {
+            biased;
+            changed = images.changed() => if changed.is_err() {
+                return;
+            },
+            _ = open_again.tick() => partitions.open_failed(),
+        }
+    }
+}
+
+async fn limits(settings: &BrokerSettings) -> Result<Limits, millrace_server::net::UnknownHost> {
+    let count = |count: u32| usize::try_from(count).unwrap_or(usize::MAX);
+    let mut overrides = BTreeMap::new();
+    for (host, most) in &settings.max_connections_per_ip_overrides {
+        let addresses = millrace_server::net::addresses_of(host).await?;
+        overrides.extend(addresses.into_iter().map(|address| (address, count(*most))));
+    }
+    let most = count(settings.max_connections).min(descriptors::most_connections());
+    Ok(Limits::new(most, count(settings.max_connections_per_ip), overrides))
+}
+
+/// Applies dynamic broker configs to the connection limits and the cleaner.
+async fn follow_keys(
+    cluster: ClusterHandle,
+    options: NodeOptions,
+    current: Arc<Limits>,
+    cleaner: Arc<watch::Sender<CleanerOptions>>,
+) {
+    let mut images = cluster.watch();
+    let mut before = options.keys.clone();
+    loop {
+        let image = Arc::clone(&images.borrow_and_update());
+        let keys = options.keys.with_dynamic(image.cluster_config(), image.broker_config(options.node_id));
+        if keys != before {
+            if let Err(error) = take_keys(&keys, &current, &cleaner).await {
+                tracing::error!(%error, "the changed broker configs are not valid; the previous ones remain in force");
+            }
+            before = keys;
+        }
+        if images.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn take_keys(keys: &BrokerKeys, current: &Limits, cleaner: &watch::Sender<CleanerOptions>) -> Result<(), String> {
+    let settings = BrokerSettings::resolve(keys).map_err(|error| error.to_string())?;
+    let fresh = cleaner_options(&settings);
+    cleaner.send_if_modified(|options| std::mem::replace(options, fresh) != fresh);
+    current.set_as(&limits(&settings).await.map_err(|error| error.to_string())?);
+    Ok(())
+}
+
+/// Returns the options of the listener for other nodes. The limits for clients do not apply to it.
+fn node_server_options() -> millrace_server::Options {
+    millrace_server::Options { max_idle: None, ..millrace_server::Options::default() }
+}
+
+fn server_options(options: &NodeOptions, limits: Arc<Limits>) -> millrace_server::Options {
+    let settings = &options.settings;
+    let bytes = |bytes: u32| usize::try_from(bytes).unwrap_or(usize::MAX);
+    let defaults = millrace_server::Options::default();
+    millrace_server::Options {
+        request_max_bytes: bytes(settings.request_max_bytes),
+        request_memory: settings
+            .queued_request_bytes
+            .map_or(defaults.request_memory, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX)),
+        max_idle: settings.connections_max_idle,
+        limits,
+    }
+}
+
+/// Opens the plugins of this node, and adds missing first-party plugins to the cluster's registry.
+async fn open_plugins(
+    options: &NodeOptions,
+    seams: &Seams,
+    cluster: &ClusterHandle,
+    metrics: &Metrics,
+) -> Result<Plugins, StartError> {
+    let failed = |error: &dyn std::fmt::Display| StartError::Plugins(error.to_string());
+    let dir = options.data_dir.join(PLUGINS_DIR);
+    let runtime_options = RuntimeOptions {
+        cache: Some(seams.compiled_plugins.clone().unwrap_or_else(|| dir.join("compiled"))),
+        compiler: seams.compiler,
+        interruption: seams.interruption,
+        memory: options.plugins.memory,
+        connector_memory: options.connectors.memory,
+        ..RuntimeOptions::default()
+    };
+    let runtime = Runtime::new(runtime_options, Arc::clone(&seams.clock), Arc::clone(&seams.random))
+        .map_err(|error| failed(&error))?;
+    let plugin_options = millrace_plugins::Options {
+        dir,
+        decompressed_limit: DECOMPRESSED_LIMIT,
+        cluster: options.cluster.is_some().then(|| cluster.clone()),
+        policy: Arc::new(options.connectors.clone().without(private_paths(options))),
+        problems: cluster.problems().clone(),
+        host_grants: options.plugins.host_grants,
+    };
+    let (disk, clock) = (Arc::clone(&seams.disk), Arc::clone(&seams.clock));
+    let plugins = Plugins::open(plugin_options, disk, clock, runtime, Arc::clone(&seams.guests), metrics.clone())
+        .map_err(|error| failed(&error))?;
+    let commands = plugins.register_builtins(&cluster.image());
+    if !commands.is_empty() {
+        match cluster.propose_at_start(Command::All(commands)).await {
+            // Another node has changed the registry, or attached one of the plugins, in the meantime.
+            Err(ProposeError::Refused(error)) => tracing::warn!(%error, "the first-party plugins were not registered"),
+            outcome => drop(outcome?),
+        }
+    }
+    Ok(plugins)
+}

@@ -1,0 +1,59 @@
+//! The cluster metadata, as the applier of topic files accesses it. A proposal returns after the partitions of this
+//! node have applied the change. Otherwise a producer that sends immediately after an apply could find no partition, or
+//! the previous plugins.
+
+use futures::future::BoxFuture;
+use millrace_cluster::{ClusterHandle, NodeVersion, ProposeError};
+use millrace_http::ClusterMetadata;
+use millrace_metadata::{Command, Image, InternalFactors, Response};
+use millrace_model::NodeId;
+use millrace_partition::Partitions;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The cluster metadata and the partitions of this node.
+#[derive(Clone, Debug)]
+pub(super) struct AppliedMetadata {
+    pub(super) cluster: ClusterHandle,
+    pub(super) partitions: Partitions,
+    pub(super) factors: InternalFactors,
+}
+
+impl ClusterMetadata for AppliedMetadata {
+    fn image(&self) -> Arc<Image> {
+        self.cluster.image()
+    }
+
+    fn voters(&self) -> Vec<NodeId> {
+        self.cluster.voters()
+    }
+
+    fn controller(&self) -> Option<NodeId> {
+        self.cluster.live_controller()
+    }
+
+    fn internal_factors(&self) -> Option<InternalFactors> {
+        Some(self.factors)
+    }
+
+    fn versions(&self) -> BoxFuture<'_, BTreeMap<NodeId, Option<NodeVersion>>> {
+        Box::pin(self.cluster.versions())
+    }
+
+    fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(async move {
+            let response = self.cluster.propose(command).await?;
+            self.partitions.opened(self.cluster.image().index(), &created(&response)).await;
+            Ok(())
+        })
+    }
+}
+
+/// Returns the names of the topics that were created or got more partitions.
+fn created(response: &Response) -> Vec<&str> {
+    match response {
+        Response::All(responses) => responses.iter().flat_map(created).collect(),
+        Response::Created(topics) => topics.iter().flatten().map(|topic| topic.name.as_str()).collect(),
+        _ => Vec::new(),
+    }
+}

@@ -1,0 +1,115 @@
+//! Puts the list of problems together: what the modules of this node report, what the metadata shows, and what the other nodes have.
+
+mod groups;
+mod of_image;
+
+pub(super) use groups::watch_groups;
+
+use millrace_cluster::ClusterHandle;
+use millrace_metadata::InternalFactors;
+use millrace_model::{Clock, NodeId};
+use millrace_problems::{Code, Problem, Problems, Slot};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+/// The time between two checks for problems that no event announces.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The lists of this node and of its cluster.
+#[derive(Debug)]
+pub(super) struct Monitor {
+    cluster: ClusterHandle,
+    clock: Arc<dyn Clock>,
+    factors: InternalFactors,
+    /// What the metadata shows. Every node knows these, so they are not among those that other nodes ask for.
+    of_image: Problems,
+    listed: Mutex<Listed>,
+}
+
+/// The problems of the image with an index.
+#[derive(Debug, Default)]
+struct Listed {
+    index: u64,
+    slots: BTreeMap<(Code, String), Slot>,
+}
+
+impl Monitor {
+    pub(super) fn new(cluster: ClusterHandle, clock: Arc<dyn Clock>, factors: InternalFactors) -> Arc<Self> {
+        Arc::new(Self { cluster, clock, factors, of_image: Problems::default(), listed: Mutex::default() })
+    }
+
+    /// Checks for problems until it is dropped.
+    pub(super) async fn run(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            self.read_image();
+            self.cluster.problems().check_probes();
+        }
+    }
+
+    /// Returns the problems that this node knows.
+    pub(super) fn of_node(&self) -> Vec<Problem> {
+        self.read_image();
+        let now = self.clock.now();
+        merge([(None, self.of_image.list(now)), (Some(self.cluster.node_id()), self.cluster.problems().list(now))])
+    }
+
+    /// Returns the problems of all nodes. A node that does not answer is one of them.
+    pub(super) async fn of_cluster(self: Arc<Self>) -> Vec<Problem> {
+        let answers = self.cluster.problems_elsewhere().await;
+        let (own, now) = (self.of_node(), self.clock.now().get());
+        let others = answers.into_iter().map(|(node, answer)| match answer {
+            Ok(problems) => (Some(node), problems),
+            Err(reason) => {
+                let subject = format!("node {node}");
+                let since = own.iter().filter(|it| it.subject == subject).map(|it| it.since).min().unwrap_or(now);
+                let problem = Problem {
+                    code: Code::NodeUnreachable.name().to_owned(),
+                    subject,
+                    since,
+                    cause: format!("its own problems are missing from this list, because it does not answer: {reason}"),
+                    next_step: "start the node, or repair the network to its [cluster] address".to_owned(),
+                    nodes: Vec::new(),
+                };
+                (Some(self.cluster.node_id()), vec![problem])
+            }
+        });
+        let others: Vec<_> = others.collect();
+        merge([(None, own)].into_iter().chain(others))
+    }
+
+    fn read_image(&self) {
+        let mut listed = self.listed.lock().unwrap_or_else(PoisonError::into_inner);
+        let image = self.cluster.image();
+        if listed.index == image.index() {
+            return;
+        }
+        let mut slots = BTreeMap::new();
+        for found in of_image::find(&image, self.factors) {
+            let key = (found.code, found.subject);
+            let slot = listed.slots.remove(&key).unwrap_or_else(|| self.of_image.slot(key.0, key.1.clone()));
+            slot.report(found.cause, found.next_step);
+            slots.insert(key, slot);
+        }
+        *listed = Listed { index: image.index(), slots };
+    }
+}
+
+/// Makes one list of several, each with the node that has noticed its problems. The same problem stands once, with its first text and its
+/// earliest time.
+fn merge(lists: impl IntoIterator<Item = (Option<NodeId>, Vec<Problem>)>) -> Vec<Problem> {
+    let mut all = BTreeMap::new();
+    for (node, problems) in lists {
+        for problem in problems {
+            let rank = Code::ALL.iter().position(|code| code.name() == problem.code).unwrap_or(usize::MAX);
+            let since = problem.since;
+            let known = all.entry((rank, problem.code.clone(), problem.subject.clone())).or_insert(problem);
+            known.since = known.since.min(since);
+            known.nodes.extend(node);
+            known.nodes.sort();
+            known.nodes.dedup();
+        }
+    }
+    all.into_values().collect()
+}

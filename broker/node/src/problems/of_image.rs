@@ -1,0 +1,175 @@
+//! The problems that the metadata shows: fenced brokers, partitions without a leader or with too few replicas, and failed connectors.
+
+use millrace_metadata::{Connector, Image, InternalFactors, NO_LEADER, Partition, RunState, TargetState, Topic};
+use millrace_model::NodeId;
+use millrace_problems::Code;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+
+/// The most topics that have an entry of their own for one kind of problem.
+const MOST_TOPICS: usize = 100;
+/// The most partitions or nodes that a text names.
+const MOST_NAMED: usize = 10;
+
+/// A problem without its time.
+#[derive(Debug)]
+pub(super) struct Finding {
+    pub code: Code,
+    pub subject: String,
+    pub cause: String,
+    pub next_step: String,
+}
+
+pub(super) fn find(image: &Image, factors: InternalFactors) -> Vec<Finding> {
+    let mut all: Vec<_> = image.brokers().filter(|broker| broker.fenced).map(|broker| fenced(broker.id())).collect();
+    all.extend(bounded(image.topics().filter_map(|topic| offline(topic))));
+    all.extend(bounded(image.topics().filter_map(|topic| under_min_isr(topic, image))));
+    all.extend(under_replicated(image));
+    all.extend(image.topics().filter_map(|topic| too_few_replicas(topic, factors.of(&topic.name)?, image)));
+    all.extend(image.connectors().flat_map(|connector| failed_runs(connector)));
+    all
+}
+
+/// Replaces the findings after the first [`MOST_TOPICS`] by one.
+fn bounded(mut findings: impl Iterator<Item = Finding>) -> Vec<Finding> {
+    let mut kept: Vec<_> = findings.by_ref().take(MOST_TOPICS).collect();
+    if let Some(next) = findings.next() {
+        let cause = format!("{} more topics have the same problem", findings.count() + 1);
+        kept.push(Finding { subject: "topics".to_owned(), cause, ..next });
+    }
+    kept
+}
+
+/// Returns the first items, separated by commas.
+fn named<T: Display>(items: impl IntoIterator<Item = T>) -> String {
+    let mut items = items.into_iter();
+    let first: Vec<_> = items.by_ref().take(MOST_NAMED).map(|item| item.to_string()).collect();
+    match items.count() {
+        0 => first.join(", "),
+        more => format!("{} and {more} more", first.join(", ")),
+    }
+}
+
+fn fenced(node: NodeId) -> Finding {
+    Finding {
+        code: Code::BrokerFenced,
+        subject: format!("node {node}"),
+        cause: "its broker leads no partitions: it is down or starting, cannot be reached, or cannot write its disk"
+            .into(),
+        next_step: format!(
+            "start it, or read its log; if it is gone for good, use `millrace cluster drain {node}` and `unregister {node}`"
+        ),
+    }
+}
+
+/// Returns the partitions of a topic that meet a condition, and the nodes that are missing in them. Returns `None` if there are none.
+fn affected(
+    topic: &Topic,
+    is_affected: impl Fn(&Partition) -> bool,
+    is_missing: impl Fn(&Partition, &NodeId) -> bool,
+) -> Option<(String, String)> {
+    let found: Vec<_> = topic.numbered().filter(|(_, partition)| is_affected(partition)).collect();
+    let mut missing = BTreeSet::<NodeId>::new();
+    for (_, partition) in &found {
+        missing.extend(partition.replicas.iter().filter(|node| is_missing(partition, node)));
+    }
+    (!found.is_empty()).then(|| (named(found.iter().map(|(index, _)| index)), named(missing)))
+}
+
+fn offline(topic: &Topic) -> Option<Finding> {
+    let can_lead = |it: &Partition, node: &NodeId| {
+        it.isr.contains(node) || it.elr.contains(node) || it.last_known_elr.contains_key(node)
+    };
+    let (partitions, nodes) = affected(topic, |it| it.leader == NO_LEADER, can_lead)?;
+    let unclean = "`kafka-leader-election.sh --election-type unclean` elects another replica, which may lack records";
+    Some(Finding {
+        code: Code::PartitionOffline,
+        subject: format!("topic {}", topic.name),
+        cause: format!("these partitions have no leader, and can be neither written nor read: {partitions}"),
+        next_step: match nodes.is_empty() {
+            true => unclean.to_owned(),
+            false => format!("start or repair the nodes with all their records: {nodes}. If these are lost, {unclean}"),
+        },
+    })
+}
+
+fn under_min_isr(topic: &Topic, image: &Image) -> Option<Finding> {
+    let least = image.min_insync_replicas(topic);
+    let is_short = |it: &Partition| it.leader != NO_LEADER && it.isr.len() < it.min_insync(least);
+    let (partitions, nodes) = affected(topic, is_short, |it, node| !it.isr.contains(node))?;
+    Some(Finding {
+        code: Code::UnderMinIsr,
+        subject: format!("topic {}", topic.name),
+        cause: format!(
+            "these partitions have fewer in-sync replicas than min.insync.replicas, and refuse acks=all: {partitions}"
+        ),
+        next_step: format!("start or repair these nodes: {nodes}"),
+    })
+}
+
+/// Returns one finding for each node with replicas that are not in sync. As in KIP-352, replicas that a move adds are not missing.
+fn under_replicated(image: &Image) -> impl Iterator<Item = Finding> {
+    let mut behind = BTreeMap::<NodeId, Vec<_>>::new();
+    for topic in image.topics() {
+        for (index, it) in topic.numbered().filter(|(_, it)| it.isr.len() + it.adding.len() < it.replicas.len()) {
+            for node in it.replicas.iter().filter(|node| !it.isr.contains(node) && !it.adding.contains(node)) {
+                behind.entry(*node).or_default().push((topic.name.as_str(), index));
+            }
+        }
+    }
+    behind.into_iter().map(|(node, replicas)| {
+        let mut names: Vec<_> =
+            replicas.iter().take(MOST_NAMED).map(|(topic, index)| format!("{topic}/{index}")).collect();
+        names.extend((replicas.len() > MOST_NAMED).then(|| format!("{} more", replicas.len() - MOST_NAMED)));
+        Finding {
+            code: Code::UnderReplicated,
+            subject: format!("node {node}"),
+            cause: format!("these replicas on it are not in sync: {}", names.join(", ")),
+            next_step: "start the node if it is down; otherwise `millrace cluster status` shows whether they catch up"
+                .into(),
+        }
+    })
+}
+
+fn too_few_replicas(topic: &Topic, factor: usize, image: &Image) -> Option<Finding> {
+    let wanted = image.brokers().filter(|broker| !broker.drained).count().min(factor);
+    let least =
+        topic.partitions.iter().map(|partition| partition.replicas.len()).min().filter(|least| *least < wanted)?;
+    Some(Finding {
+        code: Code::TooFewReplicas,
+        subject: format!("topic {}", topic.name),
+        cause: format!(
+            "it has partitions with {least} of {wanted} replicas, so the loss of a node can stop what depends on it"
+        ),
+        next_step: format!(
+            "if it does not grow by itself, use `millrace cluster reassign {} --replication-factor {wanted}`",
+            topic.name
+        ),
+    })
+}
+
+fn failed_runs(connector: &Connector) -> Vec<Finding> {
+    let name = &connector.name;
+    let logs = format!("`millrace connector logs {name}` has more");
+    let findings = connector.runs().filter_map(|(id, run)| {
+        let (cause, next_step) = match (run.state, &run.trace) {
+            (RunState::Failed, reason) => (
+                format!("it has failed: {}", reason.as_deref().unwrap_or("no reason is known")),
+                format!("remove the cause, then use `millrace connector restart {name}`; {logs}"),
+            ),
+            (_, Some(reason)) => (
+                format!("it does not advance: {reason}"),
+                format!("remove the cause, and it continues by itself; {logs}"),
+            ),
+            _ if run.broker.is_none() && connector.target == TargetState::Running => (
+                "no broker can run it".to_owned(),
+                connector.spec.node.map_or_else(|| "start a broker".to_owned(), |node| format!("start node {node}")),
+            ),
+            _ => return None,
+        };
+        let subject =
+            id.task.map_or_else(|| format!("connector {name}"), |task| format!("connector {name}, task {task}"));
+        Some(Finding { code: Code::TaskFailed, subject, cause, next_step })
+    });
+    findings.collect()
+}

@@ -1,0 +1,261 @@
+//! A node with real sockets, its HTTP port and its topic files, for the commands `serve` and `quickstart`.
+
+use super::tasks::{keep_running, once};
+use super::watchdog::Watchdog;
+use super::{CLUSTER_DIR, Listeners, Node, Seams, StartError, descriptors};
+use futures::FutureExt;
+use millrace_cluster::ClusterHandle;
+use millrace_config::paths::read_token;
+use millrace_config::{HostPort, NodeOptions};
+use millrace_http::{Applier, GenerationInfo, HttpContext, HttpPort, Scope};
+use millrace_model::{Offload, TopicId};
+use millrace_partition::{PartitionHandle, Partitions};
+use millrace_plugin_host::allocator;
+use millrace_server::net::{Listener, Tcp};
+use millrace_storage::{GenerationStart, StorageError};
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+/// A running node with its Kafka and HTTP listeners.
+#[derive(Debug)]
+pub struct Running {
+    node: Node,
+    kafka: Option<SocketAddr>,
+    http: Option<SocketAddr>,
+    applier: Arc<Applier>,
+    stop: watch::Sender<bool>,
+    open: watch::Sender<bool>,
+    tasks: Vec<JoinHandle<()>>,
+    watchdog: Option<Watchdog>,
+}
+
+impl Running {
+    /// Binds the sockets and starts the node. Kafka clients are not accepted until [`Running::open`], so the caller can apply the topic files
+    /// first.
+    ///
+    /// # Errors
+    /// Returns the reason if the node cannot start.
+    pub async fn start(options: &NodeOptions) -> Result<Self, StartError> {
+        descriptors::raise_limit();
+        allocator::limit_free_memory();
+        let settings = &options.settings;
+        let listener = match options.roles().broker {
+            true => Some(listen("--listen", &options.listen, settings.listen_backlog)?),
+            false => None,
+        };
+        let kafka = listener.as_ref().map(|listener| bound("--listen", &options.listen, listener)).transpose()?;
+        let http_listener = match listen("--http", &options.http, 128) {
+            Ok(listener) => Some(listener),
+            Err(error) if options.http_required => return Err(error),
+            Err(error) => {
+                tracing::warn!(
+                    %error,
+                    "the HTTP port cannot be opened, so metrics, plan, apply and push are not available; choose another address \
+                     with --http",
+                );
+                None
+            }
+        };
+        let http = http_listener.as_ref().map(|listener| bound("--http", &options.http, listener)).transpose()?;
+        let token = options.http_token_file.as_deref().map(read_token).transpose().map_err(StartError::Config)?;
+        let token = token.map(Arc::from);
+        let mut advertised = options.advertised.clone();
+        if let Some(kafka) = kafka.filter(|_| advertised.port == 0) {
+            advertised.port = kafka.port();
+        }
+        let gated = |listener, opened| {
+            let tcp = Tcp::new(listener, settings.socket_send_buffer, settings.socket_receive_buffer);
+            GatedListener { tcp, opened }
+        };
+        let nodes = options.cluster.as_ref().map(|cluster| {
+            let listener = listen("[cluster] listen", &cluster.listen, settings.listen_backlog)?;
+            Ok::<_, StartError>(gated(listener, watch::Sender::new(true).subscribe()))
+        });
+        let (open, opened) = watch::channel(false);
+        let clients = listener.map(|listener| gated(listener, opened.clone()));
+        let listeners = Listeners { clients, advertised, nodes: nodes.transpose()? };
+        let seams = Seams::of_this_machine(options.plugins.threads);
+        let offload = Arc::clone(&seams.offload);
+        let (stop, stopped) = watch::channel(false);
+        // The HTTP port answers before the node has started, because the start may wait for other nodes.
+        let port = HttpPort::new(token.clone(), seams.progress.clone());
+        let serving = http_listener.map(|listener| {
+            let (listener, port, stopped) = (Arc::new(listener), Arc::clone(&port), stopped.clone());
+            keep_running("HTTP port", move || {
+                once(millrace_http::serve(Arc::clone(&listener), Arc::clone(&port), until_true(stopped.clone())))
+            })
+        });
+        let node = Node::start_on(options, seams, listeners).await;
+        let node = node.inspect_err(|_| serving.iter().for_each(JoinHandle::abort))?;
+        port.open(context(&node, token, options, (opened, stopped)));
+        let applier = Arc::clone(node.applier());
+        let topics = (node.cluster().clone(), Arc::clone(&applier));
+        let mut tasks = vec![
+            keep_running("topic files", move || watch_topics(topics.0.clone(), Arc::clone(&topics.1))),
+            keep_running("file descriptors", || once(descriptors::watch())),
+            keep_running("free memory", move || give_back_memory(Arc::clone(&offload))),
+        ];
+        tasks.extend(serving);
+        let watchdog = Watchdog::start(node.cluster().clone(), node.partitions().clone())
+            .inspect_err(|error| tracing::warn!(%error, "no thread can be started to notice disks that block"))
+            .ok();
+        Ok(Self { node, kafka, http, applier, stop, open, tasks, watchdog })
+    }
+
+    /// Returns true if a node was started with this data directory before.
+    pub fn has_started(options: &NodeOptions) -> bool {
+        options.data_dir.join(CLUSTER_DIR).exists()
+    }
+
+    /// Returns the applier of topic files.
+    pub fn applier(&self) -> &Applier {
+        &self.applier
+    }
+
+    /// Begins to accept Kafka clients.
+    pub fn open(&self) {
+        self.open.send_replace(true);
+    }
+
+    /// Returns the node.
+    pub fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// Returns the address for Kafka clients. `None` if the node does not have the role of a broker.
+    pub fn kafka(&self) -> Option<SocketAddr> {
+        self.kafka
+    }
+
+    /// Returns the address of the HTTP port. `None` if it could not be opened.
+    pub fn http(&self) -> Option<SocketAddr> {
+        self.http
+    }
+
+    /// Stops the node.
+    ///
+    /// # Errors
+    /// Fails if a log cannot be closed. The next start then checks the logs.
+    pub async fn shutdown(self) -> Result<(), StorageError> {
+        self.stop.send_replace(true);
+        for task in self.tasks {
+            task.abort();
+        }
+        drop(self.watchdog);
+        self.node.shutdown().await
+    }
+}
+
+/// Accepts connections only after the topic files are applied; before that they wait in the backlog. A client that connects earlier could
+/// create a topic automatically and produce to it without the topic's plugins.
+struct GatedListener {
+    tcp: Tcp,
+    opened: watch::Receiver<bool>,
+}
+
+impl Listener for GatedListener {
+    type Stream = TcpStream;
+
+    async fn accept(&mut self) -> std::io::Result<(TcpStream, SocketAddr)> {
+        // The sender is dropped only with the node, and this task ends with it.
+        let _ = self.opened.wait_for(|opened| *opened).await;
+        self.tcp.accept().await
+    }
+}
+
+/// Returns the context of the HTTP port. The node is ready from [`Running::open`] until its shutdown, while it has a lease from the controller and
+/// its broker is not fenced.
+fn context(
+    node: &Node,
+    token: Option<Arc<str>>,
+    options: &NodeOptions,
+    (opened, stopped): (watch::Receiver<bool>, watch::Receiver<bool>),
+) -> HttpContext {
+    let (scraper, for_usage, partitions) = (node.scraper(), node.scraper(), node.partitions().clone());
+    let (cluster, node_id) = (node.cluster().clone(), options.node_id);
+    let takes_part = move || {
+        let is_fenced = cluster.image().broker(node_id).is_some_and(|broker| broker.fenced);
+        // A node that cannot write its metadata log does not learn that it is fenced.
+        cluster.live_controller().is_some() && cluster.has_lease() && !is_fenced && !cluster.must_be_fenced()
+    };
+    let monitor = Arc::clone(&node.monitor);
+    let problems = move |scope| match scope {
+        Scope::Cluster => Arc::clone(&monitor).of_cluster().boxed(),
+        Scope::Node => std::future::ready(monitor.of_node()).boxed(),
+    };
+    HttpContext {
+        problems: Arc::new(problems),
+        generations: Arc::new(move |topic| generations(&partitions, topic)),
+        applier: Arc::clone(node.applier()),
+        processor: Some(node.processor.clone()),
+        metrics: Arc::new(move || Box::pin(scraper.clone().scrape())),
+        plugin_usage: Arc::new(move || Box::pin(for_usage.clone().plugin_usage())),
+        ready: Arc::new(move || *opened.borrow() && !*stopped.borrow() && takes_part()),
+        token,
+        node_id: options.node_id,
+    }
+}
+
+/// Returns the generations of plugins of a topic's partitions on this node.
+fn generations(partitions: &Partitions, topic: TopicId) -> Vec<GenerationInfo> {
+    let Some(topic) = partitions.topic(topic) else { return Vec::new() };
+    let of = |partition: &PartitionHandle| {
+        let index = partition.index().get();
+        let info = |entry: &GenerationStart| GenerationInfo {
+            partition: index,
+            generation: entry.generation,
+            first_offset: entry.start.get(),
+            plugins: entry.plugins.split_whitespace().map(str::to_owned).collect(),
+        };
+        partition.generations().iter().map(info).collect::<Vec<_>>()
+    };
+    topic.iter().flat_map(of).collect()
+}
+
+/// Logs a warning if a client creates a topic before its topic file is applied.
+async fn watch_topics(cluster: ClusterHandle, applier: Arc<Applier>) {
+    let mut images = cluster.watch();
+    while images.changed().await.is_ok() {
+        let image = Arc::clone(&images.borrow_and_update());
+        applier.warn_of_created(&image);
+    }
+}
+
+/// Without this, the process would stay as large as it was when a replica caught up.
+async fn give_back_memory(offload: Arc<dyn Offload>) {
+    loop {
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        offload.call(allocator::give_back_memory).await;
+    }
+}
+
+async fn until_true(mut stopped: watch::Receiver<bool>) {
+    let _ = stopped.wait_for(|stopped| *stopped).await;
+}
+
+/// Opens a listening socket. `SO_REUSEADDR` allows a restart while old connections are in the state TIME_WAIT.
+fn listen(option: &'static str, address: &HostPort, backlog: u32) -> Result<TcpListener, StartError> {
+    let failed = |source| StartError::Listen { option, address: address.to_string(), source };
+    let mut last = std::io::ErrorKind::AddrNotAvailable.into();
+    for target in (address.host.as_str(), address.port).to_socket_addrs().map_err(failed)? {
+        let socket = if target.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
+        let attempt = socket.and_then(|socket| {
+            socket.set_reuseaddr(true)?;
+            socket.bind(target)?;
+            socket.listen(backlog)
+        });
+        match attempt {
+            Ok(listener) => return Ok(listener),
+            Err(error) => last = error,
+        }
+    }
+    Err(failed(last))
+}
+
+fn bound(option: &'static str, address: &HostPort, listener: &TcpListener) -> Result<SocketAddr, StartError> {
+    listener.local_addr().map_err(|source| StartError::Listen { option, address: address.to_string(), source })
+}

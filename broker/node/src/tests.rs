@@ -1,0 +1,105 @@
+//! A change of topics waits for the partitions and plugins of a node, as the node connects them.
+
+mod following;
+mod warming;
+
+use super::*;
+use millrace_config::Overrides;
+use millrace_http::{ClusterMetadata, PluginStore};
+use millrace_metadata::{
+    Attachment, ContentHash, FaultPolicy, Grants, Limits as StoredLimits, NewTopic, Placement, Plugin, PluginReference,
+    Stage,
+};
+use millrace_model::Offload;
+use millrace_model::{PartitionId, TopicId, TopicPartition};
+use tokio::runtime::Handle;
+
+/// Runs jobs only while it is open.
+#[derive(Debug)]
+struct Gate {
+    open: watch::Sender<bool>,
+    runtime: Handle,
+}
+
+impl Offload for Gate {
+    fn run(&self, job: Box<dyn FnOnce() + Send>) {
+        let mut open = self.open.subscribe();
+        self.runtime.spawn(async move {
+            if open.wait_for(|open| *open).await.is_ok() {
+                tokio::task::spawn_blocking(job);
+            }
+        });
+    }
+}
+
+/// Returns a topic whose plugin is on no node.
+fn topic(id: TopicId) -> NewTopic {
+    let plugin = PluginReference { name: "lost".into(), version: "1.0.0".into(), hash: ContentHash::new([7; 32]) };
+    let attachment = Attachment {
+        plugin,
+        stage: Stage::Produce,
+        config: "{}".to_owned(),
+        limits: StoredLimits { memory_bytes: 16 << 20, time_ms: 20, failures: None },
+        on_fault: FaultPolicy::Reject,
+        grants: Grants::default(),
+        outputs: Vec::new(),
+        follow: None,
+        dead_letter_topic: None,
+        host_grants: None,
+    };
+    let placement = Placement::Spread { partitions: 1, factor: 1, seed: 0 };
+    NewTopic { id, name: "orders".into(), placement, config: BTreeMap::new(), attachments: vec![attachment] }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_is_in_force_when_the_logs_of_new_partitions_are_open_and_their_plugins_run() {
+    let dir = tempfile::tempdir().unwrap();
+    let overrides = Overrides { data_dir: Some(dir.path().join("data")), ..Overrides::default() };
+    let options = NodeOptions::from_text(None, &overrides).unwrap();
+    let seams = Seams::of_this_machine(Some(1));
+    let mut data_dir = DataDirs::open(Arc::clone(&seams.disk), options.data_dir.clone(), &[]).unwrap();
+    let (address, requests) = (HostPort { host: "localhost".into(), port: 9092 }, NodeRequests::new(options.node_id));
+    let cluster = joining::join(&mut data_dir, &options, &seams, address, requests).await.unwrap();
+    let metrics = Metrics::new();
+    let plugins = open_plugins(&options, &seams, &cluster, &metrics).await.unwrap();
+    let gate = Arc::new(Gate { open: watch::Sender::new(true), runtime: Handle::current() });
+    let gated = Seams { offload: Arc::<Gate>::clone(&gate), ..seams.clone() };
+    let (data_dir, counts) = (Arc::new(data_dir), Arc::new(counters::Appends::new(&metrics)));
+    let partitions = open_partitions(&data_dir, &options, &gated, &cluster, &plugins, counts).await.unwrap();
+    let following = tokio::spawn(follow(cluster.clone(), partitions.clone()));
+    cluster.unfence().await;
+    let factors = options.settings.internal_factors();
+    let metadata = AppliedMetadata { cluster: cluster.clone(), partitions: partitions.clone(), factors };
+    let (offload, (for_cluster, for_partitions)) = (seams.offload, (cluster.clone(), partitions.clone()));
+    let positions = Positions::default();
+    let shared = SharedPlugins {
+        plugins,
+        cluster: for_cluster,
+        partitions: for_partitions,
+        positions,
+        offload,
+        uploads: Arc::default(),
+        host_grants: millrace_metadata::HostGrants::ALL,
+    };
+
+    gate.open.send_replace(false);
+    let id = TopicId::new(uuid::Uuid::from_u128(5));
+    let topic = topic(id);
+    let PluginReference { name, version, hash } = topic.attachments[0].plugin.clone();
+    let register = Command::RegisterPlugin(Plugin { name, version, hash, size: 1 });
+    let change = Command::All(vec![register, Command::CreateTopics { topics: vec![topic] }]);
+    let proposed = tokio::spawn(async move { metadata.propose(change).await });
+    cluster.watch().wait_for(|image| image.topic("orders").is_some()).await.unwrap();
+    let (index, asked) = (cluster.image().index(), shared.clone());
+    let asked_by_another_node = tokio::spawn(async move { NodePlugins::in_force(&asked, vec![id], index).await });
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    assert!(!proposed.is_finished() && !asked_by_another_node.is_finished(), "the log is not open yet");
+
+    gate.open.send_replace(true);
+    proposed.await.unwrap().unwrap();
+    assert!(partitions.get(TopicPartition { topic: id, partition: PartitionId::new(0) }).is_some());
+    let failed = asked_by_another_node.await.unwrap();
+    assert!(failed.len() == 1 && failed[0].1.reason.contains("is on no running node"), "{failed:?}");
+    assert_eq!(PluginStore::in_force(&shared, vec![id]).await, failed);
+    following.abort();
+}

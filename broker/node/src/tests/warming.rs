@@ -1,0 +1,73 @@
+//! The start of a broker whose topics have plugins.
+
+use super::super::*;
+use millrace_config::Overrides;
+use millrace_config::bundle::ApplyRequest;
+use millrace_config::topic::SourceFile;
+use millrace_peer::Peer;
+use millrace_plugin_host::{Compiler, GuestThreads, Lane};
+use millrace_protocol::messages::MetadataRequest;
+use millrace_server::net::Tcp;
+use std::net::SocketAddr;
+use std::path::Path;
+use tokio::net::TcpListener;
+
+const TOPIC: &str = "[topic]\nname = 'orders'\n[[plugin]]\nuse = 'add-headers'\nstage = 'produce'\n\
+    config.texts.x = 'y'\nlimits = { time = '5s' }";
+
+/// Runs the jobs of plugins only while it is open.
+#[derive(Debug)]
+struct GatedGuests(watch::Receiver<bool>);
+
+impl GuestThreads for GatedGuests {
+    fn run(&self, _: &Lane, job: Box<dyn FnOnce() + Send>) {
+        let mut open = self.0.clone();
+        tokio::spawn(async move {
+            if open.wait_for(|open| *open).await.is_ok() {
+                tokio::task::spawn_blocking(job);
+            }
+        });
+    }
+}
+
+/// Begins to start the only node of a cluster. Returns its address for clients.
+async fn start(dir: &Path, seams: Seams) -> (SocketAddr, JoinHandle<Node>) {
+    // No other node connects to it.
+    let text = "node-id = 1\ndata-dir = 'data'\n[cluster]\nlisten = '127.0.0.1:1'\nseeds = ['127.0.0.1:1']";
+    let options = NodeOptions::from_text(Some(("node.toml", text, dir)), &Overrides::default()).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let advertised = HostPort { host: "127.0.0.1".to_owned(), port: address.port() };
+    let node = async move { Node::start(&options, seams, Tcp::new(listener, None, None), advertised).await.unwrap() };
+    (address, tokio::spawn(node))
+}
+
+#[test]
+fn a_broker_that_returns_does_not_lead_before_its_plugins_have_started() {
+    let dir = tempfile::tempdir().unwrap();
+    let seams = || Seams { compiler: Compiler::InProcess, ..Seams::of_this_machine(Some(1)) };
+    // Each start has a runtime of its own, as a process has.
+    new_runtime().unwrap().block_on(async {
+        let node = start(dir.path(), seams()).await.1.await.unwrap();
+        let files = vec![SourceFile { file: "orders.toml".to_owned(), text: TOPIC.to_owned() }];
+        node.applier().apply(&ApplyRequest { files, components: Vec::new() }).await.unwrap();
+        node.shutdown().await.unwrap();
+    });
+    new_runtime().unwrap().block_on(async {
+        let (open, gate) = watch::channel(false);
+        let (address, starting) = start(dir.path(), Seams { guests: Arc::new(GatedGuests(gate)), ..seams() }).await;
+        // Clients are served from the moment in which only the plugins are missing.
+        let mut client = Peer::connect(address, "test").await.unwrap();
+        let mut leader = async || {
+            let topics = client.ask(&MetadataRequest::default().with_topics(None)).await.unwrap().topics;
+            let orders = topics.iter().find(|it| it.name.as_ref().unwrap().as_str() == "orders");
+            orders.unwrap().partitions[0].leader_id.0
+        };
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!((leader().await, starting.is_finished()), (-1, false));
+        open.send_replace(true);
+        let node = starting.await.unwrap();
+        assert_eq!(leader().await, node.cluster().node_id().get());
+        node.shutdown().await.unwrap();
+    });
+}

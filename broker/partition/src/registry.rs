@@ -1,0 +1,493 @@
+//! All partitions of this node. They follow the metadata of the cluster.
+//!
+//! Lookups take no lock, because the table is replaced as a whole when topics are created or deleted. A metadata change affects only
+//! the partitions that it changes. Logs are opened in the background (`opening`), so no change waits for the log of another partition.
+
+use super::handle::PartitionHandle;
+use super::heavy::HeavyWork;
+use super::opening::{Openings, Place};
+use super::parallel::in_parallel;
+use super::replica::JoinRequests;
+use super::stage::{BatchStage, Generation, View};
+use super::state::{Start, TopicRules};
+use super::{Options, checkpoints};
+use arc_swap::ArcSwap;
+use millrace_config::kafka_keys::{BrokerKeys, TopicSettings};
+use millrace_metadata::{Assignment, Change, Delta, Image, Order, Partition, Sorted, Stage, Topic};
+use millrace_model::{NodeId, PartitionId, TopicId, TopicPartition};
+use millrace_storage::data_dir::DirIndex;
+use millrace_storage::{ClosedLog, DeletedDir, Log, StorageError};
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::{Mutex, MutexGuard, watch};
+
+/// The number of partitions that are opened, closed or deleted at the same time. Their files are small and usually in the page cache.
+pub(super) const JOBS: usize = 4;
+
+/// Provides the produce stages of topics and the fetch stages of views.
+pub trait StageProvider: Send + Sync + fmt::Debug {
+    /// Returns the pipeline of a topic's attachments, or `None` if there are none. A pipeline that cannot run must refuse batches.
+    fn batch_stage(&self, topic: &Topic) -> Option<Arc<dyn BatchStage>>;
+}
+
+/// The replicas of one topic on this node.
+#[derive(Debug)]
+pub struct TopicPartitions {
+    id: TopicId,
+    name: Arc<str>,
+    view_of: Option<TopicId>,
+    /// `None` if this node has no replica of the topic. Views have none, but their plugins run on every node.
+    rules: Option<Arc<TopicRules>>,
+    /// By partition id. A slot is empty until the log is open, or if this node has no replica.
+    partitions: Vec<OnceLock<PartitionHandle>>,
+}
+
+impl TopicPartitions {
+    /// Returns the topic's id.
+    pub fn id(&self) -> TopicId {
+        self.id
+    }
+
+    /// Returns the topic's name.
+    pub fn name(&self) -> &Arc<str> {
+        &self.name
+    }
+
+    /// Returns the source and the plugins if the topic is a view. A view without plugins shows nothing.
+    pub fn view(&self) -> Option<View> {
+        let (source, rules) = (self.view_of?, self.rules.as_ref()?);
+        let (stage, generation) = (Arc::clone(rules.stage.as_ref()?), rules.generation.number);
+        Some(View { id: self.id, name: Arc::clone(&self.name), source, stage, generation })
+    }
+
+    /// Returns a partition that this node leads.
+    pub fn get(&self, partition: PartitionId) -> Option<&PartitionHandle> {
+        self.replica(partition).filter(|handle| handle.is_leader())
+    }
+
+    /// Returns the replica of a partition, whether this node leads it or not.
+    pub fn replica(&self, partition: PartitionId) -> Option<&PartitionHandle> {
+        self.slot(partition)?.get()
+    }
+
+    fn slot(&self, partition: PartitionId) -> Option<&OnceLock<PartitionHandle>> {
+        self.partitions.get(usize::try_from(partition.get()).ok()?)
+    }
+
+    fn add(&self, handle: PartitionHandle) {
+        if let Some(slot) = self.slot(handle.index()) {
+            // Each partition is opened once.
+            let _ = slot.set(handle);
+        }
+    }
+
+    /// Returns all replicas.
+    pub fn iter(&self) -> impl Iterator<Item = &PartitionHandle> {
+        self.partitions.iter().filter_map(OnceLock::get)
+    }
+}
+
+#[derive(Debug)]
+struct ById;
+
+impl Order<Arc<TopicPartitions>> for ById {
+    type Key = TopicId;
+
+    fn compare(value: &Arc<TopicPartitions>, key: &TopicId) -> Ordering {
+        value.id.cmp(key)
+    }
+
+    fn key(value: &Arc<TopicPartitions>) -> &TopicId {
+        &value.id
+    }
+}
+
+/// The partitions as of one image. The next version shares all unchanged topics with it.
+#[derive(Clone, Debug, Default)]
+struct Table {
+    image: Arc<Image>,
+    topics: Sorted<Arc<TopicPartitions>, ById>,
+}
+
+/// All partitions of this node. Clones refer to the same registry.
+#[derive(Clone, Debug)]
+pub struct Partitions(Arc<Registry>);
+
+#[derive(Debug)]
+pub(super) struct Registry {
+    pub(super) node: NodeId,
+    pub(super) options: Arc<Options>,
+    heavy: HeavyWork,
+    stages: Arc<dyn StageProvider>,
+    /// The broker's configs, including those that were changed while it runs.
+    keys: ArcSwap<BrokerKeys>,
+    table: ArcSwap<Table>,
+    /// The table is only changed under this lock.
+    pub(super) turn: Mutex<()>,
+    pub(super) openings: Openings,
+    /// One request deletes records at a time.
+    pub(super) deletions: Mutex<()>,
+    /// One log moves to another data directory at a time.
+    pub(super) moves: Mutex<()>,
+    /// The data directories with an operation that does not end.
+    pub(super) hung: watch::Sender<BTreeSet<DirIndex>>,
+    /// The data directories in which the [`StallDetector`](super::StallDetector) has found a stalled log.
+    pub(super) stalled: ArcSwap<BTreeSet<DirIndex>>,
+    /// `log.dir.failure.timeout.ms`.
+    pub(super) directory_timeout: Duration,
+    /// The topics of partitions that were removed since the checkpoints were written.
+    removed: Mutex<BTreeSet<Arc<str>>>,
+    applied: watch::Sender<u64>,
+}
+
+impl Partitions {
+    /// Creates an empty registry.
+    pub fn new(node: NodeId, options: Options, stages: Arc<dyn StageProvider>) -> Self {
+        Self(Arc::new(Registry {
+            node,
+            keys: ArcSwap::from_pointee(options.keys.clone()),
+            heavy: HeavyWork::new(Arc::clone(&options.offload)),
+            directory_timeout: options.keys.directory_timeout(),
+            options: Arc::new(options),
+            stages,
+            table: ArcSwap::default(),
+            turn: Mutex::default(),
+            openings: Openings::default(),
+            deletions: Mutex::default(),
+            moves: Mutex::default(),
+            hung: watch::Sender::default(),
+            stalled: ArcSwap::default(),
+            removed: Mutex::default(),
+            applied: watch::Sender::new(0),
+        }))
+    }
+
+    pub(super) fn options(&self) -> &Options {
+        &self.0.options
+    }
+
+    pub(super) fn registry(&self) -> &Registry {
+        &self.0
+    }
+
+    /// Returns the executor for work that decompresses many records.
+    pub fn heavy(&self) -> &HeavyWork {
+        &self.0.heavy
+    }
+
+    /// Returns the replicas of a topic.
+    pub fn topic(&self, id: TopicId) -> Option<Arc<TopicPartitions>> {
+        self.0.table.load().topics.get(&id).cloned()
+    }
+
+    /// Returns the replicas of the topic with this name.
+    pub fn topic_named(&self, name: &str) -> Option<Arc<TopicPartitions>> {
+        let table = self.0.table.load();
+        table.topics.get(&table.image.topic(name)?.id).cloned()
+    }
+
+    /// Returns the replicas with the records of the topic with this name. Those of a view are the replicas of its source.
+    pub fn source_named(&self, name: &str) -> Option<Arc<TopicPartitions>> {
+        let table = self.0.table.load();
+        table.topics.get(&table.image.source(table.image.topic(name)?).id).cloned()
+    }
+
+    /// Returns a partition that this node leads.
+    pub fn get(&self, id: TopicPartition) -> Option<PartitionHandle> {
+        self.replica(id).filter(PartitionHandle::is_leader)
+    }
+
+    /// Returns the replica of a partition, whether this node leads it or not.
+    pub fn replica(&self, id: TopicPartition) -> Option<PartitionHandle> {
+        self.0.table.load().topics.get(&id.topic)?.replica(id.partition).cloned()
+    }
+
+    /// Returns the partitions in which a follower can join the in-sync set.
+    pub fn join_requests(&self) -> &Arc<JoinRequests> {
+        &self.0.options.join_requests
+    }
+
+    /// Returns all replicas of this node.
+    pub fn all(&self) -> Vec<PartitionHandle> {
+        self.0.table.load().topics.iter().flat_map(|topic| topic.iter().cloned()).collect()
+    }
+
+    /// Returns when the metadata up to this index has been applied to the partitions that are open. See [`Self::opened`] for the others.
+    pub async fn in_line_with(&self, index: u64) {
+        // The sender lives as long as the registry.
+        let _ = self.0.applied.subscribe().wait_for(|applied| *applied >= index).await;
+    }
+
+    /// Applies an image: reconfigures and removes the partitions that have changed since the last image, and begins to open new ones.
+    pub async fn apply(&self, image: &Arc<Image>) {
+        let _turn = self.0.turn.lock().await;
+        let before = self.0.table.load_full();
+        if image.index() < before.image.index() {
+            return;
+        }
+        let delta = Delta::between(&before.image, image);
+        let mut topics = before.topics.clone();
+        // Deleted topics come first, because a new topic of the same name needs the names of their directories.
+        let deleted = delta.topics.iter().filter(|change| change.after().is_none()).filter_map(Change::before);
+        let deleted: Vec<_> = deleted.filter_map(|topic| topics.remove(&topic.id)).collect();
+        if !deleted.is_empty() {
+            self.0.remove(deleted.iter().flat_map(|topic| topic.iter()).cloned().collect()).await;
+            self.0.table.store(Arc::new(Table { image: Arc::clone(&before.image), topics: topics.clone() }));
+            self.0.removed.lock().await.extend(deleted.iter().map(|topic| Arc::clone(&topic.name)));
+        }
+        let has_new_keys = self.0.take_keys(image);
+        let changed: Vec<_> = match has_new_keys {
+            true => image.topics().collect(),
+            false => delta.topics.iter().filter_map(Change::after).collect(),
+        };
+        let (mut moved, mut missing) = (Vec::new(), Vec::new());
+        for topic in changed {
+            let known = topics.get(&topic.id).cloned();
+            let entry = self.0.reconfigured((&before.image, image), has_new_keys, topic, known.as_deref());
+            // Replicas that other nodes have now.
+            let known = known.iter().flat_map(|known| known.iter());
+            moved.extend(known.filter(|handle| entry.replica(handle.index()).is_none()).cloned());
+            let closed = self.0.assigned(topic).filter(|(at, _)| entry.replica(at.partition).is_none());
+            missing.extend(closed.map(|(at, _)| (Arc::clone(&entry.name), at.partition)));
+            topics.insert(Arc::new(entry));
+        }
+        self.0.table.store(Arc::new(Table { image: Arc::clone(image), topics }));
+        if !moved.is_empty() {
+            self.0.removed.lock().await.extend(moved.iter().map(|partition| Arc::clone(partition.topic())));
+            self.0.remove(moved).await;
+        }
+        self.0.forget_directories(&delta.topics);
+        self.open(missing);
+        self.0.applied.send_replace(image.index());
+    }
+
+    /// Closes and syncs the partitions of a data directory, for a clean shutdown. Later appends fail.
+    ///
+    /// # Errors
+    /// Returns the error of one log if any fails. The others are closed nevertheless.
+    pub async fn close(&self, dir: DirIndex) -> Result<(), StorageError> {
+        let (offload, mut partitions) = (&self.0.options.offload, self.all());
+        partitions.retain(|partition| partition.location().dir == dir);
+        let count = partitions.len();
+        let close = |partition: PartitionHandle| {
+            let closed = partition.inner().close();
+            (partition, closed)
+        };
+        let closed = in_parallel(&**offload, JOBS, partitions, close).await;
+        // The result of a job that panicked is missing.
+        let mut outcome = if closed.len() == count { Ok(()) } else { Err(self.failed(dir)) };
+        let (mut partitions, mut logs) = (Vec::new(), Vec::new());
+        for (partition, closed) in closed {
+            match closed {
+                Ok(None) => {}
+                Ok(Some(log)) => {
+                    partitions.push(partition);
+                    logs.push(log);
+                }
+                Err(error) => outcome = outcome.and(Err(not_closed(&partition, error))),
+            }
+        }
+        let synced = offload.call(move || ClosedLog::sync_all(logs)).await.ok_or_else(|| self.failed(dir))?;
+        for (partition, synced) in partitions.iter().zip(synced) {
+            match synced {
+                Ok(end) => partition.inner().set_flushed(end),
+                Err(error) => outcome = outcome.and(Err(not_closed(partition, error))),
+            }
+        }
+        self.write_checkpoints(dir)?;
+        outcome
+    }
+
+    /// Writes the checkpoints if they may have entries of removed partitions of these topics. After a crash, the entries would be taken for those of the
+    /// new partitions.
+    pub(super) async fn forget_removed(&self, opening: &[Start]) {
+        let removed = self.0.removed.lock().await;
+        if opening.iter().any(|start| removed.contains(&start.topic)) {
+            self.keep_checkpoints(removed).await;
+        }
+    }
+
+    /// Writes the checkpoints on a thread that may block.
+    pub(super) async fn checkpoint(&self) {
+        self.keep_checkpoints(self.0.removed.lock().await).await;
+    }
+
+    async fn keep_checkpoints(&self, mut removed: MutexGuard<'_, BTreeSet<Arc<str>>>) {
+        if self.keep_everywhere(checkpoints::ALL).await.is_empty() {
+            removed.clear();
+        }
+    }
+}
+
+impl Registry {
+    /// Applies the broker configs of an image. Returns true if they have changed.
+    fn take_keys(&self, image: &Image) -> bool {
+        let keys = self.options.keys.with_dynamic(image.cluster_config(), image.broker_config(self.node));
+        let changed = **self.keys.load() != keys;
+        if changed {
+            self.keys.store(Arc::new(keys));
+        }
+        changed
+    }
+
+    /// Forgets where the replicas were that this node does not have any more.
+    fn forget_directories(&self, changes: &[Change<Arc<Topic>>]) {
+        for change in changes {
+            for (at, _) in change.before().into_iter().flat_map(|topic| self.assigned(topic)) {
+                let now = change.after().and_then(|topic| topic.partition(at.partition));
+                if now.is_none_or(|partition| !partition.replicas.contains(&self.node)) {
+                    self.options.dirs.forget(at);
+                }
+            }
+        }
+    }
+
+    /// Returns the rules of a topic. If its configs are not valid any more, because this version is stricter than the one that accepted
+    /// them, the defaults apply, so that the topic remains available.
+    fn rules(&self, topic: &Topic, image: &Image) -> TopicRules {
+        let mut settings = TopicSettings::resolve(&topic.config, &self.keys.load()).unwrap_or_else(|error| {
+            tracing::error!(topic = %topic.name, %error, "the topic's configs are not valid; the broker's defaults apply, and no record is deleted");
+            TopicSettings { delete: false, compact: false, ..self.options.defaults.clone() }
+        });
+        // The controller elects eligible leader replicas on the assumption that no record was committed with fewer in-sync replicas than this. So
+        // the configs of this broker must not lower the value.
+        let least = u32::try_from(image.min_insync_replicas(topic)).unwrap_or(u32::MAX);
+        settings.min_insync_replicas = settings.min_insync_replicas.max(least);
+        let (version, stage) = (image.index(), self.stages.batch_stage(topic));
+        TopicRules { version, settings, stage, generation: generation(topic), is_mirror: topic.is_mirror() }
+    }
+
+    /// Returns the partitions of a topic that have a replica on this node.
+    fn assigned<'a>(&self, topic: &'a Topic) -> impl Iterator<Item = (TopicPartition, &'a Partition)> + use<'a> {
+        let node = self.node;
+        let assigned = topic.numbered().filter(move |(_, partition)| partition.replicas.contains(&node));
+        assigned.map(|(index, partition)| (topic.at(index), partition))
+    }
+
+    /// Applies a change of a topic to its partitions that are open, and returns its new entry with them.
+    fn reconfigured(
+        &self,
+        (before, image): (&Image, &Image),
+        has_new_keys: bool,
+        topic: &Topic,
+        known: Option<&TopicPartitions>,
+    ) -> TopicPartitions {
+        let name = known.map_or_else(|| Arc::from(topic.name.as_str()), |known| Arc::clone(&known.name));
+        let mut entry =
+            TopicPartitions { id: topic.id, name, view_of: topic.view_of, rules: None, partitions: Vec::new() };
+        if topic.view_of.is_none() && self.assigned(topic).next().is_none() {
+            // Its plugins do not run here either.
+            return entry;
+        }
+        // A change of replicas does not change the rules, so that batches need not be checked again.
+        let has_same_rules = !has_new_keys
+            && before.topic_by_id(topic.id).is_some_and(|old| {
+                old.config == topic.config
+                    && old.attachments == topic.attachments
+                    && old.generation == topic.generation
+                    && old.mirror_of == topic.mirror_of
+            });
+        let current = known.and_then(|known| known.rules.clone()).filter(|_| has_same_rules);
+        let rules = current.unwrap_or_else(|| Arc::new(self.rules(topic, image)));
+        entry.partitions.resize_with(topic.partitions.len(), OnceLock::new);
+        for (at, partition) in self.assigned(topic) {
+            if let Some(handle) = known.and_then(|known| known.replica(at.partition)) {
+                handle.inner().reconfigure(&rules, Assignment::new(partition, self.node));
+                entry.add(handle.clone());
+            }
+        }
+        entry.rules = Some(rules);
+        entry
+    }
+
+    /// Returns the parameters for opening a partition. Returns `None` if it is open, or if this node has no replica of
+    /// it.
+    pub(super) fn start(&self, (name, index): &Place) -> Option<Start> {
+        let table = self.table.load();
+        let topic = table.image.topic(name)?;
+        let entry = table.topics.get(&topic.id).filter(|entry| entry.replica(*index).is_none())?;
+        let partition = topic.partition(*index).filter(|partition| partition.replicas.contains(&self.node))?;
+        Some(Start {
+            id: topic.at(*index),
+            topic: Arc::clone(&entry.name),
+            assignment: Assignment::new(partition, self.node),
+            dir: DirIndex::FIRST,
+            high_watermark: None,
+            rules: Arc::clone(entry.rules.as_ref()?),
+            heavy: self.heavy.clone(),
+        })
+    }
+
+    /// Adds an opened partition to its topic. The caller holds `turn`.
+    pub(super) fn add(&self, handle: PartitionHandle) {
+        if let Some(topic) = self.table.load().topics.get(&handle.id().topic) {
+            topic.add(handle);
+        }
+    }
+
+    /// Closes partitions and deletes their directories, the latter after `file.delete.delay.ms`.
+    pub(super) async fn remove(&self, partitions: Vec<PartitionHandle>) {
+        let mut closed = Vec::new();
+        for handle in partitions {
+            let inner = Arc::clone(handle.inner());
+            let Some(log) = inner.take_log() else { continue };
+            // Running jobs use files by name. They must not find those of a later topic.
+            inner.cleaning.stop().await;
+            closed.push((inner.flusher.files().await, inner, log));
+        }
+        if closed.is_empty() {
+            return;
+        }
+        let delete = |(_files, partition, log): (_, Arc<super::handle::Partition>, Log)| {
+            let deleted = log.delete();
+            (partition, deleted)
+        };
+        let mut renamed = BTreeMap::<_, Vec<_>>::new();
+        for (partition, deleted) in in_parallel(&*self.options.offload, JOBS, closed, delete).await {
+            match deleted {
+                Ok(deleted) => {
+                    let (dir, delay) = (partition.location().dir, partition.settings().file_delete_delay);
+                    renamed.entry((dir, delay)).or_default().push(deleted);
+                }
+                Err(error) => {
+                    tracing::error!(partition = %partition.name, %error, "a deleted partition remains on the disk");
+                }
+            }
+        }
+        renamed.into_iter().for_each(|((dir, delay), logs)| self.remove_later(dir, delay, logs));
+    }
+
+    /// Removes the renamed logs of a data directory after a delay, or as soon as it is full.
+    fn remove_later(&self, dir: DirIndex, delay: Duration, logs: Vec<DeletedDir>) {
+        // The task must not keep the directories locked after a shutdown.
+        let (dirs, offload) = (Arc::downgrade(&self.options.dirs), Arc::clone(&self.options.offload));
+        let fills = async move {
+            while !dirs.upgrade().is_some_and(|dirs| dirs.get(dir).is_full()) {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        };
+        tokio::spawn(async move {
+            drop(tokio::time::timeout(delay, fills).await);
+            offload.run(Box::new(move || {
+                for error in logs.into_iter().filter_map(|log| log.remove().err()) {
+                    tracing::warn!(%error, "a deleted partition remains on the disk");
+                }
+            }));
+        });
+    }
+}
+
+fn not_closed(partition: &PartitionHandle, error: StorageError) -> StorageError {
+    tracing::error!(partition = %partition.inner().name, %error, "the log did not close cleanly");
+    error
+}
+
+/// Returns the identity of the plugins of a topic's produce stage.
+fn generation(topic: &Topic) -> Generation {
+    let attached = topic.attachments.iter().filter(|attachment| attachment.stage == Stage::Produce);
+    let plugins: Vec<_> = attached.map(|one| format!("{}:{}", one.plugin, one.plugin.hash)).collect();
+    Generation { number: topic.generation, plugins: plugins.join(" ").into() }
+}

@@ -1,0 +1,31 @@
+//! The home of outbound connections: a small Kafka client, and the connections between the nodes of a cluster.
+//!
+//! ```text
+//! Peers::ask ─▶ the pool: a few connections to each address, each used by many requests at once
+//!                 └─▶ SharedConnection ─▶ Dial: TCP, or the network of a simulation
+//! Peers::connect ─▶ Peer: a connection for one user, for example a replica that fetches
+//! ```
+//!
+//! A connection to another node begins with an [`Introduction`], and is used only if the expected node has answered. Names are looked up in the
+//! background (`names`). This module does not know topics and does not repeat requests: only the
+//! caller knows whether a request may be sent twice. [`PeerError::is_unsent`] returns true if it was certainly not received.
+
+mod client;
+mod dial;
+mod error;
+mod frames;
+mod introduction;
+pub mod memory;
+mod names;
+mod pool;
+mod shared;
+#[cfg(test)]
+mod tests;
+
+pub use client::{Peer, Sent};
+pub use dial::{Dial, NoDial, PeerStream, TcpDial};
+pub use error::PeerError;
+pub use frames::LARGEST_RESPONSE;
+pub use introduction::{Introduction, Welcome};
+pub use pool::{Peers, first_success};
+pub use shared::SharedConnection;

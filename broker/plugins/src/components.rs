@@ -1,0 +1,293 @@
+//! The components of this node, by the hash of their content. They are stored as files and compiled on demand.
+//!
+//! A component is compiled once, on a guest thread of the control plane. All other users await the result and occupy no thread. If its file is not on
+//! this node, it is fetched from another one before.
+//!
+//! Invariant: a component that the metadata uses is never removed. It is uploaded before the command that uses it, so it is also kept for
+//! [`KEPT_NS`] after each request for it.
+
+use super::job;
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared, ready};
+use millrace_builtins::builtins;
+use millrace_cluster::ClusterHandle;
+use millrace_config::bundle::MAX_COMPONENT;
+use millrace_model::{Clock, ContentHash};
+use millrace_plugin_host::{GuestThreads, Lane, LoadError, Plugin, Runtime};
+use millrace_storage::io::{Disk, Open};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use thiserror::Error;
+
+/// How long an unused component is kept, in nanoseconds. A request that uploads components and then uses them may take almost as long.
+pub(super) const KEPT_NS: u64 = 600_000_000_000;
+
+/// The reason why a component cannot be loaded or stored.
+#[derive(Clone, Debug, Error)]
+pub enum ComponentError {
+    /// Neither this node nor another running one has the component.
+    #[error("the component {0} is on no running node")]
+    Missing(ContentHash),
+    /// The file cannot be read or written.
+    #[error("{path}: {error}")]
+    Io {
+        /// The file.
+        path: PathBuf,
+        /// The error of the system.
+        error: Arc<io::Error>,
+    },
+    /// The content does not have the expected hash.
+    #[error("{path}: the hash of the content is {found}, not the one in the file's name")]
+    Changed {
+        /// The file.
+        path: PathBuf,
+        /// The hash of the content.
+        found: ContentHash,
+    },
+    /// The component is not a plugin.
+    #[error(transparent)]
+    Load(#[from] LoadError),
+    /// The job ended without a result.
+    #[error("compiling the component was interrupted")]
+    Interrupted,
+}
+
+impl ComponentError {
+    /// Returns true if the component is not a plugin that this version of Millrace supports. No node can load it.
+    pub const fn is_of_component(&self) -> bool {
+        matches!(self, Self::Load(error) if !matches!(error, LoadError::Compiler(_)))
+    }
+}
+
+type Compiled = Shared<BoxFuture<'static, Result<Plugin, ComponentError>>>;
+
+/// The components of this node.
+pub(super) struct Components {
+    dir: PathBuf,
+    disk: Arc<dyn Disk>,
+    runtime: Runtime,
+    threads: Arc<dyn GuestThreads>,
+    clock: Arc<dyn Clock>,
+    /// `None` if components are never fetched.
+    cluster: Option<ClusterHandle>,
+    /// Allows one fetch at a time, because the whole component is in memory.
+    fetching: tokio::sync::Mutex<()>,
+    compiled: Mutex<BTreeMap<ContentHash, Compiled>>,
+    /// When components were last requested or used, by the monotonic clock.
+    last_used: Mutex<BTreeMap<ContentHash, u64>>,
+}
+
+impl fmt::Debug for Components {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Components").field("dir", &self.dir).finish_non_exhaustive()
+    }
+}
+
+impl Components {
+    pub(super) fn open(
+        dir: PathBuf,
+        disk: Arc<dyn Disk>,
+        runtime: Runtime,
+        threads: Arc<dyn GuestThreads>,
+        clock: Arc<dyn Clock>,
+        cluster: Option<ClusterHandle>,
+    ) -> io::Result<Arc<Self>> {
+        disk.create_dir_all(&dir)?;
+        let (fetching, compiled, last_used) = (tokio::sync::Mutex::default(), Mutex::default(), Mutex::default());
+        Ok(Arc::new(Self { dir, disk, runtime, threads, clock, cluster, fetching, compiled, last_used }))
+    }
+
+    pub(super) fn has(&self, hash: ContentHash) -> bool {
+        self.touch(hash);
+        builtins().iter().any(|builtin| builtin.hash == hash) || self.disk.stat(&self.path(hash)).is_ok()
+    }
+
+    pub(super) fn bytes(&self, hash: ContentHash) -> Result<Bytes, ComponentError> {
+        if let Some(builtin) = builtins().iter().find(|builtin| builtin.hash == hash) {
+            return Ok(Bytes::from_static(builtin.component));
+        }
+        let path = self.path(hash);
+        let bytes = match self.disk.read(&path, MAX_COMPONENT as u64) {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(ComponentError::Missing(hash)),
+            Err(error) => return Err(ComponentError::Io { path, error: Arc::new(error) }),
+        };
+        let found = ContentHash::of(&bytes);
+        if found == hash { Ok(bytes.into()) } else { Err(ComponentError::Changed { path, found }) }
+    }
+
+    /// Returns the size of a component and at most `most` of its bytes from `offset` on, or `None` if it is not on this node. Blocks.
+    pub(super) fn part(&self, hash: ContentHash, offset: u64, most: usize) -> io::Result<Option<(u64, Bytes)>> {
+        self.touch(hash);
+        let start = usize::try_from(offset).unwrap_or(usize::MAX);
+        if let Some(builtin) = builtins().iter().find(|builtin| builtin.hash == hash) {
+            let rest = builtin.component.get(start..).unwrap_or_default();
+            let part = rest.get(..most).unwrap_or(rest);
+            return Ok(Some((builtin.component.len() as u64, Bytes::from_static(part))));
+        }
+        let file = match self.disk.open(&self.path(hash), Open::Read) {
+            Ok(file) => file,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        let mut part = vec![0; most];
+        let read = file.read_at(offset, &mut part)?;
+        part.truncate(read);
+        Ok(Some((file.len()?, part.into())))
+    }
+
+    /// Fetches a component from another node, unless this one has it.
+    async fn obtain(self: Arc<Self>, hash: ContentHash) -> Result<(), ComponentError> {
+        if self.has(hash) {
+            return Ok(());
+        }
+        let Some(cluster) = self.cluster.clone() else { return Err(ComponentError::Missing(hash)) };
+        // In a task of its own: a shared future that nobody polls any more would keep the lock.
+        let fetched = tokio::spawn(async move {
+            let _turn = self.fetching.lock().await;
+            for node in cluster.other_nodes() {
+                let fetched = match cluster.component_of(node, hash).await {
+                    Ok(Some(component)) => self.keep_fetched(hash, component).await.map_err(|error| error.to_string()),
+                    Ok(None) => continue,
+                    Err(reason) => Err(reason),
+                };
+                match fetched {
+                    Ok(()) => {
+                        tracing::info!(component = %hash, %node, "fetched the component of a plugin from another node");
+                        return Ok(());
+                    }
+                    Err(reason) => tracing::warn!(component = %hash, %node, reason, "a component could not be fetched"),
+                }
+            }
+            Err(ComponentError::Missing(hash))
+        });
+        fetched.await.unwrap_or(Err(ComponentError::Interrupted))
+    }
+
+    /// Stores a component that another node has sent, if it has the right hash.
+    async fn keep_fetched(self: &Arc<Self>, hash: ContentHash, component: Bytes) -> Result<(), ComponentError> {
+        let components = Arc::clone(self);
+        let keep = move |_: &_| match ContentHash::of(&component) {
+            found if found == hash => components.keep(hash, &component),
+            found => Err(ComponentError::Changed { path: components.path(hash), found }),
+        };
+        job::run(&*self.threads, &Lane::control(), keep).await.unwrap_or(Err(ComponentError::Interrupted))
+    }
+
+    /// Returns the compiled component. If loading failed before, it is tried again.
+    pub(super) fn plugin(self: &Arc<Self>, hash: ContentHash) -> Compiled {
+        self.touch(hash);
+        let mut compiled = self.compiled();
+        if let Some(known) = compiled.get(&hash)
+            && !matches!(known.peek(), Some(Err(_)))
+        {
+            return known.clone();
+        }
+        let components = Arc::clone(self);
+        let loaded = async move {
+            Arc::clone(&components).obtain(hash).await?;
+            let threads = Arc::clone(&components.threads);
+            let load = move |cancel: &_| {
+                let component = components.bytes(hash)?;
+                // A first-party plugin becomes a file, too, because a later build of the broker may not contain it.
+                components.keep(hash, &component)?;
+                Ok(components.runtime.load_for(&component, cancel)?)
+            };
+            job::run(&*threads, &Lane::control(), load).await.unwrap_or(Err(ComponentError::Interrupted))
+        };
+        let loaded = loaded.boxed().shared();
+        compiled.insert(hash, loaded.clone());
+        loaded
+    }
+
+    /// Compiles a component and stores it if it is a plugin.
+    pub(super) fn store(
+        self: &Arc<Self>,
+        hash: ContentHash,
+        component: Bytes,
+    ) -> BoxFuture<'static, Result<(), ComponentError>> {
+        let components = Arc::clone(self);
+        let store = move |cancel: &_| {
+            let found = ContentHash::of(&component);
+            if found != hash {
+                return Err(ComponentError::Changed { path: components.path(hash), found });
+            }
+            components.touch(hash);
+            let plugin = components.runtime.load_for(&component, cancel)?;
+            components.keep(hash, &component)?;
+            components.compiled().insert(hash, ready(Ok(plugin)).boxed().shared());
+            Ok(())
+        };
+        let stored = job::run(&*self.threads, &Lane::control(), store);
+        stored.map(|stored| stored.unwrap_or(Err(ComponentError::Interrupted))).boxed()
+    }
+
+    /// Writes the file of a component, unless it exists.
+    pub(super) fn keep(&self, hash: ContentHash, component: &[u8]) -> Result<(), ComponentError> {
+        self.touch(hash);
+        let path = self.path(hash);
+        if self.disk.stat(&path).is_ok_and(|stat| stat.len == component.len() as u64) {
+            return Ok(());
+        }
+        self.disk.replace_synced(&path, component).map_err(|error| ComponentError::Io { path, error: Arc::new(error) })
+    }
+
+    /// Removes the components that have not been used for [`KEPT_NS`], with their compiled code. Blocks.
+    pub(super) fn remove_unused(&self, is_used: impl Fn(ContentHash) -> bool) {
+        let names = self.disk.list(&self.dir).unwrap_or_else(|error| {
+            tracing::warn!(dir = %self.dir.display(), %error, "the components of plugins cannot be listed");
+            Vec::new()
+        });
+        let stored: Vec<ContentHash> =
+            names.iter().filter_map(|name| name.strip_suffix(".wasm")?.parse().ok()).collect();
+        for hash in stored {
+            if is_used(hash) {
+                self.touch(hash);
+            } else if let Err(error) = self.remove_if_expired(hash) {
+                tracing::warn!(component = %hash, %error, "an unused component of a plugin cannot be removed");
+            }
+        }
+        let now = self.clock.monotonic_ns();
+        self.last_used().retain(|_, since| now.saturating_sub(*since) < KEPT_NS);
+        let is_kept = |hash| is_used(hash) || self.last_used().contains_key(&hash);
+        if let Err(error) = self.runtime.retain_compiled(is_kept) {
+            tracing::warn!(%error, "the compiled code of unused plugins cannot be removed");
+        }
+    }
+
+    fn remove_if_expired(&self, hash: ContentHash) -> io::Result<()> {
+        // A request for the component waits for the lock, and then finds no file.
+        let mut last_used = self.last_used();
+        let now = self.clock.monotonic_ns();
+        // After a start the time of the last use is not known.
+        let since = *last_used.entry(hash).or_insert(now);
+        if now.saturating_sub(since) < KEPT_NS {
+            return Ok(());
+        }
+        self.disk.remove_file(&self.path(hash))?;
+        self.compiled().remove(&hash);
+        tracing::info!(component = %hash, "the component of a plugin was removed, because neither the registry nor a topic uses it");
+        Ok(())
+    }
+
+    /// Notes that a component is needed, even if the metadata does not use it yet.
+    fn touch(&self, hash: ContentHash) {
+        self.last_used().insert(hash, self.clock.monotonic_ns());
+    }
+
+    fn last_used(&self) -> MutexGuard<'_, BTreeMap<ContentHash, u64>> {
+        self.last_used.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn compiled(&self) -> MutexGuard<'_, BTreeMap<ContentHash, Compiled>> {
+        self.compiled.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn path(&self, hash: ContentHash) -> PathBuf {
+        self.dir.join(format!("{hash}.wasm"))
+    }
+}

@@ -1,0 +1,81 @@
+//! The errors of attachments.
+
+use super::ComponentError;
+use millrace_cluster::{PluginError, PluginErrorKind};
+use millrace_metadata::PluginReference;
+use millrace_plugin_host::{AttachError, Fault};
+use thiserror::Error;
+
+/// The error of an attachment that does not start.
+#[derive(Clone, Debug, Error)]
+#[error("{plugin}: {cause}")]
+pub struct AttachmentError {
+    /// The plugin as `name@version`.
+    pub plugin: String,
+    /// The cause.
+    #[source]
+    pub cause: AttachmentFault,
+}
+
+/// The reason why an attachment does not start.
+#[derive(Clone, Debug, Error)]
+pub enum AttachmentFault {
+    /// An option of the attachment is not implemented.
+    #[error("{0}")]
+    Unsupported(String),
+    /// A secret to which the config refers cannot be read on this node.
+    #[error("{0}")]
+    Secret(String),
+    /// The component is missing or is not a plugin.
+    #[error(transparent)]
+    Component(#[from] ComponentError),
+    /// The plugin does not start, or refuses its config.
+    #[error(transparent)]
+    Attach(#[from] AttachError),
+}
+
+/// The part of an attachment that causes an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AttachmentPart {
+    /// The plugin, its stage or its fault policy.
+    Plugin,
+    /// The config.
+    Config,
+    /// The limits.
+    Limits,
+}
+
+impl From<ComponentError> for PluginError {
+    fn from(error: ComponentError) -> Self {
+        let kind = if error.is_of_component() { PluginErrorKind::NotAPlugin } else { PluginErrorKind::Failed };
+        Self { kind, reason: error.to_string() }
+    }
+}
+
+impl From<AttachmentError> for PluginError {
+    fn from(error: AttachmentError) -> Self {
+        let reason = error.to_string();
+        match error.cause {
+            AttachmentFault::Component(cause) => Self { reason, ..cause.into() },
+            _ => Self::failed(reason),
+        }
+    }
+}
+
+impl AttachmentError {
+    /// Creates the error of an attachment of this plugin.
+    pub(super) fn new(plugin: &PluginReference, cause: impl Into<AttachmentFault>) -> Self {
+        Self { plugin: plugin.to_string(), cause: cause.into() }
+    }
+
+    /// Returns the part of the attachment that must be changed.
+    pub const fn part(&self) -> AttachmentPart {
+        match &self.cause {
+            AttachmentFault::Secret(_) | AttachmentFault::Attach(AttachError::Configure(_)) => AttachmentPart::Config,
+            AttachmentFault::Attach(
+                AttachError::Limits(_) | AttachError::Memory(_) | AttachError::Fault(Fault::Time(_)),
+            ) => AttachmentPart::Limits,
+            _ => AttachmentPart::Plugin,
+        }
+    }
+}

@@ -1,0 +1,473 @@
+//! The plugins of this node: their components, and the pipelines of topics and views.
+//!
+//! ```text
+//! Image ─topic.attachments─▶ TopicStage ─job─▶ guest thread: Pipeline ─▶ StageOutcome
+//!                                                  │ started once, from components that are found by content hash
+//! ```
+//!
+//! Invariants:
+//! - A topic whose plugins cannot run accepts no batch, whatever the fault policy is. Its producers get a retriable error, and so do the
+//!   consumers of a view.
+//! - When the attachments of a topic change, it gets a new pipeline. A batch runs through exactly one pipeline.
+//! - Plugins cannot change the producer id, epoch and last sequence of a batch, so a retry is recognised. They do not get
+//!   control batches.
+//! - An attachment is accepted only after it was compiled, started and configured once.
+//! - No guest thread waits for another one. Work that other jobs depend on is a future.
+//!
+//! This module does not know logs or requests.
+
+mod components;
+mod dead_letters;
+mod error;
+mod job;
+mod pipeline;
+mod refusals;
+mod run;
+mod shadow;
+mod stage;
+mod standstill;
+#[cfg(test)]
+mod tests;
+
+pub use components::ComponentError;
+pub use dead_letters::{DeadLetterError, DeadLetterWriter, DeadLetters};
+pub use error::{AttachmentError, AttachmentFault, AttachmentPart};
+pub use pipeline::Processed;
+pub use refusals::{Effect, Refusal};
+pub use shadow::{LONGEST_SHADOW, PluginTotals, ShadowReport};
+pub use stage::{Halt, TopicStage};
+
+pub use millrace_plugin_host::{KeyChange, KeyedStore, Route, RoutePartition, StoredValue, Stores, Values};
+
+use bytes::Bytes;
+use components::Components;
+use futures::FutureExt;
+use futures::future::{BoxFuture, ready};
+use millrace_builtins::builtins;
+use millrace_cluster::ClusterHandle;
+use millrace_config::connector::ConnectorPolicy;
+use millrace_metadata::{
+    Attachment, Command, ContentHash, FaultPolicy, Grants, HostGrants, Image, Plugin as Registration, Stage, Topic,
+};
+use millrace_metrics::{Metrics, PluginUsage};
+use millrace_model::{Clock, TopicId};
+use millrace_partition::{BatchStage, StageProvider};
+use millrace_plugin_host::connector::{ConnectorInstance, ConnectorOptions, Failure};
+use millrace_plugin_host::{
+    Attachment as Attached, AttachmentOptions, GuestThreads, Kind, Lane, Limits, LogLines, Plugin, Runtime,
+};
+use millrace_problems::Problems;
+use millrace_storage::io::Disk;
+use refusals::RecentRefusals;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::time::Duration;
+use tokio::sync::{Semaphore, watch};
+
+/// The time between two searches for unused components.
+const CHECK_UNUSED: Duration = Duration::from_secs(60);
+/// The time after which a component that no node could send is looked for again.
+const FETCH_AGAIN: Duration = Duration::from_secs(5);
+
+/// The options of [`Plugins::open`].
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The directory of the components, which are stored as `<content hash>.wasm`.
+    pub dir: PathBuf,
+    /// The most bytes to which the records of a batch may be decompressed for plugins.
+    pub decompressed_limit: usize,
+    /// The cluster from which missing components are fetched, if it has other nodes.
+    pub cluster: Option<ClusterHandle>,
+    /// What plugins may be granted on this node.
+    pub policy: Arc<ConnectorPolicy>,
+    /// Whether plugins may be granted the clock and random numbers on this node.
+    pub host_grants: HostGrants,
+    /// The problems of this node.
+    pub problems: Problems,
+}
+
+/// The plugins of this node. Clones share them.
+#[derive(Clone, Debug)]
+pub struct Plugins(Arc<PluginsInner>);
+
+struct PluginsInner {
+    components: Arc<Components>,
+    runtime: Runtime,
+    threads: Arc<dyn GuestThreads>,
+    clock: Arc<dyn Clock>,
+    metrics: Metrics,
+    decompressed_limit: usize,
+    policy: Arc<ConnectorPolicy>,
+    host_grants: HostGrants,
+    problems: Problems,
+    /// The pipelines in use.
+    stages: Mutex<BTreeMap<TopicId, Weak<TopicStage>>>,
+    refusals: RecentRefusals,
+    dead_letters: OnceLock<Weak<dyn DeadLetterWriter>>,
+    /// A permit for each shadow that may run.
+    shadows: Semaphore,
+}
+
+impl fmt::Debug for PluginsInner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Plugins").field("components", &self.components).finish_non_exhaustive()
+    }
+}
+
+impl Plugins {
+    /// Opens the plugins in a directory, which is created if it is missing.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be created.
+    pub fn open(
+        options: Options,
+        disk: Arc<dyn Disk>,
+        clock: Arc<dyn Clock>,
+        runtime: Runtime,
+        threads: Arc<dyn GuestThreads>,
+        metrics: Metrics,
+    ) -> std::io::Result<Self> {
+        let components = Components::open(
+            options.dir,
+            disk,
+            runtime.clone(),
+            Arc::clone(&threads),
+            Arc::clone(&clock),
+            options.cluster,
+        )?;
+        let used = runtime.clone();
+        metrics.plugin_memory(runtime.memory_limit(), move || used.memory());
+        Ok(Self(Arc::new(PluginsInner {
+            components,
+            runtime,
+            threads,
+            clock,
+            metrics,
+            decompressed_limit: options.decompressed_limit,
+            policy: options.policy,
+            host_grants: options.host_grants,
+            problems: options.problems,
+            stages: Mutex::default(),
+            refusals: RecentRefusals::default(),
+            dead_letters: OnceLock::new(),
+            shadows: Semaphore::new(shadow::AT_ONCE),
+        })))
+    }
+
+    /// Sets the writer for the dead letters of the stage produce, once. Without it, batches with dead letters get a retriable error.
+    pub fn set_dead_letter_writer(&self, writer: &Arc<dyn DeadLetterWriter>) {
+        self.0.dead_letters.get_or_init(|| Arc::downgrade(writer));
+    }
+
+    /// Returns the commands that put the first-party plugins of this binary into the cluster's registry.
+    ///
+    /// Their components become files only when they are used. So the registry may name one that was only in another build of the broker.
+    /// Such an entry is replaced, unless a topic uses it.
+    pub fn register_builtins(&self, image: &Image) -> Vec<Command> {
+        let mut commands = Vec::new();
+        for builtin in builtins() {
+            let (name, version) = (builtin.name.to_owned(), builtin.version.to_owned());
+            match image.plugin(&name, &version) {
+                Some(known) if self.has(known.hash) || attached(image).any(|hash| hash == known.hash) => continue,
+                Some(_) => commands.push(Command::RemovePlugin { name: name.clone(), version: version.clone() }),
+                None => {}
+            }
+            let (hash, size) = (builtin.hash, builtin.component.len() as u64);
+            commands.push(Command::RegisterPlugin(Registration { name, version, hash, size }));
+        }
+        commands
+    }
+
+    /// Returns true if this node has the component.
+    pub fn has(&self, hash: ContentHash) -> bool {
+        self.0.components.has(hash)
+    }
+
+    /// Returns the bytes of a component.
+    ///
+    /// # Errors
+    /// Fails if this node does not have the component, or if its file cannot be read.
+    pub fn component(&self, hash: ContentHash) -> Result<Bytes, ComponentError> {
+        self.0.components.bytes(hash)
+    }
+
+    /// Returns the size of a component and at most `most` of its bytes from `offset` on, or `None` if it is not on this node. Blocks.
+    ///
+    /// # Errors
+    /// Fails if the disk fails.
+    pub fn part(&self, hash: ContentHash, offset: u64, most: usize) -> std::io::Result<Option<(u64, Bytes)>> {
+        self.0.components.part(hash, offset, most)
+    }
+
+    /// Compiles a component. Fetches it from another node if it is not on this one.
+    ///
+    /// # Errors
+    /// Fails if no node has the component, or if it is not a plugin.
+    pub async fn compiled(&self, hash: ContentHash) -> Result<Plugin, ComponentError> {
+        self.0.components.plugin(hash).await
+    }
+
+    /// Fetches the components of the registry that this node does not have, now and after each change. Runs forever.
+    pub async fn fetch_missing(self, mut images: watch::Receiver<Arc<Image>>) {
+        let mut complete = Vec::new();
+        loop {
+            let registry = components_to_fetch(&images.borrow_and_update());
+            let mut is_complete = true;
+            if registry != complete {
+                for hash in registry.iter().filter(|hash| !self.has(**hash)) {
+                    if let Err(error) = self.compiled(*hash).await {
+                        tracing::warn!(component = %hash, %error, "the component of a plugin is not on this node yet");
+                        is_complete = false;
+                    }
+                }
+            }
+            let changed = if is_complete {
+                complete = registry;
+                images.changed().await
+            } else {
+                tokio::time::timeout(FETCH_AGAIN, images.changed()).await.unwrap_or(Ok(()))
+            };
+            if changed.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Compiles a component and stores it if it is a plugin.
+    pub fn store(&self, hash: ContentHash, component: Bytes) -> BoxFuture<'static, Result<(), ComponentError>> {
+        self.0.components.store(hash, component)
+    }
+
+    /// Checks an attachment to a topic: compiles, starts and configures the plugin once. Dropping the future cancels this.
+    pub fn check(&self, topic: &str, attachment: &Attachment) -> BoxFuture<'static, Result<(), AttachmentError>> {
+        let (inner, topic, attachment) = (Arc::clone(&self.0), Arc::from(topic), attachment.clone());
+        async move {
+            check_support(&attachment)?;
+            inner.attach(topic, &attachment).await.map(drop)
+        }
+        .boxed()
+    }
+
+    /// Waits until the plugins that are attached to a topic run on this node. Returns immediately if the topic has none.
+    ///
+    /// # Errors
+    /// Fails if the plugins do not start. The topic then accepts no batch.
+    pub fn ready(&self, topic: TopicId) -> BoxFuture<'static, Result<(), AttachmentError>> {
+        let stages = self.0.stages.lock().unwrap_or_else(PoisonError::into_inner);
+        match stages.get(&topic).and_then(Weak::upgrade) {
+            Some(stage) => stage.ready(),
+            None => ready(Ok(())).boxed(),
+        }
+    }
+
+    /// Returns the pipeline of a single attachment at the stage follow, and begins to start its plugin.
+    pub fn follow_stage(&self, topic: &Topic, attachment: &Attachment) -> Arc<TopicStage> {
+        let earlier = topic.followers().map(|(other, _)| other).take_while(|other| *other != attachment);
+        let earlier: Vec<_> = earlier.cloned().collect();
+        self.lone_stage(&topic.name, attachment, &earlier)
+    }
+
+    /// Like [`Self::follow_stage`], for a topic or a connector with this name. `earlier` are its attachments before this one.
+    pub fn lone_stage(&self, name: &str, attachment: &Attachment, earlier: &[Attachment]) -> Arc<TopicStage> {
+        let stage = TopicStage::new(Arc::clone(&self.0), name, vec![attachment.clone()], earlier);
+        stage.prepare();
+        stage
+    }
+
+    /// Starts an instance of a connector.
+    ///
+    /// # Errors
+    /// Fails if the component cannot be loaded, is no connector, or does not start.
+    pub async fn connect(&self, hash: ContentHash, options: ConnectorOptions) -> Result<ConnectorInstance, Failure> {
+        self.0.runtime.connect(&self.compiled(hash).await.map_err(Failure::retriable)?, options).await
+    }
+
+    /// Returns what plugins may be granted on this node.
+    pub fn policy(&self) -> &Arc<ConnectorPolicy> {
+        &self.0.policy
+    }
+
+    /// Returns the runtime of the plugins.
+    pub fn runtime(&self) -> &Runtime {
+        &self.0.runtime
+    }
+
+    /// Removes the components that neither the registry nor a topic uses any more, from time to time. Runs forever.
+    pub async fn remove_unused(self, images: watch::Receiver<Arc<Image>>) {
+        loop {
+            tokio::time::sleep(CHECK_UNUSED).await;
+            let (components, image) = (Arc::clone(&self.0.components), Arc::clone(&images.borrow()));
+            let remove = move |_: &_| {
+                let used = used_components(&image);
+                components.remove_unused(|hash| used.contains(&hash));
+            };
+            job::run(&*self.0.threads, &Lane::control(), remove).await;
+        }
+    }
+
+    /// Returns the lines that plugins have logged since the last call.
+    pub fn take_logs(&self) -> LogLines {
+        self.0.runtime.take_logs()
+    }
+
+    /// Returns what each attachment has done on this node.
+    pub fn usage(&self) -> Vec<PluginUsage> {
+        self.0.metrics.plugin_usage()
+    }
+
+    /// Returns the last records of a topic that its plugins refused or failed on, oldest first.
+    pub fn refusals(&self, topic: &str) -> Vec<Refusal> {
+        self.0.refusals.of(topic)
+    }
+}
+
+/// Returns the components of the registry and of all attachments.
+fn used_components(image: &Image) -> BTreeSet<ContentHash> {
+    image.plugins().map(|plugin| plugin.hash).chain(attached(image)).collect()
+}
+
+/// Returns the components of all attachments and connectors.
+fn attached(image: &Image) -> impl Iterator<Item = ContentHash> {
+    let of_topics = image.topics().flat_map(|topic| topic.attachments.iter().map(|attachment| &attachment.plugin));
+    of_topics.chain(image.connectors().flat_map(|connector| connector.spec.plugins())).map(|plugin| plugin.hash)
+}
+
+/// Returns the components of the registry that every node must have as files. Unused first-party plugins of other builds may be on no node.
+fn components_to_fetch(image: &Image) -> Vec<ContentHash> {
+    let is_needed = |name: &str, hash| match builtins().iter().find(|builtin| builtin.name == name) {
+        Some(builtin) => builtin.hash != hash && attached(image).any(|attached| attached == hash),
+        None => true,
+    };
+    image.plugins().filter(|plugin| is_needed(&plugin.name, plugin.hash)).map(|plugin| plugin.hash).collect()
+}
+
+/// Refuses attachments with options that are not implemented.
+fn check_support(attachment: &Attachment) -> Result<(), AttachmentError> {
+    let unsupported =
+        |reason: String| Err(AttachmentError::new(&attachment.plugin, AttachmentFault::Unsupported(reason)));
+    if attachment.grants != Grants::default() && attachment.stage != Stage::Follow {
+        return unsupported("only a plugin at the stage follow can have grants".to_owned());
+    }
+    match (attachment.stage, attachment.on_fault) {
+        (_, FaultPolicy::Drop | FaultPolicy::Pass)
+        | (Stage::Produce, FaultPolicy::Reject)
+        | (Stage::Fetch, FaultPolicy::Halt)
+        | (Stage::Follow, FaultPolicy::Halt | FaultPolicy::DeadLetter) => Ok(()),
+        (Stage::Produce, FaultPolicy::DeadLetter) if attachment.dead_letter_topic.is_some() => Ok(()),
+        (stage, policy) => unsupported(format!("the stage {stage} has no fault policy {policy}")),
+    }
+}
+
+/// Refuses attachments that a plugin of this kind cannot have.
+fn check_kind(plugin: &Plugin, attachment: &Attachment) -> Result<(), &'static str> {
+    // The runtime refuses a connector.
+    let (Some(kind), follow) = (plugin.kind(), attachment.follow.as_ref()) else { return Ok(()) };
+    let has_state = follow.is_some_and(|follow| follow.state_bytes.is_some());
+    let has_table = follow.is_some_and(|follow| follow.table.is_some());
+    match (kind, attachment.stage) {
+        (Kind::Aggregate, _) if !has_state => {
+            Err("this plugin is an aggregate, which needs stage = \"follow\" and a limit such as state = \"64MiB\"")
+        }
+        (Kind::Aggregate, _) if attachment.on_fault == FaultPolicy::Pass => {
+            Err("an aggregate has no fault policy pass, because its output has other records than its topic")
+        }
+        _ if has_state && kind != Kind::Aggregate => Err("only an aggregate has state"),
+        (Kind::Transform | Kind::Aggregate, _) if follow.is_some_and(|follow| follow.retracts) => {
+            Err("only a filter or a router can retract, because other plugins may change keys")
+        }
+        _ if plugin.uses_table() && !has_table => {
+            Err("this plugin looks up keys, which needs stage = \"follow\" and table = { topic = \"TOPIC\" }")
+        }
+        _ if has_table && !plugin.uses_table() => Err("this plugin does not look up keys in a table"),
+        (Kind::Router, Stage::Follow) if attachment.on_fault == FaultPolicy::Pass => {
+            Err("a router has no fault policy pass, because only the router knows the output of a record")
+        }
+        (Kind::Router, Stage::Follow) => Ok(()),
+        (Kind::Router, _) => Err("this plugin is a router, which needs stage = \"follow\" and outputs"),
+        _ if attachment.outputs.len() > 1 => Err("only a router can have several outputs"),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the grants that an attachment has on a node that allows these.
+fn narrowed(wanted: Option<HostGrants>, allowed: HostGrants) -> Result<HostGrants, AttachmentFault> {
+    let key = match wanted {
+        Some(wanted) if wanted.clock && !allowed.clock => "clock",
+        Some(wanted) if wanted.random && !allowed.random => "random",
+        _ => return Ok(wanted.unwrap_or(allowed)),
+    };
+    Err(AttachmentFault::Unsupported(format!(
+        "this node does not allow the grant (`{key}` in [plugins] of its config)"
+    )))
+}
+
+impl PluginsInner {
+    /// Compiles a plugin, then starts and configures an instance of it.
+    async fn attach(&self, topic: Arc<str>, attachment: &Attachment) -> Result<Attached, AttachmentError> {
+        let failed = |cause| AttachmentError::new(&attachment.plugin, cause);
+        let plugin = self.components.plugin(attachment.plugin.hash).await.map_err(|error| failed(error.into()))?;
+        check_kind(&plugin, attachment).map_err(|reason| failed(AttachmentFault::Unsupported(reason.to_owned())))?;
+        let HostGrants { clock, random } = narrowed(attachment.host_grants, self.host_grants).map_err(failed)?;
+        let mut options = AttachmentOptions {
+            name: attachment.plugin.to_string().into(),
+            topic,
+            stage: attachment.stage.name(),
+            outputs: attachment.outputs.clone(),
+            config: attachment.config.clone(),
+            secrets: millrace_config::secrets::written_in(&attachment.config),
+            limits: Limits {
+                memory: attachment.limits.memory_bytes,
+                time: Duration::from_millis(attachment.limits.time_ms.into()),
+            },
+            clock,
+            random,
+        };
+        let (runtime, policy, grants) = (self.runtime.clone(), Arc::clone(&self.policy), attachment.grants.clone());
+        // The configs from before metadata version 7 have no references, and those in the transforms of a connector are already resolved.
+        let may_refer = attachment.host_grants.is_some();
+        let start = move |cancel: &_| -> Result<_, AttachmentFault> {
+            if may_refer {
+                policy.read_secrets(&mut options).map_err(AttachmentFault::Secret)?;
+            }
+            if grants == Grants::default() {
+                return Ok(runtime.attach(&plugin, options, cancel)?);
+            }
+            let grants = policy.grant(&grants, &mut options.secrets).map_err(AttachmentFault::Unsupported)?;
+            Ok(runtime.attach_granted(&plugin, options, grants, cancel)?)
+        };
+        let has_timeout = attachment.follow.as_ref().is_some_and(|follow| follow.time.idle_timeout_ms.is_some());
+        match job::run(&*self.threads, &Lane::control(), start).await {
+            Some(Ok(attached)) if has_timeout && !attached.can_wake() => {
+                let reason =
+                    "idle-timeout has no effect, because this plugin has no windows that close without a record";
+                Err(failed(AttachmentFault::Unsupported(reason.to_owned())))
+            }
+            Some(attached) => attached.map_err(failed),
+            None => Err(failed(ComponentError::Interrupted.into())),
+        }
+    }
+}
+
+impl StageProvider for Plugins {
+    fn batch_stage(&self, topic: &Topic) -> Option<Arc<dyn BatchStage>> {
+        let stage = if topic.view_of.is_some() { Stage::Fetch } else { Stage::Produce };
+        let attachments: Vec<_> =
+            topic.attachments.iter().filter(|attachment| attachment.stage == stage).cloned().collect();
+        let mut stages = self.0.stages.lock().unwrap_or_else(PoisonError::into_inner);
+        stages.retain(|_, stage| stage.strong_count() > 0);
+        if attachments.is_empty() {
+            stages.remove(&topic.id);
+            return None;
+        }
+        if let Some(stage) = stages.get(&topic.id).and_then(Weak::upgrade).filter(|stage| stage.is_of(&attachments)) {
+            return Some(stage);
+        }
+        let stage = TopicStage::new(Arc::clone(&self.0), &topic.name, attachments, &[]);
+        stages.insert(topic.id, Arc::downgrade(&stage));
+        drop(stages);
+        stage.prepare();
+        Some(stage)
+    }
+}

@@ -1,0 +1,382 @@
+//! Runs a batch through the attachments of a topic, in their order. This happens on a guest thread.
+//!
+//! The fault policy of an attachment applies to records that the plugin *refuses* and to those on which it *fails*: `reject` refuses the
+//! batch and names the records, `drop` leaves them out, `dead-letter` also returns them to the caller, and `pass` stores them unchanged (a field
+//! that the plugin would have masked is then stored in clear text). A view has `drop`, `pass` and `halt` for what its consumers get.
+//!
+//! If the host fails, the batch is refused with a retriable error under every policy. [`super::run`] finds the records at fault.
+//!
+//! The result of a view may end before its batch does. It then has a lower last offset, and the consumer asks for the rest.
+
+use super::refusals::{Effect, KEPT, Refusal};
+use super::run::{AttachmentRun, Breaker, CallSize, RunResult};
+use super::{Halt, PluginsInner};
+use bytes::Bytes;
+use millrace_metadata::{Attachment, FaultPolicy, Grants, Stage};
+use millrace_metrics::{Metrics, PluginMetrics, RecordBalance};
+use millrace_model::batch::HEADER_LEN;
+use millrace_model::builder::Section;
+use millrace_model::codec::{CodecError, Compression};
+use millrace_model::validate::DECOMPRESSED_LIMIT;
+use millrace_model::{Batch, LogLimiter, record, rewrite};
+use millrace_partition::{RecordRejection, StageContext, StageOutcome};
+use millrace_plugin_host::{Applied, Attachment as Attached, CancelToken, Records, Route, Stores};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// The number of index buffers that are kept for the next batches.
+const BUFFERS: usize = 4;
+/// The memory for the index of a record, roughly. The index of a batch has the same limit as its decompressed records.
+pub(super) const INDEX_BYTES: usize = 64;
+
+/// The started attachments of a topic.
+pub(super) struct Pipeline {
+    pub(super) plugins: Arc<PluginsInner>,
+    pub(super) attachments: Vec<(Attached, Arc<AttachmentState>)>,
+    buffers: Mutex<Vec<Records>>,
+    /// Its results are only compared. So it reports no refusals, compresses nothing, and added records keep the offset delta of their source.
+    pub(super) is_shadow: bool,
+}
+
+/// The policy, metrics and log limits of an attachment. They remain when the pipeline is started again.
+#[derive(Debug)]
+pub(super) struct AttachmentState {
+    /// The plugin as `name@version`.
+    plugin: Arc<str>,
+    policy: FaultPolicy,
+    has_state: bool,
+    /// What happens to late records.
+    pub(super) late: Effect,
+    /// Whether the caller can continue in the middle of a batch.
+    pub(super) can_defer: bool,
+    /// Whether a run that takes long ends early. Earlier plugins would get the deferred records twice, so only the first one does that.
+    pub(super) defers_when_slow: bool,
+    pub(super) breaker: Option<Breaker>,
+    pub(super) call_size: CallSize,
+    pub(super) metrics: Arc<PluginMetrics>,
+    /// Limits the log lines about refused records.
+    refused: LogLimiter,
+}
+
+impl AttachmentState {
+    /// Creates the states of the attachments of a pipeline, in their order. `earlier` are the attachments of the topic that precede them.
+    pub(super) fn all(
+        metrics: &Metrics,
+        topic: &str,
+        attachments: &[Attachment],
+        earlier: &[Attachment],
+    ) -> Vec<Arc<Self>> {
+        let state = |(at, attachment): (usize, &Attachment)| {
+            let others = earlier.iter().chain(attachments.iter().take(at));
+            let before = others.filter(|other| other.plugin == attachment.plugin).count();
+            let plugin = attachment.plugin.to_string();
+            let keeps_late = attachment.follow.as_ref().is_some_and(|follow| follow.time.keeps_late);
+            Arc::new(Self {
+                policy: attachment.on_fault,
+                breaker: attachment.limits.failures.map(Breaker::new),
+                has_state: attachment.follow.as_ref().is_some_and(|follow| follow.state_bytes.is_some()),
+                late: if keeps_late { Effect::DeadLettered } else { Effect::Dropped },
+                can_defer: attachment.stage != Stage::Produce,
+                defers_when_slow: attachment.follow.is_some() || attachment.stage == Stage::Fetch && at == 0,
+                call_size: CallSize::new(attachment.grants != Grants::default()),
+                metrics: metrics.plugin(&plugin, topic, attachment.stage.name(), before + 1),
+                plugin: plugin.into(),
+                refused: LogLimiter::default(),
+            })
+        };
+        attachments.iter().enumerate().map(state).collect()
+    }
+
+    /// Returns what happens to refused records.
+    pub(super) const fn effect(&self) -> Effect {
+        match self.policy {
+            FaultPolicy::Reject => Effect::BatchRefused,
+            FaultPolicy::Drop => Effect::Dropped,
+            FaultPolicy::Pass => Effect::StoredUnchanged,
+            FaultPolicy::DeadLetter => Effect::DeadLettered,
+            FaultPolicy::Halt => Effect::Halted,
+        }
+    }
+
+    /// Applies the policy to records that an output of the attachment refuses, or that the plugin did not get because they are unreadable.
+    /// Returns those for the dead-letter topic.
+    ///
+    /// # Errors
+    /// Fails if the attachment must not advance.
+    pub(super) fn refuse(
+        &self,
+        plugins: &PluginsInner,
+        context: &StageContext,
+        refused: Vec<RecordRejection>,
+        were_processed: bool,
+    ) -> Result<Vec<RecordRejection>, Halt> {
+        let Some(first) = refused.iter().min_by_key(|record| record.index) else { return Ok(refused) };
+        let effect = match self.effect() {
+            // The output does not accept them, changed or not.
+            Effect::StoredUnchanged => Effect::Dropped,
+            // The state already includes the record that was read, so it must not be sent again.
+            Effect::DeadLettered if self.has_state && were_processed => Effect::Halted,
+            effect => effect,
+        };
+        self.metrics.refused.inc_by(refused.len() as u64);
+        self.report(plugins, context, &refused, refused.len() as u64, effect);
+        match effect {
+            Effect::DeadLettered => Ok(refused),
+            Effect::Dropped | Effect::StoredUnchanged => Ok(Vec::new()),
+            Effect::BatchRefused | Effect::Halted => {
+                Err(Halt { record: Some(first.index), reason: first.reason.clone() })
+            }
+        }
+    }
+
+    /// Keeps the reasons for operators, and logs the first one if none was logged in the last second. `count` is the number of all refused records.
+    pub(super) fn report(
+        &self,
+        plugins: &PluginsInner,
+        context: &StageContext,
+        refused: &[RecordRejection],
+        count: u64,
+        effect: Effect,
+    ) {
+        let refusal = |record: &RecordRejection| Refusal {
+            time: context.now,
+            plugin: Arc::clone(&self.plugin),
+            partition: context.partition,
+            record: Some(record.index),
+            offset: context.offsets.of(record.index),
+            reason: record.reason.clone(),
+            effect,
+        };
+        plugins.refusals.keep(&context.topic, refused.iter().take(KEPT).map(refusal).collect());
+
+        if let (Some(first), Some(suppressed)) = (refused.first(), self.refused.admit(context.now)) {
+            tracing::warn!(
+                topic = &*context.topic,
+                partition = %context.partition,
+                plugin = &*self.plugin,
+                record = first.index,
+                reason = first.reason,
+                effect = effect.name(),
+                records = count,
+                suppressed,
+                "a plugin refused or failed on records",
+            );
+        }
+    }
+}
+
+/// The result of a batch.
+#[derive(Debug, Default)]
+pub struct Processed {
+    /// The batch with the records that the plugins returned; `None` if no plugin changed it.
+    pub batch: Option<Batch>,
+    /// The records that plugins refused or failed on under the fault policy `dead-letter`, in order. The batch does not have them.
+    pub dead_letters: Vec<RecordRejection>,
+    /// For each of them, the position of that plugin in the pipeline.
+    pub refused_by: Vec<usize>,
+    /// The positions of those that an earlier plugin has split, and of which the batch has other parts.
+    pub partly_kept: BTreeSet<i32>,
+    /// The late records of an aggregate, if they are written to the dead-letter topic.
+    pub late_letters: Vec<RecordRejection>,
+    /// The outputs of each record, if the plugin is a router.
+    pub routes: Vec<Route>,
+    /// The offset delta of the first record that is left for the next run. It is never that of the first record.
+    pub deferred: Option<usize>,
+    /// For each plugin that has got records, what has become of them. The caller counts this when it is final.
+    pub balances: Vec<RecordBalance>,
+}
+
+/// The records of a batch that a run gets.
+struct Part {
+    section: Bytes,
+    count: i32,
+    /// The offset delta of the record that follows them.
+    next: Option<i32>,
+}
+
+impl Part {
+    /// Returns the records of a stored batch from an offset delta on, as many as fit into `limit` bytes, and at least one if there is one.
+    fn of_stored(batch: &Batch, first: i32, limit: usize) -> Result<Self, StageOutcome> {
+        let (all, most) = (batch.header().records_count, i32::try_from(limit / INDEX_BYTES).unwrap_or(i32::MAX));
+        let plain = rewrite::plain_records(batch, DECOMPRESSED_LIMIT).map_err(undecodable)?;
+        if first == 0 && plain.len() <= limit && all <= most {
+            return Ok(Self { section: plain, count: all, next: None });
+        }
+        let (mut section, mut count, mut next, mut last) = (Vec::new(), 0, None, -1);
+        for record in record::Records::new(&plain, all) {
+            let record = record.map_err(malformed)?;
+            if std::mem::replace(&mut last, record.offset_delta()) >= last {
+                return Err(malformed("the offsets of its records do not ascend"));
+            }
+            if last < first {
+                continue;
+            }
+            if count > 0 && (count >= most || section.len() + record.bytes().len() > limit) {
+                next = Some(last);
+                break;
+            }
+            section.extend_from_slice(record.bytes());
+            count += 1;
+        }
+        Ok(Self { section: section.into(), count, next })
+    }
+
+    /// Returns all records of a batch.
+    fn whole(batch: &Batch, codec: Compression, limit: usize) -> Result<Self, StageOutcome> {
+        let (section, count) =
+            (rewrite::plain_records(batch, limit).map_err(undecodable)?, batch.header().records_count);
+        if usize::try_from(count).is_ok_and(|count| count > limit / INDEX_BYTES) {
+            return Err(StageOutcome::TooLarge(CodecError::TooLarge { codec, limit }));
+        }
+        Ok(Self { section, count, next: None })
+    }
+}
+
+/// Returns the outcome of a malformed batch.
+fn malformed(reason: impl std::fmt::Display) -> StageOutcome {
+    StageOutcome::Rejected { records: Vec::new(), message: format!("the batch cannot be read: {reason}") }
+}
+
+/// Returns the outcome of a batch whose records cannot be decompressed.
+fn undecodable(error: CodecError) -> StageOutcome {
+    match error {
+        CodecError::TooLarge { .. } => StageOutcome::TooLarge(error),
+        error => malformed(error),
+    }
+}
+
+/// Returns the outcome of a batch that plugins have changed, if the result cannot be encoded.
+fn unencodable(reason: impl std::fmt::Display) -> StageOutcome {
+    let message = format!("the records cannot be stored as the plugins have changed them: {reason}");
+    StageOutcome::Rejected { records: Vec::new(), message }
+}
+
+/// Records that differ from those of their batch.
+struct Changed {
+    /// The records, with space for the header in front.
+    bytes: Bytes,
+    count: i32,
+    /// Their largest timestamp.
+    latest: i64,
+}
+
+/// Makes results the records for the next plugin. `base` is the base timestamp of their batch.
+fn replace(records: &mut Records, results: Applied, base: i64) -> Result<Changed, StageOutcome> {
+    let (count, latest) = (results.count, results.max_timestamp);
+    let bytes = Bytes::from(results.into_bytes());
+    records.parse(bytes.slice(HEADER_LEN..), count, base).map_err(unencodable)?;
+    Ok(Changed { bytes, count, latest })
+}
+
+impl Pipeline {
+    pub(super) fn new(plugins: Arc<PluginsInner>, attachments: Vec<(Attached, Arc<AttachmentState>)>) -> Self {
+        Self { plugins, attachments, buffers: Mutex::default(), is_shadow: false }
+    }
+
+    /// Creates a pipeline that leaves no trace of its records in logs and refusals.
+    pub(super) fn shadow(plugins: Arc<PluginsInner>, attachments: Vec<(Attached, Arc<AttachmentState>)>) -> Self {
+        attachments.iter().for_each(|(attached, _)| attached.mute());
+        Self { is_shadow: true, ..Self::new(plugins, attachments) }
+    }
+
+    /// Runs a batch through the plugins.
+    ///
+    /// # Errors
+    /// Returns the outcome of a batch that is refused.
+    pub(super) fn run(
+        &self,
+        batch: &Batch,
+        context: &StageContext,
+        stores: &Stores,
+        cancel: &CancelToken,
+    ) -> Result<Processed, StageOutcome> {
+        let mut records = self.buffers().pop().unwrap_or_default();
+        let outcome = self.transform(batch, context, stores, cancel, &mut records);
+        records.clear();
+        let mut buffers = self.buffers();
+        if buffers.len() < BUFFERS {
+            buffers.push(records);
+        }
+        outcome
+    }
+
+    fn transform(
+        &self,
+        batch: &Batch,
+        context: &StageContext,
+        stores: &Stores,
+        cancel: &CancelToken,
+        records: &mut Records,
+    ) -> Result<Processed, StageOutcome> {
+        let (mut header, limit) = (*batch.header(), self.plugins.decompressed_limit);
+        let (codec, base) = (Compression::of(header.attributes).map_err(malformed)?, header.base_timestamp.get());
+        let is_at = |stage: Stage| self.attachments.iter().all(|(one, _)| one.options().stage == stage.name());
+        let (is_produced, is_view) = (is_at(Stage::Produce), is_at(Stage::Fetch) && !self.is_shadow);
+        let Part { section, count, next: mut deferred } = match is_view {
+            true => Part::of_stored(batch, context.offsets.first_wanted(), limit)?,
+            false => Part::whole(batch, codec, limit)?,
+        };
+        records.parse(section, count, base).map_err(malformed)?;
+        // In the log, compaction and plugins leave gaps.
+        if is_produced && (0..records.len()).any(|i| records.offset_delta(i) != i32::try_from(i).ok()) {
+            return Err(malformed("its records are not numbered from 0"));
+        }
+        let mut changed = None;
+        if count != header.records_count {
+            let mut part = Applied::with_capacity(records.data().len());
+            records.keep(0..records.len(), &mut part);
+            changed = Some(replace(records, part, base)?);
+        }
+        let mut processed = Processed::default();
+        for (position, (attached, state)) in self.attachments.iter().enumerate() {
+            if records.is_empty() {
+                break;
+            }
+            if position > 0 {
+                self.plugins.threads.next_share();
+            }
+            let RunResult { mut applied, refusals, late, deferred: rest, balance } =
+                AttachmentRun::new(self, attached, state, context, stores, cancel, records).run()?;
+            deferred = rest.or(deferred);
+            processed.balances.push(balance);
+            if state.effect() == Effect::DeadLettered {
+                processed.dead_letters.extend(refusals);
+                processed.refused_by.resize(processed.dead_letters.len(), position);
+            }
+            if state.late == Effect::DeadLettered {
+                processed.late_letters = late;
+            }
+            // A router is the only plugin of its pipeline.
+            processed.routes = std::mem::take(&mut applied.routes);
+            if applied.changed {
+                changed = Some(replace(records, applied, base)?);
+            }
+        }
+        processed.deferred = deferred.and_then(|delta| usize::try_from(delta).ok());
+        let Some(Changed { bytes, count, latest }) = changed else { return Ok(processed) };
+        if let Some(next) = deferred.filter(|_| is_view) {
+            // A consumer that did not advance would ask for the same records for ever.
+            if next <= context.offsets.first_wanted() || next > header.last_offset_delta {
+                return Err(malformed("the offsets of its records do not ascend within the batch"));
+            }
+            header.last_offset_delta = next - 1;
+        }
+        if is_produced && !processed.dead_letters.is_empty() {
+            let kept: BTreeSet<_> = (0..records.len()).filter_map(|at| records.offset_delta(at)).collect();
+            processed.partly_kept =
+                processed.dead_letters.iter().map(|it| it.index).filter(|it| kept.contains(it)).collect();
+        }
+        let added = if is_produced && !self.is_shadow { records.added() } else { 0 };
+        let bytes = if added > 0 { records.renumbered().into() } else { bytes };
+        // Now `bytes` has a single owner, so that the section can take it without a copy.
+        records.clear();
+        let section = Section::encoded(bytes.into(), count, Some(latest.saturating_sub(base)));
+        let codec = if self.is_shadow { Compression::None } else { codec };
+        let batch = rewrite::replace_records(&rewrite::widened(&header, added), section, codec, None);
+        Ok(Processed { batch: Some(batch.map_err(unencodable)?), ..processed })
+    }
+
+    fn buffers(&self) -> std::sync::MutexGuard<'_, Vec<Records>> {
+        self.buffers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

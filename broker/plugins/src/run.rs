@@ -1,0 +1,432 @@
+//! The run of one attachment over one batch: divides the records into calls, finds those at fault, and applies the fault policy to them.
+//!
+//! Invariants:
+//! - A record is at fault only if the plugin refuses it, or fails in a call that has no other record. Every call has the limits of the topic
+//!   file. So neither the fate of a record nor the number of faults depends on the batch.
+//! - A run has no deadline after which records are given up. At the stages fetch and follow, it ends early instead, and *defers* the rest to
+//!   the next run. It also ends before a record at which the attachment must stop, so the records before that one pass.
+//! - A run defers records only after it has handled one.
+//! - A producer's batch is stored whole or not at all, so nothing of it is deferred.
+//! - A call changes the state of an aggregate only if its answer is applied, so no record counts twice.
+//!
+//! A call gets as many records as the plugin has lately handled in a quarter of its time limit. If it fails, each of its records gets a call of
+//! its own. So a run takes at most a few times the limit for each record, as if they came one by one.
+
+use super::pipeline::{AttachmentState, Pipeline};
+use super::refusals::{Effect, KEPT};
+use millrace_metadata::Stage;
+use millrace_metrics::RecordBalance;
+use millrace_partition::{RecordRejection, StageContext, StageOutcome};
+use millrace_plugin_host::{
+    Answer, Applied, Attachment as Attached, CancelToken, Fault, LateRecord, OnRejection, Records, Stores,
+};
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+/// A call is meant to take this fraction of the time limit, so that records which cost more than the last ones still fit.
+const SHARE_OF_LIMIT: u32 = 4;
+/// The intended duration of a run for which a transaction or a consumer waits, and of a call that waits for other systems, in nanoseconds.
+const RUN_NS: u64 = 1_000_000_000;
+/// The most bytes of reasons that are kept for a batch. No response and no dead letters can have more.
+const REASON_BYTES: usize = 64 << 20;
+
+/// The number of records for the next call of an attachment.
+#[derive(Debug)]
+pub(super) struct CallSize(AtomicUsize);
+
+impl CallSize {
+    /// A plugin that waits for other systems begins with one record, because a call with too many would fail only after a minute.
+    pub(super) const fn new(can_wait: bool) -> Self {
+        Self(AtomicUsize::new(if can_wait { 1 } else { usize::MAX }))
+    }
+
+    fn get(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    /// Notes the time of a call that has succeeded. The size grows at most to twice the records of that call.
+    fn measure(&self, records: usize, took_ns: u64, intended_ns: u64) {
+        let fitting = usize::try_from((records as u64).saturating_mul(intended_ns) / took_ns.max(1));
+        let size = self.get();
+        let next = fitting.unwrap_or(usize::MAX).clamp(1, size.max(2 * records));
+        if next != size {
+            self.0.store(next, Ordering::Relaxed);
+        }
+    }
+
+    /// Notes that a call has failed.
+    fn halve(&self, records: usize) {
+        self.0.fetch_min(records.div_ceil(2), Ordering::Relaxed);
+    }
+}
+
+/// The circuit breaker of `limits.failures`. The plugin still gets records while it is open, and its next success closes it.
+#[derive(Debug)]
+pub(super) struct Breaker {
+    limit: u32,
+    /// The records on which the plugin has failed since its last success.
+    failures: AtomicU64,
+}
+
+impl Breaker {
+    pub(super) const fn new(limit: u32) -> Self {
+        Self { limit, failures: AtomicU64::new(0) }
+    }
+
+    /// Returns true if the fault policy does not apply to the next record on which the plugin fails.
+    fn is_open(&self) -> bool {
+        self.failures.load(Ordering::Relaxed) + 1 >= u64::from(self.limit)
+    }
+}
+
+/// The reason why the answer of a call is not applied.
+enum CallError {
+    Fault(Fault),
+    /// The plugin refuses a record under the policy `halt`, and others may precede it.
+    Halts,
+    /// The answer is valid, but the results of the run have no room for it.
+    NoRoom(Fault),
+}
+
+/// The reason why a run ends before its last record.
+enum Stop {
+    /// The records that are not handled yet are left for the next run.
+    Deferred,
+    /// The first record is at fault under the policy `halt`.
+    Halted,
+    /// The batch gets a retriable error with this reason.
+    Unavailable(String),
+    /// The results of a producer's batch are too large together.
+    Outgrown(Fault),
+}
+
+/// The result of a run.
+pub(super) struct RunResult {
+    /// The records that remain.
+    pub applied: Applied,
+    /// The records that the plugin refused or failed on. Of dropped and unchanged records only the first ones are listed.
+    pub refusals: Vec<RecordRejection>,
+    /// The records that an aggregate has left out because they are late.
+    pub late: Vec<RecordRejection>,
+    /// The offset delta of the first record that is left for the next run.
+    pub deferred: Option<i32>,
+    pub balance: RecordBalance,
+}
+
+/// The run of one attachment over one batch.
+pub(super) struct AttachmentRun<'a> {
+    pipeline: &'a Pipeline,
+    attached: &'a Attached,
+    state: &'a AttachmentState,
+    context: &'a StageContext,
+    stores: &'a Stores,
+    cancel: &'a CancelToken,
+    records: &'a Records,
+    out: Applied,
+    /// The first records that the plugin refused or failed on, with reasons.
+    refusals: Vec<RecordRejection>,
+    /// The size of those reasons.
+    reason_bytes: usize,
+    /// The number of records whose fate is decided. The next call begins at this position.
+    handled: usize,
+    /// The number of records that the plugin refused.
+    refused: u64,
+    /// The number of records that the plugin failed on.
+    failed: u64,
+    /// The number of records that the plugin accepted without a result.
+    filtered: u64,
+    late: Vec<RecordRejection>,
+    /// The number of late records for which the plugin has emitted the results of others.
+    late_sources: u64,
+    stop: Option<Stop>,
+    calls: u64,
+    guest_ns: u64,
+}
+
+impl<'a> AttachmentRun<'a> {
+    pub(super) fn new(
+        pipeline: &'a Pipeline,
+        attached: &'a Attached,
+        state: &'a AttachmentState,
+        context: &'a StageContext,
+        stores: &'a Stores,
+        cancel: &'a CancelToken,
+        records: &'a Records,
+    ) -> Self {
+        let mut out = Applied::with_capacity(records.data().len());
+        out.may_add = attached.options().stage != Stage::Fetch.name();
+        out.outputs = attached.options().outputs.len();
+        Self {
+            pipeline,
+            attached,
+            state,
+            context,
+            stores,
+            cancel,
+            records,
+            out,
+            refusals: Vec::new(),
+            reason_bytes: 0,
+            handled: 0,
+            refused: 0,
+            failed: 0,
+            filtered: 0,
+            late: Vec::new(),
+            late_sources: 0,
+            stop: None,
+            calls: 0,
+            guest_ns: 0,
+        }
+    }
+
+    /// Calls the plugin with the records.
+    ///
+    /// # Errors
+    /// Returns the outcome of a batch that is refused.
+    pub(super) fn run(mut self) -> Result<RunResult, StageOutcome> {
+        for chunk in self.records.chunks(self.attached.call_bytes()) {
+            while self.handled < chunk.end && self.continues(RUN_NS) {
+                self.handle(self.state.call_size.get().min(chunk.end - self.handled));
+            }
+            if self.stop.is_some() {
+                break;
+            }
+        }
+        self.count();
+        self.end()
+    }
+
+    /// Returns false if the run has stopped, or if it stops now because its calls have taken this long.
+    fn continues(&mut self, until_ns: u64) -> bool {
+        if self.stop.is_none() && self.cancel.is_cancelled() {
+            self.stop = Some(Stop::Unavailable(Fault::Cancelled.to_string()));
+        }
+        if self.stop.is_none() && self.state.defers_when_slow && self.guest_ns >= until_ns && self.can_defer() {
+            self.defer();
+        }
+        self.stop.is_none()
+    }
+
+    /// Returns true if the next record can be left for a run in which it is the first.
+    const fn can_defer(&self) -> bool {
+        self.state.can_defer && self.handled > 0
+    }
+
+    fn defer(&mut self) {
+        self.stop = Some(Stop::Deferred);
+        self.out.changed = true;
+    }
+
+    /// Handles so many of the next records, unless the run stops before.
+    fn handle(&mut self, records: usize) {
+        let range = self.handled..self.handled + records;
+        let Err(error) = self.call(range.clone()) else { return };
+        let is_of_one_record = match &error {
+            CallError::Fault(fault) if fault.is_of_host() => fault.needs_operator() && self.state.can_defer,
+            _ => true,
+        };
+        if records == 1 || !is_of_one_record {
+            return self.judge(error);
+        }
+        self.state.call_size.halve(records);
+        let until_ns = self.guest_ns.saturating_add(RUN_NS);
+        while self.handled < range.end && self.continues(until_ns) {
+            self.handle(1);
+        }
+    }
+
+    /// Handles the error of a call that had only the next record, or for which no record is to blame.
+    fn judge(&mut self, error: CallError) {
+        let fault = match error {
+            CallError::NoRoom(fault) if !self.can_defer() => {
+                self.stop = Some(Stop::Outgrown(fault));
+                return;
+            }
+            CallError::NoRoom(_) | CallError::Halts => return self.defer(),
+            CallError::Fault(fault) => fault,
+        };
+        let open = self.state.breaker.as_ref().filter(|breaker| breaker.is_open());
+        let halts = self.state.effect() == Effect::Halted;
+        if (fault.is_of_host() || open.is_some() || halts) && self.can_defer() {
+            return self.defer();
+        }
+        self.state.metrics.fault(fault.kind());
+        if fault.is_of_host() {
+            return self.wait(fault.to_string(), fault.needs_operator());
+        }
+        self.failed += 1;
+        if let Some(Breaker { limit, .. }) = open {
+            let cause = format!("it has failed on {limit} records in a row (limits.failures), so no record passes");
+            return self.wait(format!("{cause}: {fault}"), true);
+        }
+        if let Some(breaker) = &self.state.breaker {
+            breaker.failures.fetch_add(1, Ordering::Relaxed);
+        }
+        self.refuse(self.handled, &fault.to_string());
+        match self.state.effect() {
+            Effect::StoredUnchanged => self.records.keep(self.handled..self.handled + 1, &mut self.out),
+            _ => self.out.changed = true,
+        }
+        self.handled += 1;
+    }
+
+    /// Ends the run with a retriable error. If that does not pass by itself, operators are shown the record at which the attachment waits.
+    fn wait(&mut self, reason: String, needs_operator: bool) {
+        if needs_operator {
+            let index = self.records.offset_delta(self.handled).unwrap_or_default();
+            self.report(&[RecordRejection { index, reason: reason.clone() }], 1, Effect::Halted);
+        }
+        self.stop = Some(Stop::Unavailable(reason));
+    }
+
+    fn call(&mut self, range: Range<usize>) -> Result<(), CallError> {
+        let (clock, limit) = (&*self.pipeline.plugins.clock, self.attached.options().limits.time);
+        let began = clock.monotonic_ns();
+        let answer = self.attached.call_with(self.stores, limit, self.cancel, self.records, range.clone());
+        let took_ns = clock.monotonic_ns().saturating_sub(began);
+        self.guest_ns = self.guest_ns.saturating_add(took_ns);
+        self.calls += 1;
+        let answer = answer.map_err(CallError::Fault)?;
+        let intended_ns = match self.attached.can_wait() {
+            true => RUN_NS,
+            false => u64::try_from((limit / SHARE_OF_LIMIT).as_nanos()).unwrap_or(u64::MAX).min(RUN_NS),
+        };
+        self.state.call_size.measure(range.len(), took_ns, intended_ns);
+        // An invalid answer is a fault, and halts in the same way.
+        if self.state.effect() == Effect::Halted && !answer.rejected().is_empty() && range != (0..1) {
+            return Err(CallError::Halts);
+        }
+        self.apply(range, &answer)
+    }
+
+    fn apply(&mut self, range: Range<usize>, answer: &Answer) -> Result<(), CallError> {
+        let passes = self.state.effect() == Effect::StoredUnchanged;
+        let on_rejection = if passes { OnRejection::Pass } else { OnRejection::Drop };
+        let before = self.out.sources();
+        match self.records.apply(range.clone(), answer, on_rejection, &mut self.out) {
+            Ok(()) => {}
+            Err(fault @ Fault::ResultSize(_)) if range.len() == 1 && self.out.count > 0 => {
+                let alone = self.records.apply(range, answer, on_rejection, &mut self.out.without_records());
+                return Err(alone.map_or_else(CallError::Fault, |()| CallError::NoRoom(fault)));
+            }
+            Err(fault) => return Err(CallError::Fault(fault)),
+        }
+        let mut late = Vec::new();
+        if let Some(state) = &self.stores.state {
+            late = state.take_late(range.len(), answer);
+            state.accept();
+        }
+        if let Some(breaker) = &self.state.breaker {
+            breaker.failures.store(0, Ordering::Relaxed);
+        }
+        let (missing, refused) = (range.len() as u64 - (self.out.sources() - before), answer.rejected().len() as u64);
+        self.filtered += missing - if passes { 0 } else { refused };
+        self.refused += refused;
+        late.into_iter().for_each(|late| self.note_late(range.start, late));
+        for rejection in answer.rejected() {
+            self.refuse(range.start + rejection.index as usize, &rejection.reason);
+        }
+        self.handled = range.end;
+        Ok(())
+    }
+
+    /// Changes the outcome of a record to late. The call has begun at the position `first`.
+    fn note_late(&mut self, first: usize, LateRecord { index, behind, has_results }: LateRecord) {
+        self.late_sources += u64::from(has_results);
+        self.filtered -= u64::from(!has_results);
+        let index = self.records.offset_delta(first + index).unwrap_or_default();
+        let reason =
+            format!("the record is late: it is {behind} ms behind the stream time, and its windows are closed");
+        self.late.push(RecordRejection { index, reason });
+    }
+
+    /// Keeps a refused record and the reason for the producer, for the dead-letter topic and for operators.
+    fn refuse(&mut self, position: usize, reason: &str) {
+        if self.state.effect() == Effect::Halted {
+            self.stop = Some(Stop::Halted);
+        }
+        // A producer gets all records because of which its batch is refused.
+        let needs_all = matches!(self.state.effect(), Effect::BatchRefused | Effect::DeadLettered);
+        if needs_all || self.refusals.len() < KEPT {
+            let index = self.records.offset_delta(position).unwrap_or_default();
+            // An earlier plugin may have made several records of one.
+            if self.refusals.last().is_none_or(|last| last.index != index) {
+                let reason = if self.reason_bytes < REASON_BYTES { reason } else { "" };
+                self.reason_bytes += reason.len();
+                self.refusals.push(RecordRejection { index, reason: reason.to_owned() });
+            }
+        }
+    }
+
+    fn report(&self, refused: &[RecordRejection], count: u64, effect: Effect) {
+        if !self.pipeline.is_shadow {
+            self.state.report(&self.pipeline.plugins, self.context, refused, count, effect);
+        }
+    }
+
+    fn is_rejected(&self) -> bool {
+        self.state.effect().ends_batch() && !self.refusals.is_empty()
+    }
+
+    /// Counts the work of the plugin. The outcomes of the records count only when they are final.
+    fn count(&self) {
+        let (metrics, handled) = (&self.state.metrics, self.handled as u64);
+        metrics.calls.inc_by(self.calls);
+        metrics.seconds.observe(Duration::from_nanos(self.guest_ns));
+        metrics.records.inc_by(handled);
+        metrics.received_bytes.inc_by(self.records.data().len() as u64 * handled / self.records.len().max(1) as u64);
+        metrics.memory.set(self.attached.idle_memory().cast_signed());
+        metrics.refused.inc_by(self.refused);
+        metrics.failed.inc_by(self.failed);
+        // A refused batch has no records that are kept.
+        if matches!(self.stop, None | Some(Stop::Deferred)) && !self.is_rejected() {
+            metrics.changed.inc_by(u64::try_from(self.out.replaced).unwrap_or(0));
+            metrics.returned_bytes.inc_by(self.out.section().len() as u64);
+            metrics.dropped.inc_by(self.filtered + self.late.len() as u64 - self.late_sources);
+        }
+    }
+
+    fn balance(&self) -> RecordBalance {
+        let faulty = |effect| if self.state.effect() == effect { self.refused + self.failed } else { 0 };
+        RecordBalance {
+            read: self.handled as u64,
+            written: self.out.sources() - self.late_sources,
+            filtered: self.filtered,
+            late: self.late.len() as u64,
+            dead_letters: faulty(Effect::DeadLettered),
+            dropped: faulty(Effect::Dropped),
+            results: u64::try_from(self.out.count).unwrap_or(0),
+        }
+    }
+
+    fn end(self) -> Result<RunResult, StageOutcome> {
+        let (name, of) = (&self.attached.options().name, self.records.len());
+        let deferred = match &self.stop {
+            Some(Stop::Unavailable(reason)) => {
+                return Err(StageOutcome::Unavailable { message: format!("{name}: {reason}") });
+            }
+            Some(Stop::Outgrown(fault)) => {
+                let fitting = self.handled;
+                let message =
+                    format!("{name}: {fault}; those of {fitting} of {of} records fit, so send smaller batches");
+                return Err(StageOutcome::Outgrown { message });
+            }
+            Some(Stop::Deferred) => self.records.offset_delta(self.handled),
+            Some(Stop::Halted) | None => None,
+        };
+        let faulty = self.refused + self.failed;
+        if let Some(first) = self.refusals.first() {
+            self.report(&self.refusals, faulty, self.state.effect());
+            if self.is_rejected() {
+                let message =
+                    format!("{name} refuses {faulty} of {of} records; record {}: {}", first.index, first.reason);
+                return Err(StageOutcome::Rejected { records: self.refusals, message });
+            }
+        }
+        if !self.late.is_empty() {
+            self.report(&self.late, self.late.len() as u64, self.state.late);
+        }
+        Ok(RunResult { balance: self.balance(), applied: self.out, refusals: self.refusals, late: self.late, deferred })
+    }
+}

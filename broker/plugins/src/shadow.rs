@@ -1,0 +1,340 @@
+//! Shadows at the stage produce: other plugins get copies of the batches as producers send them, and their results are compared with those
+//! of the plugins in force. This must happen in the broker, because only the output of that stage is stored.
+//!
+//! ```text
+//! TopicStage::run ─copy─▶ Tap ─▶ one job at a time: the plugins in force, and the new ones ─▶ ShadowReport
+//! ```
+//!
+//! Invariants:
+//! - A producer waits only for the copy. If too many bytes wait for the comparison, its batch is skipped.
+//! - Both sides have instances of their own. They change no log, refusal, dead letter or metric of the node.
+//! - A report has no key, value, header or reason, because a new plugin may leave what those in force hide. It names only fields that these keep.
+//! - A shadow ends after [`LONGEST_SHADOW`] at the latest, so nothing has to stop it. For a longer time, the caller adds up several reports.
+
+use super::pipeline::{AttachmentState, INDEX_BYTES, Pipeline, Processed};
+use super::{Plugins, PluginsInner, job};
+use bytes::Bytes;
+use millrace_cluster::PluginError;
+use millrace_metadata::{Attachment, Limits, Topic};
+use millrace_metrics::{Metrics, PluginUsage};
+use millrace_model::record::{RecordView, Records};
+use millrace_model::{Batch, rewrite};
+use millrace_partition::{RecordRejection, StageContext, StageOutcome};
+use millrace_plugin_host::{CancelToken, Lane, Stores};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// The longest time for which one shadow takes batches.
+pub const LONGEST_SHADOW: Duration = Duration::from_secs(5);
+/// The most shadows of a node at the same time.
+pub(super) const AT_ONCE: usize = 4;
+/// The most bytes of batches that wait for a shadow.
+const WAITING_BYTES: usize = 4 << 20;
+/// The time in which batches gather for the next job. Each job ends its thread, because that cannot get its priority back.
+const PAUSE: Duration = Duration::from_millis(20);
+/// The time in which a job begins with further batches, in nanoseconds. The others are skipped.
+const JOB_NS: u64 = 1_000_000_000;
+/// The time that the last job gets. A search for faulty records can take seconds.
+const LAST_JOB: Duration = Duration::from_secs(15);
+/// The most kinds of differences in a report. Further ones are counted as [`OTHER`].
+const KINDS: usize = 20;
+const OTHER: &str = "other differences";
+
+/// The comparison of the plugins in force with new ones. Nodes send this to each other, so a new field needs a default.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ShadowReport {
+    /// The records that were compared.
+    pub records: u64,
+    /// Those of them whose results differ.
+    pub different: u64,
+    /// The records that were not compared, because the shadow was too slow.
+    pub skipped: u64,
+    /// The number of records with each kind of difference.
+    pub differences: BTreeMap<String, u64>,
+    /// The plugins in force.
+    pub in_force: Vec<PluginTotals>,
+    /// The new plugins.
+    pub new: Vec<PluginTotals>,
+}
+
+/// What a plugin has done in a comparison.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PluginTotals {
+    /// `name@version`.
+    pub plugin: String,
+    /// The records that it got.
+    pub records: u64,
+    /// Those that it dropped.
+    pub dropped: u64,
+    /// Those that it rejected.
+    pub rejected: u64,
+    /// Those on which it failed.
+    pub faults: u64,
+    /// The time of its calls.
+    pub seconds: f64,
+    /// The memory of an instance.
+    pub memory_bytes: u64,
+}
+
+impl ShadowReport {
+    /// Adds the report of another node or time.
+    pub fn add(&mut self, other: Self) {
+        self.records += other.records;
+        self.different += other.different;
+        self.skipped += other.skipped;
+        other.differences.into_iter().for_each(|(kind, records)| self.count(kind, records));
+        add_totals(&mut self.in_force, other.in_force);
+        add_totals(&mut self.new, other.new);
+    }
+
+    fn count(&mut self, kind: String, records: u64) {
+        let has_room = self.differences.len() < KINDS || self.differences.contains_key(&kind);
+        *self.differences.entry(if has_room { kind } else { OTHER.to_owned() }).or_default() += records;
+    }
+}
+
+/// Adds the totals of a pipeline. It can have the same plugin several times, and others than before if a file was applied meanwhile.
+fn add_totals(sums: &mut Vec<PluginTotals>, pipeline: Vec<PluginTotals>) {
+    let mut next = 0;
+    for one in pipeline {
+        let Some((at, sum)) = sums.iter_mut().enumerate().skip(next).find(|(_, sum)| sum.plugin == one.plugin) else {
+            sums.push(one);
+            next = sums.len();
+            continue;
+        };
+        next = at + 1;
+        sum.records += one.records;
+        sum.dropped += one.dropped;
+        sum.rejected += one.rejected;
+        sum.faults += one.faults;
+        sum.seconds += one.seconds;
+        sum.memory_bytes = sum.memory_bytes.max(one.memory_bytes);
+    }
+}
+
+/// The shadows of a stage. Each gets copies until it drops its tap.
+#[derive(Debug, Default)]
+pub(super) struct Taps(Mutex<Vec<Weak<Mutex<Tap>>>>);
+
+/// The batches that wait for a shadow.
+#[derive(Debug, Default)]
+struct Tap {
+    batches: Vec<(Batch, StageContext)>,
+    bytes: usize,
+    /// The records of these batches and of those that were skipped.
+    offered: u64,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Taps {
+    fn open(&self) -> Arc<Mutex<Tap>> {
+        let (tap, mut taps) = (Arc::default(), lock(&self.0));
+        taps.retain(|other| other.strong_count() > 0);
+        taps.push(Arc::downgrade(&tap));
+        tap
+    }
+
+    /// Gives each shadow that has room a copy of a batch. The original would keep its whole request in memory.
+    pub(super) fn offer(&self, batch: &Batch, context: &StageContext) {
+        for tap in lock(&self.0).iter().filter_map(Weak::upgrade) {
+            let mut tap = lock(&tap);
+            tap.offered += u64::try_from(batch.header().records_count).unwrap_or(0);
+            if tap.bytes + batch.bytes().len() <= WAITING_BYTES
+                && let Ok(copy) = Batch::split_from(&mut Bytes::copy_from_slice(batch.bytes()))
+            {
+                tap.bytes += copy.bytes().len();
+                tap.batches.push((copy, context.clone()));
+            }
+        }
+    }
+}
+
+impl Plugins {
+    /// Compares new plugins at the stage produce with those in force, over the batches that this node gets within a time. The report is empty
+    /// if none are in force here. Dropping the future ends the shadow.
+    ///
+    /// # Errors
+    /// Fails if the plugins do not start, or if too many shadows run.
+    pub async fn shadow(&self, topic: &Topic, new: &[Attachment], time: Duration) -> Result<ShadowReport, PluginError> {
+        let stage = lock(&self.0.stages).get(&topic.id).and_then(Weak::upgrade);
+        let Some(stage) = stage.filter(|_| topic.view_of.is_none()) else { return Ok(ShadowReport::default()) };
+        let busy = |_| PluginError::failed(format!("{AT_ONCE} shadows run already; try again later"));
+        let _permit = self.0.shadows.try_acquire().map_err(busy)?;
+        let shadow = Arc::new(Shadow {
+            plugins: Arc::clone(&self.0),
+            in_force: Side::start(&self.0, &topic.name, &stage.attachments).await?,
+            new: Side::start(&self.0, &topic.name, new).await?,
+            report: Mutex::default(),
+        });
+        let (tap, lane, time, mut offered) = (stage.taps.open(), Lane::new(), time.min(LONGEST_SHADOW), 0);
+        drop(stage);
+        let until = Instant::now() + time;
+        let compare = async {
+            while Instant::now() < until {
+                sleep(PAUSE).await;
+                let (taken, shadow) = (std::mem::take(&mut *lock(&tap)), Arc::clone(&shadow));
+                offered += taken.offered;
+                if !taken.batches.is_empty() {
+                    job::run(&*self.0.threads, &lane, move |cancel| shadow.compare_all(&taken.batches, cancel)).await;
+                }
+            }
+        };
+        let _ = timeout(time + LAST_JOB, compare).await;
+        let report = std::mem::take(&mut *lock(&shadow.report));
+        let skipped = offered.saturating_sub(report.records);
+        Ok(ShadowReport { skipped, in_force: shadow.in_force.totals(), new: shadow.new.totals(), ..report })
+    }
+}
+
+struct Shadow {
+    plugins: Arc<PluginsInner>,
+    in_force: Side,
+    new: Side,
+    report: Mutex<ShadowReport>,
+}
+
+/// The plugins in force, or the new ones.
+struct Side {
+    pipeline: Pipeline,
+    /// The counters of each plugin, and the memory of its first instance. One that fails is discarded, so there may be none to measure later.
+    plugins: Vec<(Arc<AttachmentState>, u64)>,
+}
+
+impl Side {
+    async fn start(plugins: &Arc<PluginsInner>, topic: &str, attachments: &[Attachment]) -> Result<Self, PluginError> {
+        // An open circuit breaker would hide the faults, and its error has the reason of a record.
+        let unguarded = |it: &Attachment| Attachment { limits: Limits { failures: None, ..it.limits }, ..it.clone() };
+        let (attachments, mut started): (Vec<_>, _) = (attachments.iter().map(unguarded).collect(), Vec::new());
+        let states = AttachmentState::all(&Metrics::new(), topic, &attachments, &[]);
+        for (attachment, state) in attachments.iter().zip(states) {
+            started.push((plugins.attach(topic.into(), attachment).await?, state));
+        }
+        let measured = started.iter().map(|(attached, state)| (Arc::clone(state), attached.idle_memory())).collect();
+        Ok(Self { plugins: measured, pipeline: Pipeline::shadow(Arc::clone(plugins), started) })
+    }
+
+    fn totals(&self) -> Vec<PluginTotals> {
+        let totals = |(state, first_memory): &(Arc<AttachmentState>, u64)| {
+            let PluginUsage { plugin, records, dropped, refused, failed, seconds, memory_bytes, .. } =
+                state.metrics.usage();
+            let memory_bytes = memory_bytes.max(*first_memory);
+            PluginTotals { plugin, records, dropped, rejected: refused, faults: failed, seconds, memory_bytes }
+        };
+        self.plugins.iter().map(totals).collect()
+    }
+
+    /// Returns the output for a batch, not compressed.
+    fn run(&self, batch: &Batch, context: &StageContext, cancel: &CancelToken, limit: usize) -> Output {
+        let none = |refused, fate, others| Output { section: Bytes::new(), count: 0, refused, fate, others };
+        match self.pipeline.run(batch, context, &Stores::default(), cancel) {
+            Ok(Processed { batch: changed, mut dead_letters, .. }) => {
+                let kept = changed.as_ref().unwrap_or(batch);
+                dead_letters.sort_by_key(|letter| letter.index);
+                Output {
+                    section: rewrite::plain_records(kept, limit).unwrap_or_default(),
+                    count: kept.header().records_count,
+                    ..none(dead_letters, "dead letter", "dropped".to_owned())
+                }
+            }
+            Err(StageOutcome::Rejected { records, .. }) => {
+                none(records, "rejected", "refused with its batch".to_owned())
+            }
+            // Faults of the host say nothing about records.
+            Err(StageOutcome::Unavailable { message }) => none(Vec::new(), "", format!("not processed ({message})")),
+            Err(_) => none(Vec::new(), "", "refused with its batch".to_owned()),
+        }
+    }
+}
+
+/// What one side makes of a batch.
+struct Output {
+    section: Bytes,
+    count: i32,
+    /// The records that a plugin refused or failed on, in order, and what becomes of them.
+    refused: Vec<RecordRejection>,
+    fate: &'static str,
+    /// What becomes of the other records that are not kept.
+    others: String,
+}
+
+impl Output {
+    /// Returns for each record of the producer's batch what becomes of it, and the records that are stored for it.
+    fn results(&self) -> impl Iterator<Item = (&str, Vec<RecordView<'_>>)> {
+        let mut records = Records::new(&self.section, self.count).map_while(Result::ok).peekable();
+        (0..).map(move |index| {
+            let kept: Vec<_> = std::iter::from_fn(|| records.next_if(|it| it.offset_delta() == index)).collect();
+            match self.refused.binary_search_by_key(&index, |record| record.index) {
+                Ok(_) => (self.fate, kept),
+                Err(_) if kept.is_empty() => (self.others.as_str(), kept),
+                Err(_) => ("kept", kept),
+            }
+        })
+    }
+}
+
+impl Shadow {
+    fn compare_all(&self, batches: &[(Batch, StageContext)], cancel: &CancelToken) {
+        let PluginsInner { threads, clock, decompressed_limit, .. } = &*self.plugins;
+        threads.step_back();
+        let until = clock.monotonic_ns().saturating_add(JOB_NS);
+        for (batch, context) in batches.iter().take_while(|_| clock.monotonic_ns() < until) {
+            let [old, new] = [&self.in_force, &self.new].map(|it| it.run(batch, context, cancel, *decompressed_limit));
+            // The header of a batch that the plugins cannot read may claim any number of records.
+            let count =
+                usize::try_from(batch.header().records_count).unwrap_or(0).min(*decompressed_limit / INDEX_BYTES);
+            let mut report = ShadowReport { records: count as u64, ..ShadowReport::default() };
+            for (old, new) in old.results().zip(new.results()).take(count) {
+                let kinds = differences(&old, &new);
+                report.different += u64::from(!kinds.is_empty());
+                kinds.into_iter().for_each(|kind| report.count(kind, 1));
+            }
+            lock(&self.report).add(report);
+        }
+    }
+}
+
+/// Describes how two results for a record differ, without their content.
+fn differences(old: &(&str, Vec<RecordView<'_>>), new: &(&str, Vec<RecordView<'_>>)) -> Vec<String> {
+    if old.0 != new.0 {
+        return vec![format!("{} before, now {}", old.0, new.0)];
+    }
+    if old.1.len() != new.1.len() {
+        return vec!["another number of records".to_owned()];
+    }
+    let mut kinds = Vec::new();
+    for (old, new) in old.1.iter().zip(&new.1) {
+        let parts = [
+            ("another key", old.key() != new.key()),
+            ("other headers", old.headers() != new.headers()),
+            ("another timestamp", old.timestamp_delta() != new.timestamp_delta()),
+        ];
+        kinds.extend(parts.into_iter().filter(|(_, differs)| *differs).map(|(kind, _)| kind.to_owned()));
+        if old.value() != new.value() {
+            kinds.extend(changed_fields(old.value(), new.value()).unwrap_or_else(|| vec!["another value".to_owned()]));
+        }
+    }
+    kinds.sort_unstable();
+    kinds.dedup();
+    kinds
+}
+
+/// Returns the differences of two JSON objects, if there are any. Only the names of the old one are shown, because it is stored.
+fn changed_fields(old: Option<&[u8]>, new: Option<&[u8]>) -> Option<Vec<String>> {
+    let parse = |value: Option<&[u8]>| serde_json::from_slice::<Map<String, Value>>(value?).ok();
+    let (old, new) = (parse(old)?, parse(new)?);
+    let changed = old.iter().filter_map(|(name, value)| match new.get(name) {
+        Some(other) => (other != value).then(|| format!("another value of the field {name:.64}")),
+        None => Some(format!("without the field {name:.64}")),
+    });
+    let added = new.keys().any(|name| !old.contains_key(name)).then(|| "further fields".to_owned());
+    Some(changed.chain(added).collect::<Vec<_>>()).filter(|kinds| !kinds.is_empty())
+}

@@ -1,0 +1,428 @@
+//! The produce stage of a topic, the fetch stage of a view, or one attachment at the stage follow, which run batches through a pipeline on a guest
+//! thread.
+
+mod windows;
+
+use super::dead_letters::{DeadLetterError, DeadLetters};
+use super::error::AttachmentError;
+use super::pipeline::{AttachmentState, Pipeline, Processed};
+use super::refusals::{Effect, Refusal};
+use super::shadow::Taps;
+use super::standstill::Standstill;
+use super::{PluginsInner, job};
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared, ready};
+use millrace_metadata::{Attachment, FaultPolicy, Stage};
+use millrace_metrics::{PartitionLag, PipelineMetrics, PluginMetrics, RecordBalance};
+use millrace_model::builder::Section;
+use millrace_model::codec::Compression;
+use millrace_model::{Batch, BatchHeader, LogLimiter, rewrite};
+use millrace_partition::{BatchStage, RecordRejection, StageContext, StageOutcome};
+use millrace_plugin_host::{CancelOnDrop, Lane, Stores};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::future::Future;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+/// The time after which a failed start of a pipeline may be repeated, in nanoseconds.
+const AGAIN: u64 = 1_000_000_000;
+
+/// A pipeline that is starting or has started.
+type Started = Shared<BoxFuture<'static, Result<Arc<Pipeline>, AttachmentError>>>;
+
+/// The produce stage of a topic, the fetch stage of a view, or one attachment at the stage follow. All partitions of the topic share it.
+pub struct TopicStage {
+    plugins: Arc<PluginsInner>,
+    topic: Arc<str>,
+    pub(super) attachments: Vec<Attachment>,
+    states: Vec<Arc<AttachmentState>>,
+    /// The shadows that get copies of its batches.
+    pub(super) taps: Taps,
+    lane: Lane,
+    /// Cancels its jobs when it is replaced. The cache of a view keeps their futures beyond that, so those do not own the stage.
+    attached: CancelOnDrop,
+    metrics: Arc<PipelineMetrics>,
+    /// Limits the log lines about batches that plugins cannot read.
+    unreadable: LogLimiter,
+    /// Limits the log lines about batches that are too large for plugins.
+    too_large: LogLimiter,
+    /// Limits the log lines about batches for which the plugins could not run.
+    unavailable: LogLimiter,
+    standstill: Option<Arc<Standstill>>,
+    /// The last start and its time.
+    started: Mutex<Option<(u64, Started)>>,
+    weak: Weak<Self>,
+}
+
+/// Why a plugin at the stage follow does not advance.
+#[derive(Clone, Debug)]
+pub struct Halt {
+    /// The position of the first record at fault in the batch, if it is because of a record.
+    pub record: Option<i32>,
+    /// The reason.
+    pub reason: String,
+}
+
+impl fmt::Debug for TopicStage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let plugins: Vec<_> = self.attachments.iter().map(|attachment| attachment.plugin.to_string()).collect();
+        f.debug_struct("TopicStage").field("topic", &self.topic).field("plugins", &plugins).finish_non_exhaustive()
+    }
+}
+
+impl TopicStage {
+    /// Creates a pipeline. `earlier` are the attachments of the topic at the same stage that precede these in other pipelines.
+    pub(super) fn new(
+        plugins: Arc<PluginsInner>,
+        topic: &str,
+        attachments: Vec<Attachment>,
+        earlier: &[Attachment],
+    ) -> Arc<Self> {
+        Arc::new_cyclic(|weak| Self {
+            metrics: plugins.metrics.pipeline(topic),
+            states: AttachmentState::all(&plugins.metrics, topic, &attachments, earlier),
+            standstill: Standstill::new(&plugins.problems, topic, &attachments),
+            plugins,
+            topic: topic.into(),
+            attachments,
+            taps: Taps::default(),
+            lane: Lane::new(),
+            attached: CancelOnDrop::default(),
+            unreadable: LogLimiter::default(),
+            too_large: LogLimiter::default(),
+            unavailable: LogLimiter::default(),
+            started: Mutex::default(),
+            weak: weak.clone(),
+        })
+    }
+
+    pub(super) fn is_of(&self, attachments: &[Attachment]) -> bool {
+        self.attachments == attachments
+    }
+
+    /// Begins to compile and start the plugins before the first batch arrives.
+    pub(super) fn prepare(&self) {
+        drop(tokio::spawn(self.started()));
+    }
+
+    /// Waits until the plugins are compiled, started and configured.
+    ///
+    /// # Errors
+    /// Fails if they do not start.
+    pub(super) fn ready(&self) -> BoxFuture<'static, Result<(), AttachmentError>> {
+        self.started().map(|started| started.map(drop)).boxed()
+    }
+
+    /// Returns the pipeline, which is started once. A start that failed is repeated after [`AGAIN`].
+    fn started(&self) -> Started {
+        let mut last = self.started.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = self.plugins.clock.monotonic_ns();
+        if let Some((began, started)) = &*last
+            && (!matches!(started.peek(), Some(Err(_))) || now.saturating_sub(*began) < AGAIN)
+        {
+            return started.clone();
+        }
+        let start =
+            start(Arc::clone(&self.plugins), Arc::clone(&self.topic), self.attachments.clone(), self.states.clone());
+        // The future can outlive the stage.
+        let standstill = self.standstill.as_ref().map(Arc::downgrade).unwrap_or_default();
+        let start =
+            start.inspect(move |started| drop(standstill.upgrade().inspect(|it| it.started(started.as_ref().err()))));
+        let started = start.boxed().shared();
+        *last = Some((now, started.clone()));
+        started
+    }
+
+    /// Adds a partition to the lag of a plugin at the stage follow, until the caller drops `lag`.
+    pub fn add_lag(&self, lag: &Arc<PartitionLag>) {
+        self.states.iter().for_each(|state| state.metrics.add_lag(lag));
+    }
+
+    /// Returns the metrics of a plugin at the stage follow. Its caller counts the outcomes of the records when it has committed them.
+    pub fn plugin_metrics(&self) -> Option<&Arc<PluginMetrics>> {
+        self.states.first().map(|state| &state.metrics)
+    }
+
+    /// Runs a batch of committed records through the plugins.
+    ///
+    /// # Errors
+    /// Fails if a record is refused under the fault policy `halt`, or if the plugins cannot run. The state may then have the
+    /// changes of some of the records.
+    pub async fn follow(&self, batch: Batch, context: StageContext, stores: Stores) -> Result<Processed, Halt> {
+        self.metrics.batches.inc();
+        let halt = |reason| Halt { record: None, reason };
+        let pipeline = self.started().await.map_err(|error| halt(error.to_string()))?;
+        self.submit(pipeline, batch, context, stores).await.map_err(|outcome| match outcome {
+            StageOutcome::Rejected { records, message } => {
+                Halt { record: records.first().map(|record| record.index), reason: message }
+            }
+            StageOutcome::Unavailable { message } | StageOutcome::Outgrown { message } => halt(message),
+            StageOutcome::TooLarge(error) => halt(error.to_string()),
+            StageOutcome::Unchanged | StageOutcome::Replaced(_) => halt(String::new()),
+        })
+    }
+
+    /// Applies the fault policy to committed records that an output refuses. Returns those for the dead-letter topic.
+    ///
+    /// # Errors
+    /// Fails if the plugin must not advance.
+    pub fn refused_by_output(
+        &self,
+        refused: Vec<RecordRejection>,
+        context: &StageContext,
+    ) -> Result<Vec<RecordRejection>, Halt> {
+        match self.states.first() {
+            Some(state) => state.refuse(&self.plugins, context, refused, true),
+            None => Ok(refused),
+        }
+    }
+
+    /// Applies the fault policy to a committed batch whose records cannot be read. Returns true if the dead-letter topic must name it.
+    ///
+    /// # Errors
+    /// Fails if the plugin must not advance.
+    pub fn unreadable(&self, reason: &str, context: &StageContext) -> Result<bool, Halt> {
+        let refused = vec![RecordRejection { index: 0, reason: reason.to_owned() }];
+        let letters = self.states.first().map(|state| state.refuse(&self.plugins, context, refused, false));
+        Ok(letters.transpose()?.is_some_and(|letters| !letters.is_empty()))
+    }
+
+    /// Runs a batch on a guest thread.
+    fn submit(
+        &self,
+        pipeline: Arc<Pipeline>,
+        batch: Batch,
+        context: StageContext,
+        stores: Stores,
+    ) -> impl Future<Output = Result<Processed, StageOutcome>> + Send + use<> {
+        let (metrics, clock) = (Arc::clone(&self.metrics), Arc::clone(&self.plugins.clock));
+        let submitted = clock.monotonic_ns();
+        let outcome = job::run_within(self.attached.token(), &*self.plugins.threads, &self.lane, move |cancel| {
+            metrics.waited.inc_by(clock.monotonic_ns().saturating_sub(submitted));
+            pipeline.run(&batch, &context, &stores, cancel)
+        });
+        outcome
+            .map(|outcome| outcome.unwrap_or_else(|| Err(unavailable("the broker panicked while it ran the plugins"))))
+    }
+
+    /// Runs a batch on a guest thread when the pipeline has started.
+    async fn submit_when(
+        stage: Weak<Self>,
+        started: Started,
+        batch: Batch,
+        context: StageContext,
+    ) -> Result<Processed, StageOutcome> {
+        let pipeline = started.await.map_err(unavailable)?;
+        let submitted = stage.upgrade().ok_or_else(detached)?.submit(pipeline, batch, context, Stores::default());
+        submitted.await
+    }
+
+    /// Writes records of a producer's batch to the dead-letter topics of the plugins at the positions `refused_by`.
+    ///
+    /// # Errors
+    /// Returns the outcome of the batch if they are not all stored.
+    async fn store_letters(
+        &self,
+        batch: &Batch,
+        context: &StageContext,
+        records: Vec<RecordRejection>,
+        refused_by: &[usize],
+        partly_kept: &BTreeSet<i32>,
+    ) -> Result<(), StageOutcome> {
+        let writer = self.plugins.dead_letters.get().and_then(Weak::upgrade);
+        let writer =
+            writer.ok_or_else(|| unavailable("the node cannot write dead letters while it starts or stops"))?;
+        let mut records = records.into_iter();
+        for (position, Attachment { plugin, dead_letter_topic, .. }) in self.attachments.iter().enumerate() {
+            let count = refused_by.iter().filter(|by| **by == position).count();
+            let refused: Arc<[_]> = records.by_ref().take(count).collect();
+            let Some(first) = refused.first().cloned() else { continue };
+            let topic = dead_letter_topic.clone().ok_or_else(|| unavailable("there is no dead-letter topic"))?;
+            let letters = DeadLetters {
+                batch: batch.clone(),
+                context: context.clone(),
+                plugin: plugin.clone(),
+                refused: Arc::clone(&refused),
+                partly_kept: partly_kept.clone(),
+                topic,
+            };
+            let failed = |reason| {
+                let RecordRejection { index, reason: cause } = &first;
+                format!("{plugin} refuses record {index} ({cause}), and the dead letters are not stored: {reason}")
+            };
+            match writer.write(letters).await {
+                Ok(()) => {}
+                Err(DeadLetterError::Unavailable(reason)) => return Err(unavailable(failed(reason))),
+                // The producer still has the records, as under the policy `reject`.
+                Err(DeadLetterError::Refused(reason)) => {
+                    let message = failed(reason);
+                    self.keep_refusal(context, message.clone(), self.effect_on_batches());
+                    return Err(StageOutcome::Rejected { records: refused.to_vec(), message });
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl TopicStage {
+    /// Counts a batch of this size that the stage refuses, and reports it if it is refused as a whole. Refused records are reported by the
+    /// pipeline.
+    fn count(&self, context: &StageContext, size: usize, outcome: &StageOutcome) {
+        let StageContext { partition, now, .. } = *context;
+        let (topic, effect) = (&*self.topic, || self.effect_on_batches().name());
+        match outcome {
+            StageOutcome::Unchanged | StageOutcome::Replaced(_) => return,
+            StageOutcome::Rejected { records, message } if records.is_empty() => {
+                self.keep_refusal(context, message.clone(), self.effect_on_batches());
+                if let Some(suppressed) = self.unreadable.admit(now) {
+                    tracing::warn!(topic, %partition, reason = message, effect = effect(), suppressed, "a batch is malformed: plugins cannot read it");
+                }
+            }
+            StageOutcome::TooLarge(error) => {
+                self.keep_refusal(
+                    context,
+                    format!("the batch has {size} bytes, and its {error}"),
+                    self.effect_on_batches(),
+                );
+                if let Some(suppressed) = self.too_large.admit(now) {
+                    tracing::warn!(
+                        topic, %partition, size, reason = %error, effect = effect(), suppressed,
+                        "a batch is too large for plugins when it is decompressed; its producer should send smaller batches",
+                    );
+                }
+            }
+            StageOutcome::Outgrown { message } => {
+                self.keep_refusal(context, message.clone(), Effect::BatchRefused);
+                if let Some(suppressed) = self.too_large.admit(now) {
+                    tracing::warn!(topic, %partition, reason = message, suppressed, "the results of a batch are too large");
+                }
+            }
+            StageOutcome::Rejected { .. } => {}
+            StageOutcome::Unavailable { message } => {
+                if let Some(suppressed) = self.unavailable.admit(now) {
+                    tracing::warn!(
+                        topic, %partition, reason = message, suppressed,
+                        "plugins cannot run; the client gets a retriable error",
+                    );
+                }
+            }
+        }
+        self.metrics.refused.inc();
+        let Some(standstill) = &self.standstill else { return };
+        let is_refused = self.effect_on_batches() == Effect::BatchRefused;
+        match outcome {
+            StageOutcome::Unavailable { message } => standstill.unavailable(message),
+            StageOutcome::Outgrown { message } => standstill.refused(context, message),
+            StageOutcome::Rejected { message, .. } if is_refused => standstill.refused(context, message),
+            StageOutcome::TooLarge(error) if is_refused => standstill.refused(context, &error.to_string()),
+            _ => {}
+        }
+    }
+
+    /// Keeps the reason for which a whole batch was refused, or for which a plugin at the stage follow does not advance.
+    pub fn keep_refusal(&self, context: &StageContext, reason: String, effect: Effect) {
+        let (StageContext { partition, now: time, .. }, offset) = (context, context.offsets.of(0));
+        let plugin = self.attachments.first().map(|attachment| attachment.plugin.to_string().into());
+        let plugin = plugin.unwrap_or_default();
+        let refusal = Refusal { time: *time, plugin, partition: *partition, record: None, offset, reason, effect };
+        self.plugins.refusals.keep(&self.topic, vec![refusal]);
+    }
+
+    /// Returns what happens to a batch that the plugins cannot read. A producer's batch is refused. For a view, the strictest fault policy of
+    /// its plugins decides.
+    fn effect_on_batches(&self) -> Effect {
+        let has = |policy| self.attachments.iter().any(|attachment| attachment.on_fault == policy);
+        let is_view = self.attachments.iter().all(|attachment| attachment.stage == Stage::Fetch);
+        match is_view && !has(FaultPolicy::Halt) {
+            false => Effect::BatchRefused,
+            true if has(FaultPolicy::Drop) => Effect::Dropped,
+            true => Effect::StoredUnchanged,
+        }
+    }
+
+    /// Returns the outcome for a batch that the plugins refused as a whole.
+    fn apply_effect(&self, header: &BatchHeader, outcome: StageOutcome) -> StageOutcome {
+        if !matches!(outcome, StageOutcome::Rejected { .. } | StageOutcome::TooLarge(_)) {
+            return outcome;
+        }
+        let records = u64::try_from(header.records_count).unwrap_or(0);
+        match self.effect_on_batches() {
+            Effect::Dropped => {
+                self.states.iter().take(1).for_each(|it| it.metrics.count(RecordBalance::all_faulty(records, false)));
+                let emptied = rewrite::replace_records(header, Section::default(), Compression::None, None);
+                emptied.map_or(outcome, StageOutcome::Replaced)
+            }
+            Effect::StoredUnchanged => {
+                self.states.iter().for_each(|it| it.metrics.count(RecordBalance::all_written(records)));
+                StageOutcome::Unchanged
+            }
+            _ => outcome,
+        }
+    }
+}
+
+fn detached() -> StageOutcome {
+    unavailable("the plugins were detached")
+}
+
+fn unavailable(reason: impl fmt::Display) -> StageOutcome {
+    StageOutcome::Unavailable { message: reason.to_string() }
+}
+
+async fn start(
+    plugins: Arc<PluginsInner>,
+    topic: Arc<str>,
+    attachments: Vec<Attachment>,
+    states: Vec<Arc<AttachmentState>>,
+) -> Result<Arc<Pipeline>, AttachmentError> {
+    let mut attached = Vec::with_capacity(attachments.len());
+    for (attachment, state) in attachments.iter().zip(states) {
+        let started = plugins.attach(Arc::clone(&topic), attachment).await;
+        let started = started.inspect_err(|error| {
+            tracing::error!(topic = &*topic, %error, "the plugins of a topic do not start; its clients get a retriable error");
+        })?;
+        attached.push((started, state));
+    }
+    Ok(Arc::new(Pipeline::new(plugins, attached)))
+}
+
+impl BatchStage for TopicStage {
+    fn run(&self, batch: Batch, context: StageContext) -> BoxFuture<'static, StageOutcome> {
+        if batch.header().attributes.is_control() || batch.header().records_count == 0 {
+            return ready(StageOutcome::Unchanged).boxed();
+        }
+        self.metrics.batches.inc();
+        let (stage, started) = (self.weak.clone(), self.started());
+        // If the pipeline runs, the job is queued before the future is polled.
+        let processed = match started.peek() {
+            Some(Ok(pipeline)) => {
+                self.submit(Arc::clone(pipeline), batch.clone(), context.clone(), Stores::default()).left_future()
+            }
+            _ => Self::submit_when(stage.clone(), started, batch.clone(), context.clone()).boxed().right_future(),
+        };
+        self.taps.offer(&batch, &context);
+        async move {
+            let processed = processed.await;
+            let Some(stage) = stage.upgrade() else { return detached() };
+            let outcome = match processed {
+                Ok(Processed { batch: kept, dead_letters, refused_by, partly_kept, balances, .. }) => {
+                    let stored = match dead_letters.is_empty() {
+                        true => Ok(()),
+                        false => {
+                            stage.store_letters(&batch, &context, dead_letters, &refused_by, &partly_kept).boxed().await
+                        }
+                    };
+                    if stored.is_ok() {
+                        stage.states.iter().zip(balances).for_each(|(state, balance)| state.metrics.count(balance));
+                    }
+                    stored.err().unwrap_or_else(|| kept.map_or(StageOutcome::Unchanged, StageOutcome::Replaced))
+                }
+                Err(outcome) => outcome,
+            };
+            stage.count(&context, batch.header().total_len(), &outcome);
+            stage.apply_effect(batch.header(), outcome)
+        }
+        .boxed()
+    }
+}

@@ -1,0 +1,61 @@
+//! The calls of an aggregate without records, in which it closes windows.
+
+use super::{Halt, TopicStage};
+use crate::job;
+use crate::pipeline::Pipeline;
+use millrace_model::builder::{BatchBuilder, Section};
+use millrace_model::codec::Compression;
+use millrace_model::record::encode::HeaderSource;
+use millrace_model::{Batch, Timestamp, rewrite};
+use millrace_plugin_host::{CancelToken, Stores, Woken};
+use std::fmt::Display;
+use std::time::Duration;
+
+fn halt(reason: impl Display) -> Halt {
+    Halt { record: None, reason: reason.to_string() }
+}
+
+impl TopicStage {
+    /// Returns true if the plugin accepts calls without records.
+    ///
+    /// # Errors
+    /// Fails if the plugin does not start.
+    pub async fn can_wake(&self) -> Result<bool, Halt> {
+        Ok(self.started().await.map_err(halt)?.attachments.iter().any(|(attached, _)| attached.can_wake()))
+    }
+
+    /// Calls an aggregate at the times up to `until` for which it has asked, or at the first ones if there are many. Returns what it emits.
+    ///
+    /// # Errors
+    /// Fails under every fault policy if a call fails, because there is no record to leave out. The state must then be restored.
+    pub async fn wake(&self, stores: Stores, until: i64) -> Result<Option<Batch>, Halt> {
+        let pipeline = self.started().await.map_err(halt)?;
+        let wake = move |cancel: &CancelToken| wake(&pipeline, &stores, until, cancel);
+        let woken = job::run_within(self.attached.token(), &*self.plugins.threads, &self.lane, wake).await;
+        woken.unwrap_or_else(|| Err(halt("the broker panicked while it ran the plugin")))
+    }
+}
+
+fn wake(pipeline: &Pipeline, stores: &Stores, until: i64, cancel: &CancelToken) -> Result<Option<Batch>, Halt> {
+    let Some((attached, state)) = pipeline.attachments.first() else { return Ok(None) };
+    let (clock, metrics) = (&pipeline.plugins.clock, &state.metrics);
+    let began = clock.monotonic_ns();
+    let Woken { emitted, base_timestamp, calls } = attached.wake(stores, until, cancel).map_err(|fault| {
+        metrics.fault(fault.kind());
+        halt(format!("{} cannot close its windows: {fault}", attached.options().name))
+    })?;
+    metrics.calls.inc_by(calls);
+    metrics.seconds.observe(Duration::from_nanos(clock.monotonic_ns().saturating_sub(began)));
+    metrics.returned_bytes.inc_by(emitted.section().len() as u64);
+    if emitted.count == 0 {
+        return Ok(None);
+    }
+    // The results take the place of the record that the calls stand for.
+    let mut original = BatchBuilder::new();
+    original.append(Timestamp::new(base_timestamp), None, None, HeaderSource::None).map_err(halt)?;
+    let (count, latest) = (emitted.count, emitted.max_timestamp.saturating_sub(base_timestamp));
+    let section = Section::encoded(emitted.into_bytes(), count, Some(latest));
+    rewrite::replace_records(original.build().map_err(halt)?.header(), section, Compression::None, None)
+        .map(Some)
+        .map_err(halt)
+}

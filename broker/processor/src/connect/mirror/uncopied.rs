@@ -1,0 +1,46 @@
+//! What a mirror topic lacks of its original.
+
+use super::endpoint::{EARLIEST, Endpoint, LATEST};
+use crate::Parts;
+use crate::error::FollowError;
+use crate::leaders::{self, Boundary};
+use millrace_config::connector::{ConnectorSettings, MirrorSettings};
+use millrace_metadata::{Connector, MirrorSource, Topic};
+use millrace_model::PartitionId;
+
+/// Returns the number of offsets that the original of a mirror topic has after the end of the copy.
+pub(crate) async fn offsets(parts: &Parts, copy: &Topic, original: &MirrorSource) -> Result<u64, FollowError> {
+    let (image, mut error) = (parts.cluster.image(), FollowError::new("no connector mirrors it"));
+    for connector in image.connectors().filter(|it| it.spec.plugin.is_mirror() && it.topics.contains(&copy.name)) {
+        match through(parts, connector, copy, original).await {
+            Ok(count) => return Ok(count),
+            Err(failed) => error = failed,
+        }
+    }
+    Err(error)
+}
+
+/// Asks the other cluster of a connector, with its grants.
+async fn through(
+    parts: &Parts,
+    connector: &Connector,
+    copy: &Topic,
+    original: &MirrorSource,
+) -> Result<u64, FollowError> {
+    let config = parts.resolve(&connector.spec.settings).await.map_err(|failure| FollowError::new(failure.reason))?;
+    let (common, _) = ConnectorSettings::read(connector.spec.kind, &config.settings);
+    let (settings, _) = MirrorSettings::read(&connector.spec.settings, &common);
+    let other =
+        Endpoint::other(settings.bootstrap, config.grants, usize::try_from(common.limits.memory).unwrap_or(usize::MAX));
+    let layout = other.layout().await?;
+    let topic = layout.topics.get(original.topic.as_str()).filter(|_| layout.cluster == original.cluster);
+    let topic = topic.ok_or_else(|| FollowError::new("the other cluster does not have the original"))?;
+    let partitions: Vec<_> = copy.numbered().map(|(partition, _)| partition).collect();
+    let (copied, mut count) = (leaders::offsets(parts, copy, &partitions, Boundary::HighWatermark).await?, 0);
+    for (partition, leader) in (0..).map(PartitionId::new).zip(&topic.leaders) {
+        let start = other.offsets(*leader, topic, &[partition], EARLIEST).await??.pop().unwrap_or_default();
+        let end = other.offsets(*leader, topic, &[partition], LATEST).await??.pop().unwrap_or_default();
+        count += (end - copied.get(&partition).map_or(start, |next| next.get().max(start))).max(0).unsigned_abs();
+    }
+    Ok(count)
+}

@@ -1,0 +1,140 @@
+//! Appends records that arrive over HTTP. They are one batch with `acks=all`, so they pass the topic's plugins, and all are stored or none.
+
+use super::error::FollowError;
+use super::producer::{addressed, refusal};
+use super::{Parts, Processor};
+use bytes::Bytes;
+use millrace_metadata::{Image, Topic};
+use millrace_model::builder::BatchBuilder;
+use millrace_model::record::encode::HeaderSource;
+use millrace_model::{Batch, Offset, PartitionId, TopicPartition, partition_of_key};
+use millrace_partition::RecordRejection;
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::ProduceRequest;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a broker waits for the in-sync replicas.
+const TIMEOUT_MS: i32 = 8_000;
+/// The most bytes of all copies of the key.
+const KEY_BYTES: usize = 8 << 20;
+/// The number of attempts, and the pause between two, while a partition gets another leader.
+const ATTEMPTS: (usize, Duration) = (30, Duration::from_millis(100));
+
+/// The reason why records were not acknowledged.
+#[derive(Debug)]
+pub enum IngestError {
+    /// There is no such topic or partition, or nothing can be written to it.
+    NotFound(String),
+    /// The topic refuses them for this reason, because of these records.
+    Refused(String, Vec<RecordRejection>),
+    /// The topic accepts no records from clients until somebody changes it. The text says how.
+    Closed(String),
+    /// They cannot be stored now, and none is.
+    NotNow(String),
+    /// They were not acknowledged, but may be stored nevertheless.
+    Unavailable(String),
+}
+
+impl From<FollowError> for IngestError {
+    fn from(error: FollowError) -> Self {
+        Self::Unavailable(error.to_string())
+    }
+}
+
+impl Processor {
+    /// Appends values with a common key to one partition. Returns the partition and the offset of the first.
+    ///
+    /// # Errors
+    /// Fails unless all in-sync replicas have the records.
+    pub async fn ingest(
+        &self,
+        topic: &str,
+        partition: Option<i32>,
+        key: Option<&[u8]>,
+        values: &[Bytes],
+    ) -> Result<(PartitionId, Offset), IngestError> {
+        let (parts, image) = (&*self.parts, self.parts.cluster.image());
+        let topic = writable(&image, topic)?;
+        let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+        let chosen =
+            partition.unwrap_or_else(|| partition_of_key(key.unwrap_or(&parts.random.u64().to_le_bytes()), partitions));
+        let at = image.locate(&topic.name, PartitionId::new(chosen));
+        let at = at.ok_or_else(|| {
+            IngestError::NotFound(format!(
+                "{} has no partition {chosen}; choose one from 0 to {}",
+                topic.name,
+                partitions - 1
+            ))
+        })?;
+        if key.map_or(0, <[u8]>::len).saturating_mul(values.len()) > KEY_BYTES {
+            return Err(IngestError::Refused(
+                format!("the keys of the records have more than {KEY_BYTES} bytes together; post fewer at a time"),
+                Vec::new(),
+            ));
+        }
+        let (mut batch, now) = (BatchBuilder::new(), parts.clock.now());
+        let appended = values.iter().try_for_each(|value| batch.append(now, key, Some(value), HeaderSource::None));
+        let batch = appended
+            .and_then(|()| batch.build())
+            .map_err(|error| IngestError::Refused(error.to_string(), Vec::new()))?;
+        for _ in 0..ATTEMPTS.0 {
+            if let Some(offset) = append(parts, &topic.name, at, &batch).await? {
+                return Ok((at.partition, offset));
+            }
+            tokio::time::sleep(ATTEMPTS.1).await;
+            writable(&parts.cluster.image(), &topic.name)?;
+        }
+        Err(IngestError::NotNow(format!("partition {chosen} of {} has no leader", topic.name)))
+    }
+}
+
+/// Returns a topic to which clients may write.
+fn writable<'a>(image: &'a Image, name: &str) -> Result<&'a Arc<Topic>, IngestError> {
+    let missing =
+        |advice: &str| IngestError::NotFound(format!("there is no topic {name:.250} that accepts records; {advice}"));
+    match image.topic(name) {
+        None => Err(missing("create it with `millrace topic create`, or apply its topic file")),
+        Some(_) if name.starts_with("__") => Err(missing("this one belongs to the broker, so choose another")),
+        Some(view) if view.view_of.is_some() => {
+            Err(missing(&format!("this is a view, so post them to {}", image.source(view).name)))
+        }
+        Some(mirror) if mirror.is_mirror() => Err(IngestError::Closed(format!(
+            "{name} is a read-only mirror topic; post to its original, or make it writable with `millrace topic promote {name}`"
+        ))),
+        Some(topic) => Ok(topic),
+    }
+}
+
+/// Returns `None` if the partition has no leader, so that the batch is certainly not stored.
+async fn append(parts: &Parts, topic: &str, at: TopicPartition, batch: &Batch) -> Result<Option<Offset>, IngestError> {
+    let Ok((leader, data)) = addressed(&parts.cluster.image(), at, batch) else { return Ok(None) };
+    let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(TIMEOUT_MS).with_topic_data(vec![data]);
+    let answer =
+        parts.brokers.ask(leader, &request).await?.responses.into_iter().flat_map(|it| it.partition_responses).next();
+    let answer = answer.ok_or_else(|| FollowError::new("the response to Produce has no partition"))?;
+    let message = answer.error_message.as_deref();
+    match ErrorCode::from_code(answer.error_code) {
+        // The leader has not heard of the topic yet, or has deleted it.
+        Some(ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition) => return Ok(None),
+        // The topic is no mirror topic here, so its leader has not heard of the promotion yet.
+        Some(ErrorCode::InvalidRequest) => {
+            return Err(IngestError::NotNow(format!("the leader of {topic} still takes it for a mirror topic")));
+        }
+        // These are checked before the append. Plugins that cannot run have the same code, and a message.
+        Some(ErrorCode::NotEnoughReplicas) => {
+            let too_few = || format!("the partition of {topic} has fewer in-sync replicas than min.insync.replicas");
+            return Err(IngestError::NotNow(message.map_or_else(too_few, str::to_owned)));
+        }
+        Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) => {
+            let size = batch.bytes().len();
+            let reason = format!(
+                "the topic {topic} refuses the records with MESSAGE_TOO_LARGE: they have {size} bytes together; post fewer at a time, or raise its max.message.bytes"
+            );
+            return Err(IngestError::Refused(reason, Vec::new()));
+        }
+        _ => {}
+    }
+    let offset = Offset::new(answer.base_offset);
+    refusal(topic, answer)?.map_or(Ok(Some(offset)), |it| Err(IngestError::Refused(it.reason, it.records)))
+}

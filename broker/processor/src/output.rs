@@ -1,0 +1,317 @@
+//! Divides records among the partitions of the output topics.
+//!
+//! Unless a router chooses the partition, a record with a key gets the one that Kafka's producers choose for it, and a record without a key gets the
+//! one with the number of its source, modulo the number of partitions. So the records of a source partition stay in order in each partition of an
+//! output.
+
+use super::error::FollowError;
+use millrace_config::kafka_keys::{BrokerKeys, TopicSettings};
+use millrace_metadata::Image;
+use millrace_model::builder::BatchBuilder;
+use millrace_model::codec::Compression;
+use millrace_model::record::encode::{HeaderSource, RecordParts, encoded_len};
+use millrace_model::record::{RecordView, Records};
+use millrace_model::validate::DECOMPRESSED_LIMIT;
+use millrace_model::{Batch, BatchHeader, PartitionId, Timestamp, TopicId, TopicPartition, partition_of_key, rewrite};
+use millrace_partition::RecordRejection;
+use millrace_plugins::{Route, RoutePartition};
+use std::collections::BTreeMap;
+
+/// The most bytes that a record has in addition to its key, value and headers.
+const RECORD_OVERHEAD: usize = 40;
+
+/// The largest output batch before compression.
+const LARGEST_BATCH: usize = 1 << 20;
+
+/// The topics to which an attachment writes.
+#[derive(Debug, Default)]
+pub(super) struct Outputs {
+    /// Those for the records that the plugin returns.
+    pub plugin: Vec<Output>,
+    /// The one for refused records.
+    pub dead_letters: Option<Output>,
+}
+
+/// A topic that gets records.
+#[derive(Clone, Debug)]
+pub(super) struct Output {
+    pub topic: TopicId,
+    /// The number of its partitions.
+    pub partitions: i32,
+    /// Its `max.message.bytes`.
+    pub most_bytes: usize,
+}
+
+impl Output {
+    /// Returns the topic with this name as it is in an image. `keys` are the broker's configs in the same image.
+    pub fn find(name: &str, image: &Image, keys: &BrokerKeys) -> Result<Self, FollowError> {
+        let topic = image.topic(name).ok_or_else(|| FollowError::new(format!("the topic {name} does not exist")))?;
+        let settings = TopicSettings::resolve(&topic.config, keys).map_err(FollowError::new)?;
+        Ok(Self {
+            topic: topic.id,
+            partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+            most_bytes: usize::try_from(settings.max_message_bytes).unwrap_or(usize::MAX),
+        })
+    }
+
+    /// Returns the size that a batch has at most when it is not compressed, unless it has only one record.
+    pub fn batch_bytes(&self) -> usize {
+        self.most_bytes.min(LARGEST_BATCH)
+    }
+
+    fn partition_of(&self, key: Option<&[u8]>, source: PartitionId, choice: RoutePartition) -> TopicPartition {
+        let same = source.get() % self.partitions.max(1);
+        let partition = match (choice, key) {
+            (RoutePartition::ByKey, Some(key)) => partition_of_key(key, self.partitions),
+            (RoutePartition::ByKey, None) | (RoutePartition::Same, _) => same,
+            (RoutePartition::Number(number), _) => {
+                i32::try_from(number % self.partitions.max(1).unsigned_abs()).unwrap_or(same)
+            }
+        };
+        TopicPartition { topic: self.topic, partition: PartitionId::new(partition) }
+    }
+}
+
+/// The parts of a record for an output.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct NewRecord<'a> {
+    pub timestamp: Timestamp,
+    pub key: Option<&'a [u8]>,
+    pub value: Option<&'a [u8]>,
+    pub headers: HeaderSource<'a>,
+}
+
+impl<'a> NewRecord<'a> {
+    /// Returns the parts of a record in a batch with this header.
+    pub fn of(header: &BatchHeader, record: &RecordView<'a>) -> Self {
+        let timestamp = header.base_timestamp.plus_ms(record.timestamp_delta());
+        Self { timestamp, key: record.key(), value: record.value(), headers: record.headers().into() }
+    }
+
+    pub fn append_to(self, batch: &mut BatchBuilder) -> Result<(), FollowError> {
+        batch.append(self.timestamp, self.key, self.value, self.headers).map_err(FollowError::new)
+    }
+
+    /// Returns the most bytes that it takes in a batch.
+    pub fn bytes(&self) -> usize {
+        let Self { key, value, headers, .. } = *self;
+        RECORD_OVERHEAD + encoded_len(&RecordParts { offset_delta: 0, timestamp_delta: 0, key, value, headers })
+    }
+}
+
+/// A batch for a partition of an output. Its producer is set when it is sent.
+#[derive(Clone, Debug)]
+pub(super) struct OutputBatch {
+    pub at: TopicPartition,
+    pub batch: Batch,
+    /// The position of each record among the records that the plugin got.
+    sources: Vec<i32>,
+}
+
+/// The route of all records of a filter or a transform.
+pub(super) const ONLY_OUTPUT: [Route; 1] = [Route { record: 0, output: 0, partition: RoutePartition::ByKey }];
+
+/// Returns the batches for the outputs. Those for the same partition are in order. `routes` has the outputs of each record if a router has chosen
+/// them; otherwise there is only one.
+pub(super) fn distribute(
+    records: &Batch,
+    routes: &[Route],
+    source: PartitionId,
+    codec: Compression,
+    outputs: &[Output],
+) -> Result<Vec<OutputBatch>, FollowError> {
+    let header = records.header();
+    let mut routes = routes.chunk_by(|one, next| one.record == next.record);
+    let mut batches = Batches::new(codec);
+    for record in Records::new(&records.records_section(), header.records_count) {
+        let record = record.map_err(FollowError::new)?;
+        for route in routes.next().unwrap_or(&ONLY_OUTPUT) {
+            let output = outputs.get(route.output).ok_or_else(|| FollowError::new("the plugin has no output"))?;
+            batches.append(output, (source, route.partition), NewRecord::of(header, &record), record.offset_delta())?;
+        }
+    }
+    batches.close()
+}
+
+/// Collects records in batches for the partitions of outputs.
+pub(super) struct Batches {
+    codec: Compression,
+    open: BTreeMap<TopicPartition, OpenBatch>,
+    closed: Vec<OutputBatch>,
+}
+
+impl Batches {
+    pub const fn new(codec: Compression) -> Self {
+        Self { codec, open: BTreeMap::new(), closed: Vec::new() }
+    }
+
+    /// Appends a record that comes from a partition. If the output refuses the record, it is named by `position`.
+    pub fn append(
+        &mut self,
+        output: &Output,
+        (from, choice): (PartitionId, RoutePartition),
+        record: NewRecord<'_>,
+        position: i32,
+    ) -> Result<(), FollowError> {
+        let at = output.partition_of(record.key, from, choice);
+        let batch = self.open.entry(at).or_insert_with(|| OpenBatch::new(self.codec));
+        if batch.records.len() + record.bytes() > output.batch_bytes() && !batch.sources.is_empty() {
+            self.closed.push(std::mem::replace(batch, OpenBatch::new(self.codec)).close(at)?);
+        }
+        batch.append(record, position)
+    }
+
+    /// Returns the batches. Those for the same partition are in order.
+    pub fn close(mut self) -> Result<Vec<OutputBatch>, FollowError> {
+        for (at, batch) in self.open {
+            self.closed.push(batch.close(at)?);
+        }
+        Ok(self.closed)
+    }
+}
+
+/// A batch that gets more records.
+struct OpenBatch {
+    records: BatchBuilder,
+    sources: Vec<i32>,
+}
+
+impl OpenBatch {
+    fn new(codec: Compression) -> Self {
+        Self { records: BatchBuilder::new().transactional().compression(codec, None), sources: Vec::new() }
+    }
+
+    fn append(&mut self, record: NewRecord<'_>, source: i32) -> Result<(), FollowError> {
+        record.append_to(&mut self.records)?;
+        self.sources.push(source);
+        Ok(())
+    }
+
+    fn close(self, at: TopicPartition) -> Result<OutputBatch, FollowError> {
+        Ok(OutputBatch { at, batch: self.records.build().map_err(FollowError::new)?, sources: self.sources })
+    }
+}
+
+/// Why a partition refuses a batch for good.
+#[derive(Debug)]
+pub(super) struct Refusal {
+    /// The reason for the whole batch.
+    pub reason: String,
+    /// The records because of which it is refused, by their positions in the batch, if they are known.
+    pub records: Vec<RecordRejection>,
+}
+
+impl OutputBatch {
+    /// Returns the refused records, by their positions among the records that the plugin got, and batches with the others. If it is not known
+    /// which records are refused, there are two smaller batches, of which at least one will be refused as well.
+    pub fn without_refused(&self, refusal: Refusal) -> Result<(Vec<RecordRejection>, Vec<Self>), FollowError> {
+        let mut reasons = BTreeMap::new();
+        for RecordRejection { index, reason } in refusal.records {
+            if let Some(at) = usize::try_from(index).ok().filter(|at| *at < self.sources.len()) {
+                reasons.insert(at, reason);
+            }
+        }
+        if reasons.is_empty() && self.sources.len() > 1 {
+            let middle = self.sources.len() / 2;
+            return Ok((Vec::new(), vec![self.select(|at| at < middle)?, self.select(|at| at >= middle)?]));
+        }
+        if reasons.is_empty() {
+            reasons.insert(0, refusal.reason);
+        }
+        let others = if reasons.len() < self.sources.len() {
+            vec![self.select(|at| !reasons.contains_key(&at))?]
+        } else {
+            Vec::new()
+        };
+        let refused = reasons
+            .into_iter()
+            .filter_map(|(at, reason)| Some(RecordRejection { index: *self.sources.get(at)?, reason }));
+        Ok((refused.collect(), others))
+    }
+
+    /// Returns a batch with some of the records, given their positions.
+    fn select(&self, is_selected: impl Fn(usize) -> bool) -> Result<Self, FollowError> {
+        let header = self.batch.header();
+        let plain = rewrite::plain_records(&self.batch, DECOMPRESSED_LIMIT).map_err(FollowError::new)?;
+        let mut selected = OpenBatch::new(Compression::of(header.attributes).map_err(FollowError::new)?);
+        let records = Records::new(&plain, header.records_count).zip(&self.sources).enumerate();
+        for (_, (record, source)) in records.filter(|(at, _)| is_selected(*at)) {
+            selected.append(NewRecord::of(header, &record.map_err(FollowError::new)?), *source)?;
+        }
+        selected.close(self.at)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn batch(records: &[(Option<&str>, &str)]) -> Batch {
+        let mut builder = BatchBuilder::new();
+        for (key, value) in records {
+            let key = key.map(str::as_bytes);
+            builder.append(Timestamp::new(7), key, Some(value.as_bytes()), HeaderSource::None).unwrap();
+        }
+        builder.build().unwrap()
+    }
+
+    fn output(number: u128, partitions: i32) -> Output {
+        Output { topic: TopicId::new(uuid::Uuid::from_u128(number)), partitions, most_bytes: 200 }
+    }
+
+    /// Returns the topic, the partition and the values of each batch.
+    fn values(batches: &[OutputBatch]) -> Vec<(u128, i32, String)> {
+        let one = |batch: &OutputBatch| {
+            let plain = rewrite::plain_records(&batch.batch, 1 << 20).unwrap();
+            let records = Records::new(&plain, batch.batch.header().records_count).map(Result::unwrap);
+            let values = records.map(|record| String::from_utf8(record.value().unwrap().to_vec()).unwrap());
+            (batch.at.topic.get().as_u128(), batch.at.partition.get(), values.collect())
+        };
+        batches.iter().map(one).collect()
+    }
+
+    #[test]
+    fn a_router_chooses_the_outputs_and_the_partitions() {
+        let records = batch(&[(Some("key"), "a"), (None, "b"), (Some("key"), "c")]);
+        let route = |record, output, partition| Route { record, output, partition };
+        let routes = [
+            route(0, 1, RoutePartition::ByKey),
+            route(0, 0, RoutePartition::Same),
+            route(1, 0, RoutePartition::ByKey),
+            route(1, 0, RoutePartition::Number(u32::MAX - 2)),
+            route(2, 1, RoutePartition::Number(3)),
+        ];
+        let outputs = [output(1, 2), output(2, 5)];
+        let batches = distribute(&records, &routes, PartitionId::new(3), Compression::Lz4, &outputs).unwrap();
+        let by_key = partition_of_key(b"key", 5);
+        let mut expected = vec![(1, 1, "abb"), (2, 3, "c"), (2, by_key, "a")];
+        expected.sort_unstable();
+        let expected: Vec<_> = expected.into_iter().map(|(topic, at, values)| (topic, at, values.to_owned())).collect();
+        assert_eq!(values(&batches), expected);
+    }
+
+    #[test]
+    fn what_an_output_accepts_of_a_refused_batch_stays_in_order() {
+        let records = batch(&["a", "b", "c", "d", "e"].map(|value| (None, value)));
+        let batches = distribute(&records, &[], PartitionId::new(0), Compression::Zstd, &[output(1, 1)]).unwrap();
+        let [whole] = &batches[..] else { panic!("{batches:?}") };
+        let refusal = |records: &[i32]| Refusal {
+            reason: "too large".to_owned(),
+            records: records
+                .iter()
+                .map(|index| RecordRejection { index: *index, reason: "no key".to_owned() })
+                .collect(),
+        };
+        let (refused, others) = whole.without_refused(refusal(&[1, 3])).unwrap();
+        let positions = |refused: &[RecordRejection]| refused.iter().map(|record| record.index).collect::<Vec<_>>();
+        assert_eq!((positions(&refused), values(&others)), (vec![1, 3], vec![(1, 0, "ace".to_owned())]));
+
+        // If the output does not say which record it refuses, the batch is halved until there is only one.
+        let (refused, halves) = others[0].without_refused(refusal(&[])).unwrap();
+        assert_eq!((refused.len(), values(&halves)), (0, vec![(1, 0, "a".to_owned()), (1, 0, "ce".to_owned())]));
+        let (refused, others) = halves[0].without_refused(refusal(&[])).unwrap();
+        assert_eq!((positions(&refused), refused[0].reason.as_str(), others.len()), (vec![0], "too large", 0));
+        let (refused, others) = halves[1].without_refused(refusal(&[1])).unwrap();
+        assert_eq!((positions(&refused), values(&others)), (vec![4], vec![(1, 0, "c".to_owned())]));
+    }
+}

@@ -1,0 +1,186 @@
+//! Replication between the nodes: fetchers copy the partitions that other nodes lead, and the in-sync sets of the partitions that
+//! this node leads are kept up to date.
+//!
+//! ```text
+//! leader ◀── Fetch (one session for each pair of nodes) ── fetcher ──▶ partition::append_replicated
+//!    │
+//!    └─ in_sync: partition::in_sync_change ──▶ AlterPartitions ──▶ controller
+//! ```
+//!
+//! Invariants:
+//! - There is one fetcher for each node that leads partitions with a replica here. A node that does not answer delays only the
+//!   partitions that it leads.
+//! - A fetcher does not decide anything about a log. The partition checks the leadership and the batches.
+
+mod failed_disk;
+mod fetcher;
+mod in_sync;
+mod lost_records;
+mod offline_deletions;
+mod selection;
+mod session;
+
+pub use lost_records::report_lost_records;
+
+use fetcher::{Fetcher, Throttles};
+use millrace_cluster::ClusterHandle;
+use millrace_config::kafka_keys::BrokerSettings;
+use millrace_metadata::{Change, Delta, Image, Partition, Topic};
+use millrace_metrics::InSyncMetrics;
+use millrace_model::{NodeId, TopicPartition};
+use millrace_partition::Partitions;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+/// The options of the replication.
+#[derive(Clone, Copy, Debug)]
+pub struct ReplicationOptions {
+    /// `replica.lag.time.max.ms`.
+    pub lag: Duration,
+    /// `replica.fetch.wait.max.ms`.
+    pub wait: Duration,
+    /// `replica.fetch.backoff.ms`.
+    pub backoff: Duration,
+    /// `replica.fetch.max.bytes`.
+    pub partition_bytes: i32,
+    /// `replica.fetch.response.max.bytes`.
+    pub response_bytes: i32,
+}
+
+impl From<&BrokerSettings> for ReplicationOptions {
+    fn from(settings: &BrokerSettings) -> Self {
+        let bytes = |bytes: u32| i32::try_from(bytes).unwrap_or(i32::MAX);
+        Self {
+            lag: settings.replica_lag,
+            wait: settings.replica_fetch_wait,
+            backoff: settings.replica_fetch_backoff,
+            partition_bytes: bytes(settings.replica_fetch_bytes),
+            response_bytes: bytes(settings.replica_fetch_response_bytes),
+        }
+    }
+}
+
+/// Partitions that this node begins (true) or ceases (false) to copy from one leader.
+type FollowedChanges = Vec<(TopicPartition, bool)>;
+
+/// Runs the replication of a node until it is dropped.
+pub async fn run(cluster: ClusterHandle, partitions: Partitions, options: ReplicationOptions, metrics: InSyncMetrics) {
+    let in_sync = in_sync::keep(cluster.clone(), partitions.clone(), options.lag, metrics);
+    let failed_disk = failed_disk::watch(cluster.clone(), partitions.clone());
+    let log_ends = lost_records::report_log_ends(cluster.clone(), partitions.clone());
+    let deletions = offline_deletions::follow(cluster.clone(), partitions.clone());
+    tokio::join!(follow(cluster, partitions, options), in_sync, failed_disk, log_ends, deletions);
+}
+
+/// Keeps one fetcher for each leader of a partition with a replica on this node.
+async fn follow(cluster: ClusterHandle, partitions: Partitions, options: ReplicationOptions) {
+    let mut images = cluster.watch();
+    let throttles = Arc::<Throttles>::default();
+    let mut fetchers = BTreeMap::<NodeId, Running>::new();
+    let start = |leader| {
+        let (changes, received) = mpsc::unbounded_channel();
+        let (cluster, partitions, throttles) = (cluster.clone(), partitions.clone(), Arc::clone(&throttles));
+        let fetcher = Fetcher { cluster, partitions, throttles, options, leader };
+        Running { changes, partitions: 0, task: tokio::spawn(fetcher.run(received)) }
+    };
+    let mut known = Arc::<Image>::default();
+    loop {
+        let image = Arc::clone(&images.borrow_and_update());
+        partitions.in_line_with(image.index()).await;
+        for (leader, changes) in changes_by_leader(cluster.node_id(), &Delta::between(&known, &image).topics) {
+            let running = fetchers.entry(leader).or_insert_with(|| start(leader));
+            running.partitions += changes.iter().map(|(_, begins)| if *begins { 1 } else { -1 }).sum::<i64>();
+            drop(running.changes.send(changes));
+        }
+        fetchers.retain(|_, running| running.partitions > 0);
+        known = image;
+        if images.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// A fetcher, which ends when this is dropped.
+struct Running {
+    changes: mpsc::UnboundedSender<FollowedChanges>,
+    partitions: i64,
+    task: JoinHandle<()>,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// Returns what changes of the metadata mean for the fetchers of a node.
+fn changes_by_leader(node: NodeId, topics: &[Change<Arc<Topic>>]) -> BTreeMap<NodeId, FollowedChanges> {
+    let source = |it: &&Partition| {
+        let is_online = it.replicas.contains(&node) && !it.offline.contains(&node);
+        (is_online && it.leader != node && it.leader.get() >= 0).then_some(it.leader)
+    };
+    let mut changes = BTreeMap::<_, FollowedChanges>::new();
+    for (at, change) in selection::partitions(topics) {
+        let (before, after) = (change.before().and_then(source), change.after().and_then(source));
+        for leader in before.into_iter().chain(after).filter(|_| before != after) {
+            changes.entry(leader).or_default().push((at, after == Some(leader)));
+        }
+    }
+    changes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millrace_metadata::{BrokerRegistration, Command, NewTopic, Placement};
+    use millrace_model::{PartitionId, TopicId};
+
+    fn id(number: u128) -> TopicId {
+        TopicId::new(uuid::Uuid::from_u128(number))
+    }
+
+    #[test]
+    fn a_metadata_change_touches_the_fetchers_of_the_partitions_that_it_moves() {
+        let mut image = Image::default();
+        let mut apply = |command: Command| {
+            let (next, response) = image.apply(image.index() + 1, &command);
+            response.unwrap();
+            let delta = Delta::between(&image, &next).topics;
+            image = next;
+            let changes = changes_by_leader(NodeId::new(1), &delta).into_iter();
+            Vec::from_iter(
+                changes.flat_map(|(leader, of)| of.into_iter().map(move |(_, begins)| (leader.get(), begins))),
+            )
+        };
+        for node in 1..=3 {
+            let broker = BrokerRegistration {
+                id: NodeId::new(node),
+                host: "localhost".to_owned(),
+                port: 9092,
+                rack: None,
+                incarnation: uuid::Uuid::from_u128(1),
+                node_address: None,
+                lost_unsynced: false,
+            };
+            apply(Command::RegisterBroker(broker));
+        }
+        let create = |number, replicas: &[[i32; 2]]| {
+            let nodes = replicas.iter().map(|nodes| nodes.map(NodeId::new).to_vec());
+            let placement = Placement::Assigned((0..).map(PartitionId::new).zip(nodes).collect());
+            let name = format!("t{number}");
+            let topic = NewTopic { id: id(number), name, placement, config: BTreeMap::new(), attachments: Vec::new() };
+            Command::CreateTopics { topics: vec![topic] }
+        };
+        // Node 1 leads the first partition and has no replica of the third one.
+        assert_eq!(apply(create(1, &[[1, 2], [2, 1], [2, 3], [3, 1]])), [(2, true), (3, true)]);
+        assert_eq!(apply(create(2, &[[2, 1], [2, 1]])), [(2, true); 2]);
+        let set = [("retention.ms".to_owned(), Some("5000".to_owned()))];
+        let config = Command::SetTopicConfig { topic: id(1), set: set.into(), replace: false };
+        assert_eq!(apply(config), []);
+        assert_eq!(apply(Command::UnregisterBroker { id: NodeId::new(2) }), [(2, false); 3]);
+        assert_eq!(apply(Command::DeleteTopics { topics: vec![id(1)] }), [(3, false)]);
+    }
+}

@@ -1,0 +1,97 @@
+//! ApiVersions (18), versions 0 to 4: lists the API keys and versions that the broker serves.
+//!
+//! A request in an unsupported version gets a response in version 0 with UNSUPPORTED_VERSION and the supported versions of
+//! ApiVersions, so that the client can send it again (KIP-511). From version 3 on the client sends its name and version, and
+//! the response lists features. Version 3 leaves out features that can have level 0, because Java clients 3.3 to 3.7 fail
+//! on them (KAFKA-17492).
+
+use super::{Asked, Context, TABLE, encode};
+use crate::service::{Answer, Call};
+use millrace_protocol::messages::ApiVersionsRequest;
+use millrace_protocol::messages::api_versions_response::{
+    ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
+};
+use millrace_protocol::{ApiKey, ErrorCode, StrBytes};
+use std::sync::Arc;
+
+/// The features with their lowest and highest levels, as Kafka 4.3 has them. The highest level is in force: 1 for groups of
+/// the new protocol (KIP-848), 2 for transactions with an epoch each (KIP-890). Features of requests that are not served yet
+/// are left out.
+pub(super) const FEATURES: &[(&str, i16, i16)] =
+    &[("group.version", 0, 1), ("metadata.version", 7, 30), ("transaction.version", 0, 2)];
+
+/// The feature whose level is the version of Millrace's metadata. The levels of `metadata.version` stand for releases of Kafka.
+pub(super) const METADATA_VERSION: &str = "millrace.metadata.version";
+
+pub(super) fn handle(asked: Asked, request: ApiVersionsRequest) -> ApiVersionsResponse {
+    if asked.version >= 3 {
+        let (name, version) = (&request.client_software_name, &request.client_software_version);
+        if !is_software(name) || !is_software(version) {
+            return ApiVersionsResponse::default().with_error_code(ErrorCode::InvalidRequest.code());
+        }
+        tracing::debug!(id = asked.connection.id, ?name, ?version, "the client named its software");
+    }
+    let mut keys: Vec<ApiVersion> = TABLE.iter().map(|api| line(api.key)).collect();
+    keys.sort_by_key(|key| key.api_key);
+    let response = ApiVersionsResponse::default().with_api_keys(keys);
+    if asked.version < 3 {
+        return response;
+    }
+    let may_be_told = |(_, min, _): &&(&'static str, i16, i16)| *min > 0 || asked.version > 3;
+    let supported = |(name, min, max): &(&'static str, i16, i16)| {
+        SupportedFeatureKey::default()
+            .with_name(StrBytes::from_static_str(name))
+            .with_min_version(*min)
+            .with_max_version(*max)
+    };
+    let finalized = |(name, _, max): &(&'static str, i16, i16)| {
+        FinalizedFeatureKey::default()
+            .with_name(StrBytes::from_static_str(name))
+            .with_min_version_level(*max)
+            .with_max_version_level(*max)
+    };
+    let (cluster, image) = (&asked.context.cluster, asked.context.cluster.image());
+    let [known, in_force] = [cluster.max_version(), image.version()].map(|it| (METADATA_VERSION, 1, it.level()));
+    let epoch = i64::try_from(image.index()).unwrap_or(0);
+    response
+        .with_supported_features(FEATURES.iter().chain([&known]).filter(may_be_told).map(supported).collect())
+        .with_finalized_features_epoch(epoch)
+        .with_finalized_features(FEATURES.iter().chain([&in_force]).map(finalized).collect())
+}
+
+/// Responds to a request in an unsupported version.
+pub(super) fn unsupported(_context: &Arc<Context>, call: Call) -> Answer {
+    let response = ApiVersionsResponse::default()
+        .with_error_code(ErrorCode::UnsupportedVersion.code())
+        .with_api_keys(vec![line(ApiKey::ApiVersions)]);
+    Answer::Now(encode::<ApiVersionsRequest>(call.out, 0, call.header.correlation_id, &response))
+}
+
+fn line(key: ApiKey) -> ApiVersion {
+    let versions = key.versions();
+    ApiVersion::default().with_api_key(key.code()).with_min_version(versions.min).with_max_version(versions.max)
+}
+
+/// Returns true for letters and digits with `.` and `-` between them, as KIP-511 demands.
+fn is_software(text: &str) -> bool {
+    let plain = |c: &u8| c.is_ascii_alphanumeric();
+    let bytes = text.as_bytes();
+    bytes.first().is_some_and(plain)
+        && bytes.last().is_some_and(plain)
+        && bytes.iter().all(|c| plain(c) || matches!(c, b'.' | b'-'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn software_names_follow_kip_511() {
+        for good in ["a", "apache-kafka-java", "4.3.1", "librdkafka"] {
+            assert!(is_software(good), "{good}");
+        }
+        for bad in ["", "-a", "a.", "a b", "ä"] {
+            assert!(!is_software(bad), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! DescribeLogDirs (35), versions 1 to 5: returns the sizes of the logs in each data directory.
+//!
+//! A directory that has failed or is full has the error KAFKA_STORAGE_ERROR. Version 4 adds the size of its volume (KIP-827). Version 5 adds whether the directory is
+//! cordoned, which is always false.
+
+use super::{Asked, Context, refuse, text};
+use crate::service::{Answer, Call, Outcome};
+use millrace_partition::{Directory, Location, PartitionHandle};
+use millrace_protocol::log_dirs::encode_log_dirs;
+use millrace_protocol::messages::describe_log_dirs_response::{
+    DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
+};
+use millrace_protocol::messages::{DescribeLogDirsRequest, TopicName};
+use millrace_protocol::{ErrorCode, decode};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Encodes the response itself, because kafka-protocol does not know version 5.
+pub(super) fn handle(context: &Arc<Context>, call: Call) -> Answer {
+    let Call { header, body, mut out, connection } = call;
+    let (key, version) = (header.key, header.version);
+    let request = match decode::<DescribeLogDirsRequest>(body, version) {
+        Ok(request) => request,
+        Err(error) => return refuse(format!("{key} version {version}: {error}")),
+    };
+    let asked = Asked { context: Arc::clone(context), key, version, client_id: header.client_id, connection };
+    Answer::Later(Box::pin(async move {
+        match encode_log_dirs(&mut out, version, header.correlation_id, &describe(&asked, request).await) {
+            Ok(()) => Outcome::Reply(out.into()),
+            Err(error) => Outcome::Close(error.to_string()),
+        }
+    }))
+}
+
+async fn describe(asked: &Asked, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
+    let wanted = request.topics.map(|topics| {
+        let mut wanted = BTreeMap::<String, BTreeSet<i32>>::new();
+        for topic in topics {
+            wanted.entry(topic.topic.to_string()).or_default().extend(topic.partitions);
+        }
+        wanted
+    });
+    let mut replicas = asked.context.partitions.all();
+    if let Some(wanted) = wanted {
+        replicas
+            .retain(|it| wanted.get(&**it.topic()).is_some_and(|partitions| partitions.contains(&it.index().get())));
+    }
+    let directories = asked.context.partitions.directories().await;
+    let replicas: Vec<_> = replicas.into_iter().map(|replica| (replica.location(), replica)).collect();
+    let results = directories.iter().map(|directory| describe_one(directory, &replicas, asked.version));
+    DescribeLogDirsResponse::default().with_results(results.collect())
+}
+
+fn describe_one(
+    directory: &Directory,
+    replicas: &[(Location, PartitionHandle)],
+    version: i16,
+) -> DescribeLogDirsResult {
+    let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+    let mut topics = BTreeMap::<&str, Vec<_>>::new();
+    for (location, replica) in replicas {
+        let (size, partition) = (replica.reader().size(), DescribeLogDirsPartition::default());
+        let partition = if directory.index == Some(location.dir) {
+            partition.with_partition_size(signed(size))
+        } else if location.future.is_some() && directory.index == location.future {
+            // A move copies bytes, so its lag in offsets is an estimate.
+            let (copied, offsets) =
+                (location.copied_bytes.min(size), replica.high_watermark().since(replica.log_start()));
+            let lag = i128::from(offsets) * i128::from(size - copied) / i128::from(size.max(1));
+            partition
+                .with_is_future_key(true)
+                .with_partition_size(signed(copied))
+                .with_offset_lag(lag.try_into().unwrap_or(0))
+        } else {
+            continue;
+        };
+        topics.entry(replica.topic()).or_default().push(partition.with_partition_index(replica.index().get()));
+    }
+    let topics = topics.into_iter().map(|(name, partitions)| {
+        DescribeLogDirsTopic::default().with_name(TopicName(text(name))).with_partitions(partitions)
+    });
+    let error = if directory.is_writable() { ErrorCode::None } else { ErrorCode::KafkaStorageError };
+    let result = DescribeLogDirsResult::default()
+        .with_error_code(error.code())
+        .with_log_dir(text(directory.path.display().to_string()))
+        .with_topics(topics.collect());
+    match directory.space.filter(|_| version >= 4) {
+        Some((total, free)) => result.with_total_bytes(signed(total)).with_usable_bytes(signed(free)),
+        None => result,
+    }
+}

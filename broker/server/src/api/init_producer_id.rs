@@ -1,0 +1,56 @@
+//! InitProducerId (22), versions 0 to 5: returns an id for an idempotent producer, or the id and the epoch of a
+//! transactional one.
+//!
+//! - From version 3 on the producer sends its current id and epoch (KIP-360). From version 4 on a fenced producer gets
+//!   PRODUCER_FENCED instead of INVALID_PRODUCER_EPOCH.
+//! - Each node allocates ids from blocks that the cluster assigns to it, so that ids are unique.
+//! - Version 6 adds two-phase commit (KIP-939); Kafka 4.3 does not serve it.
+
+use super::{Asked, errors, txn_wire};
+use millrace_coordinator::txn::InitProducer;
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
+
+pub(super) async fn handle(asked: Asked, request: InitProducerIdRequest) -> InitProducerIdResponse {
+    let expected = match (request.producer_id.0, request.producer_epoch) {
+        (-1, -1) => None,
+        (-1, _) | (_, -1) => return refused(ErrorCode::InvalidRequest),
+        (id, epoch) => Some(txn_wire::producer(id, epoch)),
+    };
+    let Some(id) = &request.transactional_id else { return idempotent(&asked).await };
+    if asked.is_foreign_transaction(id) {
+        return refused(ErrorCode::TransactionalIdAuthorizationFailed);
+    }
+    let ask = InitProducer {
+        id: id.as_str().into(),
+        timeout_ms: request.transaction_timeout_ms,
+        expected: expected.filter(|_| asked.version >= 3),
+        fresh: None,
+    };
+    match asked.context.transactions.init(ask).await {
+        Ok(producer) => InitProducerIdResponse::default()
+            .with_producer_id(ProducerId(producer.id.get()))
+            .with_producer_epoch(producer.epoch.get()),
+        Err(error) => refused(txn_wire::code_since(4, asked.version, error)),
+    }
+}
+
+async fn idempotent(asked: &Asked) -> InitProducerIdResponse {
+    match asked.context.transactions.fresh_producer_id().await {
+        Ok(id) => InitProducerIdResponse::default().with_producer_id(ProducerId(id.get())).with_producer_epoch(0),
+        Err(error) => {
+            tracing::warn!(%error, "no producer id is available: the cluster did not assign a new block");
+            match errors::propose(&error) {
+                ErrorCode::NotController => refused(ErrorCode::CoordinatorLoadInProgress),
+                code => refused(code),
+            }
+        }
+    }
+}
+
+fn refused(code: ErrorCode) -> InitProducerIdResponse {
+    InitProducerIdResponse::default()
+        .with_error_code(code.code())
+        .with_producer_id(ProducerId(-1))
+        .with_producer_epoch(-1)
+}

@@ -1,0 +1,249 @@
+//! ListOffsets (2), versions 1 to 11: finds offsets by timestamp.
+//!
+//! Negative timestamps have meanings of their own: −1 is the latest offset, −2 the earliest, −3 that of the record with the
+//! largest timestamp (version 7), −4 the earliest on local disk (8), −5 the latest in tiered storage (9), and −6 the earliest
+//! that is not in tiered storage yet (11). There is no tiered storage, so −4 is the earliest offset, and −5 and −6 find
+//! nothing. Searches by timestamp read the log on a thread that may wait for the disk.
+//!
+//! In a view, a search by timestamp continues from the record in the source to the first one that the plugins show.
+//!
+//! A new leader does not name the latest offset before its high watermark has reached that of the former leader (KIP-207).
+
+use super::{Asked, errors};
+use futures::future::join_all;
+use millrace_model::batch::HEADER_LEN;
+use millrace_model::{Batch, BatchHeader, LeaderEpoch, Offset, PartitionId, Timestamp};
+use millrace_partition::{PartitionHandle, View};
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use millrace_protocol::messages::list_offsets_response::{
+    ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
+};
+use millrace_protocol::messages::{ListOffsetsRequest, TopicName};
+use millrace_storage::{ReadError, scan_records};
+use millrace_view::StoredBatch;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The replica id of tools that compare replicas, such as `kafka-replica-verification`.
+pub(super) const DEBUGGING: i32 = -2;
+
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+const MAX_TIMESTAMP: i64 = -3;
+const EARLIEST_LOCAL: i64 = -4;
+const LATEST_TIERED: i64 = -5;
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
+
+/// The longest search through the plugins of a view.
+const VIEW_SEARCH: Duration = Duration::from_secs(1);
+
+/// An offset with the timestamp and the leader epoch of its record; each is −1 if there is none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Found {
+    offset: Offset,
+    timestamp: Timestamp,
+    epoch: LeaderEpoch,
+}
+
+const NOT_FOUND: Found = Found { offset: Offset::new(-1), timestamp: Timestamp::NONE, epoch: LeaderEpoch::NONE };
+
+pub(super) async fn handle(asked: Asked, request: ListOffsetsRequest) -> ListOffsetsResponse {
+    let topics = each_once(&request.topics);
+    let lookups = topics.iter().map(|(topic, partitions)| one_topic(&asked, topic, partitions, &request));
+    ListOffsetsResponse::default().with_topics(join_all(lookups).await)
+}
+
+/// The partitions of a topic by their indexes, each with whether the request names it several times.
+type Wanted<'a> = BTreeMap<i32, (&'a ListOffsetsPartition, bool)>;
+
+/// Merges the topics of the request. A partition that it names twice gets one error.
+fn each_once(topics: &[ListOffsetsTopic]) -> BTreeMap<&TopicName, Wanted<'_>> {
+    let mut merged = BTreeMap::<&TopicName, Wanted<'_>>::new();
+    for topic in topics {
+        let known = merged.entry(&topic.name).or_default();
+        for wanted in &topic.partitions {
+            let named = known.entry(wanted.partition_index);
+            named.and_modify(|(_, twice)| *twice = true).or_insert((wanted, false));
+        }
+    }
+    merged
+}
+
+async fn one_topic(
+    asked: &Asked,
+    topic: &TopicName,
+    wanted: &Wanted<'_>,
+    request: &ListOffsetsRequest,
+) -> ListOffsetsTopicResponse {
+    let partitions = asked.context.partitions.source_named(topic);
+    let view = &asked.context.partitions.topic_named(topic).and_then(|topic| topic.view());
+    let lookups = wanted.values().copied().map(|(wanted, twice)| {
+        let index = PartitionId::new(wanted.partition_index);
+        let handle = partitions.as_ref().and_then(|partitions| partitions.replica(index)).cloned();
+        async move {
+            let found = match handle {
+                _ if twice => Err(ErrorCode::InvalidRequest),
+                Some(handle) => lookup(asked, handle, view.as_ref(), wanted, request).await,
+                None => Err(missing(asked, topic, index)),
+            };
+            response(asked.version, wanted.partition_index, found)
+        }
+    });
+    let lookups: Vec<_> = lookups.collect();
+    ListOffsetsTopicResponse::default().with_name(topic.clone()).with_partitions(join_all(lookups).await)
+}
+
+/// Returns the error for a partition that this node does not have.
+pub(super) fn missing(asked: &Asked, topic: &str, index: PartitionId) -> ErrorCode {
+    let image = asked.context.cluster.image();
+    match image.topic(topic).and_then(|topic| image.source(topic).partition(index)) {
+        Some(_) => ErrorCode::NotLeaderOrFollower,
+        None => ErrorCode::UnknownTopicOrPartition,
+    }
+}
+
+/// Compares the leader epoch that a client knows with the current one. A negative epoch is always valid.
+pub(super) fn check_epoch(handle: &PartitionHandle, known: i32) -> Result<(), ErrorCode> {
+    match known {
+        ..0 => Ok(()),
+        known if known < handle.leader_epoch().get() => Err(ErrorCode::FencedLeaderEpoch),
+        known if known > handle.leader_epoch().get() => Err(ErrorCode::UnknownLeaderEpoch),
+        _ => Ok(()),
+    }
+}
+
+fn response(version: i16, index: i32, found: Result<Found, ErrorCode>) -> ListOffsetsPartitionResponse {
+    let (found, error) = match found {
+        Ok(found) => (found, ErrorCode::None),
+        Err(error) => (NOT_FOUND, error),
+    };
+    let response = ListOffsetsPartitionResponse::default()
+        .with_partition_index(index)
+        .with_error_code(error.code())
+        .with_offset(found.offset.get())
+        .with_timestamp(found.timestamp.get());
+    if version < 4 { response } else { response.with_leader_epoch(found.epoch.get()) }
+}
+
+async fn lookup(
+    asked: &Asked,
+    handle: PartitionHandle,
+    view: Option<&View>,
+    wanted: &ListOffsetsPartition,
+    request: &ListOffsetsRequest,
+) -> Result<Found, ErrorCode> {
+    check_epoch(&handle, wanted.current_leader_epoch)?;
+    let leads = handle.is_leader() && !asked.context.sends_away(&asked.connection);
+    if !leads && request.replica_id.0 != DEBUGGING {
+        return Err(ErrorCode::NotLeaderOrFollower);
+    }
+    let first_version = match wanted.timestamp {
+        MAX_TIMESTAMP => 7,
+        EARLIEST_LOCAL => 8,
+        LATEST_TIERED => 9,
+        EARLIEST_PENDING_UPLOAD => 11,
+        // Other negative timestamps have no meaning yet.
+        ..EARLIEST_PENDING_UPLOAD => i16::MAX,
+        _ => 1,
+    };
+    if asked.version < first_version {
+        return Err(ErrorCode::UnsupportedVersion);
+    }
+    let end = match (request.replica_id.0, request.isolation_level) {
+        (DEBUGGING, _) => handle.reader().end_offset(),
+        (_, 1) => handle.last_stable_offset(),
+        _ => handle.high_watermark(),
+    };
+    // A client would take a smaller latest offset than before for the loss of records. It asks again.
+    let is_behind = handle.is_behind_former_leader();
+    let not_available = if asked.version < 5 { ErrorCode::LeaderNotAvailable } else { ErrorCode::OffsetNotAvailable };
+    match wanted.timestamp {
+        LATEST if is_behind => Err(not_available),
+        LATEST => Ok(Found { offset: end, timestamp: Timestamp::NONE, epoch: handle.leader_epoch() }),
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(NOT_FOUND),
+        time => {
+            let source = handle.clone();
+            let job = move || search(&source, time, end);
+            let found = match time {
+                EARLIEST | EARLIEST_LOCAL => asked.context.offload.call(job).await,
+                // The search decompresses batches.
+                _ => asked.context.partitions.heavy().call(job).await,
+            };
+            let mut found = found.ok_or(ErrorCode::UnknownServerError)?;
+            if let (Ok(found), Some(view), 0..) = (&mut found, view, time)
+                && *found != NOT_FOUND
+            {
+                let from = Found { timestamp: Timestamp::new(time), ..*found };
+                *found = first_shown(asked, view, &handle, from, end).await;
+            }
+            match found {
+                Ok(NOT_FOUND) if is_behind => Err(not_available),
+                Ok(found) => Ok(found),
+                Err(error) => {
+                    tracing::warn!(%error, "offsets could not be looked up");
+                    Err(errors::read(&error))
+                }
+            }
+        }
+    }
+}
+
+/// Returns the first record with at least this timestamp that a view shows in a range. If the plugins fail or take too long, returns the offset that
+/// the search has reached, with the timestamp that was asked for: that of a hidden record must not be seen. A consumer that begins there misses no record.
+async fn first_shown(asked: &Asked, view: &View, source: &PartitionHandle, mut from: Found, end: Offset) -> Found {
+    let search = async {
+        while from.offset < end {
+            let (reader, start, time) = (source.reader().clone(), from.offset, from.timestamp);
+            let read = move || Batch::split_from(&mut reader.read(start, end, 1, true).ok()?.to_bytes().ok()?).ok();
+            let stored = asked.context.offload.call(read).await??;
+            let shown =
+                asked.context.views.outcome(view, (source.index(), start), StoredBatch::Read(stored)).await.ok()?;
+            let (epoch, next) = (shown.header().leader_epoch, shown.header().next_offset());
+            let find = move || match shown.header() {
+                header if header.attributes.is_control() || header.records_count == 0 => Ok(None),
+                header => {
+                    let section = shown.bytes().get(HEADER_LEN..).unwrap_or_default();
+                    scan_records(header, section, |offset, at| (start..end).contains(&offset) && at >= time)
+                }
+            };
+            if let Some((offset, timestamp)) = asked.context.partitions.heavy().call(find).await?.ok()? {
+                return Some(Found { offset, timestamp, epoch });
+            }
+            (from.offset, from.epoch) = (next, epoch);
+        }
+        Some(NOT_FOUND)
+    };
+    timeout(VIEW_SEARCH, search).await.ok().flatten().unwrap_or(from)
+}
+
+fn search(handle: &PartitionHandle, time: i64, end: Offset) -> Result<Found, ReadError> {
+    let reader = handle.reader();
+    let found = match time {
+        EARLIEST | EARLIEST_LOCAL => Some((reader.start_offset(), Timestamp::NONE)),
+        MAX_TIMESTAMP => reader.max_timestamp()?,
+        time => reader.offset_for_timestamp(Timestamp::new(time))?,
+    };
+    let is_earliest = matches!(time, EARLIEST | EARLIEST_LOCAL);
+    match found {
+        Some((offset, timestamp)) if is_earliest || offset < end => {
+            // The record at the end of the log will have the current leader epoch.
+            // The record with the largest timestamp may be deleted by now; Kafka names it until its segment goes.
+            let epoch = epoch_at(handle, offset.max(reader.start_offset()))?.unwrap_or_else(|| handle.leader_epoch());
+            Ok(Found { offset, timestamp, epoch })
+        }
+        _ => Ok(NOT_FOUND),
+    }
+}
+
+/// The epoch of the batch at an offset, if there is one.
+fn epoch_at(handle: &PartitionHandle, offset: Offset) -> Result<Option<LeaderEpoch>, ReadError> {
+    let reader = handle.reader();
+    let slice = reader.read(offset, reader.end_offset(), 1, true)?;
+    let Some(file) = slice.file() else { return Ok(None) };
+    let mut header = [0; HEADER_LEN];
+    let read = file.read_at(slice.position(), &mut header).unwrap_or(0);
+    let parsed = BatchHeader::parse(header.get(..read).unwrap_or_default());
+    Ok(parsed.ok().map(|header| header.leader_epoch))
+}

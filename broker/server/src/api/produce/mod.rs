@@ -1,0 +1,213 @@
+//! Produce (0), versions 3 to 13: appends one batch to each partition that the request names.
+//!
+//! * acks=0 wants no response: an error closes the connection, which is all that a client can notice. With acks=−1 the response
+//!   waits until every in-sync replica has the batches, or for `timeout_ms`.
+//! * From version 7 on batches may be compressed with zstd. Version 8 names the records at fault (KIP-467), 10 the current
+//!   leader (KIP-951). From version 12 on the request adds partitions to the producer's transaction (KIP-890), and version
+//!   13 identifies topics by id.
+//! * Only Kafka's admin client may write to internal topics. It is recognised by its client id.
+//! * Only nodes may write to mirror topics, with a tagged field of their own ([`millrace_protocol::node::MIRROR_END_TAG`]).
+//!
+//! ```text
+//! request       decodes; each batch becomes Ready, Unverified or Done (refused)
+//! verification  Unverified: asks the transaction coordinator, then appends
+//! mod, combine  Ready: appends, one request alone or several requests with one write for each partition
+//! response      encodes the outcomes; with acks=0 closes the connection on an error
+//! ```
+//!
+//! The order of a partition's batches is fixed while [`handle`] runs. If neither a stage nor a flush has to be awaited, the
+//! response is ready when it returns, without a task or a future.
+
+mod combine;
+mod request;
+mod response;
+mod verification;
+
+use super::{Context, errors};
+use crate::service::{Answer, Call, Outcome};
+use bytes::BytesMut;
+use futures::future::join_all;
+use millrace_model::{Batch, Offset, PartitionId, TopicId};
+use millrace_partition::{Append, AppendError, Appended, Guard, Origin, PartitionHandle, RecordRejection};
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::TopicName;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(super) use combine::{can_batch, handle_batch};
+
+/// From this version on the request adds partitions to the producer's transaction (KIP-890).
+const ADDS_PARTITIONS: i16 = 12;
+
+/// The value of `acks` that waits for all in-sync replicas.
+const ALL: i16 = -1;
+
+/// A decoded request and the state of its batches.
+struct Production {
+    context: Arc<Context>,
+    out: BytesMut,
+    version: i16,
+    correlation: i32,
+    acks: i16,
+    /// The longest time to wait for other replicas.
+    timeout: Duration,
+    topics: Vec<TopicBatches>,
+}
+
+struct TopicBatches {
+    id: TopicId,
+    name: TopicName,
+    partitions: Vec<(PartitionId, BatchState)>,
+}
+
+/// The state of one partition's batch.
+enum BatchState {
+    /// It passed the checks of the request and can be appended.
+    Ready(Batch, PartitionHandle),
+    /// It is the first batch of a transaction on this partition. The transaction coordinator is asked before the append.
+    Unverified(Box<Unverified>),
+    /// The partition has it, and the outcome has to be awaited.
+    Appending(Append, PartitionHandle),
+    /// It is in the log of this node, but not yet on all in-sync replicas.
+    Uncommitted(Appended, PartitionHandle),
+    Done(Result<Appended, Failure>),
+}
+
+struct Unverified {
+    batch: Batch,
+    guard: Guard,
+    handle: PartitionHandle,
+    /// The topic is internal and the client may not write to it.
+    is_closed: bool,
+}
+
+/// Why a batch was not appended, as the response says it.
+struct Failure {
+    error: ErrorCode,
+    records: Vec<RecordRejection>,
+    message: Option<String>,
+    /// The first offset of the log, if Kafka reports it with this error.
+    log_start: Option<Offset>,
+}
+
+/// Handles one request.
+pub(super) fn handle(context: &Arc<Context>, call: Call) -> Answer {
+    let (mut production, transaction) = match request::read(context, call) {
+        Ok(read) => read,
+        Err(refused) => return refused,
+    };
+    production.batches_mut().for_each(BatchState::append);
+    if let Some(id) = transaction
+        && production.any(|batch| matches!(batch, BatchState::Unverified(_)))
+    {
+        // A later request must not append to these partitions before this one.
+        return Answer::Alone(Box::pin(async move {
+            verification::verify(&mut production, &id).await;
+            production.finish().await
+        }));
+    }
+    production.answer()
+}
+
+impl Production {
+    fn batches_mut(&mut self) -> impl Iterator<Item = &mut BatchState> {
+        self.topics.iter_mut().flat_map(|topic| topic.partitions.iter_mut().map(|(_, batch)| batch))
+    }
+
+    fn any(&self, is: impl Fn(&BatchState) -> bool) -> bool {
+        self.topics.iter().flat_map(|topic| &topic.partitions).any(|(_, batch)| is(batch))
+    }
+
+    /// Answers at once if no outcome has to be awaited.
+    fn answer(self) -> Answer {
+        let must_wait = |batch: &BatchState| match batch {
+            BatchState::Appending(..) => true,
+            BatchState::Uncommitted(..) => self.acks == ALL,
+            _ => false,
+        };
+        if self.any(must_wait) { Answer::Later(Box::pin(self.finish())) } else { Answer::Now(response::encode(self)) }
+    }
+
+    /// Awaits the outcomes, then answers.
+    async fn finish(mut self) -> Outcome {
+        let commit_within = (self.acks == ALL).then_some(self.timeout);
+        join_all(self.batches_mut().map(|batch| batch.complete(commit_within))).await;
+        response::encode(self)
+    }
+}
+
+impl BatchState {
+    fn refused(error: ErrorCode) -> Self {
+        Self::Done(Err(Failure::new(error, None)))
+    }
+
+    /// Appends the batch if it is ready.
+    fn append(&mut self) {
+        if let Self::Ready(batch, handle) = self {
+            *self = Self::appending(handle.append(batch.clone(), Origin::Client), handle.clone());
+        }
+    }
+
+    fn appending(append: Append, handle: PartitionHandle) -> Self {
+        match append.now() {
+            Ok(outcome) => Self::appended(outcome, handle),
+            Err(append) => Self::Appending(append, handle),
+        }
+    }
+
+    fn appended(outcome: Result<Appended, AppendError>, handle: PartitionHandle) -> Self {
+        match outcome {
+            Ok(appended) if !handle.is_committed(appended.last_offset.next(), appended.leader_epoch) => {
+                Self::Uncommitted(appended, handle)
+            }
+            outcome => Self::Done(outcome.map_err(|error| Failure::of(error, handle.log_start()))),
+        }
+    }
+
+    /// Awaits the append, and then for at most `commit_within` the commit.
+    async fn complete(&mut self, commit_within: Option<Duration>) {
+        if let Self::Appending(append, handle) = self {
+            let outcome = append.await;
+            *self = Self::appended(outcome, handle.clone());
+        }
+        if let (Self::Uncommitted(appended, handle), Some(limit)) = (&self, commit_within) {
+            let committed = handle.committed(appended.last_offset.next(), appended.leader_epoch);
+            *self = Self::Done(match tokio::time::timeout(limit, committed).await {
+                Ok(Ok(())) => Ok(*appended),
+                Ok(Err(error)) => Err(Failure::of(error, handle.log_start())),
+                Err(_) => Err(Failure::new(ErrorCode::RequestTimedOut, None)),
+            });
+        }
+    }
+}
+
+impl Failure {
+    fn new(error: ErrorCode, message: Option<&str>) -> Self {
+        Self { error, records: Vec::new(), message: message.map(str::to_owned), log_start: None }
+    }
+
+    fn of(error: AppendError, log_start: Offset) -> Self {
+        let code = errors::append(&error);
+        let log_start = match error {
+            AppendError::Invalid { .. }
+            | AppendError::InvalidTimestamp { .. }
+            | AppendError::Malformed { .. }
+            | AppendError::Undecodable(_)
+            | AppendError::Producer(_) => Some(log_start),
+            _ => None,
+        };
+        match error {
+            AppendError::Invalid { records, message } | AppendError::InvalidTimestamp { records, message } => {
+                Self { error: code, records, message: Some(message), log_start }
+            }
+            AppendError::StageUnavailable { message } | AppendError::Outgrown { message } => {
+                Self::new(code, Some(&message))
+            }
+            // Kafka sends a message only if it names the records at fault.
+            error => {
+                tracing::debug!(%error, "a batch is refused");
+                Self { log_start, ..Self::new(code, None) }
+            }
+        }
+    }
+}

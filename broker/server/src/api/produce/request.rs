@@ -1,0 +1,261 @@
+//! From the request to batches that can be appended, and the checks that need no log.
+
+use super::{ADDS_PARTITIONS, ALL, BatchState, Failure, Production, TopicBatches, Unverified};
+use crate::api::{Context, errors, refuse};
+use crate::service::{Answer, Call};
+use bytes::Bytes;
+use millrace_metadata::{is_internal_topic, is_plugin_topic};
+use millrace_model::{Batch, Offset, PartitionId, TopicId};
+use millrace_partition::{Admission, PartitionHandle, RefusalReason, TopicPartitions};
+use millrace_protocol::messages::produce_request::TopicProduceData;
+use millrace_protocol::messages::{ProduceRequest, TransactionalId};
+use millrace_protocol::node::MIRROR_END_TAG;
+use millrace_protocol::{ErrorCode, decode};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The number of zstd among the compression codecs.
+const ZSTD: i16 = 4;
+/// The position of the magic byte in a batch.
+const MAGIC_AT: usize = 16;
+/// The position of the lower byte of the attributes in a batch, and its bit for transactional batches.
+const ATTRIBUTES_AT: usize = 22;
+const TRANSACTIONAL: u8 = 0x10;
+/// The client id of Kafka's admin client.
+const ADMIN_CLIENT: &[u8] = b"__admin_client";
+
+/// The fields of a request that matter for each of its batches.
+#[derive(Clone, Copy)]
+struct Terms {
+    version: i16,
+    acks: i16,
+    has_transactional_id: bool,
+    /// The client may write to internal topics.
+    is_admin: bool,
+    /// The request is from a node of the cluster.
+    is_node: bool,
+    /// The client has to ask another broker.
+    is_sent_away: bool,
+}
+
+/// Decodes a request. Returns each of its batches as refused, ready or unverified, and the transactional id.
+pub(super) fn read(context: &Arc<Context>, call: Call) -> Result<(Production, Option<TransactionalId>), Answer> {
+    let Call { header, body, out, connection } = call;
+    let version = header.version;
+    let request: ProduceRequest =
+        decode(body, version).map_err(|error| refuse(format!("Produce version {version}: {error}")))?;
+    let has_transactional_id = request.transactional_id.is_some();
+    let is_admin = header.client_id.as_deref() == Some(ADMIN_CLIENT);
+    let (is_node, is_sent_away) = (connection.node().is_some(), context.sends_away(&connection));
+    let terms = Terms { version, acks: request.acks, has_transactional_id, is_admin, is_node, is_sent_away };
+    let batches = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
+    let fatal =
+        batches.filter_map(|data| data.records.as_deref()).find_map(|batch| fatal_error(batch, has_transactional_id));
+    let topics = request.topic_data.into_iter().map(|data| {
+        let topic = match version >= 13 {
+            true => context.partitions.topic(TopicId::new(data.topic_id)),
+            false => context.partitions.topic_named(&data.name),
+        };
+        match &fatal {
+            None => read_topic(context, terms, topic.as_deref(), data),
+            Some(error) => refuse_topic(error, topic.as_deref(), data),
+        }
+    });
+    let production = Production {
+        topics: topics.collect(),
+        context: Arc::clone(context),
+        out,
+        version,
+        correlation: header.correlation_id,
+        acks: request.acks,
+        timeout: Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0)),
+    };
+    Ok((production, request.transactional_id))
+}
+
+/// An error in one batch for which Kafka refuses all batches of the request.
+struct FatalError {
+    code: ErrorCode,
+    reason: RefusalReason,
+    cause: String,
+}
+
+fn fatal_error(batch: &[u8], has_transactional_id: bool) -> Option<FatalError> {
+    match batch.get(MAGIC_AT).map(|byte| i8::from_be_bytes([*byte])) {
+        Some(2) if !has_transactional_id && batch.get(ATTRIBUTES_AT).is_some_and(|bits| bits & TRANSACTIONAL != 0) => {
+            Some(FatalError {
+                code: ErrorCode::TransactionalIdAuthorizationFailed,
+                reason: RefusalReason::Transaction,
+                cause: "a batch of the request is transactional, but the request has no transactional id".to_owned(),
+            })
+        }
+        None | Some(0..=2) => None,
+        Some(magic) => Some(FatalError {
+            code: ErrorCode::CorruptMessage,
+            reason: RefusalReason::Corrupt,
+            cause: format!("Invalid magic found in record: {magic}"),
+        }),
+    }
+}
+
+/// Refuses the batches of a topic because of an error in any batch of the request.
+fn refuse_topic(error: &FatalError, topic: Option<&TopicPartitions>, data: TopicProduceData) -> TopicBatches {
+    let message = (error.code == ErrorCode::CorruptMessage).then_some(error.cause.as_str());
+    let partitions = data.partition_data.iter().map(|partition| {
+        let index = PartitionId::new(partition.index);
+        if let Some(handle) = topic.and_then(|topic| topic.get(index)) {
+            handle.report_refused(error.reason, &error.cause);
+        }
+        (index, BatchState::Done(Err(Failure::new(error.code, message))))
+    });
+    TopicBatches { partitions: partitions.collect(), id: TopicId::new(data.topic_id), name: data.name }
+}
+
+fn read_topic(
+    context: &Context,
+    terms: Terms,
+    topic: Option<&TopicPartitions>,
+    data: TopicProduceData,
+) -> TopicBatches {
+    let id = TopicId::new(data.topic_id);
+    let partitions = data.partition_data.into_iter().map(|partition| {
+        let index = PartitionId::new(partition.index);
+        let batch = if topic.is_some() && !matches!(terms.acks, -1..=1) {
+            BatchState::refused(ErrorCode::InvalidRequiredAcks)
+        } else if let Some(end) = partition.unknown_tagged_fields.get(&MIRROR_END_TAG).filter(|_| terms.is_node) {
+            let handle = topic.and_then(|topic| topic.get(index));
+            handle
+                .map_or(BatchState::refused(ErrorCode::NotLeaderOrFollower), |it| mirrored(it, end, partition.records))
+        } else {
+            read_partition(context, terms, id, topic, index, partition.records)
+        };
+        (index, batch)
+    });
+    TopicBatches { id, name: data.name, partitions: partitions.collect() }
+}
+
+fn read_partition(
+    context: &Context,
+    terms: Terms,
+    id: TopicId,
+    topic: Option<&TopicPartitions>,
+    index: PartitionId,
+    records: Option<Bytes>,
+) -> BatchState {
+    // With acks=1 no follower confirms that this node still leads, and a successor would not have the records.
+    let leads = |handle: &&PartitionHandle| {
+        let cluster = &context.cluster;
+        let is_unreplaced =
+            || cluster.image().partition(handle.id()).is_some_and(|(_, it)| cluster.is_unreplaced(&it.replicas));
+        !terms.is_sent_away && (terms.acks != 1 || cluster.has_lease() || is_unreplaced())
+    };
+    let Some(handle) = topic.and_then(|topic| topic.get(index)).filter(leads) else {
+        // This node may be about to lead the partition.
+        if let Some(replica) = topic.and_then(|topic| topic.replica(index))
+            && let Ok(batch) = single_batch(terms.version, records.unwrap_or_default())
+        {
+            replica.expect_again(batch.header());
+        }
+        return BatchState::Done(Err(missing_partition(context, terms.version, id, topic, index)));
+    };
+    let batch = match single_batch(terms.version, records.unwrap_or_default()) {
+        Ok(batch) => batch,
+        Err((error, cause)) => {
+            handle.report_refused(RefusalReason::Corrupt, &cause);
+            return BatchState::refused(error);
+        }
+    };
+    if handle.is_mirror() {
+        let topic = handle.topic();
+        let reason = format!("{topic} is a read-only mirror topic; `millrace topic promote {topic}` makes it writable");
+        // Not retriable for any client.
+        return BatchState::Done(Err(Failure::new(ErrorCode::InvalidRequest, Some(&reason))));
+    }
+    let is_closed =
+        !terms.is_admin && is_internal_topic(handle.topic()) || !terms.is_node && is_plugin_topic(handle.topic());
+    if !is_closed && terms.acks == ALL && !handle.has_enough_in_sync() {
+        handle.expect_again(batch.header());
+        let failure = Failure::new(ErrorCode::NotEnoughReplicas, None);
+        return BatchState::Done(Err(Failure { log_start: Some(handle.log_start()), ..failure }));
+    }
+    let header = batch.header();
+    // Without a transactional id no coordinator can be asked. The partition then refuses the batch unless its transaction is
+    // open there.
+    if terms.has_transactional_id
+        && header.attributes.is_transactional()
+        && header.producer_id.is_some()
+        && (terms.version >= ADDS_PARTITIONS || handle.settings().verifies_transactions)
+        && let Admission::Verify(guard) = handle.admission(header.producer_id, header.producer_epoch)
+    {
+        return BatchState::Unverified(Box::new(Unverified { batch, guard, handle: handle.clone(), is_closed }));
+    }
+    if is_closed {
+        return BatchState::refused(ErrorCode::InvalidTopicException);
+    }
+    BatchState::Ready(batch, handle.clone())
+}
+
+/// Appends the batches of the connector `mirror` at once. They have their place in the order by their offsets.
+fn mirrored(handle: &PartitionHandle, end: &[u8], records: Option<Bytes>) -> BatchState {
+    let batches: Result<Vec<_>, _> = Batch::all(records.unwrap_or_default()).collect();
+    let (Ok(end), Ok(batches)) = (end.try_into().map(i64::from_be_bytes), batches) else {
+        return BatchState::refused(ErrorCode::CorruptMessage);
+    };
+    if !handle.has_enough_in_sync() {
+        return BatchState::refused(ErrorCode::NotEnoughReplicas);
+    }
+    BatchState::appending(handle.append_mirrored(Offset::new(end), &batches), handle.clone())
+}
+
+/// Returns the error for a partition that this node does not lead.
+fn missing_partition(
+    context: &Context,
+    version: i16,
+    id: TopicId,
+    topic: Option<&TopicPartitions>,
+    index: PartitionId,
+) -> Failure {
+    let image = context.cluster.image();
+    let known = topic.map(TopicPartitions::id).or((version >= 13).then_some(id));
+    let unknown = if version >= 13 { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition };
+    let Some(topic) = known.and_then(|id| image.topic_by_id(id)) else { return Failure::new(unknown, None) };
+    if topic.view_of.is_some() {
+        // Not retriable for any client.
+        let reason = format!("{} is a view of {} and stores nothing", topic.name, image.source(topic).name);
+        return Failure::new(ErrorCode::InvalidRequest, Some(&reason));
+    }
+    Failure::new(context.not_led(&image, topic, index), None)
+}
+
+/// Reads the batch of a partition. There must be exactly one, with a codec that clients of this version may use. Fails with the
+/// error code and the cause.
+fn single_batch(version: i16, mut records: Bytes) -> Result<Batch, (ErrorCode, String)> {
+    let batch = Batch::split_from(&mut records).map_err(|error| (errors::batch(&error), error.to_string()))?;
+    if !records.is_empty() {
+        return Err((ErrorCode::InvalidRecord, "the request has more than one batch for the partition".to_owned()));
+    }
+    let error = match batch.header().attributes.codec() {
+        _ if version >= 7 => return Ok(batch),
+        ZSTD => ErrorCode::UnsupportedCompressionType,
+        // Kafka fails on an unknown codec while it looks for zstd.
+        5.. => ErrorCode::UnknownServerError,
+        _ => return Ok(batch),
+    };
+    Err((
+        error,
+        format!("compression codec {} is not allowed in Produce version {version}", batch.header().attributes.codec()),
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partition_without_a_batch_or_with_half_of_one_is_an_invalid_record() {
+        for records in [&[][..], &[0; 30]] {
+            let (error, _) = single_batch(9, Bytes::copy_from_slice(records)).unwrap_err();
+            assert_eq!(error, ErrorCode::InvalidRecord);
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Encodes the response, or closes the connection if a request with acks=0 failed.
+
+use super::{BatchState, Production, TopicBatches};
+use crate::api::leaders::CurrentLeaders;
+use crate::service::Outcome;
+use millrace_model::{Offset, PartitionId};
+use millrace_partition::RecordRejection;
+use millrace_protocol::ErrorCode;
+use millrace_protocol::produce_response::{ProduceResponse, Produced};
+
+/// The bytes of reasons that a response lists. A small batch can have a million records that are refused.
+const MOST_REASONS: usize = 128 << 10;
+
+/// Encodes the outcomes. None of them may have to be awaited any more.
+pub(super) fn encode(production: Production) -> Outcome {
+    if production.acks == 0 {
+        return without_response(production);
+    }
+    let Production { context, out, version, correlation, topics, .. } = production;
+    let mut response = ProduceResponse::begin(out, version, correlation, topics.len());
+    let (mut leaders, mut room) = (CurrentLeaders::new(&context), MOST_REASONS);
+    for topic in &topics {
+        response.topic(topic.id, &topic.name, topic.partitions.len());
+        for (index, batch) in &topic.partitions {
+            partition(&mut response, topic, *index, batch, &mut leaders, &mut room);
+        }
+        response.end_topic();
+    }
+    Outcome::Reply(response.finish(&leaders.endpoints()).into())
+}
+
+/// Returns the first refused records whose reasons fit into the room, and reduces it.
+fn listed<'a>(records: &'a [RecordRejection], room: &mut usize) -> Vec<(i32, &'a str)> {
+    let fits = |record: &&RecordRejection| {
+        let left = room.checked_sub(record.reason.len() + size_of::<i32>());
+        *room = left.unwrap_or(0);
+        left.is_some()
+    };
+    records.iter().take_while(fits).map(|record| (record.index, record.reason.as_str())).collect()
+}
+
+fn partition(
+    response: &mut ProduceResponse,
+    topic: &TopicBatches,
+    index: PartitionId,
+    batch: &BatchState,
+    leaders: &mut CurrentLeaders<'_>,
+    room: &mut usize,
+) {
+    match batch {
+        BatchState::Done(Ok(appended)) | BatchState::Uncommitted(appended, _) => response.partition(&Produced {
+            base_offset: appended.base_offset,
+            log_append_time: appended.log_append_time,
+            log_start: appended.log_start,
+            ..Produced::error(index, ErrorCode::None)
+        }),
+        BatchState::Done(Err(failure)) => {
+            let records = listed(&failure.records, room);
+            response.partition(&Produced {
+                records: &records,
+                message: failure.message.as_deref(),
+                current_leader: leaders.for_error(failure.error, (topic.id, topic.name.as_str()), index),
+                log_start: failure.log_start.unwrap_or(Offset::new(-1)),
+                ..Produced::error(index, failure.error)
+            });
+        }
+        BatchState::Ready(..) | BatchState::Appending(..) | BatchState::Unverified(_) => {
+            response.partition(&Produced::error(index, ErrorCode::UnknownServerError));
+        }
+    }
+}
+
+fn without_response(production: Production) -> Outcome {
+    let mut batches = production.topics.iter().flat_map(|topic| &topic.partitions);
+    let failed = batches.find_map(|(index, batch)| match batch {
+        BatchState::Done(Err(failure)) => Some((index, failure.error)),
+        _ => None,
+    });
+    match failed {
+        Some((index, error)) => Outcome::Close(format!("Produce with acks=0 failed for partition {index}: {error}")),
+        None => Outcome::Silent(production.out),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reasons_of_all_refused_records_of_a_request_have_a_limit() {
+        let refused = |index| RecordRejection { index, reason: "x".repeat(100) };
+        let records: Vec<_> = (0..10_000).map(refused).collect();
+        let mut room = MOST_REASONS;
+        assert_eq!(listed(&records[..2], &mut room).len(), 2);
+        let listed_later = (0..3).map(|_| listed(&records, &mut room).len()).sum::<usize>();
+        assert_eq!(listed_later, MOST_REASONS / 104 - 2);
+    }
+}

@@ -1,0 +1,157 @@
+//! The first batch of a transaction on a partition: the transaction coordinator has to agree before it is appended (KIP-890).
+
+use super::{ADDS_PARTITIONS, BatchState, Failure, Production, Unverified};
+use crate::api::Context;
+use crate::api::txn_wire::{self, Retries};
+use millrace_coordinator::txn::{ProducerIdentity, TxnError, TxnPartition};
+use millrace_model::{ProducerEpoch, ProducerId};
+use millrace_partition::{Admission, AppendCondition, AppendError, Origin, RefusalReason};
+use millrace_protocol::ErrorCode;
+use millrace_storage::ProducerError;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// What the coordinator said about each partition; `None` if it agreed.
+type Verdicts = BTreeMap<(ProducerId, Arc<str>, i32), Option<TxnError>>;
+
+/// Asks the coordinator about the unverified batches and appends those for which it agrees. From version 12 on the question
+/// itself adds the partitions to the transaction.
+pub(super) async fn verify(production: &mut Production, transactional_id: &str) {
+    let (version, context) = (production.version, Arc::clone(&production.context));
+    let retries = Retries::new(version >= ADDS_PARTITIONS);
+    let verdicts = loop {
+        let verdicts = ask(&context, questions(production), transactional_id, version >= ADDS_PARTITIONS).await;
+        let concurrent = verdicts.values().flatten().copied().find(|error| *error == TxnError::Concurrent);
+        if !retries.again(concurrent).await {
+            break verdicts;
+        }
+        for batch in production.batches_mut() {
+            if let BatchState::Unverified(it) = batch {
+                it.renew_guard();
+            }
+        }
+    };
+    for batch in production.batches_mut() {
+        let BatchState::Unverified(it) = batch else { continue };
+        let key = (it.batch.header().producer_id, Arc::clone(it.handle.topic()), it.handle.index().get());
+        let verdict = verdicts.get(&key).copied().unwrap_or(Some(TxnError::Unknown));
+        *batch = it.conclude(verdict, version);
+    }
+}
+
+/// Returns the partitions of the unverified batches by producer.
+fn questions(production: &Production) -> BTreeMap<(ProducerId, ProducerEpoch), BTreeSet<TxnPartition>> {
+    let batches = production.topics.iter().flat_map(|topic| &topic.partitions);
+    let unverified = batches.filter_map(|(_, batch)| match batch {
+        BatchState::Unverified(it) => Some(&**it),
+        _ => None,
+    });
+    let mut producers: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    for it in unverified {
+        let header = it.batch.header();
+        let partitions = producers.entry((header.producer_id, header.producer_epoch)).or_default();
+        partitions.insert((Arc::clone(it.handle.topic()), it.handle.index().get()));
+    }
+    producers
+}
+
+async fn ask(
+    context: &Context,
+    questions: BTreeMap<(ProducerId, ProducerEpoch), BTreeSet<TxnPartition>>,
+    transactional_id: &str,
+    adds: bool,
+) -> Verdicts {
+    let mut verdicts = BTreeMap::new();
+    for ((producer, epoch), partitions) in questions {
+        let identity = ProducerIdentity { id: producer, epoch };
+        let said = txn_wire::admit(context, transactional_id, identity, partitions, adds).await;
+        verdicts.extend(said.into_iter().map(|((topic, index), verdict)| ((producer, topic, index), verdict)));
+    }
+    verdicts
+}
+
+impl Unverified {
+    /// Takes a new guard for the next question. The marker of the producer's last transaction may have been written since,
+    /// which makes the old guard invalid.
+    fn renew_guard(&mut self) {
+        let header = self.batch.header();
+        if let Admission::Verify(guard) = self.handle.admission(header.producer_id, header.producer_epoch) {
+            self.guard = guard;
+        }
+    }
+
+    /// Returns true if the partition knows nothing of the producer and this is not its first batch: that one was lost, or the
+    /// topic was deleted and created again.
+    fn is_first_missing(&self) -> bool {
+        let header = self.batch.header();
+        // Every transaction of these versions begins with sequence 0, so that the producers are rarely searched.
+        header.base_sequence > 0
+            && self.handle.producers().is_ok_and(|known| known.iter().all(|it| it.id != header.producer_id))
+    }
+
+    /// Appends the batch if the coordinator agreed.
+    fn conclude(&self, verdict: Option<TxnError>, version: i16) -> BatchState {
+        let producer = self.batch.header().producer_id;
+        if let Some(error) = verdict {
+            let code = error_code(error, version);
+            match code {
+                ErrorCode::NotEnoughReplicas => self.handle.postpone(self.guard, self.batch.header()),
+                _ => {
+                    self.handle.abandon(producer, self.guard);
+                    let reason =
+                        if error == TxnError::Fenced { RefusalReason::Fenced } else { RefusalReason::Transaction };
+                    self.handle.report_refused(reason, &format_args!("producer {producer}: {error}"));
+                }
+            }
+            return BatchState::Done(Err(Failure::new(code, message(error, code).as_deref())));
+        }
+        if self.is_closed {
+            self.handle.abandon(producer, self.guard);
+            return BatchState::refused(ErrorCode::InvalidTopicException);
+        }
+        if version >= ADDS_PARTITIONS && self.is_first_missing() {
+            self.handle.abandon(producer, self.guard);
+            let (epoch, got) = (self.batch.header().producer_epoch, self.batch.header().base_sequence);
+            let error = ProducerError::OutOfOrder { id: producer, epoch, expected: 0, got };
+            self.handle.report_refused(RefusalReason::OutOfOrder, &error);
+            return BatchState::Done(Err(Failure::of(error.into(), self.handle.log_start())));
+        }
+        let condition = AppendCondition { guard: Some(self.guard), ..AppendCondition::default() };
+        match self.handle.append_with(self.batch.clone(), Origin::Client, condition).now() {
+            Ok(Ok(appended)) => BatchState::appended(Ok(appended), self.handle.clone()),
+            Ok(outcome) => BatchState::Done(outcome.map_err(|error| {
+                self.handle.abandon(producer, self.guard);
+                let is_fenced = matches!(error, AppendError::Producer(ProducerError::Fenced { .. }));
+                let failure = Failure::of(error, self.handle.log_start());
+                // Kafka checks the epoch before it asks the coordinator, and does not report the log's start then.
+                Failure { log_start: failure.log_start.filter(|_| !is_fenced), ..failure }
+            })),
+            Err(append) => BatchState::Appending(append, self.handle.clone()),
+        }
+    }
+}
+
+/// Returns the code of a batch for which the coordinator did not agree. Producers retry after NOT_ENOUGH_REPLICAS without
+/// looking for another leader first.
+const fn error_code(error: TxnError, version: i16) -> ErrorCode {
+    match error {
+        TxnError::Fenced => ErrorCode::InvalidProducerEpoch,
+        TxnError::Concurrent | TxnError::Loading | TxnError::NotAvailable | TxnError::NotCoordinator => {
+            ErrorCode::NotEnoughReplicas
+        }
+        TxnError::Abortable if version < 11 => ErrorCode::InvalidTxnState,
+        error => txn_wire::code(error),
+    }
+}
+
+/// Returns Kafka's message for the two codes whose names do not say what happened.
+fn message(error: TxnError, code: ErrorCode) -> Option<String> {
+    match code {
+        ErrorCode::NotEnoughReplicas => Some(format!(
+            "Unable to verify the partition has been added to the transaction. Underlying error: {}",
+            txn_wire::code(error)
+        )),
+        ErrorCode::InvalidTxnState => Some("Partition was not added to the transaction".to_owned()),
+        _ => None,
+    }
+}

@@ -1,0 +1,563 @@
+//! One connection: a single task that reads frames, starts requests and sends the responses in the order of the requests.
+//!
+//! Invariants:
+//! * Requests are started in the order in which they arrived, and their futures are polled once at that time. Batches of
+//!   pipelined Produce requests are therefore appended in the order of the requests.
+//! * A request is started while earlier ones are unanswered only if [`Service::can_pipeline`] returns true for all of them.
+//!   Only Produce is pipelined, so a client sees the same results as with one request at a time.
+//! * Started requests are polled even if the client does not read its responses, so a slow client does not block the
+//!   partitions that it writes to.
+//! * At most [`MAX_IN_FLIGHT`] requests are unanswered, and no request is started while [`BACKLOG`] bytes of responses are
+//!   unsent. A frame larger than [`LARGE`] takes what has arrived of it from the memory that all connections share, and must arrive
+//!   at a minimum rate.
+//! * The task is the [`Connection`] itself, not a future around it: an idle connection costs little more than its size.
+
+use super::input::{FrameSize, Input};
+use super::limits::{FrameMemory, Shared};
+use super::net::Stream;
+use super::output::Output;
+use super::service::{Answer, Call, ConnectionInfo, Outcome, Service};
+use bytes::BytesMut;
+use futures::future::BoxFuture;
+use millrace_protocol::header::SIZE_LEN;
+use millrace_protocol::{ApiKey, HeaderError, RequestHeader};
+use std::collections::VecDeque;
+use std::future::Future;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use thiserror::Error;
+use tokio::time::{Instant, Sleep};
+
+/// The most requests of one connection that are unanswered at the same time.
+const MAX_IN_FLIGHT: usize = 32;
+/// No request is started while this many bytes of responses are unsent.
+const BACKLOG: u64 = 64 << 10;
+/// The memory of frames from this size on is limited for all connections together.
+pub(super) const LARGE: usize = 128 << 10;
+/// The memory that a large frame takes at first. When that is full, the frame takes as much again.
+const FIRST_MEMORY: usize = 64 << 10;
+/// A client that has sent a part of a frame must send more within this time. Clients give up a request that takes longer than 30
+/// seconds by default.
+const STALL: Duration = Duration::from_secs(30);
+/// Within [`STALL`], this much of a large frame must arrive: 64 KiB a second.
+const LEAST: usize = 30 * (64 << 10);
+/// While other frames wait for memory, [`LEAST_OF_SHORT`] bytes must arrive within this time.
+const STALL_OF_SHORT: Duration = Duration::from_secs(3);
+/// A mebibyte a second.
+const LEAST_OF_SHORT: usize = 3 << 20;
+/// The largest response.
+const LARGEST_RESPONSE: usize = 100 << 20;
+/// A client that has more than this many bytes of responses in the broker's memory must read some within [`UNREAD`].
+const MOST_UNREAD: usize = 1 << 20;
+const UNREAD: Duration = Duration::from_secs(120);
+/// A connection frees its buffers after being idle for this time.
+const IDLE: Duration = Duration::from_secs(1);
+/// The number of bytes after which a connection yields to other tasks.
+const YIELD_AFTER: usize = 512 << 10;
+/// The number of bytes that are read while responses are unsent, so that responses of pipelined requests share a write.
+const READ_AHEAD: usize = 128 << 10;
+
+/// Why a connection ended.
+#[derive(Debug, Error)]
+pub(super) enum Closed {
+    /// The client closed the connection.
+    #[error("the client closed the connection")]
+    ByClient,
+    /// The client sent nothing for `connections.max.idle.ms`.
+    #[error("the client sent nothing for {0:?}")]
+    Idle(Duration),
+    /// A frame arrived too slowly.
+    #[error("only {0} bytes of an incomplete request arrived within {1:?}")]
+    Stalled(usize, Duration),
+    /// The client does not read.
+    #[error("the client has read nothing for {UNREAD:?}, and more than {MOST_UNREAD} bytes wait for it")]
+    Unread,
+    /// A response is too large.
+    #[error(
+        "the response to {key} has {size} bytes, more than {LARGEST_RESPONSE}: the client must ask for less at once"
+    )]
+    Response {
+        /// The request.
+        key: ApiKey,
+        /// The size in bytes.
+        size: usize,
+    },
+    /// The socket failed.
+    #[error("{0}")]
+    Io(#[from] io::Error),
+    /// The size field of a frame is negative or beyond the limit.
+    #[error(transparent)]
+    Size(#[from] FrameSize),
+    /// The header of a request cannot be decoded.
+    #[error(transparent)]
+    Header(#[from] HeaderError),
+    /// A request that Kafka, too, answers by closing the connection.
+    #[error("{0}")]
+    Refused(String),
+}
+
+/// A request that was started and whose response is not in the output yet.
+struct Started {
+    key: ApiKey,
+    /// When it was started.
+    at: Instant,
+    state: State,
+    /// No later request is started before this one completes.
+    alone: bool,
+    // Held until the request completes, unless it is a long poll.
+    _memory: Option<FrameMemory>,
+}
+
+impl Started {
+    fn blocks_next(&self) -> bool {
+        self.alone && matches!(self.state, State::Running(_))
+    }
+}
+
+enum State {
+    Running(BoxFuture<'static, Outcome>),
+    Done(Outcome),
+}
+
+/// A large frame that has not arrived completely.
+struct Arriving {
+    memory: FrameMemory,
+    /// Completes when there is more memory.
+    more: Option<BoxFuture<'static, FrameMemory>>,
+    /// The beginning of the current period, and the bytes that had arrived by then.
+    since: Instant,
+    received: usize,
+}
+
+/// A connection. Its task ends when the connection does.
+pub(super) struct Connection<S, V: Service> {
+    stream: S,
+    service: Arc<V>,
+    shared: Arc<Shared>,
+    info: Arc<ConnectionInfo>,
+    input: Input,
+    arriving: Option<Box<Arriving>>,
+    /// Requests that have arrived and will be started by one [`Service::call_batch`].
+    batch: Vec<Call>,
+    started: VecDeque<Started>,
+    output: Output,
+    /// The number of bytes that were read since there are unsent responses.
+    read_ahead: usize,
+    /// The client sends no more; the connection ends once the started requests are answered.
+    ending: bool,
+    /// The client has gone, so nobody waits for responses.
+    gone: bool,
+    timer: Pin<Box<Sleep>>,
+    /// When bytes were last received or sent.
+    active: Instant,
+    /// Whether the buffers are freed.
+    idle: bool,
+}
+
+impl<S: Stream, V: Service> Connection<S, V> {
+    /// Takes over a stream that [`Shared::admit`] has counted; the drop of the connection gives its place back.
+    pub(super) fn new(stream: S, service: Arc<V>, shared: Arc<Shared>, info: ConnectionInfo) -> Self {
+        service.connections(1);
+        let input = Input::new(shared.options.request_max_bytes);
+        Self {
+            stream,
+            service,
+            shared,
+            info: Arc::new(info),
+            input,
+            arriving: None,
+            batch: Vec::new(),
+            started: VecDeque::new(),
+            output: Output::default(),
+            read_ahead: 0,
+            ending: false,
+            gone: false,
+            timer: Box::pin(tokio::time::sleep(IDLE)),
+            active: Instant::now(),
+            idle: false,
+        }
+    }
+
+    /// Serves requests; completes when the connection ends.
+    fn poll_closed(&mut self, cx: &mut Context<'_>) -> Poll<Closed> {
+        let mut work = 0;
+        loop {
+            match self.turn(cx) {
+                Ok(0) => break,
+                Ok(done) => work += done,
+                Err(closed) => return Poll::Ready(closed),
+            }
+            if work > YIELD_AFTER {
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+        }
+        if work > 0 {
+            self.active = Instant::now();
+            self.idle = false;
+        }
+        match self.poll_timer(cx) {
+            Err(closed) => Poll::Ready(closed),
+            Ok(()) => Poll::Pending,
+        }
+    }
+
+    /// Does everything that is possible without waiting. Returns roughly how many bytes were moved; 0 means that there is
+    /// nothing left to do.
+    fn turn(&mut self, cx: &mut Context<'_>) -> Result<usize, Closed> {
+        let mut work = self.start_requests(cx)?;
+        work += self.poll_started(cx);
+        if self.gone {
+            work += self.abandon();
+        }
+        work += self.collect()?;
+        // Requests that have arrived are read before responses are sent, so that the responses of pipelined requests are
+        // sent together: each send wakes the client. Responses with regions are sent at once.
+        let ahead = !self.ending && self.read_ahead < READ_AHEAD && !self.output.has_regions();
+        if ahead {
+            match self.read(cx) {
+                Ok(0) => {}
+                Ok(read) => {
+                    self.read_ahead = if self.output.is_empty() { 0 } else { self.read_ahead + read };
+                    return Ok(work + read);
+                }
+                // Responses to earlier requests are sent before the connection is closed.
+                Err(_) if !self.output.is_empty() => {}
+                Err(closed) => return Err(closed),
+            }
+        }
+        self.read_ahead = 0;
+        if !self.output.is_empty()
+            && let Poll::Ready(sent) = self.output.poll_send(&mut self.stream, cx)?
+        {
+            self.service.sent(sent);
+            work += usize::try_from(sent).unwrap_or(usize::MAX);
+        }
+        if self.ending {
+            return if self.started.is_empty() && self.output.is_empty() { Err(Closed::ByClient) } else { Ok(work) };
+        }
+        if work == 0 && !ahead {
+            work += self.read(cx)?;
+        }
+        Ok(work)
+    }
+
+    /// Reads from the socket if more input is wanted. Returns the number of bytes read.
+    fn read(&mut self, cx: &mut Context<'_>) -> Result<usize, Closed> {
+        let most = self.readable(cx)?;
+        if most == 0 {
+            return Ok(0);
+        }
+        match self.input.poll_read(&mut self.stream, most, cx)? {
+            Poll::Ready(0) => self.end()?,
+            Poll::Ready(read) => return Ok(read),
+            Poll::Pending => {}
+        }
+        Ok(0)
+    }
+
+    /// Starts the requests that have arrived and may be started now.
+    fn start_requests(&mut self, cx: &mut Context<'_>) -> Result<usize, Closed> {
+        let mut work = 0;
+        let read = self.start_arrived(cx, &mut work);
+        // Requests that came before a malformed one are started all the same.
+        self.start_batch(cx)?;
+        read.map(|()| work)
+    }
+
+    fn start_arrived(&mut self, cx: &mut Context<'_>, work: &mut usize) -> Result<(), Closed> {
+        while *work <= YIELD_AFTER
+            && self.started.len() + self.batch.len() < MAX_IN_FLIGHT
+            && self.output.backlog() < BACKLOG
+        {
+            let key = match self.input.next_key() {
+                // Requests that came before a malformed frame are answered first.
+                Err(_) if *work > 0 => break,
+                key => key?,
+            };
+            let Some(key) = key else { break };
+            if !self.can_pipeline(key) {
+                self.start_batch(cx)?;
+            }
+            if !self.may_start(key) {
+                if self.info.node().is_some() {
+                    self.info.next_request.notify_one();
+                }
+                break;
+            }
+            let Some(mut frame) = self.input.frame()? else { break };
+            *work += frame.len();
+            let header = RequestHeader::split_from(&mut frame)?;
+            let call = Call { header, body: frame, out: BytesMut::new(), connection: Arc::clone(&self.info) };
+            if self.arriving.is_none() && self.service.can_batch(&call) {
+                self.batch.push(call);
+            } else {
+                self.start_batch(cx)?;
+                self.start(call, cx)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn can_pipeline(&self, key: i16) -> bool {
+        ApiKey::from_code(key).is_some_and(|key| self.service.can_pipeline(key))
+    }
+
+    fn may_start(&self, key: i16) -> bool {
+        self.started.is_empty()
+            || (self.can_pipeline(key)
+                && self.started.iter().all(|it| self.service.can_pipeline(it.key) && !it.blocks_next()))
+    }
+
+    fn start_batch(&mut self, cx: &mut Context<'_>) -> Result<(), Closed> {
+        if self.batch.len() <= 1 {
+            return self.batch.pop().map_or(Ok(()), |call| self.start(call, cx));
+        }
+        let at = Instant::now();
+        let mut calls = std::mem::take(&mut self.batch);
+        if let Some(first) = calls.first_mut() {
+            first.out = self.buffer();
+        }
+        let keys: Vec<_> = calls.iter().map(|call| call.header.key).collect();
+        for (key, answer) in keys.into_iter().zip(self.service.call_batch(calls)) {
+            self.follow((key, at), answer, None, cx)?;
+        }
+        Ok(())
+    }
+
+    fn start(&mut self, mut call: Call, cx: &mut Context<'_>) -> Result<(), Closed> {
+        let memory = self.arriving.take().map(|frame| frame.memory);
+        call.out = self.buffer();
+        let (key, at) = (call.header.key, Instant::now());
+        let answer = self.service.call(call);
+        self.follow((key, at), answer, memory, cx)
+    }
+
+    /// Returns a buffer for the next response: that of the output if no earlier response has to go there first.
+    fn buffer(&mut self) -> BytesMut {
+        if self.started.is_empty() { self.output.spare() } else { BytesMut::new() }
+    }
+
+    /// Takes the answer of a request that was just started: moves its result to the output, or keeps it until the results
+    /// of earlier requests are there.
+    fn follow(
+        &mut self,
+        (key, at): (ApiKey, Instant),
+        answer: Answer,
+        memory: Option<FrameMemory>,
+        cx: &mut Context<'_>,
+    ) -> Result<(), Closed> {
+        let alone = matches!(answer, Answer::Alone(_));
+        let outcome = match answer {
+            Answer::Now(outcome) => outcome,
+            Answer::Later(mut running) | Answer::Alone(mut running) => match running.as_mut().poll(cx) {
+                Poll::Ready(outcome) => outcome,
+                Poll::Pending => {
+                    let memory = memory.filter(|_| !is_long_poll(key));
+                    let state = State::Running(running);
+                    self.started.push_back(Started { key, at, state, alone, _memory: memory });
+                    return Ok(());
+                }
+            },
+        };
+        if self.started.is_empty() {
+            return self.take((key, at), outcome);
+        }
+        self.started.push_back(Started { key, at, state: State::Done(outcome), alone, _memory: None });
+        Ok(())
+    }
+
+    fn poll_started(&mut self, cx: &mut Context<'_>) -> usize {
+        let mut done = 0;
+        for it in &mut self.started {
+            if let State::Running(running) = &mut it.state
+                && let Poll::Ready(outcome) = running.as_mut().poll(cx)
+            {
+                it.state = State::Done(outcome);
+                it._memory = None;
+                done += 1;
+            }
+        }
+        done
+    }
+
+    /// Moves the results that are next in order to the output.
+    fn collect(&mut self) -> Result<usize, Closed> {
+        let mut done = 0;
+        while let Some(Started { state: State::Done(_), .. }) = self.started.front() {
+            if let Some(Started { state: State::Done(outcome), key, at, .. }) = self.started.pop_front() {
+                self.take((key, at), outcome)?;
+                done += 1;
+            }
+        }
+        Ok(done)
+    }
+
+    fn take(&mut self, (key, at): (ApiKey, Instant), outcome: Outcome) -> Result<(), Closed> {
+        self.service.answered(key, at.elapsed());
+        match outcome {
+            Outcome::Reply(reply) if reply.bytes.len() > LARGEST_RESPONSE => {
+                return Err(Closed::Response { key, size: reply.bytes.len() });
+            }
+            Outcome::Reply(reply) => self.output.push(reply),
+            Outcome::Silent(buffer) => self.output.give_back(buffer),
+            Outcome::Close(reason) => return Err(Closed::Refused(reason)),
+        }
+        Ok(())
+    }
+
+    /// Returns how many bytes may be read: none if the next frame has arrived or there is no memory for more of it.
+    fn readable(&mut self, cx: &mut Context<'_>) -> Result<usize, Closed> {
+        if self.input.next_key()?.is_some() {
+            return Ok(0);
+        }
+        let Some(size) = self.input.announced()?.filter(|size| *size >= LARGE) else { return Ok(usize::MAX) };
+        let received = self.input.received();
+        let frame = self.arriving.get_or_insert_with(|| {
+            Box::new(Arriving { memory: FrameMemory::default(), more: None, since: Instant::now(), received })
+        });
+        while frame.memory.size() <= received {
+            let mut more = frame.more.take().unwrap_or_else(|| {
+                // The first bytes arrived before the size was known.
+                let missing = received - frame.memory.size();
+                let next = received.clamp(FIRST_MEMORY, (size + SIZE_LEN).saturating_sub(received).max(FIRST_MEMORY));
+                Box::pin(Arc::clone(&self.shared).memory_for(size, missing + next))
+            });
+            match more.as_mut().poll(cx) {
+                Poll::Ready(more) => frame.memory.add(more),
+                Poll::Pending => {
+                    frame.more = Some(more);
+                    return Ok(0);
+                }
+            }
+        }
+        Ok(frame.memory.size() - received)
+    }
+
+    /// Handles the end of the client's stream. Started Produce requests complete first; the connection then ends. Any other
+    /// request is dropped, because nobody waits for its response.
+    fn end(&mut self) -> Result<(), Closed> {
+        if self.started.iter().any(|it| !self.service.can_pipeline(it.key)) {
+            return Err(Closed::ByClient);
+        }
+        self.ending = true;
+        Ok(())
+    }
+
+    /// Drops the requests whose responses nobody waits for, so that those behind them are started. See [`Self::end`].
+    fn abandon(&mut self) -> usize {
+        let (before, service) = (self.started.len(), &self.service);
+        self.started.retain(|it| service.can_pipeline(it.key) || matches!(it.state, State::Done(_)));
+        before - self.started.len()
+    }
+
+    /// Notices that the client has gone while a request is in progress and the next one has arrived. The end of the stream is not read
+    /// then.
+    fn notice_end(&mut self, cx: &Context<'_>) {
+        if !self.gone && matches!(self.input.next_key(), Ok(Some(_))) && self.stream.has_ended() {
+            self.gone = true;
+            cx.waker().wake_by_ref();
+        }
+    }
+
+    /// Fails if the client occupies memory and sends or reads too slowly.
+    fn check_progress(&mut self, silent: Duration) -> Result<(), Closed> {
+        if silent >= UNREAD && self.output.held() > MOST_UNREAD {
+            return Err(Closed::Unread);
+        }
+        let received = self.input.received();
+        if received == 0 || !matches!(self.input.next_key(), Ok(None)) {
+            return Ok(());
+        }
+        let Some(frame) = &mut self.arriving else {
+            let is_stalled = silent >= STALL && self.output.is_empty();
+            return if is_stalled { Err(Closed::Stalled(0, silent)) } else { Ok(()) };
+        };
+        if frame.more.is_some() {
+            // The broker does not read, so the client is not to blame.
+            (frame.since, frame.received) = (Instant::now(), received);
+        }
+        let is_short = self.input.announced()?.is_some_and(|size| self.shared.is_short_of_memory(size));
+        let (period, least) = if is_short { (STALL_OF_SHORT, LEAST_OF_SHORT) } else { (STALL, LEAST) };
+        let (elapsed, arrived) = (frame.since.elapsed(), received.saturating_sub(frame.received));
+        if elapsed >= period {
+            if arrived < least {
+                return Err(Closed::Stalled(arrived, elapsed));
+            }
+            (frame.since, frame.received) = (Instant::now(), received);
+        }
+        Ok(())
+    }
+
+    fn poll_timer(&mut self, cx: &mut Context<'_>) -> Result<(), Closed> {
+        while self.timer.as_mut().poll(cx).is_ready() {
+            let silent = self.active.elapsed();
+            self.check_progress(silent)?;
+            self.notice_end(cx);
+            let idle = self.shared.options.max_idle.filter(|_| self.started.is_empty());
+            if let Some(idle) = idle.filter(|idle| silent >= *idle) {
+                return Err(Closed::Idle(idle));
+            }
+            if silent >= IDLE && !self.idle {
+                self.idle = true;
+                self.input.free();
+                self.output.free();
+                self.started.shrink_to_fit();
+                self.batch = Vec::new();
+            }
+            let rests = self.idle && self.arriving.is_none();
+            let next = if rests { STALL.min(idle.unwrap_or(STALL)) } else { IDLE };
+            // The timer runs in whole periods, so that a request does not have to reset it.
+            self.timer.as_mut().reset(Instant::now() + next);
+        }
+        Ok(())
+    }
+}
+
+/// Returns true if the request waits for records or for other clients, for minutes if its client wishes. It must not hold the memory that the requests
+/// of others need. As in Kafka, its frame is no longer needed when it waits.
+const fn is_long_poll(key: ApiKey) -> bool {
+    matches!(key, ApiKey::Fetch | ApiKey::JoinGroup | ApiKey::SyncGroup)
+}
+
+impl<S: Stream, V: Service> Future for Connection<S, V> {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        let closed = ready!(self.poll_closed(cx));
+        let ConnectionInfo { id, peer, .. } = &*self.info;
+        match closed {
+            Closed::ByClient => tracing::debug!(id, %peer, "connection closed by the client"),
+            reason @ (Closed::Idle(_) | Closed::Io(_)) => tracing::debug!(id, %peer, %reason, "connection closed"),
+            reason => {
+                self.service.refused();
+                tracing::info!(id, %peer, %reason, "connection closed");
+            }
+        }
+        Poll::Ready(())
+    }
+}
+
+/// The place of a connection is given back even if its task is aborted.
+impl<S, V: Service> Drop for Connection<S, V> {
+    fn drop(&mut self) {
+        self.shared.dismiss(self.info.peer.ip());
+        self.service.connections(-1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::KafkaApi;
+    use tokio::net::TcpStream;
+
+    #[test]
+    fn the_task_of_an_idle_connection_stays_small() {
+        let size = size_of::<Connection<TcpStream, KafkaApi>>();
+        assert!(size <= 384, "{size} bytes for each connection, however idle");
+    }
+}

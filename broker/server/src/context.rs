@@ -1,0 +1,130 @@
+//! The parts of the node that request handlers use.
+
+use crate::fetch_session::Sessions;
+use crate::service::ConnectionInfo;
+use millrace_config::kafka_keys::{BrokerKeys, BrokerSettings};
+use millrace_coordinator::NodeContext;
+use millrace_coordinator::groups::GroupCoordinator;
+use millrace_coordinator::transactions::TxnCoordinator;
+use millrace_metadata::{Image, Topic};
+use millrace_model::PartitionId;
+use millrace_partition::Throttle;
+use millrace_protocol::{ApiKey, ErrorCode};
+use millrace_view::Views;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::ops::Deref;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Counts what the server does.
+pub trait Metrics: Send + Sync + fmt::Debug {
+    /// So many requests were received, with this many bytes in their bodies.
+    fn received(&self, _key: ApiKey, _requests: u64, _bytes: u64) {}
+
+    /// A request was answered this long after it was started.
+    fn answered(&self, _key: ApiKey, _time: Duration) {}
+
+    /// Connections were accepted (positive) or closed (negative).
+    fn connections(&self, _change: i64) {}
+
+    /// A connection was closed because of what it sent, or because a limit was reached.
+    fn refused(&self) {}
+
+    /// This many bytes of responses were sent.
+    fn sent(&self, _bytes: u64) {}
+}
+
+/// Counts nothing.
+#[derive(Clone, Copy, Debug)]
+pub struct NoMetrics;
+
+impl Metrics for NoMetrics {}
+
+/// The [`Parts`] and the state that all connections share.
+#[derive(Debug)]
+pub struct Context {
+    parts: Parts,
+    /// Counts the fetch sessions.
+    pub(super) sessions: Arc<Sessions>,
+    /// Limits what followers that are not in sync fetch from this node.
+    pub(super) throttle: Throttle,
+    /// Runs the plugins of views.
+    pub(super) views: Views,
+    /// The names of topics that are being created because a client asked for their metadata.
+    pub(super) creating: Mutex<BTreeSet<String>>,
+    /// When the log last said that topics with plugins are not created because a client asked for them.
+    pub(super) guarded_reported: Mutex<Option<Instant>>,
+}
+
+impl Deref for Context {
+    type Target = Parts;
+
+    fn deref(&self) -> &Parts {
+        &self.parts
+    }
+}
+
+/// The parts of the node that request handlers use.
+#[derive(Clone, Debug)]
+pub struct Parts {
+    /// The parts that the coordinators use, too.
+    pub node_context: NodeContext,
+    /// The group coordinator.
+    pub groups: GroupCoordinator,
+    /// The transaction coordinator.
+    pub transactions: TxnCoordinator,
+    /// The broker's configs as DescribeConfigs returns them.
+    pub keys: BrokerKeys,
+    /// The broker's configs with their types.
+    pub settings: BrokerSettings,
+    /// The configs that other options of the node determine, as DescribeConfigs returns them.
+    pub node_configs: BTreeMap<&'static str, String>,
+    /// Counts requests and connections.
+    pub metrics: Arc<dyn Metrics>,
+}
+
+impl Deref for Parts {
+    type Target = NodeContext;
+
+    fn deref(&self) -> &NodeContext {
+        &self.node_context
+    }
+}
+
+impl Context {
+    /// Returns the broker's configs, including those that were changed while it runs.
+    pub fn keys_in(&self, image: &Image) -> BrokerKeys {
+        self.keys.with_dynamic(image.cluster_config(), image.broker_config(self.node))
+    }
+
+    /// Returns the error for a partition of this topic that this node does not lead.
+    pub(super) fn not_led(&self, image: &Image, topic: &Topic, index: PartitionId) -> ErrorCode {
+        let topic = image.source(topic);
+        match topic.partition(index) {
+            None => ErrorCode::UnknownTopicOrPartition,
+            Some(partition) if partition.leader != self.node => ErrorCode::NotLeaderOrFollower,
+            Some(_) if self.partitions.has_failed(&topic.name, index) => ErrorCode::KafkaStorageError,
+            // The partition is not open yet, or has another role before or after this metadata.
+            Some(_) => ErrorCode::NotLeaderOrFollower,
+        }
+    }
+
+    /// Returns true if the other side is a client, and has to ask another broker because this one is cut off from its cluster.
+    pub(super) fn sends_away(&self, connection: &ConnectionInfo) -> bool {
+        connection.node().is_none() && self.cluster.is_cut_off()
+    }
+
+    /// Creates the context.
+    pub fn new(parts: Parts) -> Arc<Self> {
+        Arc::new(Self {
+            views: Views::new(Arc::clone(&parts.clock)),
+            parts,
+            sessions: Arc::default(),
+            throttle: Throttle::default(),
+            creating: Mutex::default(),
+            guarded_reported: Mutex::default(),
+        })
+    }
+}

@@ -1,0 +1,54 @@
+//! Requests of this node to itself, without a connection.
+
+use super::api::KafkaApi;
+use super::service::{Answer, Call, ConnectionInfo, Outcome, Region, Reply, Service};
+use bytes::{Buf, Bytes, BytesMut};
+use futures::future::BoxFuture;
+use millrace_processor::LocalBroker;
+use millrace_protocol::RequestHeader;
+use millrace_protocol::header::SIZE_LEN;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+impl LocalBroker for KafkaApi {
+    fn answer(&self, mut request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let answer = RequestHeader::split_from(&mut request).map(|header| {
+            let connection = Arc::new(ConnectionInfo::new(0, SocketAddr::from((Ipv4Addr::LOCALHOST, 0))));
+            connection.set_node(self.0.node);
+            self.call(Call { header, body: request, out: BytesMut::new(), connection })
+        });
+        let offload = Arc::clone(&self.0.offload);
+        Box::pin(async move {
+            let outcome = match answer.map_err(|error| error.to_string())? {
+                Answer::Now(outcome) => outcome,
+                Answer::Later(outcome) | Answer::Alone(outcome) => outcome.await,
+            };
+            match outcome {
+                Outcome::Reply(mut reply) if reply.regions.is_empty() && reply.bytes.len() >= SIZE_LEN => {
+                    reply.bytes.advance(SIZE_LEN);
+                    Ok(reply.bytes.freeze())
+                }
+                Outcome::Reply(reply) => {
+                    offload.call(move || with_regions(&reply)).await.ok_or("the node shuts down")?
+                }
+                Outcome::Silent(_) => Err("there is no response".to_owned()),
+                Outcome::Close(reason) => Err(reason),
+            }
+        })
+    }
+}
+
+/// Returns a response with the records of its regions, without its size field. Blocks.
+fn with_regions(reply: &Reply) -> Result<Bytes, String> {
+    let (mut whole, mut copied) = (Vec::new(), SIZE_LEN);
+    for (position, region) in &reply.regions {
+        whole.extend_from_slice(reply.bytes.get(copied..*position).unwrap_or_default());
+        match region {
+            Region::File(slice) => whole.extend_from_slice(&slice.to_bytes().map_err(|error| error.to_string())?),
+            Region::Memory(parts) => parts.iter().for_each(|part| whole.extend_from_slice(part)),
+        }
+        copied = *position;
+    }
+    whole.extend_from_slice(reply.bytes.get(copied..).unwrap_or_default());
+    Ok(whole.into())
+}

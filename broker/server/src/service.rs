@@ -1,0 +1,175 @@
+//! The interface between connections and request handlers: a [`Service`] takes requests and answers them, at once or
+//! later.
+
+use super::fetch_session::Session;
+use super::log_read::Warming;
+use bytes::{Bytes, BytesMut};
+use futures::future::BoxFuture;
+use millrace_cluster::NodeConnection;
+use millrace_model::{NodeId, Offset, TopicPartition};
+use millrace_protocol::{ApiKey, RequestHeader};
+use millrace_storage::FileSlice;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// What handlers know about a connection.
+#[derive(Debug)]
+pub struct ConnectionInfo {
+    /// The number of the connection in log lines.
+    pub id: u64,
+    /// The address of the client.
+    pub peer: SocketAddr,
+    /// The node at the other end, if it has identified itself.
+    node: OnceLock<NodeId>,
+    /// The fetch session of the connection; `None` while a request uses it.
+    pub(super) session: Mutex<Option<Session>>,
+    /// Notified while a request of another node waits behind an earlier one. This ends the wait of a follower's fetch.
+    pub(super) next_request: Notify,
+    /// Reads from the disk for a follower's fetches, which do not wait for that.
+    pub(super) warming: Arc<Warming>,
+    /// The offsets at which the client was last sent to a follower.
+    pub(super) redirects: Mutex<BTreeMap<TopicPartition, Offset>>,
+    /// The requests of the other node, on a connection to the node listener. Its drop tells the cluster that the connection is closed.
+    pub(super) other_node: OnceLock<NodeConnection>,
+}
+
+impl ConnectionInfo {
+    /// Describes a connection that was just accepted.
+    pub fn new(id: u64, peer: SocketAddr) -> Self {
+        Self {
+            id,
+            peer,
+            node: OnceLock::new(),
+            session: Mutex::default(),
+            next_request: Notify::new(),
+            warming: Arc::default(),
+            redirects: Mutex::default(),
+            other_node: OnceLock::new(),
+        }
+    }
+
+    /// Returns the node at the other end; `None` if it is a client.
+    pub fn node(&self) -> Option<NodeId> {
+        self.node.get().copied()
+    }
+
+    /// Records that the other end is a node of this cluster.
+    pub fn set_node(&self, node: NodeId) {
+        // It cannot become another node.
+        let _ = self.node.set(node);
+    }
+}
+
+/// A request whose header is decoded and whose body is not.
+#[derive(Debug)]
+pub struct Call {
+    /// The header.
+    pub header: RequestHeader,
+    /// The body, a slice of the frame.
+    pub body: Bytes,
+    /// An empty buffer for the response. It may have capacity already.
+    pub out: BytesMut,
+    /// The connection that the request came on.
+    pub connection: Arc<ConnectionInfo>,
+}
+
+/// Records that are sent without a copy into the response.
+#[derive(Debug)]
+pub enum Region {
+    /// They are in a file.
+    File(FileSlice),
+    /// They are in memory, in these parts.
+    Memory(Vec<Bytes>),
+}
+
+/// An encoded response: its bytes, including size and header, and the regions to send between them.
+#[derive(Debug, Default)]
+pub struct Reply {
+    /// The bytes.
+    pub bytes: BytesMut,
+    /// The regions in order, each with the position in `bytes` before which it is sent.
+    pub regions: Vec<(usize, Region)>,
+}
+
+impl From<BytesMut> for Reply {
+    fn from(bytes: BytesMut) -> Self {
+        Self { bytes, regions: Vec::new() }
+    }
+}
+
+/// The result of a request.
+#[derive(Debug)]
+pub enum Outcome {
+    /// The response to send.
+    Reply(Reply),
+    /// No response is sent (Produce with acks=0). The buffer is returned for reuse.
+    Silent(BytesMut),
+    /// The connection is closed for this reason.
+    Close(String),
+}
+
+/// The result of a request, or a future that produces it.
+pub enum Answer {
+    /// The result.
+    Now(Outcome),
+    /// A future of the result. The connection polls it once before it starts the next request.
+    Later(BoxFuture<'static, Outcome>),
+    /// A future of the result. The connection starts no other request until it completes.
+    Alone(BoxFuture<'static, Outcome>),
+}
+
+impl fmt::Debug for Answer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Now(outcome) => f.debug_tuple("Now").field(outcome).finish(),
+            Self::Later(_) => f.write_str("Later"),
+            Self::Alone(_) => f.write_str("Alone"),
+        }
+    }
+}
+
+/// Handles the requests of all connections.
+pub trait Service: Send + Sync + 'static {
+    /// Starts a request. Everything that depends on the order of requests must be done in this call or in the first poll
+    /// of the returned future.
+    fn call(&self, call: Call) -> Answer;
+
+    /// Starts several requests for which [`Self::can_batch`] returned true. The effect is that of one [`Self::call`] after
+    /// the other. Returns one answer for each request in order, up to the first that closes the connection.
+    fn call_batch(&self, calls: Vec<Call>) -> Vec<Answer> {
+        calls.into_iter().map(|call| self.call(call)).collect()
+    }
+
+    /// Returns true if this request can be started in one [`Self::call_batch`] with the requests behind it. Its answer must
+    /// then neither be [`Answer::Alone`] nor close the connection.
+    fn can_batch(&self, _call: &Call) -> bool {
+        false
+    }
+
+    /// Returns true if requests with this key can be started while earlier ones with such a key are unanswered. All other
+    /// requests wait until every earlier one is answered, as in Kafka.
+    fn can_pipeline(&self, _key: ApiKey) -> bool {
+        false
+    }
+
+    /// Returns a receiver that changes whenever all connections have to be closed.
+    fn dismissals(&self) -> Option<tokio::sync::watch::Receiver<()>> {
+        None
+    }
+
+    /// Reports that connections were accepted (positive) or closed (negative).
+    fn connections(&self, _change: i64) {}
+
+    /// Reports that a connection was closed because of what it sent, or because a limit was reached.
+    fn refused(&self) {}
+
+    /// Reports that a request was answered, and how long that took from its start.
+    fn answered(&self, _key: ApiKey, _time: Duration) {}
+
+    /// Reports that this many bytes were sent.
+    fn sent(&self, _bytes: u64) {}
+}

@@ -1,0 +1,187 @@
+//! Views: runs the records that consumers fetch through the plugins of the view.
+//!
+//! ```text
+//! server: batches of the source ─▶ Views::show ─▶ Cache ─▶ pipeline of the view (plugins)
+//! ```
+//!
+//! Invariants:
+//! - A batch keeps its offsets. If all of its records are left out, its header remains, so that consumers advance.
+//! - A result may end before its batch does: before a record at which the view halts, or when it has taken much time or memory. Nothing follows it
+//!   in the response, and the consumer's next request begins a run for the rest.
+//! - Plugins get neither control batches nor batches without records.
+//! - Consumers of one view that read the same batch at about the same time cause one run of its pipeline.
+//!
+//! This module does not know requests.
+
+mod cache;
+mod stored;
+#[cfg(test)]
+mod tests;
+
+use bytes::{Bytes, BytesMut};
+use cache::{Cache, Key, Run};
+use futures::future::Either;
+use futures::{StreamExt, TryFutureExt, stream};
+use millrace_model::{Batch, Clock, Offset, PartitionId};
+use millrace_partition::{RecordOffsets, StageContext, StageOutcome, View};
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::time::{Instant, timeout_at};
+
+pub use stored::StoredBatch;
+
+/// The memory for results on this node.
+const CACHE_BYTES: usize = 64 << 20;
+/// The number of batches of a partition that a request has in the pipeline at once.
+const AHEAD: usize = 8;
+/// Results up to this size are copied together, because that costs less than a system call for each.
+const JOINED: usize = 8 << 10;
+
+/// The reason why consumers get no records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ViewError {
+    /// The plugins refuse the next record or fail on it, and the fault policy is `halt`.
+    Halted,
+    /// The plugins cannot run on this node at the moment.
+    Unavailable,
+    /// The plugins need more time. They continue, and their result is kept for the next call.
+    Late,
+}
+
+/// Batches as the consumers of a view get them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShownBatches {
+    /// The batches, at least one. Large ones share their memory with the cache.
+    pub parts: Vec<Bytes>,
+    /// The offset after the last batch.
+    pub end: Offset,
+    /// The offset at which the wanted part of the last batch begins, if no batch has records.
+    pub emptied: Option<Offset>,
+}
+
+/// Runs the plugins of views, and keeps the results for other consumers.
+pub struct Views {
+    clock: Arc<dyn Clock>,
+    cache: Mutex<Cache>,
+}
+
+impl fmt::Debug for Views {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Views").field("cache", &*self.cache()).finish_non_exhaustive()
+    }
+}
+
+impl Views {
+    /// Creates the views of a node, with an empty cache.
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
+        Self { clock, cache: Mutex::new(Cache::new(CACHE_BYTES)) }
+    }
+
+    /// Runs consecutive batches of the source through the pipeline of a view, from an offset on. Returns those that were done at `until`, as far as
+    /// they have `most` bytes. The first one may have more.
+    ///
+    /// # Errors
+    /// Fails if there is no result for the first batch.
+    pub async fn show(
+        &self,
+        view: &View,
+        (partition, from): (PartitionId, Offset),
+        batches: impl Iterator<Item = StoredBatch>,
+        most: usize,
+        until: Instant,
+    ) -> Result<ShownBatches, ViewError> {
+        let outcome = |batch: StoredBatch| {
+            let end = batch.header().next_offset();
+            self.outcome(view, (partition, from), batch)
+                .map_ok(move |shown| (shown.header().next_offset() >= end, shown))
+        };
+        let mut outcomes = stream::iter(batches).map(outcome).buffered(AHEAD);
+        let first = timeout_at(until, outcomes.next()).await.map_err(|_| ViewError::Late)?;
+        let (mut is_whole, first) = first.ok_or(ViewError::Unavailable)??;
+        let (mut bytes, mut shown) = (first.bytes().len(), vec![first]);
+        while is_whole && let Ok(Some(Ok((whole, batch)))) = timeout_at(until, outcomes.next()).await {
+            bytes += batch.bytes().len();
+            if bytes > most {
+                break;
+            }
+            is_whole = whole;
+            shown.push(batch);
+        }
+        let last = shown.last().map(|batch| *batch.header()).ok_or(ViewError::Unavailable)?;
+        let is_emptied = shown.iter().all(|batch| batch.header().records_count == 0);
+        Ok(ShownBatches {
+            parts: parts(&shown),
+            end: last.next_offset(),
+            emptied: is_emptied.then_some(last.base_offset.max(from)),
+        })
+    }
+
+    /// Returns a batch as a consumer gets it that wants the records from an offset on. It has that offset, and may end before the stored one.
+    ///
+    /// # Errors
+    /// Fails if the plugins have no result for it.
+    pub async fn outcome(
+        &self,
+        view: &View,
+        (partition, from): (PartitionId, Offset),
+        mut stored: StoredBatch,
+    ) -> Result<Batch, ViewError> {
+        let header = *stored.header();
+        let mut read = || stored.read().ok_or(ViewError::Unavailable);
+        if header.attributes.is_control() || header.records_count == 0 {
+            return read();
+        }
+        let first = i32::try_from(from.since(header.base_offset).max(0)).unwrap_or(i32::MAX);
+        let (key, now) = (Key::new(view, partition, &header, first), self.clock.monotonic_ns());
+        let known = {
+            let mut cache = self.cache();
+            let earlier = if first > 0 { cache.including(&key) } else { None };
+            earlier.map(Either::Left).or_else(|| cache.get(&key, now).map(Either::Right))
+        };
+        let outcome = match known {
+            Some(Either::Left(outcome)) => outcome,
+            Some(Either::Right(run)) => self.result(&key, run).await,
+            None => {
+                let offsets = RecordOffsets::Rest { base: header.base_offset, first };
+                let context = StageContext { topic: Arc::clone(&view.name), partition, now: self.clock.now(), offsets };
+                let batch = read()?;
+                let run = self.cache().run(key, now, header.total_len(), || view.stage.run(batch, context));
+                self.result(&key, run).await
+            }
+        };
+        match outcome {
+            StageOutcome::Unchanged => read(),
+            StageOutcome::Replaced(batch) => Ok(batch),
+            StageOutcome::Rejected { .. } | StageOutcome::TooLarge(_) | StageOutcome::Outgrown { .. } => {
+                Err(ViewError::Halted)
+            }
+            StageOutcome::Unavailable { .. } => Err(ViewError::Unavailable),
+        }
+    }
+
+    /// Waits for the end of a run.
+    async fn result(&self, key: &Key, run: Run) -> StageOutcome {
+        if let Some(outcome) = run.peek() {
+            return outcome.clone();
+        }
+        let outcome = run.await;
+        self.cache().finish(key, &outcome);
+        outcome
+    }
+
+    fn cache(&self) -> MutexGuard<'_, Cache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn parts(batches: &[Batch]) -> Vec<Bytes> {
+    let joined = |batches: &[Batch]| {
+        if let [batch] = batches {
+            return batch.bytes().clone();
+        }
+        let mut bytes = BytesMut::with_capacity(batches.iter().map(|batch| batch.bytes().len()).sum());
+        batches.iter().for_each(|batch| bytes.extend_from_slice(batch.bytes()));
+        bytes.freeze()
+    };
+    batches.chunk_by(|one, next| one.bytes().len().max(next.bytes().len()) <= JOINED).map(joined).collect()
+}
