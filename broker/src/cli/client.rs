@@ -1,9 +1,9 @@
 //! A client of a broker's HTTP port.
 
-use super::arguments::{Connection, KafkaConnection};
 use super::error::CliError;
 use super::kafka::{Kafka, KafkaError};
-use super::run::in_runtime;
+use super::runtime::in_runtime;
+use clap::Args;
 use millrace_config::HostPort;
 use millrace_config::node::DEFAULT_HTTP;
 use millrace_config::paths::read_token;
@@ -30,6 +30,31 @@ const MAX_ANSWER: u64 = 64 << 20;
 /// Larger bodies are sent only after the broker has accepted the request header. If the broker refused the request, it
 /// would close the connection while the body is sent, and its error response would be lost.
 const LARGE_BODY: usize = 16 << 10;
+
+/// How to reach a running broker.
+#[derive(Clone, Debug, Args)]
+pub struct Connection {
+    /// The broker's HTTP port
+    #[arg(long, value_name = "HOST:PORT", default_value = DEFAULT_HTTP, env = "MILLRACE_BROKER")]
+    pub broker: String,
+    /// A file with the broker's token
+    #[arg(long, value_name = "FILE", env = "MILLRACE_TOKEN_FILE")]
+    pub token_file: Option<PathBuf>,
+    /// Print JSON instead of text
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// How to reach a running broker as a Kafka client.
+#[derive(Clone, Debug, Args)]
+pub struct KafkaConnection {
+    /// The broker's HTTP port.
+    #[command(flatten)]
+    pub http: Connection,
+    /// The broker's Kafka port [default: the one that its HTTP port reports]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub kafka: Option<String>,
+}
 
 /// A client of one broker.
 #[derive(Debug)]

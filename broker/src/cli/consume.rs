@@ -1,9 +1,11 @@
 //! `millrace consume`: prints records as text, JSON or raw values.
 
-use super::arguments::{ConsumeOptions, From};
+use super::client::KafkaConnection;
 use super::error::CliError;
 use super::kafka::{EARLIEST, Kafka, KafkaError, LATEST, Record, Refused};
 use super::output::{Output, Paint};
+use clap::Args;
+use millrace_config::units;
 use millrace_http::as_json;
 use millrace_model::{Clock, Offset, SystemClock};
 use millrace_protocol::ErrorCode;
@@ -17,6 +19,72 @@ const SEARCH: i64 = 1_000_000;
 const RECONNECT: Duration = Duration::from_millis(500);
 /// The number of attempts for which the group's coordinator may be unavailable after a restart of the broker.
 const REFUSED: u32 = 60;
+
+/// `millrace consume`
+#[derive(Clone, Debug, Args)]
+pub struct ConsumeOptions {
+    /// The topic
+    pub topic: String,
+    /// Where to begin: beginning, end, an offset, -N for the last N records of each partition, 15m for 15 minutes ago, or a date
+    /// in UTC [default: where the group has committed, else beginning]
+    #[arg(long, value_name = "WHERE", value_parser = start_position, allow_hyphen_values = true)]
+    pub from: Option<StartPosition>,
+    /// Begin at the committed offsets of this group, unless --from is given, and commit the offsets of printed records
+    #[arg(long, value_name = "NAME")]
+    pub group: Option<String>,
+    /// Continue with new records after the last one
+    #[arg(long, short)]
+    pub follow: bool,
+    /// End after this many records
+    #[arg(long, short = 'n', value_name = "N")]
+    pub max: Option<usize>,
+    /// Read only this partition
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
+    pub partition: Option<i32>,
+    /// Print values only
+    #[arg(long, conflicts_with = "json")]
+    pub values: bool,
+    /// Also print the records of open and aborted transactions
+    #[arg(long)]
+    pub uncommitted: bool,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: KafkaConnection,
+}
+
+/// The position at which `consume` begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StartPosition {
+    /// At the first record.
+    Beginning,
+    /// After the last record.
+    End,
+    /// At this offset.
+    Offset(i64),
+    /// This many records before the end.
+    Last(i64),
+    /// At the first record that is not older than this.
+    Ago(Duration),
+    /// At the first record with at least this timestamp.
+    Time(i64),
+}
+
+fn start_position(text: &str) -> Result<StartPosition, String> {
+    match (text, text.parse::<i64>()) {
+        ("beginning", _) => Ok(StartPosition::Beginning),
+        ("end", _) => Ok(StartPosition::End),
+        (_, Ok(offset)) if offset >= 0 => Ok(StartPosition::Offset(offset)),
+        (_, Ok(last)) => Ok(StartPosition::Last(last.saturating_neg())),
+        _ => {
+            let ago = units::duration(text.strip_suffix("ago").unwrap_or(text)).ok().map(StartPosition::Ago);
+            ago.or_else(|| units::date(text).map(StartPosition::Time)).ok_or_else(|| {
+                "write beginning, end, an offset, -10 for the last ten records, 15m for 15 minutes ago, or a date such as \
+                 2026-12-17 or 2026-12-17T08:30 in UTC"
+                    .to_owned()
+            })
+        }
+    }
+}
 
 /// `millrace consume TOPIC`
 pub fn run(options: &ConsumeOptions, output: &mut Output) -> Result<(), CliError> {
@@ -146,16 +214,18 @@ async fn start(
     let partitions: Vec<i32> = ends.keys().copied().collect();
     let first = kafka.offsets_at(&options.topic, &partitions, EARLIEST).await?;
     let mut positions = match options.from {
-        None | Some(From::Beginning) => first.clone(),
-        Some(From::End) => ends.clone(),
-        Some(From::Offset(offset)) => partitions.iter().map(|partition| (*partition, Offset::new(offset))).collect(),
-        Some(From::Last(count)) => last(kafka, &options.topic, count, (&first, ends), output).await?,
-        Some(From::Ago(time)) => {
+        None | Some(StartPosition::Beginning) => first.clone(),
+        Some(StartPosition::End) => ends.clone(),
+        Some(StartPosition::Offset(offset)) => {
+            partitions.iter().map(|partition| (*partition, Offset::new(offset))).collect()
+        }
+        Some(StartPosition::Last(count)) => last(kafka, &options.topic, count, (&first, ends), output).await?,
+        Some(StartPosition::Ago(time)) => {
             let ago = i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
             let since = SystemClock::default().now().plus_ms(-ago).get().max(0);
             kafka.offsets_at(&options.topic, &partitions, since).await?
         }
-        Some(From::Time(time)) => kafka.offsets_at(&options.topic, &partitions, time).await?,
+        Some(StartPosition::Time(time)) => kafka.offsets_at(&options.topic, &partitions, time).await?,
     };
     if let Some(group) = &options.group {
         // The request is also sent if its result is not needed, because the first one creates the topic for committed

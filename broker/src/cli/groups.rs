@@ -1,9 +1,10 @@
 //! `millrace group`: consumer groups, their members and their lag.
 
-use super::arguments::{GroupCommand, GroupOptions, KafkaConnection};
+use super::client::KafkaConnection;
 use super::error::CliError;
 use super::kafka::{Kafka, KafkaError, LATEST, check, group_id};
 use super::output::{Output, Paint, printable};
+use clap::{Args, Subcommand};
 use millrace_coordinator::group::consumer_protocol::Assignment;
 use millrace_protocol::messages::list_groups_response::ListedGroup;
 use millrace_protocol::messages::{
@@ -16,6 +17,25 @@ use std::collections::BTreeMap;
 const LIST_GROUPS: i16 = 5;
 const DESCRIBE_GROUPS: i16 = 5;
 const CONSUMER_GROUP_DESCRIBE: i16 = 0;
+
+/// `millrace group …`
+#[derive(Debug, Subcommand)]
+pub enum GroupCommand {
+    /// List consumer groups.
+    List(KafkaConnection),
+    /// Show a group's committed offsets, its lag and its members.
+    Describe(GroupOptions),
+}
+
+/// `millrace group describe`
+#[derive(Clone, Debug, Args)]
+pub struct GroupOptions {
+    /// The group's name
+    pub name: String,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: KafkaConnection,
+}
 
 #[derive(Debug, Serialize)]
 struct Group {

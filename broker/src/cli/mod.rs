@@ -3,7 +3,6 @@
 //! Results are written to stdout; progress, notes and errors to stderr. With `--json`, errors are JSON on stdout. Exit
 //! codes: 0 success, 1 failure, 2 invalid arguments, 3 what `plan --exit-code`, `cluster status --exit-code` or `connector status` found.
 
-mod arguments;
 mod attached;
 mod client;
 mod cluster;
@@ -20,16 +19,175 @@ mod produce;
 pub mod quickstart;
 mod remote;
 mod run;
+mod runtime;
 #[cfg(test)]
 mod tests;
 mod topics;
 
-use arguments::{Arguments, Command, PluginCommand};
-use clap::{CommandFactory, Parser};
+use attached::dead_letters::DeadLettersCommand;
+use attached::state::StateCommand;
+use clap::{CommandFactory, Parser, Subcommand};
+use clap_complete::Shell;
+use client::Connection;
+use cluster::{ClusterCommand, MetadataCommand};
+use connector::ConnectorCommand;
+use consume::ConsumeOptions;
 use error::CliError;
+use groups::GroupCommand;
 use millrace_plugin_host::run_as_compiler;
 use output::Output;
+use plugin::PluginCommand;
+use produce::ProduceOptions;
+use remote::{ApplyOptions, PlanOptions, PushOptions};
+use run::{NodeArguments, QuickstartArguments};
 use std::process::ExitCode;
+use topics::TopicCommand;
+
+/// A Kafka-compatible broker that runs WebAssembly plugins.
+#[derive(Debug, Parser)]
+#[command(name = "millrace", version, about, arg_required_else_help = true)]
+#[command(after_help = "\
+Examples:
+  millrace quickstart                        a broker with real records and plugins
+  millrace quickstart --nodes 3              a cluster that loses a node
+  millrace serve --topics topics             a broker, with the topics of a directory
+  millrace plan topics                       show what applying a directory would change
+  millrace apply topics                      apply the directory
+  millrace produce orders '{\"id\": 1}'        write a record
+  millrace consume orders --follow           read records continuously
+  kcat -b 127.0.0.1:9092 -L                  any Kafka client works
+
+Commands for a running broker connect to its HTTP port: --broker, or the variable MILLRACE_BROKER.")]
+struct Arguments {
+    /// The command.
+    #[command(subcommand)]
+    command: Command,
+}
+
+/// The commands.
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Run a broker with real records and three plugins.
+    #[command(after_help = "\
+Examples:
+  millrace quickstart
+  millrace quickstart --listen 127.0.0.1:19092 --data-dir /tmp/millrace
+  millrace quickstart --nodes 3                       a cluster that loses a node")]
+    Quickstart(QuickstartArguments),
+    /// Run a broker until it is stopped.
+    #[command(after_help = "\
+Examples:
+  millrace serve
+  millrace serve --config node.toml
+  millrace serve --listen 0.0.0.0:9092 --advertised broker.example:9092 --data-dir /var/lib/millrace --topics topics")]
+    Serve(NodeArguments),
+    /// Show what applying topic files and connector files would change.
+    #[command(after_help = "\
+Examples:
+  millrace plan topics
+  millrace plan topics --exit-code && echo 'nothing to do'")]
+    Plan(PlanOptions),
+    /// Apply topic files and connector files, either all of them or none.
+    #[command(after_help = "\
+A file describes its topic or connector completely: configs and plugins that it does not contain are removed.
+Topics and connectors without a file do not change, and none is deleted.
+
+Examples:
+  millrace apply topics
+  millrace apply topics --broker 10.0.0.5:8092 --token-file secret")]
+    Apply(ApplyOptions),
+    /// The same as `plugin push`.
+    #[command(hide = true)]
+    Push(PushOptions),
+    /// The same as `plugin list`.
+    #[command(hide = true)]
+    Plugins(Connection),
+    /// Write, build and test a plugin, manage the registry of plugins, or operate those that are attached to topics.
+    #[command(subcommand)]
+    Plugin(PluginCommand),
+    /// Deploy and operate connectors, which copy records between topics and other systems.
+    #[command(subcommand)]
+    Connector(ConnectorCommand),
+    /// Read the state of an aggregate.
+    #[command(subcommand)]
+    State(StateCommand),
+    /// Show the records on which plugins have failed, and send them back.
+    #[command(subcommand)]
+    DeadLetters(DeadLettersCommand),
+    /// List topics with their plugins.
+    Topics(Connection),
+    /// Create, describe and delete topics.
+    #[command(subcommand)]
+    Topic(TopicCommand),
+    /// List consumer groups, and show the offsets and the lag of a group.
+    #[command(subcommand)]
+    Group(GroupCommand),
+    /// Show the nodes of a cluster, move partitions between them, and change the voters.
+    #[command(subcommand)]
+    Cluster(ClusterCommand),
+    /// Read the metadata of the cluster.
+    #[command(subcommand)]
+    Metadata(MetadataCommand),
+    /// Produce a record from the command line, or one for each line of stdin.
+    #[command(after_help = "\
+Examples:
+  millrace produce orders '{\"id\": 1}' --key 1 --header source=shell
+  millrace produce orders < orders.jsonl
+  printf '1:first\\n2:second\\n' | millrace produce orders --separator :
+  millrace produce users --key 7 --tombstone      a null value: compaction deletes the key")]
+    Produce(ProduceOptions),
+    /// Print the records of a topic, and with --follow also new ones.
+    #[command(after_help = "\
+A line contains PARTITION:OFFSET, key, value and headers, separated by tabs. With --json it is an object, with --values
+only the value. Records of open and aborted transactions are left out, unless --uncommitted is given.
+
+Examples:
+  millrace consume orders --from -10              the last ten records of each partition
+  millrace consume orders --from 15m --follow     since a quarter of an hour ago, and on
+  millrace consume orders --from 2026-12-17       since the beginning of that day in UTC
+  millrace consume orders --group audit           what the group has not read yet; commits the offsets
+  millrace consume orders --json | jq .value")]
+    Consume(ConsumeOptions),
+    /// Show the node and its cluster.
+    Status(Connection),
+    /// Print a script that completes commands and options in a shell.
+    #[command(after_help = "\
+Examples:
+  source <(millrace completions bash)
+  millrace completions fish > ~/.config/fish/completions/millrace.fish")]
+    Completions {
+        /// The shell.
+        shell: Shell,
+    },
+    /// Print the version.
+    Version,
+}
+
+impl Command {
+    /// Returns true if the result must be JSON.
+    fn wants_json(&self) -> bool {
+        match self {
+            Self::Quickstart(_) | Self::Serve(_) | Self::Completions { .. } | Self::Version => false,
+            Self::Plan(options) => options.connection.json,
+            Self::Apply(options) => options.connection.json,
+            Self::Push(options) => options.connection.json,
+            Self::Topics(connection)
+            | Self::Plugins(connection)
+            | Self::Status(connection)
+            | Self::Metadata(MetadataCommand::Dump(connection)) => connection.json,
+            Self::Plugin(command) => command.wants_json(),
+            Self::Connector(command) => command.connection().json,
+            Self::State(StateCommand::Get { of, .. } | StateCommand::Scan { of, .. }) => of.connection.http.json,
+            Self::DeadLetters(command) => command.topic().connection.http.json,
+            Self::Topic(command) => command.connection().json,
+            Self::Group(GroupCommand::List(connection)) => connection.http.json,
+            Self::Group(GroupCommand::Describe(options)) => options.connection.http.json,
+            Self::Cluster(command) => command.wants_json(),
+            Self::Produce(options) => options.connection.http.json,
+            Self::Consume(options) => options.connection.http.json,
+        }
+    }
+}
 
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
@@ -54,28 +212,17 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
         Command::Serve(options) => return run::serve(&options),
         Command::Plan(options) => return remote::plan(&options, output),
         Command::Apply(options) => remote::apply(&options, output),
-        Command::Push(options) | Command::Plugin(PluginCommand::Push(options)) => remote::push(&options, output),
+        Command::Push(options) => remote::push(&options, output),
         Command::Topics(options) => remote::topics(&options, output),
-        Command::Plugins(options) | Command::Plugin(PluginCommand::List(options)) => remote::plugins(&options, output),
+        Command::Plugins(options) => remote::plugins(&options, output),
         Command::Status(options) => remote::status(&options, output),
-        Command::Plugin(PluginCommand::New(options)) => plugin::new(&options, output),
-        Command::Plugin(PluginCommand::Build(options)) => plugin::build(&options, output),
-        Command::Plugin(PluginCommand::Test(options)) => plugin::test(&options, output),
-        Command::Plugin(PluginCommand::Dev(options)) => plugin::dev(&options, output),
-        Command::Plugin(PluginCommand::Inspect(options)) => plugin::inspect(&options, output),
-        Command::Plugin(PluginCommand::Delete(options)) => remote::delete_plugin(&options, output),
-        Command::Plugin(PluginCommand::Refusals(options)) => remote::refusals(&options, output),
+        Command::Plugin(command) => plugin::run(&command, output),
         Command::Topic(command) => return topics::run(&command, output),
-        Command::Plugin(PluginCommand::Operate(command)) => attached::operate::run(&command, output),
-        Command::Plugin(PluginCommand::Replay(options)) => plugin::replay::replay(&options, output),
-        Command::Plugin(PluginCommand::Shadow(options)) => plugin::shadow::shadow(&options, output),
-        Command::Plugin(PluginCommand::Logs(options)) => attached::logs::run(&options, output),
-        Command::Plugin(PluginCommand::Top(options)) => attached::top::run(&options, output),
         Command::Connector(command) => return connector::run(&command, output),
         Command::DeadLetters(command) => attached::dead_letters::run(&command, output),
         Command::State(command) => attached::state::run(&command, output),
         Command::Group(command) => groups::run(&command, output),
-        Command::Metadata(arguments::MetadataCommand::Dump(connection)) => cluster::dump_metadata(&connection, output),
+        Command::Metadata(MetadataCommand::Dump(connection)) => cluster::dump_metadata(&connection, output),
         Command::Cluster(command) => return cluster::run(&command, output),
         Command::Produce(options) => produce::run(&options, output),
         Command::Consume(options) => consume::run(&options, output),

@@ -10,6 +10,9 @@ use std::fmt;
 use std::io::{IsTerminal, Write};
 use terminal_size::terminal_size_of;
 
+/// The most partitions that a report lists.
+pub const MOST_LISTED: usize = 20;
+
 /// The stdout and stderr of a command.
 pub struct Output {
     out: Box<dyn Write>,
@@ -65,6 +68,12 @@ impl Output {
     pub fn line(&mut self, text: impl fmt::Display) {
         let _ = writeln!(self.out, "{text}");
         let _ = self.out.flush();
+    }
+
+    /// Writes an empty line and a bold one to stdout.
+    pub fn heading(&mut self, text: &str) {
+        let text = self.paint(Paint::Bold, text);
+        self.line(format!("\n{text}"));
     }
 
     /// Writes bytes to stdout without changing them. Returns false if that fails, usually because the reader of a pipe
@@ -177,6 +186,11 @@ fn coloured(yes: bool, paint: Paint, text: &str) -> String {
         Paint::Bold => "1",
     };
     if yes { format!("\u{1b}[{code}m{text}\u{1b}[0m") } else { text.to_owned() }
+}
+
+/// Returns the ids of nodes, with commas.
+pub fn joined(ids: &[i32]) -> String {
+    ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! Says how many records a command would repeat or skip, before it acts.
 
-use super::arguments::Connection;
-use super::client::Client;
+use super::client::{Client, Connection};
 use super::error::CliError;
 use super::output::{Output, printable};
 use clap::Args;

@@ -1,9 +1,11 @@
 //! `millrace produce`: records from the command line or from stdin.
 
-use super::arguments::ProduceOptions;
+use super::client::KafkaConnection;
 use super::error::CliError;
 use super::kafka::{Kafka, KafkaError, Refused};
 use super::output::Output;
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use millrace_config::{Place, Problem};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::codec::Compression;
@@ -16,6 +18,38 @@ use std::io::{BufRead, BufReader, StdinLock};
 
 /// The bytes of keys and values in one batch. A single record may be larger.
 const BATCH_BYTES: usize = 256 << 10;
+
+/// `millrace produce`
+#[derive(Clone, Debug, Args)]
+pub struct ProduceOptions {
+    /// The topic
+    pub topic: String,
+    /// The value of the record [default: a record for each line of stdin]
+    pub value: Option<String>,
+    /// The key of every record
+    #[arg(long)]
+    pub key: Option<String>,
+    /// A header of every record; may be given several times
+    #[arg(long = "header", value_name = "KEY=VALUE", value_parser = pair)]
+    pub headers: Vec<(String, String)>,
+    /// Split each line into key and value at the first occurrence of this text
+    #[arg(long, value_name = "TEXT", conflicts_with_all = ["key", "value"], value_parser = NonEmptyStringValueParser::new())]
+    pub separator: Option<String>,
+    /// Write a record with a null value
+    #[arg(long, requires = "key", conflicts_with = "value")]
+    pub tombstone: bool,
+    /// The partition [default: by the key, as Kafka's clients choose it]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
+    pub partition: Option<i32>,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: KafkaConnection,
+}
+
+pub(super) fn pair(text: &str) -> Result<(String, String), String> {
+    let pair = text.split_once('=').filter(|(key, _)| !key.is_empty());
+    pair.map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or_else(|| "write KEY=VALUE".to_owned())
+}
 
 /// A record with its line number in stdin. The line is 0 if the record is from the command line.
 struct NewRecord {

@@ -1,12 +1,13 @@
 //! Commands that use a broker's HTTP port.
 
-use super::arguments::{ApplyOptions, Connection, DeletePluginOptions, PlanOptions, PushOptions, RefusalsOptions};
-use super::client::Client;
+use super::client::{Client, Connection};
 use super::error::CliError;
 use super::output::{Output, Paint};
 use super::{preview, problems};
+use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use millrace_config::bundle::read_component;
+use millrace_config::topic::check_plugin_version;
 use millrace_config::units::{show_age, show_bytes};
 use millrace_config::{ApplyRequest, Bundle, Problems};
 use millrace_http::{BrokerInfo, PlanAnswer, PluginInfo, RefusalInfo, RefusalsAnswer, StatusAnswer, TopicInfo};
@@ -20,6 +21,20 @@ use std::time::Duration;
 
 /// The exit code of commands with `--exit-code` if the cluster is not as it should be.
 pub(super) const DIFFERS: u8 = 3;
+
+/// `millrace plan`
+#[derive(Clone, Debug, Args)]
+pub struct PlanOptions {
+    /// Topic files, connector files, and directories with such files (*.toml)
+    #[arg(required = true, value_name = "PATH")]
+    pub paths: Vec<PathBuf>,
+    /// Exit with 3 if there are differences
+    #[arg(long)]
+    pub exit_code: bool,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: Connection,
+}
 
 /// `millrace plan PATH`
 pub fn plan(options: &PlanOptions, output: &mut Output) -> Result<ExitCode, CliError> {
@@ -45,6 +60,20 @@ pub fn plan(options: &PlanOptions, output: &mut Output) -> Result<ExitCode, CliE
     }
     notes(&answer, &options.paths, output);
     Ok(if differs && options.exit_code { ExitCode::from(DIFFERS) } else { ExitCode::SUCCESS })
+}
+
+/// `millrace apply`
+#[derive(Clone, Debug, Args)]
+pub struct ApplyOptions {
+    /// Topic files, connector files, and directories with such files (*.toml)
+    #[arg(required = true, value_name = "PATH")]
+    pub paths: Vec<PathBuf>,
+    /// Only show what would change, as `millrace plan` does
+    #[arg(long)]
+    pub dry_run: bool,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: Connection,
 }
 
 /// `millrace apply PATH`
@@ -86,6 +115,27 @@ fn notes(answer: &PlanAnswer, from: &[PathBuf], output: &mut Output) {
     }
 }
 
+/// `millrace plugin push`
+#[derive(Clone, Debug, Args)]
+pub struct PushOptions {
+    /// The component
+    pub file: PathBuf,
+    /// The plugin's name [default: the name of the file, with dashes]
+    #[arg(long)]
+    pub name: Option<String>,
+    /// The plugin's version
+    #[arg(long = "version", value_name = "X.Y.Z", default_value = "0.1.0", value_parser = version)]
+    pub plugin_version: String,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
+fn version(text: &str) -> Result<String, String> {
+    let is_whole = check_plugin_version(text).is_ok() && text.split('.').count() == 3;
+    if is_whole { Ok(text.to_owned()) } else { Err("write 1.2.3".to_owned()) }
+}
+
 /// `millrace plugin push FILE`
 pub fn push(options: &PushOptions, output: &mut Output) -> Result<(), CliError> {
     let name = match &options.name {
@@ -111,6 +161,17 @@ pub fn push(options: &PushOptions, output: &mut Output) -> Result<(), CliError> 
     output.line(format!("pushed {}@{} ({}, {})", plugin.name, plugin.version, show_bytes(plugin.size), plugin.hash));
     output.line(format!("{purpose} with: use = \"{}@{}\"", plugin.name, plugin.version));
     Ok(())
+}
+
+/// `millrace plugin delete`
+#[derive(Clone, Debug, Args)]
+pub struct DeletePluginOptions {
+    /// The plugin's name and version
+    #[arg(value_name = "NAME@VERSION")]
+    pub plugin: String,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: Connection,
 }
 
 /// `millrace plugin delete NAME@VERSION`
@@ -145,6 +206,16 @@ fn topics_of(client: &Client, name: &str, version: &str) -> Vec<String> {
     let plugins: Vec<PluginInfo> = client.get("/v1/plugins").unwrap_or_default();
     let plugin = plugins.into_iter().find(|plugin| plugin.name == name && plugin.version == version);
     plugin.map(|plugin| plugin.topics).unwrap_or_default()
+}
+
+/// `millrace plugin refusals`
+#[derive(Clone, Debug, Args)]
+pub struct RefusalsOptions {
+    /// The topic
+    pub topic: String,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: Connection,
 }
 
 /// `millrace plugin refusals TOPIC`

@@ -1,25 +1,24 @@
 //! `millrace serve` and `millrace quickstart`: run a broker until a signal stops it.
 
-use super::arguments::{NodeArguments, QuickstartArguments};
 use super::error::CliError;
 use super::output::Output;
 use super::quickstart;
 use super::remote::compiling;
-use futures::FutureExt;
+use super::runtime::{in_runtime, start_log};
+use clap::Args;
 use millrace_cluster::ClusterError;
+use millrace_config::node::{DEFAULT_DATA_DIR, DEFAULT_HTTP, DEFAULT_LISTEN};
 use millrace_config::topic::read_files;
-use millrace_config::{Bundle, NodeOptions};
-use millrace_http::{AtStart, LogLevels};
-use millrace_node::{Running, StartError, new_runtime};
+use millrace_config::{Bundle, NodeOptions, Overrides};
+use millrace_http::AtStart;
+use millrace_node::{Running, StartError};
 use millrace_storage::StorageError;
 use std::future::Future;
-use std::io::IsTerminal;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tracing_subscriber::EnvFilter;
 
 /// The default log filter, which `RUST_LOG` replaces. openraft logs every attempt to reach a node that is down, so it
 /// is off; `cluster` logs the relevant events.
@@ -32,6 +31,78 @@ const ALL_BROKERS: Duration = Duration::from_secs(30);
 /// The exit code of a node that a service manager must not start again. A broker that was unregistered would join as a new one, and the copy of a node
 /// would take the place of the original at its next restart.
 const NO_RESTART: u8 = 4;
+
+/// `millrace quickstart`
+#[derive(Clone, Debug, Args)]
+pub struct QuickstartArguments {
+    /// Run a cluster of three nodes on this machine, with their data in millrace-cluster, and kill one of them [possible values: 1, 3]
+    #[arg(
+        long,
+        value_name = "N",
+        value_parser = one_or_three,
+        conflicts_with_all = ["config", "listen", "advertised", "http", "http_token_file", "topics", "node_id"]
+    )]
+    pub nodes: Option<u8>,
+    /// The options of a single broker.
+    #[command(flatten)]
+    pub node: NodeArguments,
+}
+
+fn one_or_three(text: &str) -> Result<u8, String> {
+    match text {
+        "1" => Ok(1),
+        "3" => Ok(3),
+        _ => Err("the supported values are 1 and 3".to_owned()),
+    }
+}
+
+/// The options of a node. They take precedence over its file.
+#[derive(Clone, Debug, Args)]
+pub struct NodeArguments {
+    /// The node's file
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    #[doc = "The address for Kafka clients"]
+    #[arg(long, value_name = "HOST:PORT", help = format!("The address for Kafka clients [default: {DEFAULT_LISTEN}]"))]
+    pub listen: Option<String>,
+    /// The address that clients connect to [default: the value of --listen]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub advertised: Option<String>,
+    #[doc = "The address for HTTP"]
+    #[arg(
+        long,
+        value_name = "HOST:PORT",
+        help = format!("The address for health, metrics, plan, apply and push [default: {DEFAULT_HTTP}]")
+    )]
+    pub http: Option<String>,
+    /// A file with the token that HTTP requests must contain
+    #[arg(long, value_name = "FILE")]
+    pub http_token_file: Option<PathBuf>,
+    #[doc = "The data directory"]
+    #[arg(long, value_name = "DIR", help = format!("The data directory [default: {DEFAULT_DATA_DIR}]"))]
+    pub data_dir: Option<PathBuf>,
+    /// A directory of topic files and connector files, which the first start applies and later ones compare
+    #[arg(long, value_name = "DIR")]
+    pub topics: Option<PathBuf>,
+    /// The id of the node [default: 1]
+    #[arg(long, value_name = "N")]
+    pub node_id: Option<i32>,
+}
+
+impl NodeArguments {
+    /// Returns the options that take precedence over the file.
+    pub fn overrides(&self) -> Overrides {
+        Overrides {
+            node_id: self.node_id,
+            listen: self.listen.clone(),
+            advertised: self.advertised.clone(),
+            http: self.http.clone(),
+            http_token_file: self.http_token_file.clone(),
+            data_dir: self.data_dir.clone(),
+            topics: self.topics.clone(),
+        }
+    }
+}
 
 fn end_for_good(error: &ClusterError) -> ExitCode {
     tracing::error!("{error}");
@@ -193,33 +264,6 @@ pub(super) async fn start_anywhere(
 /// Returns the address for Kafka clients, which the quickstart needs.
 fn kafka_of(running: &Running) -> Result<SocketAddr, CliError> {
     running.kafka().ok_or_else(|| CliError::new("the quickstart needs a node with the role \"broker\""))
-}
-
-/// Writes the log to stderr.
-pub(super) fn start_log(default: &str) {
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(default));
-    let directives = filter.to_string();
-    let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-    // With `log_internal_errors`, a failed write to the log is reported on stderr, which is the log itself, and a
-    // second failure panics. A full disk would then end every task that logs. Without it, such lines are lost.
-    let log = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr)
-        .with_ansi(colours)
-        .log_internal_errors(false)
-        .with_filter_reloading();
-    let handle = log.reload_handle();
-    // A program that embeds the command line may have installed its own subscriber.
-    if log.try_init().is_ok() {
-        LogLevels::install(&directives, move |filter| handle.reload(filter).map_err(|error| error.to_string()));
-    }
-}
-
-/// Runs a future in a new runtime.
-pub(super) fn in_runtime<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
-    let runtime = new_runtime().map_err(|error| CliError::new(format!("no threads can be started: {error}")))?;
-    // Without the box, rustc compiles the whole future once for each way in which tokio can poll it.
-    runtime.block_on(work.boxed_local())
 }
 
 /// The signals that stop the broker. SIGHUP is one of them, because closing a terminal sends it, unless the broker was

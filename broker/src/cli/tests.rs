@@ -1,6 +1,6 @@
-use super::arguments::{Arguments, Command, From};
+use super::consume::StartPosition;
 use super::output::Output;
-use super::run;
+use super::{Arguments, Command, run};
 use clap::{CommandFactory, Parser};
 use millrace_config::NodeOptions;
 use millrace_http::testing::Port;
@@ -267,11 +267,11 @@ fn options_with_a_mistake_are_refused_with_what_to_write() {
 #[test]
 fn consume_begins_at_a_time_that_is_written_in_one_of_several_ways() {
     for (text, expected) in [
-        ("15m", From::Ago(Duration::from_secs(900))),
-        ("15m ago", From::Ago(Duration::from_secs(900))),
-        ("2026-12-17", From::Time(1_797_465_600_000)),
-        ("-10", From::Last(10)),
-        ("7", From::Offset(7)),
+        ("15m", StartPosition::Ago(Duration::from_secs(900))),
+        ("15m ago", StartPosition::Ago(Duration::from_secs(900))),
+        ("2026-12-17", StartPosition::Time(1_797_465_600_000)),
+        ("-10", StartPosition::Last(10)),
+        ("7", StartPosition::Offset(7)),
     ] {
         let arguments = Arguments::try_parse_from(["millrace", "consume", "a", "--from", text]).unwrap();
         let Command::Consume(options) = arguments.command else { panic!("{text}") };

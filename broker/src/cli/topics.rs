@@ -1,14 +1,13 @@
 //! `millrace topic`: creates, describes, promotes and deletes topics.
 
-use super::arguments::{
-    Connection, CreateTopicOptions, DeleteTopicOptions, KafkaConnection, TopicCommand, TopicOptions,
-};
-use super::client::Client;
+use super::client::{Client, Connection, KafkaConnection};
 use super::error::CliError;
 use super::kafka::{EARLIEST, LATEST, TIMEOUT_MS, check, name};
 use super::output::{Output, Paint, printable};
 use super::preview::DryRun;
+use super::produce::pair;
 use super::remote;
+use clap::{Args, Subcommand};
 use millrace_http::{PreviewRequest, TopicInfo, path_segment};
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use millrace_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest};
@@ -22,6 +21,88 @@ const DELETE_TOPICS: i16 = 5;
 
 /// The result of a deletion that was not committed in time.
 const NOT_KNOWN: &str = "the cluster has not committed this yet, and may still do so; look at `millrace topics` later";
+
+/// `millrace topic …`
+#[derive(Debug, Subcommand)]
+pub enum TopicCommand {
+    /// List topics with their plugins, as `millrace topics` does.
+    List(Connection),
+    /// Create a topic without plugins. To create one with plugins, apply a topic file.
+    #[command(after_help = "Example:\n  millrace topic create orders --partitions 6 --config retention.ms=3600000")]
+    Create(CreateTopicOptions),
+    /// Show a topic's configs, plugins, partitions and offsets.
+    Describe(TopicOptions),
+    /// Delete topics with all their records.
+    Delete(DeleteTopicOptions),
+    /// Make mirror topics writable. They get no more records from the other cluster, and this cannot be undone.
+    #[command(after_help = "Example:\n  millrace topic promote orders payments")]
+    Promote {
+        /// The topics' names
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+        /// Whether it only counts.
+        #[command(flatten)]
+        preview: DryRun,
+        /// How to reach the broker.
+        #[command(flatten)]
+        connection: Connection,
+    },
+}
+
+impl TopicCommand {
+    /// Returns how to reach the broker.
+    pub const fn connection(&self) -> &Connection {
+        match self {
+            Self::List(connection) | Self::Promote { connection, .. } => connection,
+            Self::Create(options) => &options.connection.http,
+            Self::Describe(options) => &options.connection.http,
+            Self::Delete(options) => &options.connection.http,
+        }
+    }
+}
+
+/// `millrace topic create`
+#[derive(Clone, Debug, Args)]
+pub struct CreateTopicOptions {
+    /// The topic's name
+    pub name: String,
+    /// How many partitions it has [default: the broker's num.partitions]
+    #[arg(long, value_name = "N")]
+    pub partitions: Option<i32>,
+    /// How many replicas each partition has [default: the broker's default.replication.factor]
+    #[arg(long, value_name = "N")]
+    pub replication_factor: Option<i16>,
+    /// A config of the topic; may be given several times
+    #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
+    pub config: Vec<(String, String)>,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: KafkaConnection,
+}
+
+/// `millrace topic describe`
+#[derive(Clone, Debug, Args)]
+pub struct TopicOptions {
+    /// The topic's name
+    pub name: String,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: KafkaConnection,
+}
+
+/// `millrace topic delete`
+#[derive(Clone, Debug, Args)]
+pub struct DeleteTopicOptions {
+    /// The topics' names
+    #[arg(required = true, value_name = "NAME")]
+    pub names: Vec<String>,
+    /// Whether it only counts.
+    #[command(flatten)]
+    pub preview: DryRun,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: KafkaConnection,
+}
 
 /// `millrace topic …`
 pub fn run(command: &TopicCommand, output: &mut Output) -> Result<ExitCode, CliError> {

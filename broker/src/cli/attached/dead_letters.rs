@@ -1,19 +1,14 @@
 //! `millrace dead-letters`: shows the records of a dead-letter topic. `redrive` sends them back.
-//!
-//! The offsets of the consumer group `millrace-redrive/TOPIC` say which ones were sent back.
 
+use super::letters::{DeadLetterTopic, position, record_at};
 use super::redrive::{self, RedriveOptions};
-use crate::cli::arguments::KafkaConnection;
 use crate::cli::consume::{on_one_line, record_as_json};
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};
 use crate::cli::output::Output;
-use clap::{Args, Subcommand};
-use millrace_metadata::redrive_group;
-use millrace_model::{Offset, Timestamp};
-use millrace_processor::{DEAD_LETTER_HEADERS, OMITTED_HEADER, TIMESTAMP_HEADER};
-use std::collections::BTreeMap;
-use std::ops::Range;
+use clap::Subcommand;
+use millrace_model::Offset;
+use millrace_processor::DEAD_LETTER_HEADERS;
 
 /// The headers of the letter of a connector that correspond to [`DEAD_LETTER_HEADERS`].
 const CONNECTOR_HEADERS: [&str; 6] = [
@@ -51,33 +46,6 @@ Examples:
     Redrive(RedriveOptions),
 }
 
-/// A dead-letter topic.
-#[derive(Clone, Debug, Args)]
-pub struct DeadLetterTopic {
-    /// The dead-letter topic
-    pub topic: String,
-    /// How to reach the broker.
-    #[command(flatten)]
-    pub connection: KafkaConnection,
-}
-
-/// Parses `PARTITION:OFFSET`.
-pub fn position(text: &str) -> Result<(i32, Offset), String> {
-    match text.split_once(':').map(|(partition, offset)| (partition.parse(), offset.parse())) {
-        Some((Ok(partition @ 0..), Ok(offset @ 0..))) => Ok((partition, Offset::new(offset))),
-        _ => Err("write PARTITION:OFFSET, such as 0:17".to_owned()),
-    }
-}
-
-/// Returns the record at a position.
-pub async fn record_at(kafka: &mut Kafka, topic: &str, (partition, offset): (i32, Offset)) -> Result<Record, CliError> {
-    let mut found = None;
-    if kafka.ranges(topic, Some(partition)).await?.values().any(|range| range.contains(&offset)) {
-        kafka.read(topic, partition, offset..offset.next(), |record| found = Some(record)).await?;
-    }
-    found.ok_or_else(|| CliError::new(format!("{topic} has no committed record at {partition}:{offset}")))
-}
-
 impl DeadLettersCommand {
     /// Returns the topic.
     pub const fn topic(&self) -> &DeadLetterTopic {
@@ -102,17 +70,6 @@ pub fn run(command: &DeadLettersCommand, output: &mut Output) -> Result<(), CliE
 }
 
 impl DeadLetterTopic {
-    /// Returns the offsets that were not sent back. They end where the partitions end now, so a record that fails again is not sent in circles.
-    pub(super) async fn waiting(&self, kafka: &mut Kafka) -> Result<BTreeMap<i32, Range<Offset>>, CliError> {
-        let mut ranges = kafka.ranges(&self.topic, None).await?;
-        for ((topic, partition), sent) in kafka.committed(&redrive_group(&self.topic)).await? {
-            if let Some(range) = ranges.get_mut(&partition).filter(|_| topic == self.topic) {
-                range.start = range.start.max(sent);
-            }
-        }
-        Ok(ranges)
-    }
-
     async fn list(&self, kafka: &mut Kafka, output: &mut Output) -> Result<(), CliError> {
         let (mut count, mut others) = (0, 0);
         for (at, range) in self.waiting(kafka).await? {
@@ -153,23 +110,4 @@ impl DeadLetterTopic {
         output.table(&["part", "content"], rows.chain(record.headers.iter().map(|(name, value)| row(name, value))));
         Ok(())
     }
-}
-
-/// Returns the topic from which a dead letter came, and the record as it was there.
-pub async fn original(kafka: &mut Kafka, letter: &Record) -> Result<(String, Record), CliError> {
-    let [topic, partition, offset, ..] = DEAD_LETTER_HEADERS.map(|name| letter.header(name).unwrap_or_default());
-    // A record that was refused at the stage produce has the offset -1.
-    let (Ok(partition @ 0..), Ok(offset @ -1..), false) = (partition.parse(), offset.parse(), topic.is_empty()) else {
-        return Err(CliError::new("it is not a dead letter: no headers name its topic, partition and offset"));
-    };
-    let at = (partition, Offset::new(offset));
-    if letter.headers.last().is_some_and(|(name, _)| name == OMITTED_HEADER) {
-        return Ok((topic.to_owned(), record_at(kafka, topic, at).await?));
-    }
-    let mut record = Record { partition: at.0, offset: at.1, ..letter.clone() };
-    let own = letter.headers.iter().rposition(|(name, _)| name == DEAD_LETTER_HEADERS[0]).unwrap_or(0);
-    let time = record.headers.split_off(own).into_iter().find(|(name, _)| name == TIMESTAMP_HEADER);
-    let time = time.and_then(|(_, value)| String::from_utf8(value?).ok()?.parse().ok());
-    record.timestamp = time.map_or(letter.timestamp, Timestamp::new);
-    Ok((topic.to_owned(), record))
 }

@@ -1,7 +1,7 @@
 //! `millrace plugin logs`: what the plugins of a topic have logged on all nodes.
 
 use super::find_topic;
-use crate::cli::arguments::KafkaConnection;
+use crate::cli::client::KafkaConnection;
 use crate::cli::error::CliError;
 use crate::cli::kafka::Record;
 use crate::cli::output::{Output, Paint, printable};

@@ -1,14 +1,14 @@
 //! The commands for plugins that are attached to topics.
 
 pub mod dead_letters;
+pub mod letters;
 pub mod logs;
 pub mod operate;
 pub mod redrive;
 pub mod state;
 pub mod top;
 
-use super::arguments::Connection;
-use super::client::Client;
+use super::client::{Client, Connection};
 use super::error::CliError;
 use super::output::Output;
 use clap::Args;

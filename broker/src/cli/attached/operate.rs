@@ -1,8 +1,7 @@
 //! `millrace plugin pause`, `resume`, `reset` and `rollback`.
 
 use super::{FollowerName, find_topic, note_repartition};
-use crate::cli::arguments::Connection;
-use crate::cli::client::Client;
+use crate::cli::client::{Client, Connection};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use crate::cli::preview::DryRun;

@@ -1,6 +1,6 @@
 //! `millrace dead-letters redrive`. The broker counts the letters, and then sends those that it has counted.
 
-use super::dead_letters::{DeadLetterTopic, original};
+use super::letters::{DeadLetterTopic, original};
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};

@@ -1,7 +1,7 @@
 //! `millrace state`: reads the committed state of an aggregate from its changelog.
 
 use super::{FollowerName, find_topic};
-use crate::cli::arguments::KafkaConnection;
+use crate::cli::client::KafkaConnection;
 use crate::cli::consume::on_one_line;
 use crate::cli::error::CliError;
 use crate::cli::kafka::Record;

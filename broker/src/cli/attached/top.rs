@@ -1,10 +1,9 @@
 //! `millrace plugin top`: the attached plugins and the tasks of connectors in the cluster, by the time that they take.
 
-use crate::cli::arguments::Connection;
-use crate::cli::client::Client;
+use crate::cli::client::{Client, Connection};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use crate::cli::run::in_runtime;
+use crate::cli::runtime::in_runtime;
 use clap::Args;
 use millrace_config::units::show_bytes;
 use millrace_http::{TopicInfo, UsageAnswer};

@@ -1,112 +1,108 @@
 //! `millrace cluster`: the state of a cluster, its voters, and where its replicas are.
 
-mod details;
 mod moves;
 mod recover;
+mod status;
+mod voters;
 
-pub use moves::{DrainOptions, ReassignOptions, RebalanceOptions};
-pub use recover::RecoverOptions;
-
-use super::arguments::{ClusterCommand, ClusterNodeOptions, Connection, StatusOptions};
-use super::client::Client;
+use super::client::{Client, Connection};
 use super::error::CliError;
-use super::kafka::{Kafka, KafkaError, TIMEOUT_MS, check, name};
-use super::output::{Output, Paint};
-use super::problems;
-use super::remote::DIFFERS;
-use millrace_cluster::NodeVersion;
-use millrace_config::HostPort;
-use millrace_config::units::show_bytes;
-use millrace_http::{StatusAnswer, VersionsAnswer};
-use millrace_model::NodeId;
-use millrace_problems::Problem;
-use millrace_protocol::ErrorCode;
-use millrace_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
-use millrace_protocol::messages::describe_quorum_response::ReplicaState;
-use millrace_protocol::messages::{
-    AddRaftVoterRequest, BrokerId, DescribeClusterRequest, DescribeQuorumRequest, ListPartitionReassignmentsRequest,
-    MetadataRequest, RemoveRaftVoterRequest, UnregisterBrokerRequest,
-};
-use serde::Serialize;
+use super::output::Output;
+use clap::Subcommand;
+use moves::{DrainOptions, ReassignOptions, RebalanceOptions};
+use recover::RecoverOptions;
 use serde_json::Value;
-use std::collections::BTreeMap;
+use status::StatusOptions;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use voters::ClusterNodeOptions;
 
-const METADATA: i16 = 9;
-const DESCRIBE_CLUSTER: i16 = 2;
-const DESCRIBE_QUORUM: i16 = 2;
-const ADD_RAFT_VOTER: i16 = 0;
-const REMOVE_RAFT_VOTER: i16 = 0;
-const UNREGISTER_BROKER: i16 = 0;
-const LIST_PARTITION_REASSIGNMENTS: i16 = 0;
-/// The topic of the metadata log.
-const METADATA_LOG: &str = "__cluster_metadata";
-/// The partitions that `status` lists.
-const MOST_LISTED: usize = 20;
-/// The time between two looks at partitions that move.
-const PAUSE: Duration = Duration::from_millis(500);
-/// How long commands wait for the election of a controller.
-const ELECTION: Duration = Duration::from_secs(5);
-/// A node counts as down if it has not had all metadata for this time.
-const SILENCE_MS: i64 = 1000;
-
-/// A node, and what it does in the cluster.
-#[derive(Debug, Default, Serialize)]
-struct Node {
-    id: i32,
-    address: Option<String>,
-    rack: Option<String>,
-    /// `running`, `drained`, `fenced` (it is down or starting), `controller only`, or `silent` if such a node is down or behind.
-    state: &'static str,
-    /// `controller`, `voter` or `observer`.
-    metadata: &'static str,
-    /// The number of entries of the metadata log that it does not have yet. `None` if it is not known.
-    metadata_lag: Option<i64>,
-    replicas: usize,
-    leaders: usize,
-    version: Option<NodeVersion>,
-    directories: Vec<details::Directory>,
+/// `millrace metadata …`
+#[derive(Debug, Subcommand)]
+pub enum MetadataCommand {
+    /// Print all metadata of the cluster as JSON: brokers, topics, partitions, configs, and plugins without their secrets.
+    #[command(after_help = "\
+Example:
+  millrace metadata dump | jq '.topics[].name'")]
+    Dump(Connection),
 }
 
-/// A partition that is not as it should be.
-#[derive(Debug, Serialize)]
-struct Degraded {
-    topic: String,
-    partition: i32,
-    leader: Option<i32>,
-    replicas: Vec<i32>,
-    in_sync_replicas: Vec<i32>,
-    /// The offsets that each of the other replicas lacks, if it and the leader answer.
-    lag: BTreeMap<i32, Option<i64>>,
+/// `millrace cluster …`
+#[derive(Debug, Subcommand)]
+pub enum ClusterCommand {
+    /// Show the nodes, the partitions that are not completely replicated, and all problems.
+    #[command(after_help = "\
+Examples:
+  millrace cluster status
+  millrace cluster status --exit-code && echo 'nothing needs a person'
+  millrace cluster status --exit-code --only-replicas && echo 'every partition is in sync'")]
+    Status(StatusOptions),
+    /// Give a node a vote in elections of the controller.
+    #[command(after_help = "\
+A cluster needs a majority of its voters for every change of the metadata: two of three, three of five. A new node has no vote
+until this command gives it one.
+
+Example, to replace node 3, which is lost:
+  millrace cluster remove-voter 3
+  millrace cluster add-voter 4")]
+    AddVoter(ClusterNodeOptions),
+    /// Take the vote of a node. It remains in the cluster.
+    RemoveVoter(ClusterNodeOptions),
+    /// Remove a broker that has been stopped for good.
+    #[command(after_help = "\
+Example, to remove node 3:
+  millrace cluster drain 3
+  millrace cluster remove-voter 3      # if it has a vote
+  millrace cluster unregister 3        # after it was stopped")]
+    Unregister(ClusterNodeOptions),
+    /// Move all partitions from a broker to the others.
+    #[command(after_help = "\
+The broker can be stopped for good when the command has ended. Clients continue to produce and consume meanwhile.
+
+Examples:
+  millrace cluster drain 3 --dry-run
+  millrace cluster drain 3
+  millrace cluster drain 3 --undo")]
+    Drain(DrainOptions),
+    /// Spread replicas and leaders evenly over all running brokers that are not drained.
+    Rebalance(RebalanceOptions),
+    /// Change the replication factor of a topic, or choose the replicas of a partition.
+    #[command(after_help = "\
+Examples:
+  millrace cluster reassign orders --replication-factor 3
+  millrace cluster reassign orders --partition 0 --replicas 4,1,2")]
+    Reassign(ReassignOptions),
+    /// Continue a cluster that has lost a majority of its voters for good. This can lose data.
+    #[command(after_help = "\
+Stop all nodes first. The command changes the files of one node, which becomes the only voter.
+
+Examples:
+  millrace cluster recover --config node.toml --lost 2,3                       # shows what it costs
+  millrace cluster recover --config node.toml --lost 2,3 --accept-data-loss")]
+    Recover(RecoverOptions),
 }
 
-#[derive(Debug, Default, Serialize)]
-struct Status {
-    cluster_id: String,
-    metadata_version: Option<i16>,
-    nodes: Vec<Node>,
-    partitions: usize,
-    /// Partitions that have no leader.
-    offline: usize,
-    /// Partitions with replicas that are not in sync.
-    under_replicated: usize,
-    /// Partitions that refuse producers with `acks=all`.
-    under_min_isr: usize,
-    /// Partitions whose replicas are being moved.
-    moving: usize,
-    degraded: Vec<Degraded>,
-    problems: Vec<Problem>,
+impl ClusterCommand {
+    /// Returns true if the result must be JSON.
+    pub const fn wants_json(&self) -> bool {
+        match self {
+            Self::Status(options) => options.connection.http.json,
+            Self::AddVoter(node) | Self::RemoveVoter(node) | Self::Unregister(node) => node.connection.http.json,
+            Self::Drain(options) => options.moves.connection.json,
+            Self::Rebalance(options) => options.moves.connection.json,
+            Self::Reassign(options) => options.moves.connection.json,
+            Self::Recover(options) => options.json,
+        }
+    }
 }
 
 /// `millrace cluster …`
 pub fn run(command: &ClusterCommand, output: &mut Output) -> Result<ExitCode, CliError> {
     match command {
-        ClusterCommand::Status(options) => return status(options, output),
-        ClusterCommand::AddVoter(options) => change_voter(options, true, output),
-        ClusterCommand::RemoveVoter(options) => change_voter(options, false, output),
+        ClusterCommand::Status(options) => return status::run(options, output),
+        ClusterCommand::AddVoter(options) => voters::change_voter(options, true, output),
+        ClusterCommand::RemoveVoter(options) => voters::change_voter(options, false, output),
         ClusterCommand::Recover(options) => recover::run(options, output),
-        ClusterCommand::Unregister(options) => unregister(options, output),
+        ClusterCommand::Unregister(options) => voters::unregister(options, output),
         ClusterCommand::Drain(options) => moves::drain(options, output),
         ClusterCommand::Rebalance(options) => moves::rebalance(options, output),
         ClusterCommand::Reassign(options) => moves::reassign(options, output),
@@ -117,278 +113,4 @@ pub fn run(command: &ClusterCommand, output: &mut Output) -> Result<ExitCode, Cl
 /// `millrace metadata dump`
 pub fn dump_metadata(connection: &Connection, output: &mut Output) -> Result<(), CliError> {
     output.json(&Client::new(connection)?.get::<Value>("/v1/metadata")?)
-}
-
-fn status(options: &StatusOptions, output: &mut Output) -> Result<ExitCode, CliError> {
-    let mut is_degraded = false;
-    // Kafka's protocol does not say which brokers are drained, nor their versions and problems. With `--kafka`, the HTTP port is not needed.
-    let (brokers, versions, problems) = match options.connection.kafka {
-        Some(_) => (Vec::new(), None, Vec::new()),
-        None => {
-            let client = Client::new(&options.connection.http)?;
-            let brokers = client.get::<StatusAnswer>("/v1/status")?.brokers;
-            // A node of an older release does not have this path.
-            (brokers, client.get::<VersionsAnswer>("/v1/versions").ok(), problems::read(&client)?)
-        }
-    };
-    let shown = options.connection.run(async |mut kafka| {
-        let mut status = Status { problems: problems.clone(), ..read_status(&mut kafka).await? };
-        let is_drained = |id| brokers.iter().any(|broker| broker.id == id && broker.drained && !broker.fenced);
-        status.nodes.iter_mut().filter(|node| is_drained(node.id)).for_each(|node| node.state = "drained");
-        if let Some(mut versions) = versions {
-            status.metadata_version = Some(versions.metadata_version);
-            status
-                .nodes
-                .iter_mut()
-                .for_each(|node| node.version = versions.nodes.remove(&NodeId::new(node.id)).flatten());
-        }
-        details::add(&mut kafka, &mut status).await;
-        let lacks_voter =
-            status.nodes.iter().any(|it| it.metadata == "voter" && matches!(it.state, "fenced" | "silent"));
-        let lacks_directory = status.nodes.iter().flat_map(|it| &it.directories).any(|it| !it.online);
-        is_degraded = lacks_voter || lacks_directory || !status.degraded.is_empty();
-        if options.connection.http.json { output.json(&status) } else { show(&status, output) }
-    });
-    // The list also explains why the rest cannot be shown.
-    if !options.connection.http.json {
-        problems::show(&problems, output);
-    }
-    shown?;
-    if options.connection.kafka.is_some() && !options.only_replicas {
-        output.note("note: with --kafka, the list of problems is not read; name the HTTP port with --broker instead");
-    }
-    let needs_a_person = is_degraded || !(options.only_replicas || problems.is_empty());
-    Ok(if needs_a_person && options.exit_code { ExitCode::from(DIFFERS) } else { ExitCode::SUCCESS })
-}
-
-async fn read_status(kafka: &mut Kafka) -> Result<Status, CliError> {
-    let cluster = kafka
-        .ask(
-            DESCRIBE_CLUSTER,
-            &DescribeClusterRequest::default().with_endpoint_type(1).with_include_fenced_brokers(true),
-        )
-        .await?;
-    check(cluster.error_code, cluster.error_message.as_ref())?;
-    let (controller, members) = quorum(kafka).await?;
-    let mut nodes: BTreeMap<i32, Node> = BTreeMap::new();
-    let end = members.iter().map(|(member, _)| member.log_end_offset).max().unwrap_or(-1);
-    let now = members.iter().map(|(member, _)| member.last_caught_up_timestamp).max().unwrap_or(0);
-    for (member, votes) in &members {
-        let id = member.replica_id.0;
-        let metadata = match votes {
-            _ if id == controller => "controller",
-            true => "voter",
-            false => "observer",
-        };
-        let metadata_lag = (member.log_end_offset >= 0).then(|| end - member.log_end_offset);
-        let state = if now - member.last_caught_up_timestamp > SILENCE_MS { "silent" } else { "controller only" };
-        let node = Node { id, state, metadata, metadata_lag, ..Node::default() };
-        nodes.insert(id, node);
-    }
-    for broker in cluster.brokers {
-        let Some(node) = nodes.get_mut(&broker.broker_id.0) else { continue };
-        node.address = Some(HostPort::new(&broker.host, broker.port).to_string());
-        node.rack = broker.rack.map(|rack| rack.to_string());
-        node.state = if broker.is_fenced { "fenced" } else { "running" };
-    }
-    let metadata = kafka.ask(METADATA, &MetadataRequest::default().with_topics(None)).await?;
-    let moving = moving(kafka).await?;
-    let mut status = Status { cluster_id: cluster.cluster_id.to_string(), moving: moving.len(), ..Status::default() };
-    for topic in metadata.topics {
-        let topic_name = topic.name.map(|name| name.to_string()).unwrap_or_default();
-        for one in topic.partitions {
-            let ids = |ids: &[BrokerId]| ids.iter().map(|id| id.0).collect::<Vec<_>>();
-            let (replicas, in_sync_replicas) = (ids(&one.replica_nodes), ids(&one.isr_nodes));
-            let leader = Some(one.leader_id.0).filter(|leader| *leader >= 0);
-            for replica in &replicas {
-                if let Some(node) = nodes.get_mut(replica) {
-                    node.replicas += 1;
-                    node.leaders += usize::from(leader == Some(*replica));
-                }
-            }
-            status.partitions += 1;
-            status.offline += usize::from(leader.is_none());
-            // As in KIP-352, replicas that a move adds are not missing.
-            let adding = moving.get(&(topic_name.clone(), one.partition_index)).copied().unwrap_or(0);
-            let is_under_replicated = in_sync_replicas.len() + adding < replicas.len();
-            status.under_replicated += usize::from(is_under_replicated);
-            if leader.is_none() || is_under_replicated {
-                let (topic, partition) = (topic_name.clone(), one.partition_index);
-                status.degraded.push(Degraded {
-                    topic,
-                    partition,
-                    leader,
-                    replicas,
-                    in_sync_replicas,
-                    lag: BTreeMap::new(),
-                });
-            }
-        }
-    }
-    status.nodes = nodes.into_values().collect();
-    Ok(status)
-}
-
-/// Returns the controller and the members of the metadata group, each with whether it votes.
-async fn quorum(kafka: &mut Kafka) -> Result<(i32, Vec<(ReplicaState, bool)>), CliError> {
-    let partition = PartitionData::default().with_partition_index(0);
-    let topic = TopicData::default().with_topic_name(name(METADATA_LOG)).with_partitions(vec![partition]);
-    let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
-    let began = Instant::now();
-    let partition = loop {
-        let answer = match kafka.ask(DESCRIBE_QUORUM, &request).await {
-            // A node without a controller closes the connections of its clients now and then.
-            Err(KafkaError::Connection { .. }) => kafka.ask(DESCRIBE_QUORUM, &request).await?,
-            answer => answer?,
-        };
-        check(answer.error_code, answer.error_message.as_ref())?;
-        let partition = answer.topics.into_iter().flat_map(|topic| topic.partitions).next();
-        let partition = partition.ok_or_else(|| KafkaError::Incomplete(METADATA_LOG.to_owned()))?;
-        if ErrorCode::from_code(partition.error_code) != Some(ErrorCode::NotLeaderOrFollower) {
-            break partition;
-        }
-        if began.elapsed() > ELECTION {
-            return Err(CliError::new("the cluster has no controller")
-                .next("a majority of the voters must run; `millrace status` lists them"));
-        }
-        tokio::time::sleep(PAUSE).await;
-    };
-    check(partition.error_code, partition.error_message.as_ref())?;
-    let voters = partition.current_voters.into_iter().map(|member| (member, true));
-    let members = voters.chain(partition.observers.into_iter().map(|member| (member, false)));
-    Ok((partition.leader_id.0, members.collect()))
-}
-
-fn show(status: &Status, output: &mut Output) -> Result<(), CliError> {
-    let version = status.metadata_version.map(|level| format!(", metadata version {level}")).unwrap_or_default();
-    let problems = problems::count(&status.problems, output).map(|count| format!(": {count}")).unwrap_or_default();
-    output.line(format!("cluster {}{version}{problems}", output.paint(Paint::Bold, &status.cluster_id)));
-    let counts = [
-        (status.offline, "without a leader", Paint::Red),
-        (status.under_min_isr, "below min.insync.replicas", Paint::Red),
-        (status.under_replicated, "under-replicated", Paint::Yellow),
-        (status.moving, "moving", Paint::Yellow),
-    ];
-    let counts = counts.into_iter().filter(|(count, ..)| *count > 0);
-    let counts: Vec<_> = counts.map(|(count, what, paint)| output.paint(paint, format!("{count} {what}"))).collect();
-    let counts = if counts.is_empty() { output.paint(Paint::Green, "all in sync") } else { counts.join(", ") };
-    output.line(format!("{} partitions: {counts}\n", status.partitions));
-    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
-    let rows = status.nodes.iter().map(|node| {
-        let (id, lag) = (node.id.to_string(), or_dash(node.metadata_lag.map(|lag| lag.to_string())));
-        let (address, rack) = (or_dash(node.address.clone()), or_dash(node.rack.clone()));
-        let (state, metadata) = (node.state.to_owned(), node.metadata.to_owned());
-        let version = or_dash(node.version.as_ref().and_then(|version| version.release.clone()));
-        vec![id, address, rack, version, state, metadata, lag, node.leaders.to_string(), node.replicas.to_string()]
-    });
-    let head = ["node", "address", "rack", "version", "state", "metadata", "metadata lag", "leaders", "replicas"];
-    output.table(&head, rows);
-    output.line("");
-    let directories = status.nodes.iter().flat_map(|node| node.directories.iter().map(|dir| (node.id, dir)));
-    let rows = directories.map(|(node, dir)| {
-        let (state, free) =
-            (if dir.online { "online" } else { "offline: see the log" }, or_dash(dir.free_bytes.map(show_bytes)));
-        vec![
-            node.to_string(),
-            dir.path.clone(),
-            state.to_owned(),
-            dir.replicas.to_string(),
-            show_bytes(dir.log_bytes),
-            free,
-        ]
-    });
-    output.table(&["node", "data directory", "state", "replicas", "logs", "free"], rows);
-    if !status.degraded.is_empty() {
-        output.line("");
-        let rows = status.degraded.iter().take(MOST_LISTED).map(|one| {
-            let leader = or_dash(one.leader.map(|leader| leader.to_string()));
-            let name = format!("{}/{}", one.topic, one.partition);
-            let lag = one.lag.iter().filter_map(|(node, lag)| Some(format!("{} on {node}", (*lag)?)));
-            vec![
-                name,
-                leader,
-                joined(&one.replicas),
-                joined(&one.in_sync_replicas),
-                or_dash(lag.reduce(|a, b| a + ", " + &b)),
-            ]
-        });
-        output.table(&["partition", "leader", "replicas", "in sync", "lag"], rows);
-        if let Some(more @ 1..) = status.degraded.len().checked_sub(MOST_LISTED) {
-            output.line(format!("and {more} more"));
-        }
-    }
-    Ok(())
-}
-
-fn joined(ids: &[i32]) -> String {
-    ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
-}
-
-fn change_voter(options: &ClusterNodeOptions, votes: bool, output: &mut Output) -> Result<(), CliError> {
-    options.connection.run(async |mut kafka| {
-        let (_, members) = quorum(&mut kafka).await?;
-        let member = members.into_iter().map(|(member, _)| member).find(|member| member.replica_id.0 == options.node);
-        let member = member.ok_or_else(|| {
-            CliError::new(format!("the cluster has no node {}", options.node))
-                .next("start the node, and list all nodes with `millrace cluster status`")
-        })?;
-        let (node, directory) = (options.node, member.replica_directory_id);
-        if votes {
-            let request = AddRaftVoterRequest::default().with_cluster_id(None).with_timeout_ms(TIMEOUT_MS);
-            let request = request.with_voter_id(node).with_voter_directory_id(directory);
-            let answer = kafka.ask(ADD_RAFT_VOTER, &request).await?;
-            check(answer.error_code, answer.error_message.as_ref())?;
-        } else {
-            let request = RemoveRaftVoterRequest::default()
-                .with_cluster_id(None)
-                .with_voter_id(node)
-                .with_voter_directory_id(directory);
-            let answer = kafka.ask(REMOVE_RAFT_VOTER, &request).await?;
-            check(answer.error_code, answer.error_message.as_ref())?;
-        }
-        if options.connection.http.json {
-            return output.json(&serde_json::json!({"node": node, "votes": votes}));
-        }
-        let verb = if votes { "is a voter now" } else { "has no vote any more" };
-        output.line(format!("node {node} {verb}"));
-        Ok(())
-    })
-}
-
-/// Removes a stopped broker from the cluster.
-fn unregister(options: &ClusterNodeOptions, output: &mut Output) -> Result<(), CliError> {
-    options.connection.run(async |mut kafka| {
-        let node = options.node;
-        let status = read_status(&mut kafka).await?;
-        let found = status.nodes.iter().find(|one| one.id == node);
-        let found = found.ok_or_else(|| CliError::new(format!("the cluster has no node {node}")))?;
-        if found.replicas > 0 {
-            return Err(CliError::new(format!("node {node} still has {} replicas", found.replicas))
-                .next(format!("move them to other brokers with `millrace cluster drain {node}`")));
-        }
-        if found.metadata != "observer" {
-            return Err(CliError::new(format!("node {node} has a vote in elections of the controller"))
-                .next(format!("take it with `millrace cluster remove-voter {node}`")));
-        }
-        let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(node));
-        let answer = kafka.ask(UNREGISTER_BROKER, &request).await?;
-        check(answer.error_code, answer.error_message.as_ref())?;
-        if options.connection.http.json {
-            return output.json(&serde_json::json!({"node": node, "registered": false}));
-        }
-        output.line(format!("node {node} is not in the cluster any more"));
-        Ok(())
-    })
-}
-
-/// Returns the partitions that are moving, each with the number of replicas that its move adds.
-async fn moving(kafka: &mut Kafka) -> Result<BTreeMap<(String, i32), usize>, KafkaError> {
-    let request = ListPartitionReassignmentsRequest::default().with_timeout_ms(TIMEOUT_MS).with_topics(None);
-    let answer = kafka.ask(LIST_PARTITION_REASSIGNMENTS, &request).await?;
-    check(answer.error_code, answer.error_message.as_ref())?;
-    let partitions = answer.topics.into_iter().flat_map(|topic| {
-        let name = topic.name.to_string();
-        topic.partitions.into_iter().map(move |it| ((name.clone(), it.partition_index), it.adding_replicas.len()))
-    });
-    Ok(partitions.collect())
 }

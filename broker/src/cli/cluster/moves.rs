@@ -1,10 +1,8 @@
 //! `millrace cluster drain`, `rebalance` and `reassign`. The broker plans the moves; these commands show them and wait for them.
 
-use super::{PAUSE, joined};
-use crate::cli::arguments::Connection;
-use crate::cli::client::Client;
+use crate::cli::client::{Client, Connection};
 use crate::cli::error::CliError;
-use crate::cli::output::{Output, Paint};
+use crate::cli::output::{Output, Paint, joined};
 use crate::cli::remote::progress;
 use clap::Args;
 use millrace_http::{MoveInfo, MovesAnswer, MovesRequest};
@@ -12,6 +10,8 @@ use millrace_metadata::Goal;
 use millrace_model::{NodeId, PartitionId};
 use std::time::{Duration, Instant};
 
+/// The time between two looks at partitions that move.
+const PAUSE: Duration = Duration::from_millis(500);
 /// The time after which a command fails if no move can advance.
 const STALLED: Duration = Duration::from_secs(120);
 

@@ -1,8 +1,7 @@
 //! `millrace cluster recover`: continues a cluster that has lost a majority of its voters. It works on the files of a stopped node.
 
-use super::{MOST_LISTED, joined};
 use crate::cli::error::CliError;
-use crate::cli::output::{Output, Paint};
+use crate::cli::output::{MOST_LISTED, Output, Paint, joined};
 use clap::Args;
 use millrace_cluster::{Recovery, recover};
 use millrace_config::{NodeOptions, Overrides};

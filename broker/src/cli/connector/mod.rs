@@ -3,21 +3,20 @@
 mod offsets;
 mod operate;
 mod plugins;
+mod rest;
 mod status;
 
-use super::arguments::{ApplyOptions, Connection, KafkaConnection};
 use super::attached::logs::{self, TailOptions};
-use super::client::Client;
+use super::client::{Connection, KafkaConnection};
 use super::error::CliError;
 use super::output::Output;
 use super::preview::DryRun;
-use super::remote;
-use clap::{Args, Subcommand};
-use millrace_http::{ErrorKind, path_segment};
+use super::remote::{self, ApplyOptions};
+use clap::Subcommand;
 use millrace_processor::connector_subject;
 use offsets::OffsetsOptions;
 use operate::RestartOptions;
-use serde::de::DeserializeOwned;
+use rest::{ConnectorOptions, RemoteConnector};
 use serde_json::Value;
 use std::process::ExitCode;
 
@@ -109,15 +108,6 @@ Example:
     },
 }
 
-/// A connector, and its broker.
-#[derive(Clone, Debug, Args)]
-pub struct ConnectorOptions {
-    /// The connector's name
-    name: String,
-    #[command(flatten)]
-    connection: Connection,
-}
-
 impl ConnectorCommand {
     /// Returns how to reach the broker.
     pub const fn connection(&self) -> &Connection {
@@ -152,44 +142,4 @@ pub fn run(command: &ConnectorCommand, output: &mut Output) -> Result<ExitCode, 
         ConnectorCommand::Plugins { plugin: Some(plugin), connection } => plugins::settings(plugin, connection, output),
     }
     .map(|()| ExitCode::SUCCESS)
-}
-
-/// The paths below `/connectors/NAME` of a broker.
-struct RemoteConnector<'a> {
-    name: &'a str,
-    client: Client,
-}
-
-impl<'a> RemoteConnector<'a> {
-    fn new(name: &'a str, connection: &Connection) -> Result<Self, CliError> {
-        millrace_config::connector::check_connector_name(name).map_err(CliError::new)?;
-        Ok(Self { name, client: Client::new(connection)? })
-    }
-
-    fn get<T: DeserializeOwned>(&self, below: &str) -> Result<T, CliError> {
-        self.client.get(&self.path(below)).map_err(|error| self.advised(error))
-    }
-
-    fn send(&self, method: &str, below: &str, body: Option<&Value>) -> Result<(), CliError> {
-        self.client.order(method, &self.path(below), body).map_err(|error| self.advised(error))
-    }
-
-    fn path(&self, below: &str) -> String {
-        format!("/connectors/{}{below}", path_segment(self.name))
-    }
-
-    fn advised(&self, error: CliError) -> CliError {
-        match error.kind {
-            Some(ErrorKind::NotFound) => CliError { error: format!("there is no connector {}", self.name), ..error }
-                .next("list connectors with `millrace connector list`"),
-            _ => error,
-        }
-    }
-
-    /// Returns a command for this connector that the user can copy to a shell.
-    fn command(&self, command: &str) -> String {
-        let is_plain = path_segment(self.name) == self.name;
-        let name = if is_plain { self.name.to_owned() } else { format!("'{}'", self.name.replace('\'', r"'\''")) };
-        format!("`millrace connector {}`", command.replacen("NAME", &name, 1))
-    }
 }

@@ -1,7 +1,7 @@
 //! `millrace connector offsets`.
 
+use super::rest::{ConnectorOptions, RemoteConnector, saved, sink_position};
 use super::status::{Status, word};
-use super::{ConnectorOptions, RemoteConnector};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use crate::cli::preview::DryRun;
@@ -9,7 +9,6 @@ use clap::Args;
 use millrace_http::PreviewRequest;
 use millrace_metadata::{ConnectorKind, RunState};
 use millrace_processor::ConnectorOffset;
-use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 /// `millrace connector offsets`
@@ -46,21 +45,6 @@ fn assignment(text: &str) -> Result<(ConnectorKind, ConnectorOffset), String> {
     of_source().or_else(of_sink).ok_or_else(|| {
         r#"write orders/0=1500 for a sink, or two JSON objects for a source, such as {"filename":"/a"}={"position":0}"#.to_owned()
     })
-}
-
-/// Returns the saved offsets of a connector.
-pub(super) fn saved(connector: &RemoteConnector<'_>) -> Result<Vec<ConnectorOffset>, CliError> {
-    #[derive(Deserialize)]
-    struct Offsets {
-        offsets: Vec<ConnectorOffset>,
-    }
-    Ok(connector.get::<Offsets>("/offsets")?.offsets)
-}
-
-/// Returns the topic, the partition and the offset of a sink.
-pub(super) fn sink_position(saved: &ConnectorOffset) -> Option<((&str, i64), i64)> {
-    let (partition, offset) = (saved.partition.as_ref()?, saved.offset.as_ref()?.get("kafka_offset")?.as_i64()?);
-    Some(((partition.get("kafka_topic")?.as_str()?, partition.get("kafka_partition")?.as_i64()?), offset))
 }
 
 pub(super) fn run(options: &OffsetsOptions, output: &mut Output) -> Result<(), CliError> {

@@ -1,7 +1,7 @@
 //! `millrace connector pause`, `stop`, `resume`, `restart` and `delete`. Each returns when the tasks have followed.
 
+use super::rest::{ConnectorOptions, RemoteConnector};
 use super::status::{RunStatus, Status, advice, painted};
-use super::{ConnectorOptions, RemoteConnector};
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, printable};
 use crate::cli::preview::DryRun;

@@ -1,7 +1,6 @@
 //! `millrace connector plugins`.
 
-use crate::cli::arguments::Connection;
-use crate::cli::client::Client;
+use crate::cli::client::{Client, Connection};
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, Paint};
 use crate::cli::remote::{or_dash, progress};

@@ -1,8 +1,7 @@
 //! `millrace connector list` and `status`.
 
-use super::RemoteConnector;
-use crate::cli::arguments::{Connection, KafkaConnection};
-use crate::cli::client::Client;
+use super::rest::{RemoteConnector, saved, sink_position};
+use crate::cli::client::{Client, Connection, KafkaConnection};
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, Paint, printable};
 use crate::cli::remote::{DIFFERS, or_dash};
@@ -217,8 +216,8 @@ fn positions(
             output.note(format!("note: the topic {} does not exist yet{hint}", printable(missing)));
         }
     }
-    let saved = super::offsets::saved(connector)?;
-    let saved: BTreeMap<_, _> = saved.iter().filter_map(super::offsets::sink_position).collect();
+    let saved = saved(connector)?;
+    let saved: BTreeMap<_, _> = saved.iter().filter_map(sink_position).collect();
     let mut positions = Vec::new();
     connection.run(async |mut kafka| {
         for topic in names().filter(|topic| settings.topics.contains(topic)) {

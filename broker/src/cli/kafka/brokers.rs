@@ -3,18 +3,19 @@
 //! Connections are opened when they are needed. A request that fails because a broker has stopped or is not the leader
 //! any more is repeated until another broker has taken over. With a single broker, the first error is returned.
 
-use super::{KafkaError, METADATA, Refused, check, name};
+use super::error::{KafkaError, Refused, check};
 use futures::future::join_all;
 use millrace_config::HostPort;
 use millrace_peer::Peer;
 use millrace_protocol::messages::metadata_request::MetadataRequestTopic;
 use millrace_protocol::messages::metadata_response::MetadataResponsePartition;
-use millrace_protocol::messages::{MetadataRequest, MetadataResponse};
+use millrace_protocol::messages::{MetadataRequest, MetadataResponse, TopicName};
 use millrace_protocol::{ErrorCode, Request, StrBytes};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
+pub(super) const METADATA: i16 = 9;
 /// How long a request is repeated while another broker takes over.
 const FAILOVER: Duration = Duration::from_secs(30);
 /// The time between two attempts.
@@ -232,6 +233,11 @@ async fn exchange<R: Request>(
         Ok((peer, response))
     };
     exchanged.await.map_err(|source| KafkaError::Connection { address: address.to_owned(), source })
+}
+
+/// Converts the name of a topic for requests.
+pub fn name(topic: &str) -> TopicName {
+    TopicName(StrBytes::from_string(topic.to_owned()))
 }
 
 #[cfg(test)]

@@ -5,14 +5,16 @@
 //! once.
 
 mod brokers;
+mod error;
 mod records;
 
 use super::error::CliError;
-use brokers::Brokers;
+pub use brokers::name;
+use brokers::{Brokers, METADATA};
+pub use error::{KafkaError, Refused, check};
 use millrace_model::batch::add_sequence;
 use millrace_model::rewrite::stamp_producer;
 use millrace_model::{Batch, Offset, ProducerEpoch, ProducerId};
-use millrace_peer::PeerError;
 use millrace_processor::AbortedProducers;
 use millrace_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -25,19 +27,17 @@ use millrace_protocol::messages::produce_response::PartitionProduceResponse;
 use millrace_protocol::messages::{
     BrokerId, DescribeConfigsRequest, FetchRequest, FetchResponse, FindCoordinatorRequest, GroupId,
     InitProducerIdRequest, ListOffsetsRequest, MetadataRequest, OffsetCommitRequest, OffsetCommitResponse,
-    OffsetFetchRequest, OffsetFetchResponse, ProduceRequest, TopicName,
+    OffsetFetchRequest, OffsetFetchResponse, ProduceRequest,
 };
-use millrace_protocol::{ErrorCode, Request, StrBytes};
+use millrace_protocol::{Request, StrBytes};
+use records::MAX_BYTES;
 pub use records::Record;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::ops::Range;
-use thiserror::Error;
 
 const PRODUCE: i16 = 11;
 const FETCH: i16 = 12;
 const LIST_OFFSETS: i16 = 7;
-const METADATA: i16 = 9;
 const FIND_COORDINATOR: i16 = 3;
 const OFFSET_FETCH: i16 = 8;
 const OFFSET_COMMIT: i16 = 8;
@@ -49,130 +49,11 @@ const TOPIC_RESOURCE: i8 = 2;
 pub const TIMEOUT_MS: i32 = 30_000;
 /// The time that a fetch waits for new records.
 const FETCH_WAIT_MS: i32 = 500;
-/// The most bytes in a fetch response, and the most decompressed bytes of a batch.
-const MAX_BYTES: i32 = 16 << 20;
 
 /// The timestamp that requests the first offset of a partition.
 pub const EARLIEST: i64 = -2;
 /// The timestamp that requests the end offset of a partition.
 pub const LATEST: i64 = -1;
-
-/// The reason why a request failed.
-#[derive(Debug, Error)]
-pub enum KafkaError {
-    /// A broker did not answer.
-    #[error("{address}: {source}")]
-    Connection {
-        /// The broker.
-        address: String,
-        /// The reason.
-        source: PeerError,
-    },
-    /// The broker answered with an error.
-    #[error("{0}")]
-    Refused(Refused),
-    /// The response does not contain the requested data.
-    #[error("the broker's response does not contain {0}")]
-    Incomplete(String),
-    /// A fetched batch is invalid.
-    #[error("a batch of partition {partition} cannot be read: {reason}")]
-    Unreadable {
-        /// The partition.
-        partition: i32,
-        /// The reason.
-        reason: String,
-    },
-}
-
-/// An error response of a broker.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refused {
-    /// The error code. `None` if Kafka 4.3 does not define it.
-    pub code: Option<ErrorCode>,
-    /// The error message.
-    pub message: Option<String>,
-    /// The invalid records, by their index in the batch, each with the reason (KIP-467).
-    pub records: Vec<(i32, String)>,
-}
-
-impl fmt::Display for Refused {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.code.map_or("an unknown error", ErrorCode::name))?;
-        self.message.as_ref().map_or(Ok(()), |message| write!(f, ": {message}"))
-    }
-}
-
-impl KafkaError {
-    /// Returns true if the broker was stopped or is still starting.
-    pub fn is_of_restart(&self) -> bool {
-        match self {
-            Self::Connection { source, .. } => matches!(source, PeerError::Io { .. }),
-            Self::Refused(refused) => matches!(
-                refused.code,
-                Some(
-                    ErrorCode::CoordinatorLoadInProgress
-                        | ErrorCode::CoordinatorNotAvailable
-                        | ErrorCode::NotCoordinator
-                )
-            ),
-            Self::Incomplete(_) | Self::Unreadable { .. } => false,
-        }
-    }
-
-    /// Returns true if the request can succeed on another broker, which has taken over or will.
-    fn is_of_failover(&self) -> bool {
-        let code = match self {
-            Self::Refused(refused) => refused.code,
-            _ => None,
-        };
-        // A new leader has no offsets until it knows the high watermark (KIP-207).
-        let moved = matches!(
-            code,
-            Some(ErrorCode::NotLeaderOrFollower | ErrorCode::LeaderNotAvailable | ErrorCode::OffsetNotAvailable)
-        );
-        moved || self.is_of_restart()
-    }
-}
-
-impl From<KafkaError> for CliError {
-    fn from(error: KafkaError) -> Self {
-        let code = match &error {
-            KafkaError::Refused(refused) => refused.code,
-            _ => None,
-        };
-        let next = match code {
-            Some(ErrorCode::UnknownTopicOrPartition) => {
-                "list topics with `millrace topics`, or create one with \
-                                                          `millrace topic create NAME`"
-            }
-            Some(ErrorCode::NotLeaderOrFollower | ErrorCode::LeaderNotAvailable) => {
-                "the partition has no leader; `millrace topic describe NAME` shows its replicas"
-            }
-            Some(ErrorCode::OffsetNotAvailable) => {
-                "a new leader waits for enough in-sync replicas; `millrace topic describe NAME` shows them"
-            }
-            Some(ErrorCode::RequestTimedOut) => "look whether it took effect before you repeat the command",
-            Some(ErrorCode::UnknownMemberId) => {
-                "the group has active members; choose another \
-                                                  --group, or stop them"
-            }
-            _ => return Self::new(error.to_string()),
-        };
-        Self::new(error.to_string()).next(next)
-    }
-}
-
-/// Converts an error code to a result.
-///
-/// # Errors
-/// Fails with [`KafkaError::Refused`] for all codes except 0.
-pub fn check(code: i16, message: Option<&StrBytes>) -> Result<(), KafkaError> {
-    if code == 0 {
-        return Ok(());
-    }
-    let message = message.map(ToString::to_string);
-    Err(KafkaError::Refused(Refused { code: ErrorCode::from_code(code), message, records: Vec::new() }))
-}
 
 /// A client of a cluster.
 #[derive(Debug)]
@@ -574,11 +455,6 @@ fn take(
         }
     }
     Ok(())
-}
-
-/// Converts the name of a topic for requests.
-pub fn name(topic: &str) -> TopicName {
-    TopicName(StrBytes::from_string(topic.to_owned()))
 }
 
 /// Converts a group id for requests.

@@ -1,9 +1,11 @@
 //! Reads the records in fetched batches.
 
-use super::MAX_BYTES;
 use millrace_model::codec::{Compression, decompress};
 use millrace_model::record::Records;
 use millrace_model::{Batch, Offset, Timestamp};
+
+/// The most bytes in a fetch response, and the most decompressed bytes of a batch.
+pub(super) const MAX_BYTES: i32 = 16 << 20;
 
 /// A fetched record.
 #[derive(Clone, Debug, PartialEq, Eq)]

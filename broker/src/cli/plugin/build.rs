@@ -1,7 +1,8 @@
 //! `millrace plugin build`: runs the tools of the plugin's language.
 
-use super::{Language, Sources, cache};
-use crate::cli::arguments::ProjectOptions;
+use super::language::Language;
+use super::local::cache;
+use super::project::{ProjectOptions, Sources};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use millrace_config::units::show_bytes;

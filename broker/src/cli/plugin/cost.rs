@@ -2,9 +2,9 @@
 //!
 //! The switch to a guest thread and back is not included, and neither is compression.
 
-use super::Project;
+use super::local::{attach, encode, stores};
+use super::project::Project;
 use super::records::JsonRecord;
-use super::test::{attach, encode, stores};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use millrace_plugin_host::{Answer, Applied, CancelToken, Fault, KeyedStore, OnRejection, Records};

@@ -2,16 +2,17 @@
 //!
 //! The broker does not keep records as they were before a plugin. So this command runs its own instance of the plugin, as `test` does.
 
+use super::build::build;
+use super::local::{attach, read, run, stores};
+use super::project::{Project, ProjectOptions};
 use super::records::JsonRecord;
-use super::test::{attach, read, run, stores};
-use super::{Project, build};
-use crate::cli::arguments::{ApplyOptions, DevPluginOptions};
-use crate::cli::client::Client;
+use crate::cli::client::{Client, KafkaConnection};
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, LATEST};
 use crate::cli::output::{Output, Paint, printable};
-use crate::cli::remote::apply;
-use crate::cli::run::start_log;
+use crate::cli::remote::{ApplyOptions, apply};
+use crate::cli::runtime::start_log;
+use clap::Args;
 use millrace_http::PluginInfo;
 use millrace_model::Offset;
 use millrace_plugin_host::{Attachment, Stores};
@@ -26,6 +27,20 @@ const PAUSE: Duration = Duration::from_millis(200);
 const SHOWN: usize = 10;
 /// The most characters of a record that are shown.
 const WIDTH: usize = 500;
+
+/// `millrace plugin dev`
+#[derive(Clone, Debug, Args)]
+pub struct DevPluginOptions {
+    /// The plugin.
+    #[command(flatten)]
+    pub project: ProjectOptions,
+    /// Show what the plugin would do to the new records of this topic
+    #[arg(long, value_name = "TOPIC")]
+    pub input: Option<String>,
+    /// How to reach the broker.
+    #[command(flatten)]
+    pub connection: KafkaConnection,
+}
 
 /// `millrace plugin dev`. Runs until it is interrupted.
 pub fn dev(options: &DevPluginOptions, output: &mut Output) -> Result<(), CliError> {

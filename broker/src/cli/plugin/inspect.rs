@@ -1,13 +1,14 @@
 //! `millrace plugin inspect`: shows what a component is, and why a broker refuses it.
 
-use super::load;
-use crate::cli::arguments::InspectPluginOptions;
+use super::local::load;
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
+use clap::Args;
 use millrace_config::bundle::read_component;
 use millrace_config::units::show_bytes;
 use millrace_model::ContentHash;
 use millrace_plugin_host::{Direction, Interfaces, Kind};
+use std::path::PathBuf;
 
 /// The imports for which a topic file needs a grant, and the grant.
 const GRANTS: [(&str, &str); 5] = [
@@ -21,6 +22,13 @@ const GRANTS: [(&str, &str); 5] = [
 /// The imports of WASI that need a grant only if they are called. Standard libraries import them anyway.
 const GRANTS_IF_CALLED: [(&str, &str); 2] =
     [("wasi:clocks/", "clock = true"), ("wasi:random/random@", "random = true")];
+
+/// `millrace plugin inspect`
+#[derive(Clone, Debug, Args)]
+pub struct InspectPluginOptions {
+    /// The component
+    pub file: PathBuf,
+}
 
 /// `millrace plugin inspect FILE`
 pub fn inspect(options: &InspectPluginOptions, output: &mut Output) -> Result<(), CliError> {

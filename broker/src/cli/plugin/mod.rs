@@ -1,108 +1,154 @@
-//! The commands for authors of plugins: `millrace plugin new`, `build`, `test`, `inspect`, `dev`, `replay` and `shadow`. The last three need a broker.
+//! `millrace plugin`: the commands for authors of plugins, for the registry, and for attached plugins.
 
 mod build;
 mod cost;
 mod dev;
 mod inspect;
+mod language;
+mod local;
 mod new;
 mod pitfalls;
 mod project;
 mod properties;
 mod records;
-pub mod replay;
-pub mod shadow;
+mod replay;
+mod shadow;
 mod test;
 mod trial;
 
-use super::arguments::{Kind, Language};
+use super::attached::logs::{self, LogsOptions};
+use super::attached::operate::{self, OperateCommand};
+use super::attached::top::{self, TopOptions};
+use super::client::Connection;
 use super::error::CliError;
-use super::remote::progress;
-pub use build::build;
-pub use dev::dev;
-pub use inspect::inspect;
-use millrace_model::{ContentHash, SystemClock, SystemRandom};
-use millrace_plugin_host::{Compiler, LoadError, Plugin, Runtime, RuntimeOptions};
-pub use new::new;
-use project::{Project, Sources};
-use std::path::PathBuf;
-use std::sync::Arc;
-pub use test::test;
+use super::output::Output;
+use super::remote::{self, DeletePluginOptions, PushOptions, RefusalsOptions};
+use clap::Subcommand;
+use dev::DevPluginOptions;
+use inspect::InspectPluginOptions;
+use new::NewPluginOptions;
+use project::ProjectOptions;
+use replay::ReplayOptions;
+use shadow::ShadowOptions;
+use test::TestPluginOptions;
 
-impl Language {
-    /// All languages.
-    const ALL: [Self; 5] = [Self::Rust, Self::Js, Self::Python, Self::Go, Self::C];
+/// `millrace plugin …`
+#[derive(Debug, Subcommand)]
+pub enum PluginCommand {
+    /// Create a directory with a plugin that builds, a test, and a topic file or connector file.
+    #[command(after_help = "\
+Examples:
+  millrace plugin new only-errors
+  millrace plugin new mask-cards --lang python --kind transform
+  millrace plugin new my-export --kind sink")]
+    New(NewPluginOptions),
+    /// Compile a plugin with the tools of its language.
+    #[command(after_help = "\
+The result is the component that topic.toml or connector.toml names.
+Rust needs cargo with the target wasm32-wasip2, JavaScript needs npx, and Python needs python3 with venv.
+Go needs go. C needs either the WASI SDK in WASI_SDK_PATH, or clang with lld and wasi-libc.")]
+    Build(ProjectOptions),
+    /// Run a plugin without a broker, and compare its results with the expected ones.
+    #[command(after_help = "\
+test/input.jsonl has a record in each line, in the form that `millrace consume --json` prints. The same line of test/expected.jsonl
+has the result: the record that is stored, {\"dropped\": true}, or {\"rejected\": \"REASON\"}. Config and limits are those of topic.toml.
 
-    /// Returns the source file of a plugin in a project.
-    const fn source(self) -> &'static str {
+With --topic, no results are expected. The plugin must not fail on any stored record, and must give the same results in a new instance and with
+one record in each call. The topic is only read.
+
+--cost counts the CPU time of one thread, so other work on the machine changes it little. It covers what a broker does for an uncompressed
+batch: it indexes the records, calls the plugin, and encodes the result.
+
+Examples:
+  millrace plugin test
+  millrace plugin test --topic orders --last 5000
+  millrace plugin test --cost
+  millrace consume orders --from -10 --json > test/input.jsonl; millrace plugin test --update")]
+    Test(TestPluginOptions),
+    /// Build a plugin and apply its topic file after each change, and show records before and after the plugin.
+    #[command(after_help = "\
+The command applies topic.toml and outputs/*.toml. If a build fails, the previous one stays attached.
+It shows the first records of test/input.jsonl after each build, and then the new records that the plugin reads. At the stage produce, the
+broker has only the results, so these are shown. The topic of --input is only read: the plugin processes its records in this command.
+
+Examples:
+  millrace plugin dev
+  millrace plugin dev --input orders")]
+    Dev(DevPluginOptions),
+    /// Show the world, the imports, the size and the hash of a component, the grants that it needs, and why a broker refuses it.
+    Inspect(InspectPluginOptions),
+    /// Add a plugin to the registry, so that topic files or connector files can use it.
+    #[command(after_help = "\
+Examples:
+  millrace plugin push target/wasm32-wasip2/release/mask_cards.wasm --version 1.0.0
+  millrace plugin push plugin.wasm --name mask-cards --version 1.0.1")]
+    Push(PushOptions),
+    /// List the plugins in the registry, with the topics that use them.
+    List(Connection),
+    /// Delete a plugin from the registry. No topic may use it.
+    #[command(after_help = "Example:\n  millrace plugin delete mask-cards@1.0.0")]
+    Delete(DeletePluginOptions),
+    /// Show the last records that the plugins of a topic refused since the broker started, with the reasons.
+    Refusals(RefusalsOptions),
+    /// The commands for attached plugins.
+    #[command(flatten)]
+    Operate(OperateCommand),
+    /// Run the plugins that have handled a record over it on this machine, and show the results.
+    #[command(after_help = "\
+The log names the components of the stage produce, and a dead letter names the one that has failed. Otherwise those in force are used.
+The report says where each component and each config comes from.
+
+Examples:
+  millrace plugin replay orders/0@17
+  millrace plugin replay orders-dead-letters/0@3")]
+    Replay(ReplayOptions),
+    /// Compare the plugins of a topic file with those in force, over stored or arriving records and without effect.
+    #[command(
+        after_help = "Examples:\n  millrace plugin shadow topics/orders.toml --last 5000\n  millrace plugin shadow topics/orders.toml --live 30s"
+    )]
+    Shadow(ShadowOptions),
+    /// List the attached plugins of all nodes by the time that they have taken since they were started, with their lag.
+    Top(TopOptions),
+    /// Show what the plugins of a topic have logged, on all nodes.
+    #[command(after_help = "Example:\n  millrace plugin logs orders -f")]
+    Logs(LogsOptions),
+}
+
+impl PluginCommand {
+    /// Returns true if the result must be JSON.
+    pub fn wants_json(&self) -> bool {
         match self {
-            Self::Rust => "src/lib.rs",
-            Self::Js => "plugin.js",
-            Self::Python => "plugin.py",
-            Self::Go => "plugin.go",
-            Self::C => "plugin.c",
-        }
-    }
-
-    /// Returns the file of a project that documents the SDK.
-    const fn reference(self) -> &'static str {
-        match self {
-            Self::Rust => "sdk/src/examples.rs",
-            Self::Js => "millrace.d.ts",
-            Self::Python => "millrace.py",
-            Self::Go => "millrace/millrace.go",
-            Self::C => "millrace.h",
-        }
-    }
-
-    /// Returns the folder of the language in `examples/plugin/` and `plugin-sdk/`.
-    const fn folder(self) -> &'static str {
-        match self {
-            Self::Rust => "rust",
-            Self::Js => "javascript",
-            Self::Python => "python",
-            Self::Go => "go",
-            Self::C => "c",
+            Self::New(_) | Self::Build(_) | Self::Test(_) | Self::Inspect(_) => false,
+            Self::Dev(options) => options.connection.http.json,
+            Self::Push(options) => options.connection.json,
+            Self::List(connection) => connection.json,
+            Self::Delete(options) => options.connection.json,
+            Self::Refusals(options) => options.connection.json,
+            Self::Operate(command) => command.connection().json,
+            Self::Replay(options) => options.connection.http.json,
+            Self::Shadow(options) => options.connection.http.json,
+            Self::Top(options) => options.connection.json,
+            Self::Logs(options) => options.tail.connection.http.json,
         }
     }
 }
 
-impl Kind {
-    /// Returns the name of the kind's folder and sources in `examples/plugin/`.
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Filter => "filter",
-            Self::Transform => "transform",
-            Self::Validate => "validate",
-            Self::Route => "route",
-            Self::Aggregate => "aggregate",
-            Self::Source => "source",
-            Self::Sink => "sink",
-        }
+/// Runs one of the commands.
+pub fn run(command: &PluginCommand, output: &mut Output) -> Result<(), CliError> {
+    match command {
+        PluginCommand::New(options) => new::new(options, output),
+        PluginCommand::Build(options) => build::build(options, output),
+        PluginCommand::Test(options) => test::test(options, output),
+        PluginCommand::Dev(options) => dev::dev(options, output),
+        PluginCommand::Inspect(options) => inspect::inspect(options, output),
+        PluginCommand::Push(options) => remote::push(options, output),
+        PluginCommand::List(connection) => remote::plugins(connection, output),
+        PluginCommand::Delete(options) => remote::delete_plugin(options, output),
+        PluginCommand::Refusals(options) => remote::refusals(options, output),
+        PluginCommand::Operate(command) => operate::run(command, output),
+        PluginCommand::Replay(options) => replay::replay(options, output),
+        PluginCommand::Shadow(options) => shadow::shadow(options, output),
+        PluginCommand::Top(options) => top::run(options, output),
+        PluginCommand::Logs(options) => logs::run(options, output),
     }
-}
-
-/// Returns the directory for the tools of languages and for compiled plugins.
-fn cache() -> Result<PathBuf, CliError> {
-    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let cache = variable("XDG_CACHE_HOME").or_else(|| variable("HOME").map(|home| home.join(".cache")));
-    cache.map(|cache| cache.join("millrace")).ok_or_else(|| {
-        CliError::new("there is no directory for caches").next("set HOME or XDG_CACHE_HOME to a directory")
-    })
-}
-
-/// Compiles a component as a broker does, with the same limits. The compiled code is kept until another component is compiled.
-fn load(component: &[u8]) -> Result<(Runtime, Result<Plugin, LoadError>), CliError> {
-    let options = RuntimeOptions {
-        cache: Some(cache()?.join("compiled")),
-        compiler: Compiler::of_this_binary(),
-        ..RuntimeOptions::default()
-    };
-    let runtime = Runtime::new(options, Arc::new(SystemClock::default()), Arc::new(SystemRandom));
-    let runtime = runtime.map_err(|error| CliError::new(error.to_string()))?;
-    let working = progress("compiling the plugin".to_owned());
-    let (plugin, hash) = (runtime.load(component), ContentHash::of(component));
-    working.finish_and_clear();
-    // If this fails, the directory only takes more space.
-    drop(runtime.retain_compiled(|other| other == hash));
-    Ok((runtime, plugin))
 }

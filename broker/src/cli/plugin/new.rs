@@ -1,10 +1,10 @@
 //! `millrace plugin new`: writes a project from the templates in `examples/plugin/`, the SDKs and the plugin interface, all of which the
 //! binary contains.
 
-use super::{Kind, Language};
-use crate::cli::arguments::NewPluginOptions;
+use super::language::Language;
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
+use clap::{Args, ValueEnum};
 use millrace_builtins::sources;
 use millrace_config::topic::check_plugin_name;
 use std::collections::BTreeMap;
@@ -14,6 +14,53 @@ use std::path::{Path, PathBuf};
 
 /// The name of the plugin in the templates.
 const NAME: &str = "my-plugin";
+
+/// `millrace plugin new`
+#[derive(Clone, Debug, Args)]
+pub struct NewPluginOptions {
+    /// The plugin's name, and the directory that is created
+    pub name: String,
+    /// The language
+    #[arg(long, value_enum, default_value = "rust")]
+    pub lang: Language,
+    /// What the plugin does
+    #[arg(long, value_enum, default_value = "filter")]
+    pub kind: Kind,
+}
+
+/// The kinds of plugins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Kind {
+    /// Keeps or drops records.
+    Filter,
+    /// Changes, drops or rejects records.
+    Transform,
+    /// Rejects records with a reason for the producer.
+    Validate,
+    /// Writes each record to the topics that it chooses.
+    Route,
+    /// Keeps state, and writes its results to another topic.
+    Aggregate,
+    /// A connector that reads from another system (Rust only).
+    Source,
+    /// A connector that writes to another system (Rust only).
+    Sink,
+}
+
+impl Kind {
+    /// Returns the name of the kind's folder and sources in `examples/plugin/`.
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Filter => "filter",
+            Self::Transform => "transform",
+            Self::Validate => "validate",
+            Self::Route => "route",
+            Self::Aggregate => "aggregate",
+            Self::Source => "source",
+            Self::Sink => "sink",
+        }
+    }
+}
 
 /// `millrace plugin new NAME`
 pub fn new(options: &NewPluginOptions, output: &mut Output) -> Result<(), CliError> {

@@ -1,11 +1,20 @@
 //! The directory of a plugin: its sources, and the topic file or connector file that names the component.
 
-use super::Language;
+use super::language::Language;
 use crate::cli::error::CliError;
+use clap::Args;
 use millrace_config::connector::{CLASS, parse_connectors};
 use millrace_config::topic::{Component, PluginUse, read_files};
 use millrace_config::{Problems, TopicFile};
 use std::path::{self, Path, PathBuf};
+
+/// `millrace plugin build`
+#[derive(Clone, Debug, Args)]
+pub struct ProjectOptions {
+    /// The directory of the plugin
+    #[arg(default_value = ".")]
+    pub dir: PathBuf,
+}
 
 /// The sources of a plugin of any kind.
 #[derive(Debug)]

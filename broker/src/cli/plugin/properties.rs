@@ -2,11 +2,11 @@
 //!
 //! A broker replaces instances and divides batches as it needs. So the results of a plugin must depend on neither.
 
-use super::Project;
+use super::local::{attach, run_in_calls, stores};
+use super::project::Project;
 use super::records::JsonRecord;
 use super::shadow::last_records;
-use super::test::{SHOWN, attach, run_in_calls, stores};
-use crate::cli::arguments::TestPluginOptions;
+use crate::cli::client::KafkaConnection;
 use crate::cli::error::CliError;
 use crate::cli::kafka::Record;
 use crate::cli::output::{Output, Paint, printable};
@@ -14,6 +14,8 @@ use millrace_config::units::show_bytes;
 use serde_json::Value;
 use std::time::Duration;
 
+/// The most differences that are printed.
+pub(super) const SHOWN: usize = 20;
 /// The most characters of a result that are shown.
 const WIDTH: usize = 500;
 
@@ -28,13 +30,15 @@ struct Pass {
 pub(super) fn check(
     project: &Project,
     topic: &str,
-    options: &TestPluginOptions,
+    connection: &KafkaConnection,
+    last: i64,
+    faults_only: bool,
     output: &mut Output,
 ) -> Result<(), CliError> {
     let mut partitions = Vec::new();
-    options.connection.run(async |mut kafka| {
+    connection.run(async |mut kafka| {
         kafka.read_committed();
-        partitions = last_records(&mut kafka, topic, options.last, output).await?;
+        partitions = last_records(&mut kafka, topic, last, output).await?;
         Ok(())
     })?;
     let places: Vec<_> =
@@ -51,7 +55,7 @@ pub(super) fn check(
     let faults = places.iter().zip(&results).filter(|(_, result)| result.get("fault").is_some());
     let faults: Vec<_> = faults.map(|(place, fault)| format!("{place}: {}", shown(fault))).collect();
     report("no faults", &faults, output)?;
-    if options.faults_only {
+    if faults_only {
         return Ok(());
     }
     for (property, call_bytes) in

@@ -11,14 +11,13 @@
 
 use super::records::JsonRecord;
 use super::trial::{LocalPlugin, Trial, name};
-use crate::cli::arguments::KafkaConnection;
-use crate::cli::attached::dead_letters::{original, position, record_at};
 use crate::cli::attached::find_topic;
-use crate::cli::client::Client;
+use crate::cli::attached::letters::{original, position, record_at};
+use crate::cli::client::{Client, KafkaConnection};
 use crate::cli::error::CliError;
 use crate::cli::kafka::Kafka;
 use crate::cli::output::{Output, Paint, printable};
-use crate::cli::run::start_log;
+use crate::cli::runtime::start_log;
 use clap::Args;
 use millrace_http::{AttachmentInfo, ErrorKind, GenerationInfo, StatusAnswer, TopicInfo};
 use millrace_metadata::Stage;

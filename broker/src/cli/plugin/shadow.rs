@@ -7,9 +7,8 @@
 
 use super::records::JsonRecord;
 use super::trial::{LocalPlugin, Trial, name};
-use crate::cli::arguments::KafkaConnection;
 use crate::cli::attached::{find_topic, note_repartition};
-use crate::cli::client::Client;
+use crate::cli::client::{Client, KafkaConnection};
 use crate::cli::consume::last;
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};

@@ -1,7 +1,8 @@
 //! Runs the plugins of a topic on this machine, for `millrace plugin replay` and `shadow`. Nothing changes on the broker.
 
+use super::local;
+use super::local::load;
 use super::records::JsonRecord;
-use super::{load, test};
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};
@@ -117,7 +118,7 @@ impl LocalPlugin {
         let stores = Stores { state, table: self.table.clone() };
         // An instance that fails is discarded, so there may be none to measure afterwards.
         let memory_before = self.attached.idle_memory();
-        let (results, time) = outside_task(|| test::run(&self.attached, &stores, input))?;
+        let (results, time) = outside_task(|| local::run(&self.attached, &stores, input))?;
         let PluginTotals { records, dropped, rejected, faults, seconds, memory_bytes, .. } = &mut self.totals;
         for (total, name) in [(dropped, "dropped"), (rejected, "rejected"), (faults, "fault")] {
             *total += results.iter().filter(|result| result.get(name).is_some()).count() as u64;

@@ -4,6 +4,8 @@ use crate::cli::error::CliError;
 use millrace_model::codec::{Compression, decompress};
 use serde_json::{Map, Value};
 
+/// The topic of the records.
+pub const TOPIC: &str = "flights";
 const COMPRESSED: &[u8] = include_bytes!("../../../../examples/quickstart/flights.jsonl.gz");
 /// The limit for decompressing them.
 const LIMIT: usize = 16 << 20;

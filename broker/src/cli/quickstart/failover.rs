@@ -1,6 +1,5 @@
 //! `millrace quickstart --nodes 3`: kills the leader of a partition while a client produces.
 
-use super::heading;
 use super::nodes::Nodes;
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, KafkaError, LATEST, TIMEOUT_MS, check, name};
@@ -33,22 +32,22 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Fails if the cluster does not work as expected.
 pub async fn show(nodes: &mut Nodes, output: &mut Output) -> Result<(), CliError> {
     let mut client = connect(nodes).await?;
-    heading("Three nodes form a cluster", output);
+    output.heading("Three nodes form a cluster");
     for node in nodes.iter() {
         output.line(format!("  node {}   {}   process {}", node.id, node.kafka, node.pid().unwrap_or_default()));
     }
     create(&mut client).await?;
     let first = end(&mut client).await?;
     let (leader, followers) = replicas(&mut client).await?;
-    heading("Each node has a copy of the topic", output);
+    output.heading("Each node has a copy of the topic");
     output.line(format!("  {TOPIC}: node {leader} is the leader, and the nodes {followers} replicate it"));
 
-    heading("A client sends orders and waits for each acknowledgement", output);
+    output.heading("A client sends orders and waits for each acknowledgement");
     let slowest = send(&mut client, 0..ORDERS).await?;
     output.line(format!("  {ORDERS} orders are stored on all nodes, the slowest took {} ms", slowest.as_millis()));
 
     let pid = nodes.kill(leader)?;
-    heading(&format!("kill -9 {pid} ends node {leader} while the client goes on"), output);
+    output.heading(&format!("kill -9 {pid} ends node {leader} while the client goes on"));
     let slowest = send(&mut client, ORDERS..2 * ORDERS).await?;
     let (next, _) = replicas(&mut client).await?;
     let waited = output.paint(Paint::Green, format!("waited {} ms", slowest.as_millis()));
@@ -70,7 +69,7 @@ pub async fn show(nodes: &mut Nodes, output: &mut Output) -> Result<(), CliError
     let started = Instant::now();
     nodes.start()?;
     wait_until_complete(nodes, &mut client).await?;
-    heading(&format!("Node {leader} starts again"), output);
+    output.heading(&format!("Node {leader} starts again"));
     output.line(format!("  after {} ms it is in sync again", started.elapsed().as_millis()));
     invite(nodes, output);
     Ok(())
@@ -164,7 +163,7 @@ fn invite(nodes: &Nodes, output: &mut Output) {
     let Some(node) = nodes.iter().next() else { return };
     let millrace = std::env::args().next().unwrap_or_else(|| "millrace".to_owned());
     let all: Vec<_> = nodes.iter().map(|node| node.kafka.as_str()).collect();
-    heading("Try it yourself, in another terminal", output);
+    output.heading("Try it yourself, in another terminal");
     output.line(format!("  {millrace} consume {TOPIC} --follow --broker {}", node.http));
     output.line(format!("  {millrace} topic describe {TOPIC} --broker {}", node.http));
     output.line(format!("  kcat -b {} -t {TOPIC} -C -o beginning -c 5", all.join(",")));

@@ -8,17 +8,15 @@ pub mod failover;
 mod nodes;
 mod story;
 
+pub use data::TOPIC;
 pub use nodes::Nodes;
 pub use story::{Outcome, run};
 
 use super::error::CliError;
-use super::output::{Output, Paint};
+use super::output::Output;
 use millrace_config::topic::SourceFile;
 use millrace_config::{ApplyRequest, Bundle};
 use std::net::SocketAddr;
-
-/// The topic of the records.
-pub const TOPIC: &str = "flights";
 
 /// The topic file, and the name that errors show.
 const TOPIC_FILE: (&str, &str) =
@@ -31,25 +29,20 @@ pub fn bundle() -> Bundle {
     Bundle { request: ApplyRequest { files, components: Vec::new() }, components: Vec::new() }
 }
 
-fn heading(text: &str, output: &mut Output) {
-    let text = output.paint(Paint::Bold, text);
-    output.line(format!("\n{text}"));
-}
-
 /// Prints commands to try next.
 pub fn invite(kafka: SocketAddr, http: Option<&str>, output: &mut Output) {
-    heading("Look at it with any Kafka client", output);
+    output.heading("Look at it with any Kafka client");
     output.line(format!("  kcat -b {kafka} -t {TOPIC} -C -o beginning -c 5"));
     output.line(format!(
         "  kafka-console-consumer.sh --bootstrap-server {kafka} --topic {TOPIC} --from-beginning --max-messages 5"
     ));
-    heading("Send a valid flight, and one that is refused", output);
+    output.heading("Send a valid flight, and one that is refused");
     let flight = r#"{"carrier":"ZZ","flight":1,"tailnum":"N12345","origin":"JFK","dest":"LAX","dep_time":900}"#;
     output.line(format!("  echo '{flight}' | kcat -b {kafka} -t {TOPIC} -P"));
     output.line(format!("  echo '{flight}' | kafka-console-producer.sh --bootstrap-server {kafka} --topic {TOPIC}"));
     output.line(format!("  echo '{{\"carrier\":\"ZZ\"}}' | kcat -b {kafka} -t {TOPIC} -P"));
     if let Some(http) = http {
-        heading("Look at the broker", output);
+        output.heading("Look at the broker");
         // The path with which the process was started. After `cargo run`, there is no `millrace` on the PATH.
         let millrace = std::env::args().next().unwrap_or_else(|| "millrace".to_owned());
         output.line(format!("  {millrace} topics --broker {http}"));

@@ -1,7 +1,7 @@
 //! Produces the quickstart's records and shows the work of its plugins: one refused batch, and some records as sent and
 //! as stored.
 
-use super::{TOPIC, data, heading};
+use super::data::{self, TOPIC};
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, KafkaError, LATEST, Record, Refused};
 use crate::cli::output::{Output, Paint};
@@ -79,7 +79,7 @@ async fn refuse(client: &mut Kafka, lines: &[&str], now: Timestamp, output: &mut
     records.push(BAD);
     match client.produce(TOPIC, 0, &keyed(&records, now)?).await {
         Err(KafkaError::Refused(refused)) => {
-            heading("A batch with an invalid record", output);
+            output.heading("A batch with an invalid record");
             output.line(format!("  sent     {BAD} as record {} (counted from 0)", records.len() - 1));
             show_refusal(&refused, output);
             Ok(())
@@ -122,7 +122,7 @@ async fn send<'a>(
     }
     bar.finish_and_clear();
     let took = started.elapsed();
-    heading(&format!("{} flights, in batches of {BATCH}, acks=all, lz4", sent.len()), output);
+    output.heading(&format!("{} flights, in batches of {BATCH}, acks=all, lz4", sent.len()));
     output.line(format!("  acked in {} ms, every record through three plugins", took.as_millis()));
     Ok(sent)
 }
@@ -144,7 +144,7 @@ fn show(sent: &[Sent<'_>], stored: &BTreeMap<(i32, Offset), Record>, output: &mu
     let kept = stored.len();
     output
         .line(format!("  {kept} are stored; the plugins dropped {} cancelled ones", sent.len() - kept.min(sent.len())));
-    heading("Some of them, as sent and as stored", output);
+    output.heading("Some of them, as sent and as stored");
     let ordinary = sent.iter().filter(|one| !data::is_cancelled(one.line)).take(SAMPLES);
     let cancelled = sent.iter().filter(|one| data::is_cancelled(one.line)).take(1);
     for one in ordinary.chain(cancelled) {

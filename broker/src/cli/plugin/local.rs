@@ -1,0 +1,209 @@
+//! Compiles a plugin and calls it in this process, with the runtime of the broker.
+
+use super::project::Project;
+use super::records::JsonRecord;
+use crate::cli::error::CliError;
+use crate::cli::remote::progress;
+use millrace_config::Problems;
+use millrace_config::bundle::read_component;
+use millrace_config::connector::ConnectorPolicy;
+use millrace_metadata::Stage;
+use millrace_model::record::Records as RecordViews;
+use millrace_model::record::encode::{self, HeaderSource, RecordParts};
+use millrace_model::{ContentHash, SystemClock, SystemRandom};
+use millrace_plugin_host::{
+    Applied, Attachment, AttachmentOptions, CancelToken, Compiler, Fault, KeyedStore, Kind, Limits, LoadError,
+    OnRejection, Plugin, Records, Route, RoutePartition, Runtime, RuntimeOptions, StoredValue, Stores,
+};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Returns the directory for the tools of languages and for compiled plugins.
+pub(super) fn cache() -> Result<PathBuf, CliError> {
+    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let cache = variable("XDG_CACHE_HOME").or_else(|| variable("HOME").map(|home| home.join(".cache")));
+    cache.map(|cache| cache.join("millrace")).ok_or_else(|| {
+        CliError::new("there is no directory for caches").next("set HOME or XDG_CACHE_HOME to a directory")
+    })
+}
+
+/// Compiles a component as a broker does, with the same limits. The compiled code is kept until another component is compiled.
+pub(super) fn load(component: &[u8]) -> Result<(Runtime, Result<Plugin, LoadError>), CliError> {
+    let options = RuntimeOptions {
+        cache: Some(cache()?.join("compiled")),
+        compiler: Compiler::of_this_binary(),
+        ..RuntimeOptions::default()
+    };
+    let runtime = Runtime::new(options, Arc::new(SystemClock::default()), Arc::new(SystemRandom));
+    let runtime = runtime.map_err(|error| CliError::new(error.to_string()))?;
+    let working = progress("compiling the plugin".to_owned());
+    let (plugin, hash) = (runtime.load(component), ContentHash::of(component));
+    working.finish_and_clear();
+    // If this fails, the directory only takes more space.
+    drop(runtime.retain_compiled(|other| other == hash));
+    Ok((runtime, plugin))
+}
+
+/// Starts the plugin with the config and the limits of the topic file.
+pub(super) fn attach(project: &Project) -> Result<Attachment, CliError> {
+    let (path, use_of) = (project.sources.component_path(), &project.plugin);
+    let bytes = read_component(&path)
+        .map_err(|reason| CliError::new(reason).next("build the plugin with `millrace plugin build`"))?;
+    let refused = |reason: String| CliError::from(Problems::from(use_of.config.place.problem(reason)));
+    let (runtime, plugin) = load(&bytes)?;
+    let plugin = plugin.map_err(|error| refused(format!("{}: {error}", path.display())))?;
+    let mut options = AttachmentOptions {
+        name: project.sources.component.as_str().into(),
+        topic: project.topic.as_str().into(),
+        stage: use_of.stage.name(),
+        outputs: use_of.follow.as_ref().map(|follow| follow.outputs.value.clone()).unwrap_or_default(),
+        config: use_of.config.value.clone(),
+        secrets: Vec::new(),
+        limits: Limits { memory: use_of.memory, time: use_of.time },
+        clock: use_of.host_grants.clock,
+        random: use_of.host_grants.random,
+    };
+    let policy = ConnectorPolicy::default();
+    policy.read_secrets(&mut options).map_err(refused)?;
+    let attached = match use_of.grants == millrace_metadata::Grants::default() {
+        true => runtime.attach(&plugin, options, &CancelToken::default()),
+        false => {
+            let granted = policy.grant(&use_of.grants, &mut options.secrets).map_err(refused)?;
+            runtime.attach_granted(&plugin, options, granted, &CancelToken::default())
+        }
+    };
+    attached.map_err(|error| refused(error.to_string()))
+}
+
+/// Returns an empty state and the table of the test, if the topic file grants them.
+pub(super) fn stores(project: &Project) -> Result<Stores, CliError> {
+    let Some(follow) = &project.plugin.follow else { return Ok(Stores::default()) };
+    let table = follow.table.as_ref().map(|table| KeyedStore::new(table.value.memory_bytes));
+    if let Some(table) = &table {
+        for record in read(&project.sources.path("test/table.jsonl"), |line| serde_json::from_str::<JsonRecord>(line))?
+        {
+            let Some(key) = record.key else { continue };
+            table.restore((
+                key.0.into(),
+                record.value.map(|value| StoredValue { bytes: value.0.into(), expires: None }),
+            ));
+        }
+    }
+    Ok(Stores { state: follow.state.as_ref().map(|state| KeyedStore::new(state.value)), table })
+}
+
+/// Reads a file with JSON in each line.
+pub(super) fn read<T>(path: &Path, parse: impl Fn(&str) -> serde_json::Result<T>) -> Result<Vec<T>, CliError> {
+    let path_shown = path.display();
+    let text = fs::read_to_string(path).map_err(|error| CliError::new(format!("{path_shown}: {error}")))?;
+    let lines = text.lines().enumerate();
+    lines
+        .map(|(at, line)| parse(line).map_err(|error| CliError::new(format!("{path_shown}:{}: {error}", at + 1))))
+        .collect()
+}
+
+/// Calls the plugin with all records, in batches as the broker does. If a call fails, each of its records gets a call of its own.
+pub(super) fn run(
+    attached: &Attachment,
+    stores: &Stores,
+    input: &[JsonRecord],
+) -> Result<(Vec<Value>, Duration), CliError> {
+    run_in_calls(attached, stores, input, attached.call_bytes())
+}
+
+/// Like [`run`], with at most `call_bytes` in a call that has several records.
+pub(super) fn run_in_calls(
+    attached: &Attachment,
+    stores: &Stores,
+    input: &[JsonRecord],
+    call_bytes: usize,
+) -> Result<(Vec<Value>, Duration), CliError> {
+    let (records, outputs) = (encode(input)?, &attached.options().outputs);
+    let mut results = vec![json!({"dropped": true}); input.len()];
+    let mut set = |at: usize, result: Value| {
+        if let Some(place) = results.get_mut(at) {
+            *place = result;
+        }
+    };
+    let mut time = Duration::ZERO;
+    let mut ranges: Vec<_> = records.chunks(call_bytes).collect();
+    ranges.reverse();
+    while let Some(range) = ranges.pop() {
+        let mut applied = Applied::with_capacity(0);
+        applied.may_add = attached.options().stage != Stage::Fetch.name();
+        applied.outputs = outputs.len();
+        let began = Instant::now();
+        let called = attached.call_with(
+            stores,
+            attached.options().limits.time,
+            &CancelToken::default(),
+            &records,
+            range.clone(),
+        );
+        time += began.elapsed();
+        let called = called.and_then(|answer| {
+            records.apply(range.clone(), &answer, OnRejection::Drop, &mut applied)?;
+            stores.state.iter().for_each(KeyedStore::accept);
+            Ok::<_, Fault>(answer)
+        });
+        match called {
+            Ok(answer) => {
+                for rejection in answer.rejected() {
+                    set(range.start + rejection.index as usize, json!({"rejected": rejection.reason}));
+                }
+                let mut emitted = BTreeMap::<usize, Vec<Value>>::new();
+                for (position, record) in RecordViews::new(applied.section(), applied.count).flatten().enumerate() {
+                    let routes = applied.routes.iter().filter(|route| route.record == position);
+                    let mut result = JsonRecord::from(&record);
+                    result.to = routes.filter_map(|route| destination(route, outputs)).collect();
+                    let result = serde_json::to_value(result).map_err(|error| CliError::new(error.to_string()))?;
+                    let at = usize::try_from(record.offset_delta()).unwrap_or_default();
+                    emitted.entry(at).or_default().push(result);
+                }
+                for (at, records) in emitted {
+                    match &records[..] {
+                        [only] if attached.kind() != Kind::Aggregate => set(at, only.clone()),
+                        _ => set(at, json!({"emitted": records})),
+                    }
+                }
+            }
+            Err(fault) if range.len() == 1 => set(range.start, json!({"fault": fault.to_string()})),
+            Err(_) => ranges.extend(range.rev().map(|at| at..at + 1)),
+        }
+    }
+    Ok((results, time))
+}
+
+fn destination(route: &Route, outputs: &[String]) -> Option<String> {
+    let topic = outputs.get(route.output)?;
+    Some(match route.partition {
+        RoutePartition::ByKey => topic.clone(),
+        RoutePartition::Same => format!("{topic}/same"),
+        RoutePartition::Number(number) => format!("{topic}/{number}"),
+    })
+}
+
+pub(super) fn encode(input: &[JsonRecord]) -> Result<Records, CliError> {
+    let mut section = Vec::new();
+    for (offset_delta, record) in (0..).zip(input) {
+        let headers = record.headers.iter();
+        let headers: Vec<(&[u8], Option<&[u8]>)> =
+            headers.map(|header| (header.key.as_bytes(), header.value.as_ref().map(|value| &*value.0))).collect();
+        let parts = RecordParts {
+            offset_delta,
+            timestamp_delta: record.timestamp,
+            key: record.key.as_ref().map(|key| &*key.0),
+            value: record.value.as_ref().map(|value| &*value.0),
+            headers: HeaderSource::Pairs(&headers),
+        };
+        encode::record(&mut section, &parts).map_err(|error| CliError::new(error.to_string()))?;
+    }
+    let mut records = Records::default();
+    let count = i32::try_from(input.len()).unwrap_or(i32::MAX);
+    records.parse(section.into(), count, 0).map_err(|error| CliError::new(error.to_string()))?;
+    Ok(records)
+}

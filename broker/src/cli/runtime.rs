@@ -1,0 +1,36 @@
+//! The log and the async runtime of the process.
+
+use super::error::CliError;
+use futures::FutureExt;
+use millrace_http::LogLevels;
+use millrace_node::new_runtime;
+use std::future::Future;
+use std::io::IsTerminal;
+use tracing_subscriber::EnvFilter;
+
+/// Writes the log to stderr.
+pub(super) fn start_log(default: &str) {
+    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(default));
+    let directives = filter.to_string();
+    let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+    // With `log_internal_errors`, a failed write to the log is reported on stderr, which is the log itself, and a
+    // second failure panics. A full disk would then end every task that logs. Without it, such lines are lost.
+    let log = tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_writer(std::io::stderr)
+        .with_ansi(colours)
+        .log_internal_errors(false)
+        .with_filter_reloading();
+    let handle = log.reload_handle();
+    // A program that embeds the command line may have installed its own subscriber.
+    if log.try_init().is_ok() {
+        LogLevels::install(&directives, move |filter| handle.reload(filter).map_err(|error| error.to_string()));
+    }
+}
+
+/// Runs a future in a new runtime.
+pub(super) fn in_runtime<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
+    let runtime = new_runtime().map_err(|error| CliError::new(format!("no threads can be started: {error}")))?;
+    // Without the box, rustc compiles the whole future once for each way in which tokio can poll it.
+    runtime.block_on(work.boxed_local())
+}
