@@ -45,7 +45,7 @@ use millrace_problems::Problem;
 use millrace_processor::{Connectors, Positions, Processor, StateFiles};
 use millrace_replication::report_lost_records;
 use millrace_server::api::{Context, KafkaApi};
-use millrace_server::context::Parts;
+use millrace_server::context::Subsystems;
 use millrace_server::net::Listener;
 use millrace_server::{Limits, NodeApi};
 use millrace_storage::StorageError;
@@ -184,7 +184,7 @@ impl Node {
         };
         let groups = GroupCoordinator::start((&options.settings).into(), node_context.clone());
         let transactions = TxnCoordinator::start((&options.settings).into(), node_context.clone(), groups.clone());
-        let context = Context::new(Parts {
+        let context = Context::new(Subsystems {
             node_context,
             groups: groups.clone(),
             transactions: transactions.clone(),

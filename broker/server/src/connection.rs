@@ -283,7 +283,7 @@ impl<S: Stream, V: Service> Connection<S, V> {
                 self.start_batch(cx)?;
             }
             if !self.may_start(key) {
-                if self.info.node().is_some() {
+                if self.info.caller().node().is_some() {
                     self.info.next_request.notify_one();
                 }
                 break;
@@ -291,7 +291,8 @@ impl<S: Stream, V: Service> Connection<S, V> {
             let Some(mut frame) = self.input.frame()? else { break };
             *work += frame.len();
             let header = RequestHeader::split_from(&mut frame)?;
-            let call = Call { header, body: frame, out: BytesMut::new(), connection: Arc::clone(&self.info) };
+            let (caller, connection) = (self.info.caller(), Arc::clone(&self.info));
+            let call = Call { header, body: frame, out: BytesMut::new(), caller, connection };
             if self.arriving.is_none() && self.service.can_batch(&call) {
                 self.batch.push(call);
             } else {

@@ -1,7 +1,7 @@
 //! The parts of the node that request handlers use.
 
 use crate::fetch_session::Sessions;
-use crate::service::ConnectionInfo;
+use millrace_access::Caller;
 use millrace_config::kafka_keys::{BrokerKeys, BrokerSettings};
 use millrace_coordinator::NodeContext;
 use millrace_coordinator::groups::GroupCoordinator;
@@ -42,10 +42,10 @@ pub struct NoMetrics;
 
 impl Metrics for NoMetrics {}
 
-/// The [`Parts`] and the state that all connections share.
+/// The [`Subsystems`] and the state that all connections share.
 #[derive(Debug)]
 pub struct Context {
-    parts: Parts,
+    subsystems: Subsystems,
     /// Counts the fetch sessions.
     pub(super) sessions: Arc<Sessions>,
     /// Limits what followers that are not in sync fetch from this node.
@@ -59,16 +59,16 @@ pub struct Context {
 }
 
 impl Deref for Context {
-    type Target = Parts;
+    type Target = Subsystems;
 
-    fn deref(&self) -> &Parts {
-        &self.parts
+    fn deref(&self) -> &Subsystems {
+        &self.subsystems
     }
 }
 
 /// The parts of the node that request handlers use.
 #[derive(Clone, Debug)]
-pub struct Parts {
+pub struct Subsystems {
     /// The parts that the coordinators use, too.
     pub node_context: NodeContext,
     /// The group coordinator.
@@ -85,7 +85,7 @@ pub struct Parts {
     pub metrics: Arc<dyn Metrics>,
 }
 
-impl Deref for Parts {
+impl Deref for Subsystems {
     type Target = NodeContext;
 
     fn deref(&self) -> &NodeContext {
@@ -111,16 +111,16 @@ impl Context {
         }
     }
 
-    /// Returns true if the other side is a client, and has to ask another broker because this one is cut off from its cluster.
-    pub(super) fn sends_away(&self, connection: &ConnectionInfo) -> bool {
-        connection.node().is_none() && self.cluster.is_cut_off()
+    /// Returns true if the caller is a client, and has to ask another broker because this one is cut off from its cluster.
+    pub(super) fn sends_away(&self, caller: &Caller) -> bool {
+        caller.node().is_none() && self.cluster.is_cut_off()
     }
 
     /// Creates the context.
-    pub fn new(parts: Parts) -> Arc<Self> {
+    pub fn new(subsystems: Subsystems) -> Arc<Self> {
         Arc::new(Self {
-            views: Views::new(Arc::clone(&parts.clock)),
-            parts,
+            views: Views::new(Arc::clone(&subsystems.clock)),
+            subsystems,
             sessions: Arc::default(),
             throttle: Throttle::default(),
             creating: Mutex::default(),

@@ -28,7 +28,7 @@ pub mod service;
 mod tests;
 
 pub use api::KafkaApi;
-pub use context::{Context, Metrics, NoMetrics, Parts};
+pub use context::{Context, Metrics, NoMetrics, Subsystems};
 pub use limits::{Limits, Options};
 pub use listener::serve;
 pub use node_api::NodeApi;

@@ -4,6 +4,7 @@ use super::api::KafkaApi;
 use super::service::{Answer, Call, ConnectionInfo, Outcome, Region, Reply, Service};
 use bytes::{Buf, Bytes, BytesMut};
 use futures::future::BoxFuture;
+use millrace_access::Caller;
 use millrace_processor::LocalBroker;
 use millrace_protocol::RequestHeader;
 use millrace_protocol::header::SIZE_LEN;
@@ -14,8 +15,8 @@ impl LocalBroker for KafkaApi {
     fn answer(&self, mut request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let answer = RequestHeader::split_from(&mut request).map(|header| {
             let connection = Arc::new(ConnectionInfo::new(0, SocketAddr::from((Ipv4Addr::LOCALHOST, 0))));
-            connection.set_node(self.0.node);
-            self.call(Call { header, body: request, out: BytesMut::new(), connection })
+            let caller = Caller::Node(self.0.node);
+            self.call(Call { header, body: request, out: BytesMut::new(), caller, connection })
         });
         let offload = Arc::clone(&self.0.offload);
         Box::pin(async move {

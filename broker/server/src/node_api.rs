@@ -51,7 +51,7 @@ impl NodeApi {
     }
 
     fn node_request(&self, call: Call) -> Answer {
-        let Call { header, body, mut out, connection } = call;
+        let Call { header, body, mut out, connection, .. } = call;
         let (text, data) = match split_request(body) {
             Ok(parts) => parts,
             Err(error) => return refuse(format!("a malformed request of a node: {error}")),
@@ -93,7 +93,7 @@ impl Service for NodeApi {
         if call.header.key == ApiKey::Node {
             return self.node_request(call);
         }
-        match (call.connection.node(), self.kafka.get()) {
+        match (call.caller.node(), self.kafka.get()) {
             (None, _) => {
                 refuse("the first request of a node must be an introduction; clients use another port".to_owned())
             }

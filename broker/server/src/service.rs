@@ -5,6 +5,7 @@ use super::fetch_session::Session;
 use super::log_read::Warming;
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
+use millrace_access::Caller;
 use millrace_cluster::NodeConnection;
 use millrace_model::{NodeId, Offset, TopicPartition};
 use millrace_protocol::{ApiKey, RequestHeader};
@@ -52,9 +53,9 @@ impl ConnectionInfo {
         }
     }
 
-    /// Returns the node at the other end; `None` if it is a client.
-    pub fn node(&self) -> Option<NodeId> {
-        self.node.get().copied()
+    /// Returns the sender of the requests on this connection.
+    pub fn caller(&self) -> Caller {
+        self.node.get().copied().map_or(Caller::Anonymous, Caller::Node)
     }
 
     /// Records that the other end is a node of this cluster.
@@ -73,6 +74,8 @@ pub struct Call {
     pub body: Bytes,
     /// An empty buffer for the response. It may have capacity already.
     pub out: BytesMut,
+    /// The sender of the request. Handlers decide by it, not by the connection.
+    pub caller: Caller,
     /// The connection that the request came on.
     pub connection: Arc<ConnectionInfo>,
 }

@@ -3,7 +3,7 @@
 //! - From version 2 on a fenced producer gets PRODUCER_FENCED instead of INVALID_PRODUCER_EPOCH. Version 4 adds
 //!   TRANSACTION_ABORTABLE.
 
-use super::Asked;
+use super::RequestContext;
 use super::txn_wire::{code_since, producer};
 use millrace_coordinator::runtime::shards::partition_of;
 use millrace_coordinator::txn::{AddPartitions, TxnVersion};
@@ -11,19 +11,19 @@ use millrace_metadata::CONSUMER_OFFSETS;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
-pub(super) async fn handle(asked: Asked, request: AddOffsetsToTxnRequest) -> AddOffsetsToTxnResponse {
-    let code = add(&asked, &request).await.err().unwrap_or(ErrorCode::None);
+pub(super) async fn handle(cx: RequestContext, request: AddOffsetsToTxnRequest) -> AddOffsetsToTxnResponse {
+    let code = add(&cx, &request).await.err().unwrap_or(ErrorCode::None);
     AddOffsetsToTxnResponse::default().with_error_code(code.code())
 }
 
-async fn add(asked: &Asked, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorCode> {
-    if asked.is_foreign_transaction(&request.transactional_id) {
+async fn add(cx: &RequestContext, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorCode> {
+    if cx.is_foreign_transaction(&request.transactional_id) {
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     }
     let group = request.group_id.as_str();
     // This creates the offsets topic if it does not exist.
-    asked.context.groups.coordinator_of(group).await.map_err(super::group_wire::code)?;
-    let image = asked.context.cluster.image();
+    cx.server.groups.coordinator_of(group).await.map_err(super::group_wire::code)?;
+    let image = cx.server.cluster.image();
     let topic = image.topic(CONSUMER_OFFSETS).ok_or(ErrorCode::CoordinatorNotAvailable)?;
     let index = partition_of(group, topic.partitions.len());
     let ask = AddPartitions {
@@ -32,5 +32,5 @@ async fn add(asked: &Asked, request: &AddOffsetsToTxnRequest) -> Result<(), Erro
         partitions: [(CONSUMER_OFFSETS.into(), index.get())].into(),
         version: TxnVersion::V0,
     };
-    asked.context.transactions.add(ask).await.map_err(|error| code_since(2, asked.version, error))
+    cx.server.transactions.add(ask).await.map_err(|error| code_since(2, cx.version, error))
 }

@@ -5,7 +5,7 @@
 //! - Clients cannot add partitions of internal topics.
 //! - If one partition of a transaction does not exist, none is added.
 
-use super::Asked;
+use super::RequestContext;
 use super::txn_wire::{code, code_since, producer};
 use millrace_coordinator::txn::{AddPartitions, ProducerIdentity, TxnPartition, TxnVersion};
 use millrace_metadata::is_internal_topic;
@@ -27,15 +27,15 @@ struct Wanted<'a> {
     verify_only: bool,
 }
 
-pub(super) async fn handle(asked: Asked, request: AddPartitionsToTxnRequest) -> AddPartitionsToTxnResponse {
-    if asked.version < 4 {
+pub(super) async fn handle(cx: RequestContext, request: AddPartitionsToTxnRequest) -> AddPartitionsToTxnResponse {
+    if cx.version < 4 {
         let wanted = Wanted {
             id: &request.v3_and_below_transactional_id,
             producer: producer(request.v3_and_below_producer_id.0, request.v3_and_below_producer_epoch),
             topics: &request.v3_and_below_topics,
             verify_only: false,
         };
-        let results = one(&asked, &wanted).await;
+        let results = one(&cx, &wanted).await;
         return AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(results);
     }
     let mut results = Vec::with_capacity(request.transactions.len());
@@ -47,13 +47,13 @@ pub(super) async fn handle(asked: Asked, request: AddPartitionsToTxnRequest) -> 
             verify_only: transaction.verify_only,
         };
         let result = AddPartitionsToTxnResult::default().with_transactional_id(transaction.transactional_id.clone());
-        results.push(result.with_topic_results(one(&asked, &wanted).await));
+        results.push(result.with_topic_results(one(&cx, &wanted).await));
     }
     AddPartitionsToTxnResponse::default().with_results_by_transaction(results)
 }
 
-async fn one(asked: &Asked, wanted: &Wanted<'_>) -> Vec<AddPartitionsToTxnTopicResult> {
-    let image = asked.context.cluster.image();
+async fn one(cx: &RequestContext, wanted: &Wanted<'_>) -> Vec<AddPartitionsToTxnTopicResult> {
+    let image = cx.server.cluster.image();
     let exists = |partition: &TxnPartition| image.locate(&partition.0, PartitionId::new(partition.1)).is_some();
     let mut codes: BTreeMap<TxnPartition, ErrorCode> = BTreeMap::new();
     for topic in wanted.topics {
@@ -61,12 +61,12 @@ async fn one(asked: &Asked, wanted: &Wanted<'_>) -> Vec<AddPartitionsToTxnTopicR
         codes.extend(topic.partitions.iter().map(|index| ((Arc::clone(&name), *index), ErrorCode::None)));
     }
     // Clients add the offsets partition of a group with AddOffsetsToTxn or TxnOffsetCommit.
-    let is_closed = |partition: &TxnPartition| asked.version < 4 && is_internal_topic(&partition.0);
+    let is_closed = |partition: &TxnPartition| cx.version < 4 && is_internal_topic(&partition.0);
     let is_view = |partition: &TxnPartition| image.topic(&partition.0).is_some_and(|topic| topic.view_of.is_some());
-    if asked.is_foreign_transaction(wanted.id) {
+    if cx.is_foreign_transaction(wanted.id) {
         codes.values_mut().for_each(|code| *code = ErrorCode::TransactionalIdAuthorizationFailed);
     } else if codes.keys().all(|partition| exists(partition) && !is_closed(partition)) {
-        decide(asked, wanted, &mut codes).await;
+        decide(cx, wanted, &mut codes).await;
     } else {
         for (partition, code) in &mut codes {
             *code = match partition {
@@ -80,17 +80,17 @@ async fn one(asked: &Asked, wanted: &Wanted<'_>) -> Vec<AddPartitionsToTxnTopicR
     wanted.topics.iter().map(|topic| result(topic, &codes)).collect()
 }
 
-async fn decide(asked: &Asked, wanted: &Wanted<'_>, codes: &mut BTreeMap<TxnPartition, ErrorCode>) {
+async fn decide(cx: &RequestContext, wanted: &Wanted<'_>, codes: &mut BTreeMap<TxnPartition, ErrorCode>) {
     let ask = AddPartitions {
         id: wanted.id.into(),
         producer: wanted.producer,
         partitions: codes.keys().cloned().collect(),
-        version: if asked.version > 3 { TxnVersion::V2 } else { TxnVersion::V0 },
+        version: if cx.version > 3 { TxnVersion::V2 } else { TxnVersion::V0 },
     };
     let outcome = if wanted.verify_only {
-        asked.context.transactions.verify(ask).await
+        cx.server.transactions.verify(ask).await
     } else {
-        asked.context.transactions.add(ask).await.map(|()| Vec::new())
+        cx.server.transactions.add(ask).await.map(|()| Vec::new())
     };
     match outcome {
         Ok(verdicts) => {
@@ -98,7 +98,7 @@ async fn decide(asked: &Asked, wanted: &Wanted<'_>, codes: &mut BTreeMap<TxnPart
                 codes.insert(partition, error.map_or(ErrorCode::None, code));
             }
         }
-        Err(error) => codes.values_mut().for_each(|code| *code = code_since(2, asked.version, error)),
+        Err(error) => codes.values_mut().for_each(|code| *code = code_since(2, cx.version, error)),
     }
 }
 

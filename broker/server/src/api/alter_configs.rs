@@ -2,19 +2,19 @@
 //!
 //! Configs that the request does not name are reset to their defaults. Clients should use IncrementalAlterConfigs.
 
-use super::Asked;
+use super::RequestContext;
 use super::config_change::{self, Change, ConfigOp};
 use millrace_protocol::messages::AlterConfigsRequest;
 use millrace_protocol::messages::alter_configs_response::{AlterConfigsResourceResponse, AlterConfigsResponse};
 
-pub(super) async fn handle(asked: Asked, request: AlterConfigsRequest) -> AlterConfigsResponse {
+pub(super) async fn handle(cx: RequestContext, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let changes = request.resources.into_iter().map(|resource| {
         let set =
             resource.configs.into_iter().map(|config| ConfigOp { key: config.name, operation: 0, value: config.value });
         Change { kind: resource.resource_type, name: resource.resource_name, ops: set.collect(), replace: true }
     });
     let responses =
-        config_change::answer(&asked.context, changes.collect(), request.validate_only, |kind, name, code, message| {
+        config_change::answer(&cx.server, changes.collect(), request.validate_only, |kind, name, code, message| {
             AlterConfigsResourceResponse::default()
                 .with_resource_type(kind)
                 .with_resource_name(name)

@@ -3,7 +3,7 @@
 //! The response is sent when the moves have begun. ListPartitionReassignments returns those that are under way. Version 1 adds the option to keep the
 //! replication factor (KIP-860).
 
-use super::{Asked, errors, text};
+use super::{RequestContext, errors, text};
 use millrace_metadata::{Command, Reassignment, Response};
 use millrace_model::{NodeId, PartitionId, TopicPartition};
 use millrace_protocol::messages::alter_partition_reassignments_request::ReassignablePartition;
@@ -17,7 +17,7 @@ use millrace_protocol::{ErrorCode, StrBytes};
 type Failure = Option<(ErrorCode, StrBytes)>;
 
 pub(super) async fn handle(
-    asked: Asked,
+    cx: RequestContext,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
     let response = AlterPartitionReassignmentsResponse::default()
@@ -28,7 +28,7 @@ pub(super) async fn handle(
             .with_error_code(ErrorCode::RequestTimedOut.code())
             .with_error_message(Some(text("The request timed out.")));
     }
-    let (context, keeps_factor) = (&asked.context, !request.allow_replication_factor_change);
+    let (context, keeps_factor) = (&cx.server, !request.allow_replication_factor_change);
     let image = context.cluster.image();
     let wanted = |topic: &str, partition: &ReassignablePartition| {
         let topic = image.topic(topic).ok_or_else(|| format!("Unable to find a topic named {topic:.250}."))?;

@@ -3,7 +3,7 @@
 //! DescribeLogDirs lists a replica in both directories until its move has ended. Unlike Kafka, a node does not remember the directory for a replica
 //! that it does not have yet. `kafka-reassign-partitions` repeats the request until it has.
 
-use super::Asked;
+use super::RequestContext;
 use millrace_model::PartitionId;
 use millrace_partition::Directory;
 use millrace_protocol::ErrorCode;
@@ -14,8 +14,8 @@ use millrace_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDir
 use std::collections::BTreeMap;
 use std::path::Path;
 
-pub(super) async fn handle(asked: Asked, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
-    let directories = asked.context.partitions.directories().await;
+pub(super) async fn handle(cx: RequestContext, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
+    let directories = cx.server.partitions.directories().await;
     // The last directory counts if a partition is named twice.
     let mut wanted = BTreeMap::<_, BTreeMap<_, _>>::new();
     for dir in request.dirs {
@@ -26,7 +26,7 @@ pub(super) async fn handle(asked: Asked, request: AlterReplicaLogDirsRequest) ->
     }
     let topics = wanted.into_iter().map(|(name, partitions)| {
         let partitions = partitions.into_iter().map(|(index, directory)| {
-            let error = begin(&asked, &name, PartitionId::new(index), directory).err().unwrap_or(ErrorCode::None);
+            let error = begin(&cx, &name, PartitionId::new(index), directory).err().unwrap_or(ErrorCode::None);
             AlterReplicaLogDirPartitionResult::default().with_partition_index(index).with_error_code(error.code())
         });
         AlterReplicaLogDirTopicResult::default().with_partitions(partitions.collect()).with_topic_name(name)
@@ -34,8 +34,8 @@ pub(super) async fn handle(asked: Asked, request: AlterReplicaLogDirsRequest) ->
     AlterReplicaLogDirsResponse::default().with_results(topics.collect())
 }
 
-fn begin(asked: &Asked, topic: &str, index: PartitionId, to: Option<&Directory>) -> Result<(), ErrorCode> {
-    let (partitions, image) = (&asked.context.partitions, asked.context.cluster.image());
+fn begin(cx: &RequestContext, topic: &str, index: PartitionId, to: Option<&Directory>) -> Result<(), ErrorCode> {
+    let (partitions, image) = (&cx.server.partitions, cx.server.cluster.image());
     let to = to.ok_or(ErrorCode::LogDirNotFound)?;
     let to = to.index.filter(|_| to.is_writable()).ok_or(ErrorCode::KafkaStorageError)?;
     let known = image.topic(topic).filter(|topic| topic.partition(index).is_some());

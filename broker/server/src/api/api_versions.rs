@@ -5,7 +5,7 @@
 //! the response lists features. Version 3 leaves out features that can have level 0, because Java clients 3.3 to 3.7 fail
 //! on them (KAFKA-17492).
 
-use super::{Asked, Context, TABLE, encode};
+use super::{Context, RequestContext, TABLE, encode};
 use crate::service::{Answer, Call};
 use millrace_protocol::messages::ApiVersionsRequest;
 use millrace_protocol::messages::api_versions_response::{
@@ -23,21 +23,21 @@ pub(super) const FEATURES: &[(&str, i16, i16)] =
 /// The feature whose level is the version of Millrace's metadata. The levels of `metadata.version` stand for releases of Kafka.
 pub(super) const METADATA_VERSION: &str = "millrace.metadata.version";
 
-pub(super) fn handle(asked: Asked, request: ApiVersionsRequest) -> ApiVersionsResponse {
-    if asked.version >= 3 {
+pub(super) fn handle(cx: RequestContext, request: ApiVersionsRequest) -> ApiVersionsResponse {
+    if cx.version >= 3 {
         let (name, version) = (&request.client_software_name, &request.client_software_version);
         if !is_software(name) || !is_software(version) {
             return ApiVersionsResponse::default().with_error_code(ErrorCode::InvalidRequest.code());
         }
-        tracing::debug!(id = asked.connection.id, ?name, ?version, "the client named its software");
+        tracing::debug!(id = cx.connection.id, ?name, ?version, "the client named its software");
     }
     let mut keys: Vec<ApiVersion> = TABLE.iter().map(|api| line(api.key)).collect();
     keys.sort_by_key(|key| key.api_key);
     let response = ApiVersionsResponse::default().with_api_keys(keys);
-    if asked.version < 3 {
+    if cx.version < 3 {
         return response;
     }
-    let may_be_told = |(_, min, _): &&(&'static str, i16, i16)| *min > 0 || asked.version > 3;
+    let may_be_told = |(_, min, _): &&(&'static str, i16, i16)| *min > 0 || cx.version > 3;
     let supported = |(name, min, max): &(&'static str, i16, i16)| {
         SupportedFeatureKey::default()
             .with_name(StrBytes::from_static_str(name))
@@ -50,7 +50,7 @@ pub(super) fn handle(asked: Asked, request: ApiVersionsRequest) -> ApiVersionsRe
             .with_min_version_level(*max)
             .with_max_version_level(*max)
     };
-    let (cluster, image) = (&asked.context.cluster, asked.context.cluster.image());
+    let (cluster, image) = (&cx.server.cluster, cx.server.cluster.image());
     let [known, in_force] = [cluster.max_version(), image.version()].map(|it| (METADATA_VERSION, 1, it.level()));
     let epoch = i64::try_from(image.index()).unwrap_or(0);
     response

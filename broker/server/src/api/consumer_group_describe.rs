@@ -2,7 +2,7 @@
 //!
 //! - Version 1 adds the protocol that each member uses (KIP-1099).
 
-use super::Asked;
+use super::RequestContext;
 use super::group_wire::{ALL_OPERATIONS, number, shared, text};
 use super::once::once;
 use millrace_coordinator::group::records::Partitions;
@@ -14,12 +14,12 @@ use millrace_protocol::messages::consumer_group_describe_response::{
 };
 use millrace_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, GroupId, TopicName};
 
-pub(super) async fn handle(asked: Asked, request: ConsumerGroupDescribeRequest) -> ConsumerGroupDescribeResponse {
+pub(super) async fn handle(cx: RequestContext, request: ConsumerGroupDescribeRequest) -> ConsumerGroupDescribeResponse {
     let ids = once(request.group_ids.iter().map(|group| group.as_str())).into_iter().map(Into::into).collect();
-    let described = asked.context.groups.describe_consumer(ids).await;
-    let image = asked.context.cluster.image();
+    let described = cx.server.groups.describe_consumer(ids).await;
+    let image = cx.server.cluster.image();
     let with_operations = request.include_authorized_operations;
-    let group = |group| wire(group, &image, asked.version, with_operations);
+    let group = |group| wire(group, &image, cx.version, with_operations);
     ConsumerGroupDescribeResponse::default().with_groups(described.into_iter().map(group).collect())
 }
 

@@ -3,7 +3,7 @@
 //!
 //! - Version 1 adds subscriptions by regular expression, and member ids that the client generates (KIP-1082).
 
-use super::Asked;
+use super::RequestContext;
 use super::group_wire::{client_host, code, optional, text};
 use super::list_transactions::LONGEST_PATTERN;
 use millrace_coordinator::group::records::Partitions;
@@ -13,8 +13,11 @@ use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use millrace_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
-pub(super) async fn handle(asked: Asked, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse {
-    let groups = &asked.context.groups;
+pub(super) async fn handle(
+    cx: RequestContext,
+    request: ConsumerGroupHeartbeatRequest,
+) -> ConsumerGroupHeartbeatResponse {
+    let groups = &cx.server.groups;
     if request.subscribed_topic_regex.as_ref().is_some_and(|regex| regex.len() > LONGEST_PATTERN) {
         let reason = format!("The regular expression is longer than {LONGEST_PATTERN} bytes.");
         return ConsumerGroupHeartbeatResponse::default()
@@ -39,9 +42,9 @@ pub(super) async fn handle(asked: Asked, request: ConsumerGroupHeartbeatRequest)
         regex: optional(request.subscribed_topic_regex.as_ref()),
         assignor: optional(request.server_assignor.as_ref()),
         owned,
-        client_id: asked.client_id().to_owned(),
-        client_host: client_host(asked.connection.peer),
-        requires_member_id: asked.version >= 1,
+        client_id: cx.client_id().to_owned(),
+        client_host: client_host(cx.connection.peer),
+        requires_member_id: cx.version >= 1,
         fresh: groups.fresh(),
     };
     match groups.consumer_heartbeat(beat).await {

@@ -3,7 +3,7 @@
 //! Each topic succeeds or fails independently. The new partitions are open when the response is sent. With `validate_only`
 //! the command is only checked against the current metadata.
 
-use super::{Asked, errors, text};
+use super::{RequestContext, errors, text};
 use millrace_config::REPARTITION_PREFIX;
 use millrace_metadata::{ApplyError, Command, CreatedTopic, Image, NewPartitions, Response};
 use millrace_model::NodeId;
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 type Refused = (ErrorCode, Option<String>);
 
-pub(super) async fn handle(asked: Asked, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
+pub(super) async fn handle(cx: RequestContext, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
     if request.timeout_ms <= 0 {
         let failed = |topic: &CreatePartitionsTopic| {
             let result = CreatePartitionsTopicResult::default().with_name(topic.name.clone()).with_error_message(None);
@@ -23,7 +23,7 @@ pub(super) async fn handle(asked: Asked, request: CreatePartitionsRequest) -> Cr
         };
         return CreatePartitionsResponse::default().with_results(request.topics.iter().map(failed).collect());
     }
-    let image = asked.context.cluster.image();
+    let image = cx.server.cluster.image();
     let mut times = BTreeMap::<&str, usize>::new();
     for topic in &request.topics {
         *times.entry(&topic.name).or_default() += 1;
@@ -33,12 +33,12 @@ pub(super) async fn handle(asked: Asked, request: CreatePartitionsRequest) -> Cr
     for topic in &request.topics {
         match times.get_mut(topic.name.as_str()).map_or(0, std::mem::take) {
             0 => {}
-            1 => decided.push((topic, wanted(&image, topic, asked.context.random.u64()))),
+            1 => decided.push((topic, wanted(&image, topic, cx.server.random.u64()))),
             _ => decided.push((topic, Err((ErrorCode::InvalidRequest, Some("Duplicate topic name.".to_owned()))))),
         }
     }
     let topics = decided.iter().filter_map(|(_, wanted)| wanted.as_ref().ok().cloned()).collect();
-    let mut outcomes = extend(&asked, &image, topics, request.validate_only).await.into_iter();
+    let mut outcomes = extend(&cx, &image, topics, request.validate_only).await.into_iter();
     let results = decided.into_iter().map(|(topic, wanted)| {
         let nothing = || Err((ErrorCode::UnknownServerError, None));
         let outcome = wanted.and_then(|_| outcomes.next().unwrap_or_else(nothing));
@@ -70,7 +70,7 @@ fn wanted(image: &Image, topic: &CreatePartitionsTopic, seed: u64) -> Result<New
 }
 
 async fn extend(
-    asked: &Asked,
+    cx: &RequestContext,
     image: &Image,
     topics: Vec<NewPartitions>,
     validate_only: bool,
@@ -80,10 +80,10 @@ async fn extend(
         return topics.iter().map(|topic| image.check_partitions(topic).map_err(refused)).collect();
     }
     let count = topics.len();
-    match asked.context.cluster.propose(Command::CreatePartitions { topics }).await {
+    match cx.server.cluster.propose(Command::CreatePartitions { topics }).await {
         Ok(Response::Created(created)) => {
             let names: Vec<_> = created.iter().flatten().map(|topic| topic.name.as_str()).collect();
-            asked.context.partitions.opened(asked.context.cluster.image().index(), &names).await;
+            cx.server.partitions.opened(cx.server.cluster.image().index(), &names).await;
             created.into_iter().map(|created| created.map_err(refused)).collect()
         }
         Ok(_) => Vec::new(),

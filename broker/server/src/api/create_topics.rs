@@ -5,7 +5,7 @@
 //! partitions of a created topic are open when the response is sent. A timeout of zero or less fails at once, as in Kafka; a
 //! positive one is ignored, because the creation takes milliseconds.
 
-use super::{Asked, Context, errors, text};
+use super::{Context, RequestContext, errors, text};
 use millrace_config::kafka_keys::{KeyError, describe_topic, validate_topic};
 use millrace_metadata::{ApplyError, Command, CreatedTopic, NewTopic, Placement, Response};
 use millrace_model::{NodeId, PartitionId, TopicId};
@@ -22,8 +22,8 @@ const METADATA_TOPIC: &str = "__cluster_metadata";
 
 type Refused = (ErrorCode, String);
 
-pub(super) async fn handle(asked: Asked, request: CreateTopicsRequest) -> CreateTopicsResponse {
-    let context = &asked.context;
+pub(super) async fn handle(cx: RequestContext, request: CreateTopicsRequest) -> CreateTopicsResponse {
+    let context = &cx.server;
     if request.timeout_ms <= 0 {
         // Kafka checks the timeout before it checks the topics.
         let failed = |topic: &CreatableTopic| {
@@ -65,7 +65,7 @@ pub(super) async fn handle(asked: Asked, request: CreateTopicsRequest) -> Create
         };
         let result = CreatableTopicResult::default().with_name(topic.name.clone());
         match outcome {
-            Ok(created) => succeeded(context, result, &created, &config, asked.version),
+            Ok(created) => succeeded(context, result, &created, &config, cx.version),
             Err((code, reason)) => failed(result, code, &reason),
         }
     });
@@ -87,31 +87,31 @@ pub(super) fn default_topic(context: &Context, name: &str) -> NewTopic {
     NewTopic { id, name: name.to_owned(), placement, config: BTreeMap::new(), attachments: Vec::new() }
 }
 
-fn new_topic(context: &Context, asked: &CreatableTopic) -> Result<NewTopic, Refused> {
-    if asked.name.as_str() == METADATA_TOPIC {
+fn new_topic(context: &Context, requested: &CreatableTopic) -> Result<NewTopic, Refused> {
+    if requested.name.as_str() == METADATA_TOPIC {
         return refuse("Creation of internal topic __cluster_metadata is prohibited.");
     }
-    let mut topic = default_topic(context, &asked.name);
-    topic.config = config(asked).map_err(|error| (ErrorCode::InvalidConfig, error.to_string()))?;
-    if asked.assignments.is_empty() {
+    let mut topic = default_topic(context, &requested.name);
+    topic.config = config(requested).map_err(|error| (ErrorCode::InvalidConfig, error.to_string()))?;
+    if requested.assignments.is_empty() {
         if let Placement::Spread { partitions, factor, .. } = &mut topic.placement {
-            if asked.num_partitions != -1 {
-                *partitions = asked.num_partitions;
+            if requested.num_partitions != -1 {
+                *partitions = requested.num_partitions;
             }
-            if asked.replication_factor != -1 {
-                *factor = asked.replication_factor;
+            if requested.replication_factor != -1 {
+                *factor = requested.replication_factor;
             }
         }
         return Ok(topic);
     }
-    if asked.replication_factor != -1 {
+    if requested.replication_factor != -1 {
         return refuse("A manual partition assignment was specified, but replication factor was not set to -1.");
     }
-    if asked.num_partitions != -1 {
+    if requested.num_partitions != -1 {
         return refuse("A manual partition assignment was specified, but numPartitions was not set to -1.");
     }
     let mut assigned = BTreeMap::new();
-    for partition in &asked.assignments {
+    for partition in &requested.assignments {
         let nodes = partition.broker_ids.iter().map(|id| NodeId::new(id.0)).collect();
         if assigned.insert(PartitionId::new(partition.partition_index), nodes).is_some() {
             let reason =
@@ -123,13 +123,13 @@ fn new_topic(context: &Context, asked: &CreatableTopic) -> Result<NewTopic, Refu
     Ok(topic)
 }
 
-fn config(asked: &CreatableTopic) -> Result<BTreeMap<String, String>, KeyError> {
-    let nulls = asked.configs.iter().filter(|config| config.value.is_none()).map(|config| config.name.as_str());
+fn config(requested: &CreatableTopic) -> Result<BTreeMap<String, String>, KeyError> {
+    let nulls = requested.configs.iter().filter(|config| config.value.is_none()).map(|config| config.name.as_str());
     let nulls: Vec<&str> = nulls.collect();
     if !nulls.is_empty() {
         return Err(KeyError::Null { names: nulls.join(",") });
     }
-    let named = asked.configs.iter();
+    let named = requested.configs.iter();
     let set = named.filter_map(|config| Some((config.name.to_string(), config.value.as_ref()?.to_string())));
     let set: BTreeMap<String, String> = set.collect();
     validate_topic(&set)?;
@@ -144,7 +144,7 @@ async fn create(
     if topics.is_empty() {
         return Vec::new();
     }
-    let asked = topics.len();
+    let count = topics.len();
     let command = Command::CreateTopics { topics };
     let response = if validate_only {
         let image = context.cluster.image();
@@ -167,7 +167,7 @@ async fn create(
             created.into_iter().map(|created| created.map_err(refused)).collect()
         }
         Ok(_) => Vec::new(),
-        Err(refused) => vec![Err(refused); asked],
+        Err(refused) => vec![Err(refused); count],
     }
 }
 

@@ -3,7 +3,7 @@
 //! The response waits for the in-sync followers, up to `timeout_ms` (KIP-107).
 
 use super::list_offsets::missing;
-use super::{Asked, errors};
+use super::{RequestContext, errors};
 use millrace_metadata::is_internal_topic;
 use millrace_model::PartitionId;
 use millrace_partition::{DeleteRecordsError, PartitionHandle};
@@ -17,11 +17,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-pub(super) async fn handle(asked: Asked, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+pub(super) async fn handle(cx: RequestContext, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let (mut found, mut topics) = (Vec::new(), Vec::new());
     for (topic, partitions) in each_once(&request.topics) {
         let results =
-            partitions.into_iter().map(|(index, offset)| match partition(&asked, topic, PartitionId::new(index)) {
+            partitions.into_iter().map(|(index, offset)| match partition(&cx, topic, PartitionId::new(index)) {
                 Ok(partition) => {
                     found.push((partition, offset));
                     response(index, Ok(0))
@@ -33,7 +33,7 @@ pub(super) async fn handle(asked: Asked, request: DeleteRecordsRequest) -> Delet
     let results = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
     let results = results.filter(|result| result.error_code == ErrorCode::None.code());
     let until = Instant::now() + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-    let deleted = asked.context.partitions.delete_records(found.clone()).await;
+    let deleted = cx.server.partitions.delete_records(found.clone()).await;
     for ((result, outcome), (partition, _)) in results.collect::<Vec<_>>().into_iter().zip(deleted).zip(found) {
         let outcome = match outcome {
             Ok(start) => match timeout_at(until, partition.deleted_everywhere(start)).await {
@@ -58,12 +58,12 @@ fn each_once(topics: &[DeleteRecordsTopic]) -> BTreeMap<&TopicName, BTreeMap<i32
     wanted
 }
 
-fn partition(asked: &Asked, topic: &str, index: PartitionId) -> Result<PartitionHandle, ErrorCode> {
-    if asked.context.cluster.image().topic(topic).is_some_and(|topic| topic.view_of.is_some()) {
+fn partition(cx: &RequestContext, topic: &str, index: PartitionId) -> Result<PartitionHandle, ErrorCode> {
+    if cx.server.cluster.image().topic(topic).is_some_and(|topic| topic.view_of.is_some()) {
         return Err(ErrorCode::InvalidRequest);
     }
-    match asked.context.partitions.topic_named(topic).and_then(|topic| topic.get(index).cloned()) {
-        None => Err(missing(asked, topic, index)),
+    match cx.server.partitions.topic_named(topic).and_then(|topic| topic.get(index).cloned()) {
+        None => Err(missing(cx, topic, index)),
         Some(_) if is_internal_topic(topic) => Err(ErrorCode::InvalidTopicException),
         Some(handle) => Ok(handle),
     }

@@ -2,7 +2,7 @@
 //!
 //! Up to version 5 the request names topics; from version 6 on it identifies each by name or by id, but not by both.
 
-use super::{Asked, errors, text};
+use super::{RequestContext, errors, text};
 use millrace_metadata::{Command, Image, MetadataVersion, Response};
 use millrace_model::TopicId;
 use millrace_protocol::messages::TopicName;
@@ -19,10 +19,10 @@ struct Given {
     outcome: Result<TopicId, (ErrorCode, String)>,
 }
 
-pub(super) async fn handle(asked: Asked, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
-    let context = &asked.context;
+pub(super) async fn handle(cx: RequestContext, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
+    let context = &cx.server;
     let image = context.cluster.image();
-    let given: Vec<Given> = if asked.version >= 6 {
+    let given: Vec<Given> = if cx.version >= 6 {
         request.topics.iter().map(|topic| given(&image, topic)).collect()
     } else {
         request.topic_names.iter().map(|name| named(&image, name)).collect()
@@ -34,12 +34,12 @@ pub(super) async fn handle(asked: Asked, request: DeleteTopicsRequest) -> Delete
     }
     let given = refuse_doubles(given);
     if !context.settings.delete_topics {
-        let code = if asked.version < 3 { ErrorCode::InvalidRequest } else { ErrorCode::TopicDeletionDisabled };
+        let code = if cx.version < 3 { ErrorCode::InvalidRequest } else { ErrorCode::TopicDeletionDisabled };
         let results = given.into_iter().map(|given| result(given.name, given.id, code, "Topic deletion is disabled."));
         return DeleteTopicsResponse::default().with_responses(results.collect());
     }
     let given = refuse_used(&image, given);
-    let mut deleted = delete(&asked, ids(&given)).await.into_iter();
+    let mut deleted = delete(&cx, ids(&given)).await.into_iter();
     let results = given.into_iter().map(|given| {
         let outcome = given.outcome.and_then(|id| match deleted.next() {
             Some(Ok(name)) => Ok((id, name)),
@@ -122,15 +122,15 @@ fn given(image: &Image, topic: &DeleteTopicState) -> Given {
 }
 
 /// Deletes topics. Returns their names, in the order of the ids.
-async fn delete(asked: &Asked, topics: Vec<TopicId>) -> Vec<Result<StrBytes, (ErrorCode, String)>> {
+async fn delete(cx: &RequestContext, topics: Vec<TopicId>) -> Vec<Result<StrBytes, (ErrorCode, String)>> {
     if topics.is_empty() {
         return Vec::new();
     }
     let count = topics.len();
-    match asked.context.cluster.propose(Command::DeleteTopics { topics }).await {
+    match cx.server.cluster.propose(Command::DeleteTopics { topics }).await {
         Ok(Response::Deleted(deleted)) => {
-            let index = asked.context.cluster.image().index();
-            asked.context.partitions.in_line_with(index).await;
+            let index = cx.server.cluster.image().index();
+            cx.server.partitions.in_line_with(index).await;
             let refused = |error| (errors::apply(&error), error.to_string());
             deleted.into_iter().map(|deleted| deleted.map(|it| text(it.name)).map_err(refused)).collect()
         }

@@ -3,7 +3,7 @@
 //! Version 1 adds the type of endpoints to describe (brokers or controllers), version 2 fenced brokers.
 
 use super::metadata::{CLUSTER_OPERATIONS, NOT_ASKED, controller};
-use super::{Asked, text};
+use super::{RequestContext, text};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
 use millrace_protocol::messages::{BrokerId, DescribeClusterRequest};
@@ -11,7 +11,7 @@ use millrace_protocol::messages::{BrokerId, DescribeClusterRequest};
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-pub(super) async fn handle(asked: Asked, request: DescribeClusterRequest) -> DescribeClusterResponse {
+pub(super) async fn handle(cx: RequestContext, request: DescribeClusterRequest) -> DescribeClusterResponse {
     let response = DescribeClusterResponse::default();
     match request.endpoint_type {
         BROKERS => {}
@@ -26,7 +26,7 @@ pub(super) async fn handle(asked: Asked, request: DescribeClusterRequest) -> Des
                 .with_error_message(Some(text(format!("Unsupported endpoint type {other}"))));
         }
     }
-    let image = asked.context.cluster.image();
+    let image = cx.server.cluster.image();
     let brokers = image.brokers().filter(|broker| request.include_fenced_brokers || !broker.fenced).map(|broker| {
         DescribeClusterBroker::default()
             .with_broker_id(BrokerId(broker.id().get()))
@@ -38,7 +38,7 @@ pub(super) async fn handle(asked: Asked, request: DescribeClusterRequest) -> Des
     let operations = if request.include_cluster_authorized_operations { CLUSTER_OPERATIONS } else { NOT_ASKED };
     response
         .with_cluster_id(text(image.cluster_id().unwrap_or_default()))
-        .with_controller_id(controller(&asked.context, &image))
+        .with_controller_id(controller(&cx.server, &image))
         .with_brokers(brokers.collect())
         .with_cluster_authorized_operations(operations)
 }

@@ -5,7 +5,7 @@
 
 use super::config_change::{BROKER, GROUP, TOPIC};
 use super::errors::INVALID_REQUEST;
-use super::{Asked, text};
+use super::{RequestContext, text};
 use millrace_config::kafka_keys::{
     BrokerKeys, Entry, describe_broker, describe_cluster, describe_group, describe_topic,
 };
@@ -24,9 +24,9 @@ const MOST_MEMORY: usize = 256 << 20;
 /// The memory of one config or synonym besides its texts.
 const OVERHEAD: usize = 200;
 
-pub(super) async fn handle(asked: Asked, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
-    let image = asked.context.cluster.image();
-    let keys = asked.context.keys_in(&image);
+pub(super) async fn handle(cx: RequestContext, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
+    let image = cx.server.cluster.image();
+    let keys = cx.server.keys_in(&image);
     let (mut seen, mut results, mut memory) = (BTreeSet::new(), Vec::new(), 0);
     for resource in &request.resources {
         // Kafka, too, describes a resource once that is named twice.
@@ -38,7 +38,7 @@ pub(super) async fn handle(asked: Asked, request: DescribeConfigsRequest) -> Des
             tokio::task::yield_now().await;
         }
         let described = match memory {
-            ..MOST_MEMORY => entries(&asked, &image, &keys, resource),
+            ..MOST_MEMORY => entries(&cx, &image, &keys, resource),
             _ => Err((ErrorCode::InvalidRequest, "The request names too many resources.".to_owned())),
         };
         let result = DescribeConfigsResult::default()
@@ -50,7 +50,7 @@ pub(super) async fn handle(asked: Asked, request: DescribeConfigsRequest) -> Des
                     resource.configuration_keys.iter().flatten().map(|key| key.as_str()).collect();
                 let entries = entries.into_iter().filter(|entry| named.is_empty() || named.contains(entry.name));
                 let entries = entries.inspect(|entry| memory += size(entry));
-                let configs = entries.map(|entry| config(entry, &request, asked.version)).collect();
+                let configs = entries.map(|entry| config(entry, &request, cx.version)).collect();
                 result.with_configs(configs).with_error_message(Some(text("")))
             }
             Err((code, reason)) => result.with_error_code(code.code()).with_error_message(Some(text(reason))),
@@ -66,12 +66,12 @@ fn size(entry: &Entry) -> usize {
 }
 
 fn entries(
-    asked: &Asked,
+    cx: &RequestContext,
     image: &Image,
     keys: &BrokerKeys,
     resource: &DescribeConfigsResource,
 ) -> Result<Vec<Entry>, (ErrorCode, String)> {
-    let context = &asked.context;
+    let context = &cx.server;
     let name = resource.resource_name.as_str();
     let broken = |error: millrace_config::kafka_keys::KeyError| (ErrorCode::InvalidConfig, error.to_string());
     match resource.resource_type {

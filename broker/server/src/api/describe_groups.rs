@@ -3,7 +3,7 @@
 //! - Version 3 adds the authorized operations, 4 group instance ids. From version 6 on a missing group is an error with
 //!   GROUP_ID_NOT_FOUND and a message (KIP-1043); in older versions it is a group in state Dead.
 
-use super::Asked;
+use super::RequestContext;
 use super::group_wire::{ALL_OPERATIONS, number, shared, text};
 use super::once::once;
 use millrace_coordinator::group::{GroupDescription, GroupError, MemberDescription};
@@ -11,11 +11,11 @@ use millrace_protocol::StrBytes;
 use millrace_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use millrace_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, GroupId};
 
-pub(super) async fn handle(asked: Asked, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
+pub(super) async fn handle(cx: RequestContext, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
     let ids = once(request.groups.iter().map(|group| group.as_str())).into_iter().map(Into::into).collect();
-    let described = asked.context.groups.describe(ids).await;
+    let described = cx.server.groups.describe(ids).await;
     let with_operations = request.include_authorized_operations;
-    let group = |group| wire(group, asked.version, with_operations);
+    let group = |group| wire(group, cx.version, with_operations);
     DescribeGroupsResponse::default().with_groups(described.into_iter().map(group).collect())
 }
 

@@ -3,7 +3,7 @@
 //! A directory that has failed or is full has the error KAFKA_STORAGE_ERROR. Version 4 adds the size of its volume (KIP-827). Version 5 adds whether the directory is
 //! cordoned, which is always false.
 
-use super::{Asked, Context, refuse, text};
+use super::{Context, RequestContext, refuse, text};
 use crate::service::{Answer, Call, Outcome};
 use millrace_partition::{Directory, Location, PartitionHandle};
 use millrace_protocol::log_dirs::encode_log_dirs;
@@ -17,22 +17,23 @@ use std::sync::Arc;
 
 /// Encodes the response itself, because kafka-protocol does not know version 5.
 pub(super) fn handle(context: &Arc<Context>, call: Call) -> Answer {
-    let Call { header, body, mut out, connection } = call;
+    let Call { header, body, mut out, caller, connection } = call;
     let (key, version) = (header.key, header.version);
     let request = match decode::<DescribeLogDirsRequest>(body, version) {
         Ok(request) => request,
         Err(error) => return refuse(format!("{key} version {version}: {error}")),
     };
-    let asked = Asked { context: Arc::clone(context), key, version, client_id: header.client_id, connection };
+    let cx =
+        RequestContext { server: Arc::clone(context), caller, key, version, client_id: header.client_id, connection };
     Answer::Later(Box::pin(async move {
-        match encode_log_dirs(&mut out, version, header.correlation_id, &describe(&asked, request).await) {
+        match encode_log_dirs(&mut out, version, header.correlation_id, &describe(&cx, request).await) {
             Ok(()) => Outcome::Reply(out.into()),
             Err(error) => Outcome::Close(error.to_string()),
         }
     }))
 }
 
-async fn describe(asked: &Asked, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
+async fn describe(cx: &RequestContext, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     let wanted = request.topics.map(|topics| {
         let mut wanted = BTreeMap::<String, BTreeSet<i32>>::new();
         for topic in topics {
@@ -40,14 +41,14 @@ async fn describe(asked: &Asked, request: DescribeLogDirsRequest) -> DescribeLog
         }
         wanted
     });
-    let mut replicas = asked.context.partitions.all();
+    let mut replicas = cx.server.partitions.all();
     if let Some(wanted) = wanted {
         replicas
             .retain(|it| wanted.get(&**it.topic()).is_some_and(|partitions| partitions.contains(&it.index().get())));
     }
-    let directories = asked.context.partitions.directories().await;
+    let directories = cx.server.partitions.directories().await;
     let replicas: Vec<_> = replicas.into_iter().map(|replica| (replica.location(), replica)).collect();
-    let results = directories.iter().map(|directory| describe_one(directory, &replicas, asked.version));
+    let results = directories.iter().map(|directory| describe_one(directory, &replicas, cx.version));
     DescribeLogDirsResponse::default().with_results(results.collect())
 }
 

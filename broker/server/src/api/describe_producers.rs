@@ -2,23 +2,23 @@
 
 use super::list_offsets::missing;
 use super::once::each_topic_once;
-use super::{Asked, errors, text};
+use super::{RequestContext, errors, text};
 use millrace_model::{Offset, PartitionId};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
 use millrace_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
 use millrace_storage::ProducerFacts;
 
-pub(super) async fn handle(asked: Asked, request: DescribeProducersRequest) -> DescribeProducersResponse {
+pub(super) async fn handle(cx: RequestContext, request: DescribeProducersRequest) -> DescribeProducersResponse {
     let mut topics = Vec::with_capacity(request.topics.len());
     let named = request.topics.into_iter().map(|topic| (topic.name, topic.partition_indexes));
     for (name, indexes) in each_topic_once(named) {
-        let is_known = asked.context.cluster.image().topic(&name).is_some();
+        let is_known = cx.server.cluster.image().topic(&name).is_some();
         let unknown = (!is_known).then(|| text("This server does not host this topic-partition."));
         let mut partitions = Vec::with_capacity(indexes.len());
         for index in indexes {
             let response = PartitionResponse::default().with_partition_index(index);
-            partitions.push(match producers(&asked, &name, PartitionId::new(index)) {
+            partitions.push(match producers(&cx, &name, PartitionId::new(index)) {
                 Ok(producers) => response.with_active_producers(producers),
                 // Kafka sends a message only if the topic is missing.
                 Err(error) => response.with_error_code(error.code()).with_error_message(unknown.clone()),
@@ -29,9 +29,9 @@ pub(super) async fn handle(asked: Asked, request: DescribeProducersRequest) -> D
     DescribeProducersResponse::default().with_topics(topics)
 }
 
-fn producers(asked: &Asked, topic: &str, index: PartitionId) -> Result<Vec<ProducerState>, ErrorCode> {
-    let found = asked.context.partitions.source_named(topic).and_then(|topic| topic.replica(index).cloned());
-    let Some(partition) = found else { return Err(missing(asked, topic, index)) };
+fn producers(cx: &RequestContext, topic: &str, index: PartitionId) -> Result<Vec<ProducerState>, ErrorCode> {
+    let found = cx.server.partitions.source_named(topic).and_then(|topic| topic.replica(index).cloned());
+    let Some(partition) = found else { return Err(missing(cx, topic, index)) };
     let producers = partition.producers().map_err(|error| errors::append(&error))?;
     Ok(producers.into_iter().map(state).collect())
 }

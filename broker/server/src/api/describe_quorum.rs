@@ -3,7 +3,7 @@
 //! Only the controller knows how far the others are, so every other broker asks it. Version 1 adds the times of the replicas (KIP-836), version 2 their
 //! directories and addresses (KIP-853). Nodes without a vote are observers.
 
-use super::{Asked, text};
+use super::{RequestContext, text};
 use millrace_cluster::{QuorumStatus, ReplicaStatus};
 use millrace_config::HostPort;
 use millrace_model::Timestamp;
@@ -21,20 +21,20 @@ pub(super) const LISTENER: &str = "CONTROLLER";
 /// The time for the response of the controller.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) async fn handle(asked: Asked, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
+pub(super) async fn handle(cx: RequestContext, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
     if !is_about_metadata(&request) {
         return unknown(&request);
     }
-    let cluster = &asked.context.cluster;
+    let cluster = &cx.server.cluster;
     if let Some(status) = cluster.quorum_status() {
-        return describe(&asked, &status);
+        return describe(&cx, &status);
     }
     // Another node has taken this one for the controller. It will ask again.
-    if asked.connection.node().is_none()
+    if cx.caller.node().is_none()
         && let Some((controller, address)) = cluster.controller_address()
     {
         match cluster.peers().ask((controller, &address), &request, CONTROLLER_TIMEOUT).await {
-            Ok(response) => return for_version(asked.version, response),
+            Ok(response) => return for_version(cx.version, response),
             Err(error) => tracing::debug!(%error, "the controller does not describe the quorum"),
         }
     }
@@ -77,21 +77,21 @@ fn metadata_log(partition: PartitionData) -> DescribeQuorumResponse {
     DescribeQuorumResponse::default().with_topics(vec![topic])
 }
 
-fn describe(asked: &Asked, status: &QuorumStatus) -> DescribeQuorumResponse {
-    let now = asked.context.clock.now();
+fn describe(cx: &RequestContext, status: &QuorumStatus) -> DescribeQuorumResponse {
+    let now = cx.server.clock.now();
     let of = |is_voter| {
         let replicas = status.replicas.iter().filter(move |replica| replica.is_voter == is_voter);
         replicas.map(|replica| state(replica, now)).collect()
     };
     let partition = PartitionData::default()
         .with_partition_index(METADATA.1)
-        .with_leader_id(BrokerId(asked.context.node.get()))
+        .with_leader_id(BrokerId(cx.server.node.get()))
         .with_leader_epoch(i32::try_from(status.term).unwrap_or(i32::MAX))
         .with_high_watermark(offset(Some(status.committed)))
         .with_current_voters(of(true))
         .with_observers(of(false));
     let voters = status.replicas.iter().filter(|replica| replica.is_voter);
-    for_version(asked.version, metadata_log(partition).with_nodes(voters.filter_map(node).collect()))
+    for_version(cx.version, metadata_log(partition).with_nodes(voters.filter_map(node).collect()))
 }
 
 fn offset(end: Option<u64>) -> i64 {

@@ -4,7 +4,7 @@
 //! If there are more, `next_cursor` is the beginning of the next page.
 
 use super::metadata::{NOT_ASKED, TOPIC_OPERATIONS};
-use super::{Asked, text};
+use super::{RequestContext, text};
 use millrace_metadata::{Image, Partition, Topic};
 use millrace_model::{NodeId, PartitionId};
 use millrace_protocol::ErrorCode;
@@ -15,8 +15,11 @@ use millrace_protocol::messages::describe_topic_partitions_response::{
 use millrace_protocol::messages::{BrokerId, DescribeTopicPartitionsRequest, TopicName};
 use std::collections::BTreeSet;
 
-pub(super) async fn handle(asked: Asked, request: DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
-    let image = asked.context.cluster.image();
+pub(super) async fn handle(
+    cx: RequestContext,
+    request: DescribeTopicPartitionsRequest,
+) -> DescribeTopicPartitionsResponse {
+    let image = cx.server.cluster.image();
     let mut names: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
     if request.topics.is_empty() {
         names = image.topics().map(|topic| topic.name.as_str()).collect();
@@ -29,7 +32,7 @@ pub(super) async fn handle(asked: Asked, request: DescribeTopicPartitionsRequest
         let refused = names.iter().map(|name| refused(name, ErrorCode::InvalidRequest, NOT_ASKED));
         return DescribeTopicPartitionsResponse::default().with_topics(refused.collect());
     }
-    let limit = asked.context.settings.describe_partitions_limit;
+    let limit = cx.server.settings.describe_partitions_limit;
     let mut room = usize::try_from(request.response_partition_limit.clamp(1, i32::try_from(limit).unwrap_or(i32::MAX)))
         .unwrap_or(1);
     let mut topics = Vec::new();

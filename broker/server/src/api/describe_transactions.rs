@@ -1,17 +1,17 @@
 //! DescribeTransactions (65), version 0: returns the producer, the state and the partitions of transactional ids.
 
 use super::once::once;
-use super::{Asked, text, txn_wire};
+use super::{RequestContext, text, txn_wire};
 use millrace_coordinator::txn::TxnDescription;
 use millrace_protocol::messages::describe_transactions_response::{TopicData, TransactionState};
 use millrace_protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, ProducerId, TopicName, TransactionalId,
 };
 
-pub(super) async fn handle(asked: Asked, request: DescribeTransactionsRequest) -> DescribeTransactionsResponse {
+pub(super) async fn handle(cx: RequestContext, request: DescribeTransactionsRequest) -> DescribeTransactionsResponse {
     let mut states = Vec::with_capacity(request.transactional_ids.len());
     for id in once(&request.transactional_ids) {
-        states.push(match asked.context.transactions.describe(id.as_str().into()).await {
+        states.push(match cx.server.transactions.describe(id.as_str().into()).await {
             Ok(txn) => state(&txn),
             Err(error) => TransactionState::default()
                 .with_transactional_id(id.clone())

@@ -4,7 +4,7 @@
 //! are asked for, and those that need no election are left out of the response.
 
 use super::once::each_topic_once;
-use super::{Asked, errors, text};
+use super::{RequestContext, errors, text};
 use millrace_metadata::{Command, ElectionKind, Image, Response};
 use millrace_model::{PartitionId, TopicPartition};
 use millrace_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
@@ -24,8 +24,8 @@ type Wanted = Vec<(TopicName, Vec<i32>)>;
 /// The result of a partition, by its topic and index.
 type Results = BTreeMap<TopicPartition, (ErrorCode, Option<StrBytes>)>;
 
-pub(super) async fn handle(asked: Asked, request: ElectLeadersRequest) -> ElectLeadersResponse {
-    let context = &asked.context;
+pub(super) async fn handle(cx: RequestContext, request: ElectLeadersRequest) -> ElectLeadersResponse {
+    let context = &cx.server;
     let wanted = request.topic_partitions.map(|topics| {
         let named = topics.into_iter().map(|topic| (topic.topic, topic.partitions));
         each_topic_once(named)
@@ -35,11 +35,11 @@ pub(super) async fn handle(asked: Asked, request: ElectLeadersRequest) -> ElectL
         UNCLEAN => ElectionKind::Unclean,
         other => {
             let reason = format!("Unknown election type {other}");
-            return refuse(asked.version, wanted, ErrorCode::InvalidRequest, &reason);
+            return refuse(cx.version, wanted, ErrorCode::InvalidRequest, &reason);
         }
     };
     if request.timeout_ms <= 0 {
-        return refuse(asked.version, wanted, ErrorCode::RequestTimedOut, "The request timed out.");
+        return refuse(cx.version, wanted, ErrorCode::RequestTimedOut, "The request timed out.");
     }
     let image = context.cluster.image();
     let partitions = wanted.as_ref().map(|wanted| known(&image, wanted));
@@ -48,8 +48,8 @@ pub(super) async fn handle(asked: Asked, request: ElectLeadersRequest) -> ElectL
             Ok(_) => (at, (ErrorCode::None, None)),
             Err(error) => (at, (errors::apply(&error), Some(text(error.to_string())))),
         }),
-        Ok(_) => return refuse(asked.version, wanted, ErrorCode::UnknownServerError, "The election has no result."),
-        Err(error) => return refuse(asked.version, wanted, errors::propose(&error), &error.to_string()),
+        Ok(_) => return refuse(cx.version, wanted, ErrorCode::UnknownServerError, "The election has no result."),
+        Err(error) => return refuse(cx.version, wanted, errors::propose(&error), &error.to_string()),
     };
     let results: Results = results.collect();
     context.partitions.in_line_with(context.cluster.image().index()).await;

@@ -5,28 +5,28 @@
 //!   TRANSACTION_ABORTABLE. From version 5 on every transaction has an epoch of its own, and the response contains the
 //!   producer id and the epoch of the next one (KIP-890).
 
-use super::Asked;
+use super::RequestContext;
 use super::txn_wire::{code_since, producer};
 use millrace_coordinator::txn::{EndTxn, TxnVersion};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 
-pub(super) async fn handle(asked: Asked, request: EndTxnRequest) -> EndTxnResponse {
-    if asked.is_foreign_transaction(&request.transactional_id) {
+pub(super) async fn handle(cx: RequestContext, request: EndTxnRequest) -> EndTxnResponse {
+    if cx.is_foreign_transaction(&request.transactional_id) {
         return EndTxnResponse::default().with_error_code(ErrorCode::TransactionalIdAuthorizationFailed.code());
     }
     let ask = EndTxn {
         id: request.transactional_id.as_str().into(),
         producer: producer(request.producer_id.0, request.producer_epoch),
         commit: request.committed,
-        version: if asked.version >= 5 { TxnVersion::V2 } else { TxnVersion::V0 },
+        version: if cx.version >= 5 { TxnVersion::V2 } else { TxnVersion::V0 },
         fresh: None,
     };
-    match asked.context.transactions.end(ask).await {
-        Ok(producer) if asked.version >= 5 => EndTxnResponse::default()
+    match cx.server.transactions.end(ask).await {
+        Ok(producer) if cx.version >= 5 => EndTxnResponse::default()
             .with_producer_id(ProducerId(producer.id.get()))
             .with_producer_epoch(producer.epoch.get()),
         Ok(_) => EndTxnResponse::default(),
-        Err(error) => EndTxnResponse::default().with_error_code(code_since(2, asked.version, error).code()),
+        Err(error) => EndTxnResponse::default().with_error_code(code_since(2, cx.version, error).code()),
     }
 }

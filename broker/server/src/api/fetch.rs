@@ -25,6 +25,7 @@ use crate::log_read::{Batches, LogRead};
 use crate::service::{Answer, Call, ConnectionInfo, Outcome, Region, Reply};
 use bytes::{Bytes, BytesMut};
 use futures::future::OptionFuture;
+use millrace_access::Caller;
 use millrace_metadata::{BrokerEpoch, FollowerFetch};
 use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId, TopicPartition};
 use millrace_partition::{PartitionHandle, Partitions, TopicPartitions, Waiter};
@@ -139,7 +140,7 @@ struct ReadLimits {
 }
 
 pub(super) fn handle(context: &Arc<Context>, call: Call) -> Answer {
-    let Call { header, body, out, connection } = call;
+    let Call { header, body, out, caller, connection } = call;
     let version = header.version;
     let request: FetchRequest = match decode(body, version) {
         Ok(request) => request,
@@ -154,8 +155,8 @@ pub(super) fn handle(context: &Arc<Context>, call: Call) -> Answer {
         }
     };
     let limit = context.settings.fetch_max_bytes;
-    let follower = follower(&request, &connection);
-    let served_by = if follower.is_some() { ServedBy::Leader } else { ServedBy::of(context, &connection, &request) };
+    let follower = follower(&request, &caller);
+    let served_by = if follower.is_some() { ServedBy::Leader } else { ServedBy::of(context, &caller, &request) };
     let fetch = FetchOperation {
         context: Arc::clone(context),
         connection,
@@ -189,9 +190,9 @@ pub(super) fn handle(context: &Arc<Context>, call: Call) -> Answer {
 }
 
 /// Returns the follower that sent the request. Clients cannot pass for followers.
-fn follower(request: &FetchRequest, connection: &ConnectionInfo) -> Option<BrokerEpoch> {
+fn follower(request: &FetchRequest, caller: &Caller) -> Option<BrokerEpoch> {
     let replica = &request.replica_state;
-    let id = connection.node().filter(|node| node.get() == replica.replica_id.0)?;
+    let id = caller.node().filter(|node| node.get() == replica.replica_id.0)?;
     Some(BrokerEpoch { id, epoch: u64::try_from(replica.replica_epoch).unwrap_or(0) })
 }
 

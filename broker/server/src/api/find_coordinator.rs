@@ -6,7 +6,7 @@
 use super::errors::INVALID_REQUEST;
 use super::group_wire::{code, text};
 use super::once::once;
-use super::{Asked, txn_wire};
+use super::{RequestContext, txn_wire};
 use millrace_protocol::messages::find_coordinator_response::Coordinator;
 use millrace_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use millrace_protocol::{ErrorCode, StrBytes};
@@ -15,18 +15,18 @@ const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 
-pub(super) async fn handle(asked: Asked, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
-    asked.context.cluster.await_failover().await;
-    if asked.version >= 4 {
+pub(super) async fn handle(cx: RequestContext, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
+    cx.server.cluster.await_failover().await;
+    if cx.version >= 4 {
         let keys = once(&request.coordinator_keys);
         let mut found = Vec::with_capacity(keys.len());
         for key in keys {
-            let coordinator = find(&asked, request.key_type, key).await;
+            let coordinator = find(&cx, request.key_type, key).await;
             found.push(coordinator.with_key(key.clone()));
         }
         return FindCoordinatorResponse::default().with_coordinators(found);
     }
-    let found = find(&asked, request.key_type, &request.key).await;
+    let found = find(&cx, request.key_type, &request.key).await;
     let message = match ErrorCode::from_code(found.error_code) {
         Some(ErrorCode::None) => Some(StrBytes::from_static_str("NONE")),
         _ => found.error_message,
@@ -39,7 +39,7 @@ pub(super) async fn handle(asked: Asked, request: FindCoordinatorRequest) -> Fin
         .with_port(found.port)
 }
 
-async fn find(asked: &Asked, key_type: i8, key: &StrBytes) -> Coordinator {
+async fn find(cx: &RequestContext, key_type: i8, key: &StrBytes) -> Coordinator {
     let nowhere = |error: ErrorCode, message: &'static str| {
         Coordinator::default()
             .with_error_code(error as i16)
@@ -48,19 +48,19 @@ async fn find(asked: &Asked, key_type: i8, key: &StrBytes) -> Coordinator {
             .with_port(-1)
     };
     let node = match key_type {
-        GROUP => asked.context.groups.coordinator_of(key).await.map_err(code),
-        TRANSACTION => asked.context.transactions.coordinator_of(key).await.map_err(txn_wire::code),
+        GROUP => cx.server.groups.coordinator_of(key).await.map_err(code),
+        TRANSACTION => cx.server.transactions.coordinator_of(key).await.map_err(txn_wire::code),
         SHARE => return nowhere(ErrorCode::InvalidRequest, ""),
         _ => return nowhere(ErrorCode::InvalidRequest, INVALID_REQUEST),
     };
     let node = match node {
-        Ok(node) if node == asked.context.node && asked.context.sends_away(&asked.connection) => {
+        Ok(node) if node == cx.server.node && cx.server.sends_away(&cx.caller) => {
             return nowhere(ErrorCode::CoordinatorNotAvailable, "");
         }
         Ok(node) => node,
         Err(error) => return nowhere(error, ""),
     };
-    match asked.context.cluster.image().broker(node) {
+    match cx.server.cluster.image().broker(node) {
         Some(broker) => Coordinator::default()
             .with_error_message(Some(Default::default()))
             .with_node_id(BrokerId(node.get()))

@@ -2,14 +2,14 @@
 //!
 //! - Version 3 adds group instance ids.
 
-use super::Asked;
+use super::RequestContext;
 use super::group_wire::{number, optional};
 use millrace_coordinator::group::Heartbeat;
 use millrace_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
-pub(super) async fn handle(asked: Asked, request: HeartbeatRequest) -> HeartbeatResponse {
-    let beat = asked
-        .context
+pub(super) async fn handle(cx: RequestContext, request: HeartbeatRequest) -> HeartbeatResponse {
+    let beat = cx
+        .server
         .groups
         .heartbeat(Heartbeat {
             group: request.group_id.as_str().into(),

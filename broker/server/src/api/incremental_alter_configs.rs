@@ -3,21 +3,24 @@
 //! An operation sets or deletes a config, or appends to or subtracts from a list (KIP-339). Log levels and client metrics are
 //! not supported as resource types.
 
-use super::Asked;
+use super::RequestContext;
 use super::config_change::{self, Change, ConfigOp};
 use millrace_protocol::messages::IncrementalAlterConfigsRequest;
 use millrace_protocol::messages::incremental_alter_configs_response::{
     AlterConfigsResourceResponse, IncrementalAlterConfigsResponse,
 };
 
-pub(super) async fn handle(asked: Asked, request: IncrementalAlterConfigsRequest) -> IncrementalAlterConfigsResponse {
+pub(super) async fn handle(
+    cx: RequestContext,
+    request: IncrementalAlterConfigsRequest,
+) -> IncrementalAlterConfigsResponse {
     let changes = request.resources.into_iter().map(|resource| {
         let ops = resource.configs.into_iter();
         let ops = ops.map(|op| ConfigOp { key: op.name, operation: op.config_operation, value: op.value });
         Change { kind: resource.resource_type, name: resource.resource_name, ops: ops.collect(), replace: false }
     });
     let responses =
-        config_change::answer(&asked.context, changes.collect(), request.validate_only, |kind, name, code, message| {
+        config_change::answer(&cx.server, changes.collect(), request.validate_only, |kind, name, code, message| {
             AlterConfigsResourceResponse::default()
                 .with_resource_type(kind)
                 .with_resource_name(name)

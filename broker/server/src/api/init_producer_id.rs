@@ -6,37 +6,37 @@
 //! - Each node allocates ids from blocks that the cluster assigns to it, so that ids are unique.
 //! - Version 6 adds two-phase commit (KIP-939); Kafka 4.3 does not serve it.
 
-use super::{Asked, errors, txn_wire};
+use super::{RequestContext, errors, txn_wire};
 use millrace_coordinator::txn::InitProducer;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 
-pub(super) async fn handle(asked: Asked, request: InitProducerIdRequest) -> InitProducerIdResponse {
+pub(super) async fn handle(cx: RequestContext, request: InitProducerIdRequest) -> InitProducerIdResponse {
     let expected = match (request.producer_id.0, request.producer_epoch) {
         (-1, -1) => None,
         (-1, _) | (_, -1) => return refused(ErrorCode::InvalidRequest),
         (id, epoch) => Some(txn_wire::producer(id, epoch)),
     };
-    let Some(id) = &request.transactional_id else { return idempotent(&asked).await };
-    if asked.is_foreign_transaction(id) {
+    let Some(id) = &request.transactional_id else { return idempotent(&cx).await };
+    if cx.is_foreign_transaction(id) {
         return refused(ErrorCode::TransactionalIdAuthorizationFailed);
     }
     let ask = InitProducer {
         id: id.as_str().into(),
         timeout_ms: request.transaction_timeout_ms,
-        expected: expected.filter(|_| asked.version >= 3),
+        expected: expected.filter(|_| cx.version >= 3),
         fresh: None,
     };
-    match asked.context.transactions.init(ask).await {
+    match cx.server.transactions.init(ask).await {
         Ok(producer) => InitProducerIdResponse::default()
             .with_producer_id(ProducerId(producer.id.get()))
             .with_producer_epoch(producer.epoch.get()),
-        Err(error) => refused(txn_wire::code_since(4, asked.version, error)),
+        Err(error) => refused(txn_wire::code_since(4, cx.version, error)),
     }
 }
 
-async fn idempotent(asked: &Asked) -> InitProducerIdResponse {
-    match asked.context.transactions.fresh_producer_id().await {
+async fn idempotent(cx: &RequestContext) -> InitProducerIdResponse {
+    match cx.server.transactions.fresh_producer_id().await {
         Ok(id) => InitProducerIdResponse::default().with_producer_id(ProducerId(id.get())).with_producer_epoch(0),
         Err(error) => {
             tracing::warn!(%error, "no producer id is available: the cluster did not assign a new block");

@@ -4,16 +4,16 @@
 //!   has to join again with it (KIP-394). Version 5 adds group instance ids (KIP-345), 7 the protocol type and null as a
 //!   protocol name, 8 a reason (KIP-800), and 9 lets the leader keep the current assignment (KIP-814).
 
-use super::Asked;
+use super::RequestContext;
 use super::group_wire::{client_host, code, kept, optional, text};
 use millrace_coordinator::group::{JoinGroup, JoinRefused, Joined, Protocol};
 use millrace_protocol::messages::join_group_response::JoinGroupResponseMember;
 use millrace_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 use std::collections::BTreeSet;
 
-pub(super) async fn handle(asked: Asked, request: JoinGroupRequest) -> JoinGroupResponse {
-    let version = asked.version;
-    let groups = &asked.context.groups;
+pub(super) async fn handle(cx: RequestContext, request: JoinGroupRequest) -> JoinGroupResponse {
+    let version = cx.version;
+    let groups = &cx.server.groups;
     let member_id = request.member_id.as_str().to_owned();
     let protocols = protocols(&request);
     let joined = groups
@@ -26,8 +26,8 @@ pub(super) async fn handle(asked: Asked, request: JoinGroupRequest) -> JoinGroup
             protocol_type: request.protocol_type.as_str().to_owned(),
             protocols,
             reason: optional(request.reason.as_ref()),
-            client_id: asked.client_id().to_owned(),
-            client_host: client_host(asked.connection.peer),
+            client_id: cx.client_id().to_owned(),
+            client_host: client_host(cx.connection.peer),
             requires_known_member_id: version >= 4,
             supports_skipping_assignment: version >= 9,
             fresh: groups.fresh(),

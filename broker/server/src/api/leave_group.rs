@@ -3,14 +3,14 @@
 //! - Before version 3 the request names one member, and its error is that of the response. Version 3 adds several members with
 //!   an error each (KIP-345), 5 a reason (KIP-800).
 
-use super::Asked;
+use super::RequestContext;
 use super::group_wire::{number, optional, text};
 use millrace_coordinator::group::{LeaveGroup, Leaving};
 use millrace_protocol::messages::leave_group_response::MemberResponse;
 use millrace_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 
-pub(super) async fn handle(asked: Asked, request: LeaveGroupRequest) -> LeaveGroupResponse {
-    let version = asked.version;
+pub(super) async fn handle(cx: RequestContext, request: LeaveGroupRequest) -> LeaveGroupResponse {
+    let version = cx.version;
     let members = if version < 3 {
         vec![Leaving { member_id: request.member_id.as_str().to_owned(), instance_id: None, reason: None }]
     } else {
@@ -21,7 +21,7 @@ pub(super) async fn handle(asked: Asked, request: LeaveGroupRequest) -> LeaveGro
         });
         members.collect()
     };
-    let left = asked.context.groups.leave(LeaveGroup { group: request.group_id.as_str().into(), members }).await;
+    let left = cx.server.groups.leave(LeaveGroup { group: request.group_id.as_str().into(), members }).await;
     let response = LeaveGroupResponse::default();
     match left {
         Err(error) => response.with_error_code(number(Some(error))),

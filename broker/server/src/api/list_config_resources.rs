@@ -4,23 +4,23 @@
 
 use super::config_change::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use super::once::once;
-use super::{Asked, text};
+use super::{RequestContext, text};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::ListConfigResourcesRequest;
 use millrace_protocol::messages::list_config_resources_response::{ConfigResource, ListConfigResourcesResponse};
 
 const ALL: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
 
-pub(super) async fn handle(asked: Asked, request: ListConfigResourcesRequest) -> ListConfigResourcesResponse {
+pub(super) async fn handle(cx: RequestContext, request: ListConfigResourcesRequest) -> ListConfigResourcesResponse {
     let response = ListConfigResourcesResponse::default();
-    if asked.version == 0 {
+    if cx.version == 0 {
         return response;
     }
     let types = if request.resource_types.is_empty() { ALL.to_vec() } else { once(request.resource_types) };
     if !types.iter().all(|kind| ALL.contains(kind)) {
         return response.with_error_code(ErrorCode::UnsupportedVersion.code());
     }
-    let image = asked.context.cluster.image();
+    let image = cx.server.cluster.image();
     let mut found = Vec::new();
     let mut add = |kind: i8, name: String| {
         if types.contains(&kind) {

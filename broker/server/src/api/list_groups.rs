@@ -2,7 +2,7 @@
 //!
 //! - Version 4 adds the states of the groups and a filter for them (KIP-518), 5 the same for types (KIP-848).
 
-use super::Asked;
+use super::RequestContext;
 use super::group_wire::{number, shared, text};
 use super::once::once;
 use millrace_coordinator::group::GroupOverview;
@@ -10,12 +10,12 @@ use millrace_protocol::StrBytes;
 use millrace_protocol::messages::list_groups_response::ListedGroup;
 use millrace_protocol::messages::{GroupId, ListGroupsRequest, ListGroupsResponse};
 
-pub(super) async fn handle(asked: Asked, request: ListGroupsRequest) -> ListGroupsResponse {
+pub(super) async fn handle(cx: RequestContext, request: ListGroupsRequest) -> ListGroupsResponse {
     // There are fewer states and types than this. Each group is compared with each name.
     let names = |filter: &[StrBytes]| {
         once(filter.iter().map(|name| name.as_str())).into_iter().take(100).map(str::to_owned).collect()
     };
-    match asked.context.groups.list(names(&request.states_filter), names(&request.types_filter)).await {
+    match cx.server.groups.list(names(&request.states_filter), names(&request.types_filter)).await {
         Err(error) => ListGroupsResponse::default().with_error_code(number(Some(error))),
         Ok(listed) => {
             let group = |group: GroupOverview| {

@@ -9,7 +9,7 @@
 //!
 //! A new leader does not name the latest offset before its high watermark has reached that of the former leader (KIP-207).
 
-use super::{Asked, errors};
+use super::{RequestContext, errors};
 use futures::future::join_all;
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::{Batch, BatchHeader, LeaderEpoch, Offset, PartitionId, Timestamp};
@@ -49,9 +49,9 @@ struct Found {
 
 const NOT_FOUND: Found = Found { offset: Offset::new(-1), timestamp: Timestamp::NONE, epoch: LeaderEpoch::NONE };
 
-pub(super) async fn handle(asked: Asked, request: ListOffsetsRequest) -> ListOffsetsResponse {
+pub(super) async fn handle(cx: RequestContext, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let topics = each_once(&request.topics);
-    let lookups = topics.iter().map(|(topic, partitions)| one_topic(&asked, topic, partitions, &request));
+    let lookups = topics.iter().map(|(topic, partitions)| one_topic(&cx, topic, partitions, &request));
     ListOffsetsResponse::default().with_topics(join_all(lookups).await)
 }
 
@@ -72,23 +72,23 @@ fn each_once(topics: &[ListOffsetsTopic]) -> BTreeMap<&TopicName, Wanted<'_>> {
 }
 
 async fn one_topic(
-    asked: &Asked,
+    cx: &RequestContext,
     topic: &TopicName,
     wanted: &Wanted<'_>,
     request: &ListOffsetsRequest,
 ) -> ListOffsetsTopicResponse {
-    let partitions = asked.context.partitions.source_named(topic);
-    let view = &asked.context.partitions.topic_named(topic).and_then(|topic| topic.view());
+    let partitions = cx.server.partitions.source_named(topic);
+    let view = &cx.server.partitions.topic_named(topic).and_then(|topic| topic.view());
     let lookups = wanted.values().copied().map(|(wanted, twice)| {
         let index = PartitionId::new(wanted.partition_index);
         let handle = partitions.as_ref().and_then(|partitions| partitions.replica(index)).cloned();
         async move {
             let found = match handle {
                 _ if twice => Err(ErrorCode::InvalidRequest),
-                Some(handle) => lookup(asked, handle, view.as_ref(), wanted, request).await,
-                None => Err(missing(asked, topic, index)),
+                Some(handle) => lookup(cx, handle, view.as_ref(), wanted, request).await,
+                None => Err(missing(cx, topic, index)),
             };
-            response(asked.version, wanted.partition_index, found)
+            response(cx.version, wanted.partition_index, found)
         }
     });
     let lookups: Vec<_> = lookups.collect();
@@ -96,8 +96,8 @@ async fn one_topic(
 }
 
 /// Returns the error for a partition that this node does not have.
-pub(super) fn missing(asked: &Asked, topic: &str, index: PartitionId) -> ErrorCode {
-    let image = asked.context.cluster.image();
+pub(super) fn missing(cx: &RequestContext, topic: &str, index: PartitionId) -> ErrorCode {
+    let image = cx.server.cluster.image();
     match image.topic(topic).and_then(|topic| image.source(topic).partition(index)) {
         Some(_) => ErrorCode::NotLeaderOrFollower,
         None => ErrorCode::UnknownTopicOrPartition,
@@ -128,14 +128,14 @@ fn response(version: i16, index: i32, found: Result<Found, ErrorCode>) -> ListOf
 }
 
 async fn lookup(
-    asked: &Asked,
+    cx: &RequestContext,
     handle: PartitionHandle,
     view: Option<&View>,
     wanted: &ListOffsetsPartition,
     request: &ListOffsetsRequest,
 ) -> Result<Found, ErrorCode> {
     check_epoch(&handle, wanted.current_leader_epoch)?;
-    let leads = handle.is_leader() && !asked.context.sends_away(&asked.connection);
+    let leads = handle.is_leader() && !cx.server.sends_away(&cx.caller);
     if !leads && request.replica_id.0 != DEBUGGING {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
@@ -148,7 +148,7 @@ async fn lookup(
         ..EARLIEST_PENDING_UPLOAD => i16::MAX,
         _ => 1,
     };
-    if asked.version < first_version {
+    if cx.version < first_version {
         return Err(ErrorCode::UnsupportedVersion);
     }
     let end = match (request.replica_id.0, request.isolation_level) {
@@ -158,7 +158,7 @@ async fn lookup(
     };
     // A client would take a smaller latest offset than before for the loss of records. It asks again.
     let is_behind = handle.is_behind_former_leader();
-    let not_available = if asked.version < 5 { ErrorCode::LeaderNotAvailable } else { ErrorCode::OffsetNotAvailable };
+    let not_available = if cx.version < 5 { ErrorCode::LeaderNotAvailable } else { ErrorCode::OffsetNotAvailable };
     match wanted.timestamp {
         LATEST if is_behind => Err(not_available),
         LATEST => Ok(Found { offset: end, timestamp: Timestamp::NONE, epoch: handle.leader_epoch() }),
@@ -167,16 +167,16 @@ async fn lookup(
             let source = handle.clone();
             let job = move || search(&source, time, end);
             let found = match time {
-                EARLIEST | EARLIEST_LOCAL => asked.context.offload.call(job).await,
+                EARLIEST | EARLIEST_LOCAL => cx.server.offload.call(job).await,
                 // The search decompresses batches.
-                _ => asked.context.partitions.heavy().call(job).await,
+                _ => cx.server.partitions.heavy().call(job).await,
             };
             let mut found = found.ok_or(ErrorCode::UnknownServerError)?;
             if let (Ok(found), Some(view), 0..) = (&mut found, view, time)
                 && *found != NOT_FOUND
             {
                 let from = Found { timestamp: Timestamp::new(time), ..*found };
-                *found = first_shown(asked, view, &handle, from, end).await;
+                *found = first_shown(cx, view, &handle, from, end).await;
             }
             match found {
                 Ok(NOT_FOUND) if is_behind => Err(not_available),
@@ -192,14 +192,19 @@ async fn lookup(
 
 /// Returns the first record with at least this timestamp that a view shows in a range. If the plugins fail or take too long, returns the offset that
 /// the search has reached, with the timestamp that was asked for: that of a hidden record must not be seen. A consumer that begins there misses no record.
-async fn first_shown(asked: &Asked, view: &View, source: &PartitionHandle, mut from: Found, end: Offset) -> Found {
+async fn first_shown(
+    cx: &RequestContext,
+    view: &View,
+    source: &PartitionHandle,
+    mut from: Found,
+    end: Offset,
+) -> Found {
     let search = async {
         while from.offset < end {
             let (reader, start, time) = (source.reader().clone(), from.offset, from.timestamp);
             let read = move || Batch::split_from(&mut reader.read(start, end, 1, true).ok()?.to_bytes().ok()?).ok();
-            let stored = asked.context.offload.call(read).await??;
-            let shown =
-                asked.context.views.outcome(view, (source.index(), start), StoredBatch::Read(stored)).await.ok()?;
+            let stored = cx.server.offload.call(read).await??;
+            let shown = cx.server.views.outcome(view, (source.index(), start), StoredBatch::Read(stored)).await.ok()?;
             let (epoch, next) = (shown.header().leader_epoch, shown.header().next_offset());
             let find = move || match shown.header() {
                 header if header.attributes.is_control() || header.records_count == 0 => Ok(None),
@@ -208,7 +213,7 @@ async fn first_shown(asked: &Asked, view: &View, source: &PartitionHandle, mut f
                     scan_records(header, section, |offset, at| (start..end).contains(&offset) && at >= time)
                 }
             };
-            if let Some((offset, timestamp)) = asked.context.partitions.heavy().call(find).await?.ok()? {
+            if let Some((offset, timestamp)) = cx.server.partitions.heavy().call(find).await?.ok()? {
                 return Some(Found { offset, timestamp, epoch });
             }
             (from.offset, from.epoch) = (next, epoch);

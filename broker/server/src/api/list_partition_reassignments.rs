@@ -3,7 +3,7 @@
 //! Topics and partitions that do not exist or do not move are left out of the response. Without a list of topics, all moves are returned.
 
 use super::once::each_topic_once;
-use super::{Asked, text};
+use super::{RequestContext, text};
 use millrace_metadata::{Partition, Topic};
 use millrace_model::{NodeId, PartitionId};
 use millrace_protocol::messages::list_partition_reassignments_response::{
@@ -13,8 +13,11 @@ use millrace_protocol::messages::{
     BrokerId, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
 };
 
-pub(super) fn handle(asked: Asked, request: ListPartitionReassignmentsRequest) -> ListPartitionReassignmentsResponse {
-    let image = asked.context.cluster.image();
+pub(super) fn handle(
+    cx: RequestContext,
+    request: ListPartitionReassignmentsRequest,
+) -> ListPartitionReassignmentsResponse {
+    let image = cx.server.cluster.image();
     let topics = match request.topics {
         None => image.topics().filter_map(|topic| moves(topic, topic.numbered())).collect(),
         Some(wanted) => {

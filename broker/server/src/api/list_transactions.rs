@@ -3,7 +3,7 @@
 //! - Version 1 adds a filter for their duration, 2 a regular expression that must match the whole id (KIP-1152).
 
 use super::once::once;
-use super::{Asked, text, txn_wire};
+use super::{RequestContext, text, txn_wire};
 use millrace_coordinator::txn::{ListTxns, TxnDescription, TxnState};
 use millrace_model::ProducerId;
 use millrace_protocol::ErrorCode;
@@ -22,7 +22,7 @@ const LARGEST_PATTERN: usize = 1 << 20;
 /// States that Kafka has and never stores.
 const PASSING: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
-pub(super) async fn handle(asked: Asked, request: ListTransactionsRequest) -> ListTransactionsResponse {
+pub(super) async fn handle(cx: RequestContext, request: ListTransactionsRequest) -> ListTransactionsResponse {
     let refused = |code: ErrorCode| ListTransactionsResponse::default().with_error_code(code.code());
     let pattern = match request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty()) {
         Some(pattern) => match compile(pattern) {
@@ -41,14 +41,14 @@ pub(super) async fn handle(asked: Asked, request: ListTransactionsRequest) -> Li
     let ask = ListTxns {
         // The coordinator would search the whole list for each transaction.
         producers: Vec::new(),
-        longer_than_ms: if asked.version >= 1 { request.duration_filter } else { -1 },
+        longer_than_ms: if cx.version >= 1 { request.duration_filter } else { -1 },
         states,
     };
     // If the filter has only unknown states, it matches nothing.
     let listed = if !filters.is_empty() && ask.states.is_empty() {
         Vec::new()
     } else {
-        match asked.context.transactions.list(&ask).await {
+        match cx.server.transactions.list(&ask).await {
             Ok(listed) => listed,
             Err(error) => return refused(txn_wire::code(error)),
         }

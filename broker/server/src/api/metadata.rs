@@ -10,7 +10,7 @@
 //! be stored without them.
 
 use super::create_topics::default_topic;
-use super::{Asked, Context, text};
+use super::{Context, RequestContext, text};
 use millrace_metadata::{
     ApplyError, CONSUMER_OFFSETS, Command, Image, Response, TRANSACTION_STATE, Topic, check_topic_name,
     is_internal_topic,
@@ -37,17 +37,16 @@ const REPORT_EVERY: Duration = Duration::from_secs(10);
 /// The value of a bit field that was not requested.
 pub(super) const NOT_ASKED: i32 = i32::MIN;
 
-pub(super) async fn handle(asked: Asked, request: MetadataRequest) -> MetadataResponse {
-    let context = &asked.context;
-    if asked.version < 12
-        && request.topics.iter().flatten().any(|topic| topic.name.is_none() || !topic.topic_id.is_nil())
+pub(super) async fn handle(cx: RequestContext, request: MetadataRequest) -> MetadataResponse {
+    let context = &cx.server;
+    if cx.version < 12 && request.topics.iter().flatten().any(|topic| topic.name.is_none() || !topic.topic_id.is_nil())
     {
         return refuse(&request);
     }
     context.cluster.await_failover().await;
     let image = context.cluster.image();
     let operations = if request.include_topic_authorized_operations { TOPIC_OPERATIONS } else { NOT_ASKED };
-    let all = request.topics.as_ref().is_none_or(|topics| asked.version == 0 && topics.is_empty());
+    let all = request.topics.as_ref().is_none_or(|topics| cx.version == 0 && topics.is_empty());
     let mut topics: Vec<_> = if all {
         image.topics().map(|topic| describe(&image, topic, operations)).collect()
     } else {
@@ -61,7 +60,7 @@ pub(super) async fn handle(asked: Asked, request: MetadataRequest) -> MetadataRe
         hide_leader(&mut topics, lost);
     }
     // Clients stay with the broker that they are connected to, as long as it lists itself.
-    let absent = context.sends_away(&asked.connection).then_some(context.node);
+    let absent = context.sends_away(&cx.caller).then_some(context.node);
     absent.into_iter().for_each(|node| hide_leader(&mut topics, node));
     if request.allow_auto_topic_creation && context.settings.auto_create_topics {
         let names = request.topics.iter().flatten().filter(|topic| topic.topic_id.is_nil());
@@ -75,7 +74,7 @@ pub(super) async fn handle(asked: Asked, request: MetadataRequest) -> MetadataRe
             .with_port(broker.port().into())
             .with_rack(broker.registration.rack.as_deref().map(text))
     });
-    let cluster = asked.version >= 8 && request.include_cluster_authorized_operations;
+    let cluster = cx.version >= 8 && request.include_cluster_authorized_operations;
     MetadataResponse::default()
         .with_brokers(brokers.collect())
         .with_cluster_id(image.cluster_id().map(text))

@@ -4,11 +4,12 @@
 //! Kafka. A handler takes the decoded request and returns the response struct:
 //!
 //! ```ignore
-//! pub(super) async fn handle(asked: Asked, request: HeartbeatRequest) -> HeartbeatResponse
+//! pub(super) async fn handle(cx: RequestContext, request: HeartbeatRequest) -> HeartbeatResponse
 //! ```
 //!
 //! and stands in the table as `typed!(heartbeat)`. Only Produce, Fetch and DescribeLogDirs take the undecoded [`Call`] and
 //! encode their responses themselves. UpdateRaftVoter is not in the table, because clients do not get it served.
+//! Both [`RequestContext`] and [`Call`] name the [`Caller`].
 
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
@@ -71,11 +72,12 @@ mod update_raft_voter;
 mod write_txn_markers;
 
 pub use super::context::Context;
-pub use table::{Access, Api, Operation, Principal, Quota, Resource, TABLE};
+pub use table::{Api, TABLE};
 
 use super::service::{Answer, Call, ConnectionInfo, Outcome, Service};
 use bytes::{Bytes, BytesMut};
-use millrace_protocol::{ApiKey, Served, StrBytes, decode};
+use millrace_access::Caller;
+use millrace_protocol::{ApiKey, RequestHeader, Served, StrBytes, decode};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -159,11 +161,13 @@ fn refuse(reason: String) -> Answer {
     Answer::Now(Outcome::Close(reason))
 }
 
-/// The header of a request and where it came from, for handlers that take the decoded request.
+/// The header of a request and who sent it, for handlers that take the decoded request.
 #[derive(Debug)]
-pub struct Asked {
+pub struct RequestContext {
     /// The parts of the node that handlers use.
-    pub context: Arc<Context>,
+    pub server: Arc<Context>,
+    /// The sender of the request.
+    pub caller: Caller,
     /// The API key.
     pub key: ApiKey,
     /// The version.
@@ -174,7 +178,7 @@ pub struct Asked {
     pub connection: Arc<ConnectionInfo>,
 }
 
-impl Asked {
+impl RequestContext {
     /// Returns the client id as text; empty if there is none.
     pub fn client_id(&self) -> &str {
         self.client_id.as_deref().and_then(|text| std::str::from_utf8(text).ok()).unwrap_or_default()
@@ -182,7 +186,7 @@ impl Asked {
 
     /// Returns true if a client uses the transactional id of a plugin or a connector. It could fence the task, or end its transaction.
     fn is_foreign_transaction(&self, id: &str) -> bool {
-        self.connection.node().is_none() && millrace_metadata::is_plugin_transaction(id)
+        self.caller.node().is_none() && millrace_metadata::is_plugin_transaction(id)
     }
 }
 
@@ -190,18 +194,17 @@ impl Asked {
 pub(super) fn answer<R, F, Fut>(context: &Arc<Context>, call: Call, handle: F) -> Answer
 where
     R: Served,
-    F: FnOnce(Asked, R) -> Fut,
+    F: FnOnce(RequestContext, R) -> Fut,
     Fut: Future<Output = R::Response> + Send + 'static,
 {
-    let Call { header, body, out, connection } = call;
+    let Call { header, body, out, caller, connection } = call;
     let request = match decode::<R>(body, header.version) {
         Ok(request) => request,
         Err(error) => return refuse(format!("{} version {}: {error}", header.key, header.version)),
     };
-    let (version, correlation) = (header.version, header.correlation_id);
-    let asked =
-        Asked { context: Arc::clone(context), key: header.key, version, client_id: header.client_id, connection };
-    let response = handle(asked, request);
+    let RequestHeader { key, version, correlation_id: correlation, client_id } = header;
+    let cx = RequestContext { server: Arc::clone(context), caller, key, version, client_id, connection };
+    let response = handle(cx, request);
     Answer::Later(Box::pin(async move { encode::<R>(out, version, correlation, &response.await) }))
 }
 

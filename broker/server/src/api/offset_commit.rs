@@ -5,7 +5,7 @@
 //!   (KIP-848).
 //! - Partitions that do not exist are refused before the group coordinator is asked.
 
-use super::Asked;
+use super::RequestContext;
 use super::group_wire::{number, optional, shared};
 use millrace_coordinator::group::{CommitPartition, CommitTopic, GroupError, OffsetCommit, TopicOutcome};
 use millrace_metadata::{Image, Topic};
@@ -16,9 +16,9 @@ use millrace_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse, Top
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub(super) async fn handle(asked: Asked, request: OffsetCommitRequest) -> OffsetCommitResponse {
-    let version = asked.version;
-    let image = asked.context.cluster.image();
+pub(super) async fn handle(cx: RequestContext, request: OffsetCommitRequest) -> OffsetCommitResponse {
+    let version = cx.version;
+    let image = cx.server.cluster.image();
     let mut outcomes = Outcomes::default();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
@@ -38,7 +38,7 @@ pub(super) async fn handle(asked: Asked, request: OffsetCommitRequest) -> Offset
             knows_group_id_not_found: version >= 9,
             topics: topics.clone(),
         };
-        let stored = asked.context.groups.commit(commit).await.unwrap_or_else(|error| refuse_all(topics, error));
+        let stored = cx.server.groups.commit(commit).await.unwrap_or_else(|error| refuse_all(topics, error));
         stored.into_iter().for_each(|topic| outcomes.add(topic));
     }
     OffsetCommitResponse::default().with_topics(outcomes.topics.into_iter().map(|topic| wire(topic, version)).collect())
@@ -63,19 +63,19 @@ impl Outcomes {
 }
 
 /// Returns the refused partitions of a topic, and those to store.
-fn sort_out(image: &Image, asked: &OffsetCommitRequestTopic, version: i16) -> (TopicOutcome, Option<CommitTopic>) {
+fn sort_out(image: &Image, requested: &OffsetCommitRequestTopic, version: i16) -> (TopicOutcome, Option<CommitTopic>) {
     let (topic, missing) = if version >= 10 {
-        (image.topic_by_id(TopicId::new(asked.topic_id)), GroupError::UnknownTopicId)
+        (image.topic_by_id(TopicId::new(requested.topic_id)), GroupError::UnknownTopicId)
     } else {
-        (image.topic(asked.name.as_str()), GroupError::UnknownTopic)
+        (image.topic(requested.name.as_str()), GroupError::UnknownTopic)
     };
-    let name: Arc<str> = topic.map_or_else(|| asked.name.as_str().into(), |topic| topic.name.as_str().into());
-    let id = topic.map_or(TopicId::new(asked.topic_id), |topic| topic.id);
+    let name: Arc<str> = topic.map_or_else(|| requested.name.as_str().into(), |topic| topic.name.as_str().into());
+    let id = topic.map_or(TopicId::new(requested.topic_id), |topic| topic.id);
     let exists =
         |topic: &Arc<Topic>, partition: i32| image.source(topic).partition(PartitionId::new(partition)).is_some();
     let mut refused = Vec::new();
-    let mut known = Vec::with_capacity(asked.partitions.len());
-    for partition in &asked.partitions {
+    let mut known = Vec::with_capacity(requested.partitions.len());
+    for partition in &requested.partitions {
         let index = partition.partition_index;
         match topic {
             None => refused.push((index, Some(missing))),

@@ -1,6 +1,6 @@
 //! OffsetDelete (47), version 0: deletes the offsets of topics to which the group is not subscribed (KIP-496).
 
-use super::Asked;
+use super::RequestContext;
 use super::group_wire::{number, shared};
 use millrace_coordinator::group::{GroupError, OffsetDelete, TopicOutcome, TopicPartitions};
 use millrace_model::{PartitionId, TopicId};
@@ -9,8 +9,8 @@ use millrace_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse, Top
 use std::sync::Arc;
 
 /// Refuses partitions that do not exist.
-pub(super) async fn handle(asked: Asked, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
-    let image = asked.context.cluster.image();
+pub(super) async fn handle(cx: RequestContext, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
+    let image = cx.server.cluster.image();
     let mut outcomes = Vec::with_capacity(request.topics.len());
     let mut topics = Vec::with_capacity(request.topics.len());
     for wanted in &request.topics {
@@ -24,7 +24,7 @@ pub(super) async fn handle(asked: Asked, request: OffsetDeleteRequest) -> Offset
         topics.push(TopicPartitions { name, id: TopicId::NIL, partitions: known });
     }
     let deleted =
-        asked.context.groups.delete_offsets(OffsetDelete { group: request.group_id.as_str().into(), topics }).await;
+        cx.server.groups.delete_offsets(OffsetDelete { group: request.group_id.as_str().into(), topics }).await;
     let deleted = match deleted {
         Ok(deleted) => deleted,
         Err(error) => return OffsetDeleteResponse::default().with_error_code(number(Some(error))),

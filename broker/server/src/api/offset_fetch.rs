@@ -4,7 +4,7 @@
 //!   `require_stable` (KIP-447), 8 several groups in one request, 9 member id and epoch (KIP-848), and 10 topic ids.
 //! - A partition without a stored offset has offset −1 and no error, even if the topic does not exist.
 
-use super::Asked;
+use super::RequestContext;
 use super::group_wire::{number, optional, shared, text};
 use super::once::each_topic_once;
 use millrace_coordinator::group::{FetchedPartition, FetchedTopic, GroupError, OffsetFetch, TopicPartitions};
@@ -19,10 +19,10 @@ use millrace_protocol::messages::offset_fetch_response::{
 use millrace_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, TopicName};
 use std::collections::BTreeSet;
 
-pub(super) async fn handle(asked: Asked, request: OffsetFetchRequest) -> OffsetFetchResponse {
-    let version = asked.version;
-    let groups = &asked.context.groups;
-    let image = asked.context.cluster.image();
+pub(super) async fn handle(cx: RequestContext, request: OffsetFetchRequest) -> OffsetFetchResponse {
+    let version = cx.version;
+    let groups = &cx.server.groups;
+    let image = cx.server.cluster.image();
     let require_stable = request.require_stable;
     if version >= 8 {
         // Of several entries for a group, the first counts.
@@ -47,13 +47,13 @@ pub(super) async fn handle(asked: Asked, request: OffsetFetchRequest) -> OffsetF
 async fn fetch(
     groups: &GroupCoordinator,
     image: &Image,
-    asked: OffsetFetchRequestGroup,
+    requested: OffsetFetchRequestGroup,
     require_stable: bool,
     version: i16,
 ) -> OffsetFetchResponseGroup {
     let by_id = version >= 10;
     let mut unknown = Vec::new();
-    let topics = asked.topics.map(|topics| {
+    let topics = requested.topics.map(|topics| {
         let mut known = Vec::with_capacity(topics.len());
         let topics = topics.into_iter().map(|topic| ((topic.name, topic.topic_id), topic.partition_indexes));
         for ((name, id), partitions) in each_topic_once(topics) {
@@ -72,13 +72,13 @@ async fn fetch(
         known
     });
     let fetch = OffsetFetch {
-        group: asked.group_id.as_str().into(),
-        member_id: optional(asked.member_id.as_ref()),
-        member_epoch: asked.member_epoch,
+        group: requested.group_id.as_str().into(),
+        member_id: optional(requested.member_id.as_ref()),
+        member_epoch: requested.member_epoch,
         topics,
         require_stable,
     };
-    let response = OffsetFetchResponseGroup::default().with_group_id(asked.group_id);
+    let response = OffsetFetchResponseGroup::default().with_group_id(requested.group_id);
     match groups.fetch(fetch).await {
         Err(error) => response.with_error_code(number(Some(error))),
         Ok(fetched) => {
@@ -121,7 +121,11 @@ fn wire(topic: FetchedTopic, by_id: bool) -> OffsetFetchResponseTopics {
 }
 
 /// Builds the response of the versions with one group.
-fn single(group: OffsetFetchResponseGroup, asked: &[OffsetFetchRequestTopics], version: i16) -> OffsetFetchResponse {
+fn single(
+    group: OffsetFetchResponseGroup,
+    requested: &[OffsetFetchRequestTopics],
+    version: i16,
+) -> OffsetFetchResponse {
     let mut response = OffsetFetchResponse::default();
     if version >= 2 {
         response.error_code = group.error_code;
@@ -139,7 +143,7 @@ fn single(group: OffsetFetchResponseGroup, asked: &[OffsetFetchRequestTopics], v
                 .with_name(topic.name.clone())
                 .with_partitions(topic.partition_indexes.iter().map(partition).collect())
         };
-        response.topics = asked.iter().map(topic).collect();
+        response.topics = requested.iter().map(topic).collect();
         return response;
     }
     let partition = |fetched: OffsetFetchResponsePartitions| {

@@ -3,7 +3,7 @@
 //! A follower or a consumer sends the epoch of its last record. If its own offset is beyond the returned one, its log has
 //! diverged from that of the leader.
 
-use super::Asked;
+use super::RequestContext;
 use super::list_offsets::{check_epoch, missing};
 use millrace_model::{LeaderEpoch, PartitionId};
 use millrace_protocol::ErrorCode;
@@ -13,21 +13,21 @@ use millrace_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
 };
 
-pub(super) async fn handle(asked: Asked, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
+pub(super) async fn handle(cx: RequestContext, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
     let topics = request.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|wanted| one(&asked, &topic.topic, wanted));
+        let partitions = topic.partitions.iter().map(|wanted| one(&cx, &topic.topic, wanted));
         OffsetForLeaderTopicResult::default().with_topic(topic.topic.clone()).with_partitions(partitions.collect())
     });
     OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
 }
 
-fn one(asked: &Asked, topic: &str, wanted: &OffsetForLeaderPartition) -> EpochEndOffset {
+fn one(cx: &RequestContext, topic: &str, wanted: &OffsetForLeaderPartition) -> EpochEndOffset {
     let index = PartitionId::new(wanted.partition);
     let result = EpochEndOffset::default().with_partition(wanted.partition).with_leader_epoch(-1).with_end_offset(-1);
     let refused = |error: ErrorCode| result.clone().with_error_code(error.code());
-    let topics = asked.context.partitions.source_named(topic);
+    let topics = cx.server.partitions.source_named(topic);
     let Some(handle) = topics.as_ref().and_then(|topic| topic.replica(index)) else {
-        return refused(missing(asked, topic, index));
+        return refused(missing(cx, topic, index));
     };
     if let Err(error) = check_epoch(handle, wanted.current_leader_epoch) {
         return refused(error);

@@ -2,14 +2,14 @@
 //!
 //! - Version 3 adds group instance ids, 5 the protocol that the member expects, which is mandatory (KIP-559).
 
-use super::Asked;
+use super::RequestContext;
 use super::group_wire::{code, kept, optional, text};
 use millrace_coordinator::group::{GroupError, SyncGroup};
 use millrace_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 
-pub(super) async fn handle(asked: Asked, request: SyncGroupRequest) -> SyncGroupResponse {
+pub(super) async fn handle(cx: RequestContext, request: SyncGroupRequest) -> SyncGroupResponse {
     let mut response = SyncGroupResponse::default();
-    let synced = if asked.version >= 5 && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
+    let synced = if cx.version >= 5 && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
         Err(GroupError::InconsistentProtocol)
     } else {
         let assignments = request.assignments.iter();
@@ -24,7 +24,7 @@ pub(super) async fn handle(asked: Asked, request: SyncGroupRequest) -> SyncGroup
         };
         // A copy, so that the frame does not stay in memory until the leader has sent the assignment.
         drop(request);
-        asked.context.groups.sync(sync).await
+        cx.server.groups.sync(sync).await
     };
     match synced {
         Ok(synced) => {

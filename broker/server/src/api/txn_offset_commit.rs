@@ -7,7 +7,7 @@
 
 use super::group_wire::{number, optional, shared};
 use super::txn_wire::{Retries, admit, code, producer};
-use super::{Asked, group_wire};
+use super::{RequestContext, group_wire};
 use millrace_coordinator::group::TxnOffsetCommit;
 use millrace_coordinator::group::{CommitPartition, CommitTopic, OffsetCommit};
 use millrace_coordinator::txn::TxnError;
@@ -47,8 +47,8 @@ impl Codes {
     }
 }
 
-pub(super) async fn handle(asked: Asked, request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse {
-    let image = asked.context.cluster.image();
+pub(super) async fn handle(cx: RequestContext, request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse {
+    let image = cx.server.cluster.image();
     let mut codes = Codes::default();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
@@ -59,7 +59,7 @@ pub(super) async fn handle(asked: Asked, request: TxnOffsetCommitRequest) -> Txn
         topics.extend(known);
     }
     if !topics.is_empty() {
-        store(&asked, &request, topics, &mut codes).await;
+        store(&cx, &request, topics, &mut codes).await;
     }
     let partition =
         |(index, code)| TxnOffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(code);
@@ -93,13 +93,13 @@ fn sort_out(image: &Image, topic: &TxnOffsetCommitRequestTopic) -> (Vec<(i32, i1
     (refused, known)
 }
 
-async fn store(asked: &Asked, request: &TxnOffsetCommitRequest, topics: Vec<CommitTopic>, codes: &mut Codes) {
+async fn store(cx: &RequestContext, request: &TxnOffsetCommitRequest, topics: Vec<CommitTopic>, codes: &mut Codes) {
     let refuse = |codes: &mut Codes, error: ErrorCode| {
         for topic in &topics {
             codes.add(&topic.name, topic.partitions.iter().map(|partition| (partition.partition, error.code())));
         }
     };
-    let guard = match admission(asked, request).await {
+    let guard = match admission(cx, request).await {
         Ok(guard) => guard,
         Err(error) => return refuse(codes, error),
     };
@@ -114,7 +114,7 @@ async fn store(asked: &Asked, request: &TxnOffsetCommitRequest, topics: Vec<Comm
     };
     let producer = producer(request.producer_id.0, request.producer_epoch);
     let commit = TxnOffsetCommit { commit, producer_id: producer.id, producer_epoch: producer.epoch, guard };
-    match asked.context.groups.commit_in_transaction(commit).await {
+    match cx.server.groups.commit_in_transaction(commit).await {
         Ok(stored) => {
             for topic in stored {
                 let partitions = topic.partitions.into_iter().map(|(index, error)| (index, number(error)));
@@ -122,7 +122,7 @@ async fn store(asked: &Asked, request: &TxnOffsetCommitRequest, topics: Vec<Comm
             }
         }
         Err(error) => match group_wire::code(error) {
-            ErrorCode::InvalidTxnState if is_former(asked, request, guard).await => {
+            ErrorCode::InvalidTxnState if is_former(cx, request, guard).await => {
                 refuse(codes, ErrorCode::CoordinatorLoadInProgress)
             }
             code => refuse(codes, code),
@@ -131,48 +131,48 @@ async fn store(asked: &Asked, request: &TxnOffsetCommitRequest, topics: Vec<Comm
 }
 
 /// Returns true if the group got a new coordinator while the transaction was verified. That can be this node again.
-async fn is_former(asked: &Asked, request: &TxnOffsetCommitRequest, guard: Option<Guard>) -> bool {
-    let partition = asked.context.groups.partition_for(&request.group_id).await.ok();
+async fn is_former(cx: &RequestContext, request: &TxnOffsetCommitRequest, guard: Option<Guard>) -> bool {
+    let partition = cx.server.groups.partition_for(&request.group_id).await.ok();
     guard.is_some_and(|guard| partition.is_none_or(|partition| partition.is_former(guard)))
 }
 
 /// Makes sure that the offsets partition of the group is part of the transaction. Returns the guard for the append, or none
 /// if the transaction is open there already.
-async fn admission(asked: &Asked, request: &TxnOffsetCommitRequest) -> Result<Option<Guard>, ErrorCode> {
+async fn admission(cx: &RequestContext, request: &TxnOffsetCommitRequest) -> Result<Option<Guard>, ErrorCode> {
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
-    if asked.is_foreign_transaction(&request.transactional_id) {
+    if cx.is_foreign_transaction(&request.transactional_id) {
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     }
     // Only its task may move the position of a plugin or a sink.
-    if asked.connection.node().is_none() && asked.context.cluster.image().is_group_of_follower(&request.group_id) {
+    if cx.caller.node().is_none() && cx.server.cluster.image().is_group_of_follower(&request.group_id) {
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
-    let partition = asked.context.groups.partition_for(&request.group_id).await.map_err(group_wire::code)?;
+    let partition = cx.server.groups.partition_for(&request.group_id).await.map_err(group_wire::code)?;
     let producer = producer(request.producer_id.0, request.producer_epoch);
-    if asked.version < ADDS_PARTITION && !partition.settings().verifies_transactions {
+    if cx.version < ADDS_PARTITION && !partition.settings().verifies_transactions {
         return Ok(None);
     }
-    let retries = Retries::new(asked.version >= ADDS_PARTITION);
+    let retries = Retries::new(cx.version >= ADDS_PARTITION);
     loop {
         let guard = match partition.admission(producer.id, producer.epoch) {
             Admission::Open => return Ok(None),
             Admission::Verify(guard) => guard,
         };
-        let Some(error) = ask(asked, request, &partition).await else { return Ok(Some(guard)) };
+        let Some(error) = ask(cx, request, &partition).await else { return Ok(Some(guard)) };
         partition.abandon(producer.id, guard);
         if !retries.again(Some(error)).await {
-            return Err(refusal(error, asked.version));
+            return Err(refusal(error, cx.version));
         }
     }
 }
 
-async fn ask(asked: &Asked, request: &TxnOffsetCommitRequest, partition: &PartitionHandle) -> Option<TxnError> {
+async fn ask(cx: &RequestContext, request: &TxnOffsetCommitRequest, partition: &PartitionHandle) -> Option<TxnError> {
     let partitions = [(Arc::clone(partition.topic()), partition.index().get())].into();
     let producer = producer(request.producer_id.0, request.producer_epoch);
-    let adds = asked.version >= ADDS_PARTITION;
-    let verdicts = admit(&asked.context, &request.transactional_id, producer, partitions, adds).await;
+    let adds = cx.version >= ADDS_PARTITION;
+    let verdicts = admit(&cx.server, &request.transactional_id, producer, partitions, adds).await;
     verdicts.into_values().flatten().next()
 }
 

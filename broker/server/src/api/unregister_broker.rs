@@ -2,14 +2,14 @@
 //!
 //! Unlike Kafka, a broker that is running is not removed. Its replicas would be regarded as lost although it still serves them.
 
-use super::{Asked, errors, text};
+use super::{RequestContext, errors, text};
 use millrace_metadata::Command;
 use millrace_model::NodeId;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 
-pub(super) async fn handle(asked: Asked, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse {
-    let (cluster, id) = (&asked.context.cluster, NodeId::new(request.broker_id.0));
+pub(super) async fn handle(cx: RequestContext, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse {
+    let (cluster, id) = (&cx.server.cluster, NodeId::new(request.broker_id.0));
     let failure = if cluster.image().broker(id).is_some_and(|broker| !broker.fenced) {
         Some((ErrorCode::InvalidRequest, format!("Broker {id} is running. Stop it before you remove it.")))
     } else {

@@ -4,7 +4,7 @@
 //! has no results for single features.
 
 use super::api_versions::{FEATURES, METADATA_VERSION};
-use super::{Asked, errors, text};
+use super::{RequestContext, errors, text};
 use millrace_metadata::{Command, MetadataVersion};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::update_features_request::FeatureUpdateKey;
@@ -14,17 +14,17 @@ use millrace_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse}
 /// The `upgrade_type` of an upgrade. The others are downgrades.
 const UPGRADE: i8 = 1;
 
-pub(super) async fn handle(asked: Asked, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
+pub(super) async fn handle(cx: RequestContext, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
     let response = UpdateFeaturesResponse::default().with_error_message(None);
-    if let Err((error, reason)) = update(&asked, &request).await {
+    if let Err((error, reason)) = update(&cx, &request).await {
         return response.with_error_code(error.code()).with_error_message(Some(text(reason)));
     }
     let result = |update: FeatureUpdateKey| UpdatableFeatureResult::default().with_feature(update.feature);
     response.with_results(request.feature_updates.into_iter().map(result).collect())
 }
 
-async fn update(asked: &Asked, request: &UpdateFeaturesRequest) -> Result<(), (ErrorCode, String)> {
-    let cluster = &asked.context.cluster;
+async fn update(cx: &RequestContext, request: &UpdateFeaturesRequest) -> Result<(), (ErrorCode, String)> {
+    let cluster = &cx.server.cluster;
     let invalid = |reason| (ErrorCode::InvalidUpdateVersion, reason);
     let current = cluster.image().version();
     let wanted = request.feature_updates.iter().try_fold(current, updated).map_err(invalid)?;

@@ -5,7 +5,7 @@
 //! registrations replace the address again.
 
 use super::describe_quorum::LISTENER;
-use super::{Asked, errors, text};
+use super::{RequestContext, errors, text};
 use millrace_cluster::ClusterHandle;
 use millrace_config::HostPort;
 use millrace_model::NodeId;
@@ -17,8 +17,8 @@ use std::cmp::Ordering;
 /// The level of Kafka's feature `kraft.version` at which voters can change.
 const KRAFT_VERSION: i16 = 1;
 
-pub(super) async fn handle(asked: Asked, request: UpdateRaftVoterRequest) -> UpdateRaftVoterResponse {
-    let cluster = &asked.context.cluster;
+pub(super) async fn handle(cx: RequestContext, request: UpdateRaftVoterRequest) -> UpdateRaftVoterResponse {
+    let cluster = &cx.server.cluster;
     let error = update(cluster, &request).await.err().unwrap_or(ErrorCode::None);
     UpdateRaftVoterResponse::default().with_error_code(error.code()).with_current_leader(current_leader(cluster))
 }

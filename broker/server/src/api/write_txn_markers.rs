@@ -5,7 +5,7 @@
 //! epoch of a marker must be newer than that of the records (KIP-890). An operator who aborts a hanging transaction with
 //! version 1 sends the epoch of the records.
 
-use super::Asked;
+use super::RequestContext;
 use super::once::each_topic_once;
 use super::txn_wire::producer;
 use futures::future::join_all;
@@ -28,8 +28,8 @@ use std::collections::BTreeMap;
 /// The results by producer, topic and partition.
 type Outcomes = BTreeMap<WireProducerId, BTreeMap<TopicName, BTreeMap<i32, ErrorCode>>>;
 
-pub(super) async fn handle(asked: Asked, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
-    let (asked, mut writes) = (&asked, Vec::new());
+pub(super) async fn handle(cx: RequestContext, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
+    let (cx, mut writes) = (&cx, Vec::new());
     for marker in &request.markers {
         let topics = marker.topics.iter().map(|topic| (topic.name.clone(), topic.partition_indexes.clone()));
         for (topic, indexes) in each_topic_once(topics) {
@@ -37,7 +37,7 @@ pub(super) async fn handle(asked: Asked, request: WriteTxnMarkersRequest) -> Wri
         }
     }
     // The markers are appended in this order, and then wait for the replicas of their partitions together.
-    let codes = writes.iter().map(|(marker, topic, index)| write(asked, marker, topic, PartitionId::new(*index)));
+    let codes = writes.iter().map(|(marker, topic, index)| write(cx, marker, topic, PartitionId::new(*index)));
     let codes = join_all(codes).await;
     // The response contains each producer once, and none whose marker names no partition.
     let mut outcomes = Outcomes::new();
@@ -57,7 +57,7 @@ pub(super) async fn handle(asked: Asked, request: WriteTxnMarkersRequest) -> Wri
     WriteTxnMarkersResponse::default().with_markers(markers.collect())
 }
 
-async fn write(asked: &Asked, wanted: &WritableTxnMarker, topic: &str, index: PartitionId) -> ErrorCode {
+async fn write(cx: &RequestContext, wanted: &WritableTxnMarker, topic: &str, index: PartitionId) -> ErrorCode {
     let identity = producer(wanted.producer_id.0, wanted.producer_epoch);
     let version = transaction_version(wanted);
     if wanted.producer_id.0 < 0 || wanted.producer_epoch < 0 || version < 0 {
@@ -65,9 +65,9 @@ async fn write(asked: &Asked, wanted: &WritableTxnMarker, topic: &str, index: Pa
         return ErrorCode::UnknownServerError;
     }
     let mut coordinator_epoch = wanted.coordinator_epoch;
-    if asked.connection.node().is_none() {
+    if cx.caller.node().is_none() {
         // After a marker with a newer epoch than the producer's coordinator has, the partition would refuse the markers of that coordinator.
-        let certain = last_coordinator_epoch(asked, topic, index, identity.id).max(oldest_coordinator_epoch(asked));
+        let certain = last_coordinator_epoch(cx, topic, index, identity.id).max(oldest_coordinator_epoch(cx));
         coordinator_epoch = coordinator_epoch.min(certain);
     }
     let marker = Marker {
@@ -77,20 +77,20 @@ async fn write(asked: &Asked, wanted: &WritableTxnMarker, topic: &str, index: Pa
         coordinator_epoch,
     };
     let strict = TxnVersion::of_level(version.into()).bumps_epoch();
-    code(asked.context.transactions.write_marker(topic, index, marker, strict).await)
+    code(cx.server.transactions.write_marker(topic, index, marker, strict).await)
 }
 
 /// Returns the oldest epoch of all transaction coordinators: the leader epochs of their partitions. The request does not name the
 /// transactional id, so its own partition is unknown.
-fn oldest_coordinator_epoch(asked: &Asked) -> i32 {
-    let image = asked.context.cluster.image();
+fn oldest_coordinator_epoch(cx: &RequestContext) -> i32 {
+    let image = cx.server.cluster.image();
     let partitions = image.topic(TRANSACTION_STATE).into_iter().flat_map(|topic| &topic.partitions);
     partitions.map(|partition| partition.leader_epoch.get()).min().unwrap_or(0)
 }
 
 /// Returns the coordinator epoch of the producer's last marker in a partition, or −1 if there is none.
-fn last_coordinator_epoch(asked: &Asked, topic: &str, index: PartitionId, producer: ProducerId) -> i32 {
-    let partition = asked.context.partitions.topic_named(topic).and_then(|topic| topic.get(index).cloned());
+fn last_coordinator_epoch(cx: &RequestContext, topic: &str, index: PartitionId, producer: ProducerId) -> i32 {
+    let partition = cx.server.partitions.topic_named(topic).and_then(|topic| topic.get(index).cloned());
     partition.map_or(-1, |partition| partition.coordinator_epoch(producer))
 }
 

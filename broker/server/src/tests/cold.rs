@@ -5,6 +5,7 @@ use super::requests::{append, create, fetch, only, read};
 use crate::net::Tcp;
 use crate::service::{Answer, Call, Service};
 use crate::{KafkaApi, Options, serve};
+use millrace_access::Caller;
 use millrace_model::{NodeId, Offload};
 use millrace_peer::Peer;
 use millrace_protocol::messages::fetch_request::ReplicaState;
@@ -101,8 +102,7 @@ struct AsFollower(KafkaApi);
 
 impl Service for AsFollower {
     fn call(&self, call: Call) -> Answer {
-        call.connection.set_node(NodeId::new(2));
-        self.0.call(call)
+        self.0.call(Call { caller: Caller::Node(NodeId::new(2)), ..call })
     }
 }
 

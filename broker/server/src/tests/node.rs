@@ -1,7 +1,7 @@
 //! A node with only the modules that the listener needs, with its own directory and port.
 
 use crate::net::Tcp;
-use crate::{Context, KafkaApi, NoMetrics, Options, Parts, serve};
+use crate::{Context, KafkaApi, NoMetrics, Options, Subsystems, serve};
 use millrace_cluster::{Cluster, ClusterOptions, Seams};
 use millrace_config::kafka_keys::{BrokerKeys, BrokerSettings, TopicSettings};
 use millrace_coordinator::NodeContext;
@@ -163,7 +163,7 @@ async fn context(
             }
         }
     });
-    Context::new(Parts {
+    Context::new(Subsystems {
         node_context: NodeContext { offload: readers, ..node_context },
         groups,
         transactions,

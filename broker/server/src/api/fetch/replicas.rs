@@ -8,7 +8,7 @@ use super::{Context, FetchOperation, FetchResults, PartitionResult, ReadLimits, 
 use crate::api::list_offsets::DEBUGGING;
 use crate::fetch_session::Entry;
 use crate::log_read::LogRead;
-use crate::service::ConnectionInfo;
+use millrace_access::Caller;
 use millrace_model::{NodeId, PartitionId, TopicPartition};
 use millrace_partition::{PartitionHandle, TopicPartitions};
 use millrace_protocol::ErrorCode;
@@ -30,11 +30,11 @@ pub(super) enum ServedBy {
 }
 
 impl ServedBy {
-    pub(super) fn of(context: &Context, connection: &ConnectionInfo, request: &FetchRequest) -> Self {
+    pub(super) fn of(context: &Context, caller: &Caller, request: &FetchRequest) -> Self {
         if request.replica_id.0 == DEBUGGING || request.replica_state.replica_id.0 == DEBUGGING {
             return Self::AnyReplica;
         }
-        if context.sends_away(connection) {
+        if context.sends_away(caller) {
             return Self::Others;
         }
         // Without a controller, a follower does not learn that it has left the in-sync set.

@@ -26,7 +26,7 @@ const ADMIN_CLIENT: &[u8] = b"__admin_client";
 
 /// The fields of a request that matter for each of its batches.
 #[derive(Clone, Copy)]
-struct Terms {
+struct RequestFacts {
     version: i16,
     acks: i16,
     has_transactional_id: bool,
@@ -40,14 +40,14 @@ struct Terms {
 
 /// Decodes a request. Returns each of its batches as refused, ready or unverified, and the transactional id.
 pub(super) fn read(context: &Arc<Context>, call: Call) -> Result<(Production, Option<TransactionalId>), Answer> {
-    let Call { header, body, out, connection } = call;
+    let Call { header, body, out, caller, .. } = call;
     let version = header.version;
     let request: ProduceRequest =
         decode(body, version).map_err(|error| refuse(format!("Produce version {version}: {error}")))?;
     let has_transactional_id = request.transactional_id.is_some();
     let is_admin = header.client_id.as_deref() == Some(ADMIN_CLIENT);
-    let (is_node, is_sent_away) = (connection.node().is_some(), context.sends_away(&connection));
-    let terms = Terms { version, acks: request.acks, has_transactional_id, is_admin, is_node, is_sent_away };
+    let (is_node, is_sent_away) = (caller.node().is_some(), context.sends_away(&caller));
+    let facts = RequestFacts { version, acks: request.acks, has_transactional_id, is_admin, is_node, is_sent_away };
     let batches = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     let fatal =
         batches.filter_map(|data| data.records.as_deref()).find_map(|batch| fatal_error(batch, has_transactional_id));
@@ -57,7 +57,7 @@ pub(super) fn read(context: &Arc<Context>, call: Call) -> Result<(Production, Op
             false => context.partitions.topic_named(&data.name),
         };
         match &fatal {
-            None => read_topic(context, terms, topic.as_deref(), data),
+            None => read_topic(context, facts, topic.as_deref(), data),
             Some(error) => refuse_topic(error, topic.as_deref(), data),
         }
     });
@@ -113,21 +113,21 @@ fn refuse_topic(error: &FatalError, topic: Option<&TopicPartitions>, data: Topic
 
 fn read_topic(
     context: &Context,
-    terms: Terms,
+    facts: RequestFacts,
     topic: Option<&TopicPartitions>,
     data: TopicProduceData,
 ) -> TopicBatches {
     let id = TopicId::new(data.topic_id);
     let partitions = data.partition_data.into_iter().map(|partition| {
         let index = PartitionId::new(partition.index);
-        let batch = if topic.is_some() && !matches!(terms.acks, -1..=1) {
+        let batch = if topic.is_some() && !matches!(facts.acks, -1..=1) {
             BatchState::refused(ErrorCode::InvalidRequiredAcks)
-        } else if let Some(end) = partition.unknown_tagged_fields.get(&MIRROR_END_TAG).filter(|_| terms.is_node) {
+        } else if let Some(end) = partition.unknown_tagged_fields.get(&MIRROR_END_TAG).filter(|_| facts.is_node) {
             let handle = topic.and_then(|topic| topic.get(index));
             handle
                 .map_or(BatchState::refused(ErrorCode::NotLeaderOrFollower), |it| mirrored(it, end, partition.records))
         } else {
-            read_partition(context, terms, id, topic, index, partition.records)
+            read_partition(context, facts, id, topic, index, partition.records)
         };
         (index, batch)
     });
@@ -136,7 +136,7 @@ fn read_topic(
 
 fn read_partition(
     context: &Context,
-    terms: Terms,
+    facts: RequestFacts,
     id: TopicId,
     topic: Option<&TopicPartitions>,
     index: PartitionId,
@@ -147,18 +147,18 @@ fn read_partition(
         let cluster = &context.cluster;
         let is_unreplaced =
             || cluster.image().partition(handle.id()).is_some_and(|(_, it)| cluster.is_unreplaced(&it.replicas));
-        !terms.is_sent_away && (terms.acks != 1 || cluster.has_lease() || is_unreplaced())
+        !facts.is_sent_away && (facts.acks != 1 || cluster.has_lease() || is_unreplaced())
     };
     let Some(handle) = topic.and_then(|topic| topic.get(index)).filter(leads) else {
         // This node may be about to lead the partition.
         if let Some(replica) = topic.and_then(|topic| topic.replica(index))
-            && let Ok(batch) = single_batch(terms.version, records.unwrap_or_default())
+            && let Ok(batch) = single_batch(facts.version, records.unwrap_or_default())
         {
             replica.expect_again(batch.header());
         }
-        return BatchState::Done(Err(missing_partition(context, terms.version, id, topic, index)));
+        return BatchState::Done(Err(missing_partition(context, facts.version, id, topic, index)));
     };
-    let batch = match single_batch(terms.version, records.unwrap_or_default()) {
+    let batch = match single_batch(facts.version, records.unwrap_or_default()) {
         Ok(batch) => batch,
         Err((error, cause)) => {
             handle.report_refused(RefusalReason::Corrupt, &cause);
@@ -172,8 +172,8 @@ fn read_partition(
         return BatchState::Done(Err(Failure::new(ErrorCode::InvalidRequest, Some(&reason))));
     }
     let is_closed =
-        !terms.is_admin && is_internal_topic(handle.topic()) || !terms.is_node && is_plugin_topic(handle.topic());
-    if !is_closed && terms.acks == ALL && !handle.has_enough_in_sync() {
+        !facts.is_admin && is_internal_topic(handle.topic()) || !facts.is_node && is_plugin_topic(handle.topic());
+    if !is_closed && facts.acks == ALL && !handle.has_enough_in_sync() {
         handle.expect_again(batch.header());
         let failure = Failure::new(ErrorCode::NotEnoughReplicas, None);
         return BatchState::Done(Err(Failure { log_start: Some(handle.log_start()), ..failure }));
@@ -181,10 +181,10 @@ fn read_partition(
     let header = batch.header();
     // Without a transactional id no coordinator can be asked. The partition then refuses the batch unless its transaction is
     // open there.
-    if terms.has_transactional_id
+    if facts.has_transactional_id
         && header.attributes.is_transactional()
         && header.producer_id.is_some()
-        && (terms.version >= ADDS_PARTITIONS || handle.settings().verifies_transactions)
+        && (facts.version >= ADDS_PARTITIONS || handle.settings().verifies_transactions)
         && let Admission::Verify(guard) = handle.admission(header.producer_id, header.producer_epoch)
     {
         return BatchState::Unverified(Box::new(Unverified { batch, guard, handle: handle.clone(), is_closed }));
