@@ -274,7 +274,7 @@ fn the_level_of_a_logger_decides_what_the_broker_logs() {
     // Each change is logged at the level INFO, after it has taken effect.
     let is_logged = |name: &str| set(name, "INFO").0 == 200 && broker.log().contains(name);
     assert!(is_logged("first_probe"));
-    assert_eq!(set("millrace_http", "WARN"), (200, json!(["millrace.http"])));
+    assert_eq!(set("millrace::http", "WARN"), (200, json!(["millrace.http"])));
     assert!(!is_logged("second_probe"));
     assert_eq!(set("millrace.http.connect", "DEBUG").0, 200);
     assert!(is_logged("third_probe"));

@@ -8,10 +8,11 @@ use crate::machine::Machine;
 use crate::names::{machine, name_for_clients, name_for_nodes};
 use crate::network::{Network, Stop, Uplink};
 use crate::seeded::Seeded;
+use millrace_api::ApplyRequest;
 use millrace_cluster::{ClusterHandle, StartProgress};
-use millrace_config::bundle::{ApplyRequest, Bundle};
 use millrace_config::topic::SourceFile;
 use millrace_config::{HostPort, NodeOptions, Overrides, Problems};
+use millrace_control::bundle::Bundle;
 use millrace_metrics::Metrics;
 use millrace_model::{Clock, NodeId};
 use millrace_node::{Listeners, Node, Seams};
@@ -466,8 +467,8 @@ impl Start {
             // The simulated administrator can have created its topics first. A start then only compares the files.
             let is_new = node.cluster().image().topic(TOPIC).is_none();
             let applied = match &files {
-                Ok(bundle) if is_new => node.applier().apply_bundle(bundle).await.map(drop),
-                _ => node.applier().at_start(&files).await.map(drop),
+                Ok(bundle) if is_new => node.control().apply_bundle(&node.caller(), bundle).await.map(drop),
+                _ => node.control().at_start(&node.caller(), &files).await.map(drop),
             };
             let Err(error) = applied else { break };
             setup.history.note(format!("{machine}: the topic file is not applied: {error}"));

@@ -9,7 +9,7 @@ use super::network::{CallError, decode};
 use super::requests::encode;
 use bytes::{Bytes, BytesMut};
 use futures::future::{BoxFuture, join_all, try_join_all};
-use millrace_config::bundle::MAX_COMPONENT;
+use millrace_config::component::MAX_COMPONENT;
 use millrace_metadata::{Attachment, Broker, ContentHash, MetadataVersion, Topic};
 use millrace_metrics::PluginUsage;
 use millrace_model::{NodeId, TopicId};

@@ -2,16 +2,14 @@
 //!
 //! This module opens no socket and starts no task. Every error names the file, the line, the key and the reason.
 
-pub mod bundle;
 pub mod cluster;
+pub mod component;
 pub mod connector;
 mod document;
 pub mod follow;
 pub mod kafka_keys;
 pub mod node;
 pub mod paths;
-pub mod plan;
-mod preconditions;
 mod problem;
 mod repartition;
 pub mod secrets;
@@ -19,16 +17,13 @@ pub mod serde_text;
 pub mod suggest;
 pub mod topic;
 pub mod units;
-mod warnings;
 
 #[cfg(test)]
 mod golden;
 
-pub use bundle::{ApplyRequest, Bundle};
 pub use cluster::{ClusterTable, Roles};
 pub use document::Located;
 pub use node::{HostPort, NodeOptions, Overrides};
-pub use plan::Plan;
 pub use problem::{Place, Problem, Problems};
 pub use repartition::REPARTITION_PREFIX;
 pub use topic::TopicFile;

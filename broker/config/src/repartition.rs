@@ -6,7 +6,6 @@
 use super::document::Located;
 use super::problem::{Place, Problem};
 use super::topic::{Component, PluginUse, TopicFile};
-use millrace_metadata::{Attachment, Image};
 
 pub use millrace_metadata::REPARTITION_PREFIX;
 
@@ -44,23 +43,6 @@ pub(super) fn expand(mut file: TopicFile) -> Result<Vec<TopicFile>, Problem> {
     }
     internal.insert(0, file);
     source.map_or(Ok(internal), |topic| Err(without_reader(&topic)))
-}
-
-/// Returns the internal topic to which a plugin writes, if it has one.
-pub(super) fn internal_output(attachment: &Attachment) -> Option<&String> {
-    attachment.outputs.iter().find(|output| output.starts_with(REPARTITION_PREFIX))
-}
-
-/// Refuses to add a plugin whose internal topic remains from an earlier one. The plugin that reads it would get the records twice.
-pub(super) fn check_unused(topic: &str, attachments: &[Attachment], image: &Image) -> Result<(), String> {
-    let attached = image.topic(topic).map_or(&[][..], |topic| &topic.attachments);
-    let is_left_over =
-        |name: &&String| image.topic(name).is_some() && !attached.iter().any(|one| one.outputs.contains(name));
-    attachments.iter().filter_map(internal_output).find(is_left_over).map_or(Ok(()), |name| {
-        Err(format!(
-            "{name} remains from an earlier plugin, and its records would count twice; use `millrace topic delete {name}`, and apply the topic file"
-        ))
-    })
 }
 
 fn at<T>(place: &Place, value: T) -> Located<T> {

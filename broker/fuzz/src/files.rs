@@ -1,10 +1,11 @@
 //! The files of operators, and the bodies of plan and apply requests.
 
+use millrace_api::{ApplyRequest, Upload};
 use millrace_config::connector::{ConnectorSettings, parse_connectors};
 use millrace_config::follow::StateLimits;
-use millrace_config::plan::{Defaults, Plan, Upload, resolve};
 use millrace_config::topic::{SourceFile, parse_all};
-use millrace_config::{ApplyRequest, NodeOptions, Overrides, Problems, TopicFile};
+use millrace_config::{NodeOptions, Overrides, Problems, TopicFile};
+use millrace_control::plan::{Defaults, Plan, resolve};
 use millrace_metadata::{BrokerRegistration, Command, ConnectorKind, ContentHash, Image, Plugin};
 use millrace_model::{NodeId, Random};
 use std::path::Path;

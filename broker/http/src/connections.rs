@@ -4,8 +4,7 @@
 //! its request is being handled. So clients that hang or were cut off cannot use up the connections or the file descriptors. If there are too many
 //! connections, a new one replaces the one that has been idle for the longest time.
 
-use super::routes::{self, Starting};
-use super::{HttpContext, guard};
+use super::{HttpContext, guard, probes, routes};
 use axum::Router;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::Request;
@@ -121,7 +120,7 @@ pub struct HttpPort {
 impl HttpPort {
     /// Returns the paths of a node that starts.
     pub fn new(token: Option<Arc<str>>, progress: StartProgress) -> Arc<Self> {
-        Arc::new(Self { starting: routes::starting(Starting { token, progress }), started: watch::Sender::new(None) })
+        Arc::new(Self { starting: probes::starting(token, progress), started: watch::Sender::new(None) })
     }
 
     /// Begins to serve all paths.

@@ -2,35 +2,27 @@
 //!
 //! After a status from 400 to 499 nothing is stored, and the same request would fail again. Status 503 says whether the records may be stored.
 
-use super::{ErrorAnswer, ErrorKind, HttpContext, MAX_REQUEST};
-use axum::Json;
+use crate::MAX_REQUEST;
+use crate::call::{Call, json, json_with};
+use crate::error::ApiError;
+use crate::routes::Answer;
 use axum::body::Bytes;
-use axum::extract::rejection::{BytesRejection, PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
+use axum::extract::rejection::{BytesRejection, PathRejection};
 use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{IntoResponse, Response};
-use millrace_processor::IngestError;
-use serde::Deserialize;
+use millrace_api::ErrorKind;
+use millrace_control::ControlError;
 use serde::de::IgnoredAny;
 use serde_json::json;
 
 /// The most records of one request.
 const MOST: usize = 100_000;
 
-/// Where the records go.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Destination {
-    key: Option<String>,
-    partition: Option<i32>,
-}
-
 /// Returns the numbers of the lines that are records, and their values.
-fn values(headers: &HeaderMap, body: Bytes) -> Result<(Vec<usize>, Vec<Bytes>), ErrorAnswer> {
+fn values(headers: &HeaderMap, body: Bytes) -> Result<(Vec<usize>, Vec<Bytes>), ApiError> {
     let kind = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
-    let invalid = |reason: String| ErrorAnswer::new(ErrorKind::InvalidRequest, reason);
+    let invalid = |reason: String| ApiError::new(ErrorKind::InvalidRequest, reason);
     if headers.get(header::CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
-        return Err(ErrorAnswer::new(
+        return Err(ApiError::new(
             ErrorKind::NotJson,
             "a compressed body is not supported; send it without Content-Encoding",
         ));
@@ -49,7 +41,7 @@ fn values(headers: &HeaderMap, body: Bytes) -> Result<(Vec<usize>, Vec<Bytes>), 
         // A web page can post other types to this port.
         _ => {
             let reason = "the Content-Type is application/json or application/octet-stream for one record, or application/x-ndjson for one in each line";
-            return Err(ErrorAnswer::new(ErrorKind::NotJson, reason));
+            return Err(ApiError::new(ErrorKind::NotJson, reason));
         }
     };
     if !(1..=MOST).contains(&records.len()) {
@@ -69,52 +61,35 @@ fn values(headers: &HeaderMap, body: Bytes) -> Result<(Vec<usize>, Vec<Bytes>), 
 }
 
 /// Adds to the error of a request that has not reached a log.
-fn unstored(answer: ErrorAnswer) -> ErrorAnswer {
-    ErrorAnswer { error: format!("{}; nothing is stored", answer.error), ..answer }
+fn unstored(ApiError(answer): ApiError) -> ApiError {
+    ApiError::new(answer.kind, format!("{}; nothing is stored", answer.error))
 }
 
-fn unread(rejection: BytesRejection) -> ErrorAnswer {
-    match ErrorAnswer::from(rejection) {
-        ErrorAnswer { kind: kind @ ErrorKind::TooLarge, error, .. } => {
-            ErrorAnswer::new(kind, format!("{error}; post at most {MAX_REQUEST} bytes at a time"))
-        }
-        other => other,
+fn unread(rejection: BytesRejection) -> ApiError {
+    let mut error = ApiError::from(rejection);
+    if error.0.kind == ErrorKind::TooLarge {
+        error.0.error += &format!("; post at most {MAX_REQUEST} bytes at a time");
     }
+    error
 }
 
-pub(super) async fn store(
-    State(context): State<HttpContext>,
-    topic: Result<Path<String>, PathRejection>,
-    destination: Result<Query<Destination>, QueryRejection>,
-    headers: HeaderMap,
-    body: Result<Bytes, BytesRejection>,
-) -> Result<Response, ErrorAnswer> {
-    let refused = |kind, reason: String| unstored(ErrorAnswer::new(kind, reason));
-    let Path(topic) = topic.map_err(|error| refused(ErrorKind::InvalidRequest, error.body_text()))?;
-    let to = destination.map_err(|error| refused(ErrorKind::InvalidRequest, error.body_text()))?;
-    let (lines, values) = body.map_err(unread).and_then(|body| values(&headers, body)).map_err(unstored)?;
-    let processor =
-        context.processor.ok_or_else(|| refused(ErrorKind::Unavailable, "this node stores no records".to_owned()))?;
-    match processor.ingest(&topic, to.partition, to.key.as_deref().map(str::as_bytes), &values).await {
-        Ok((partition, offset)) => {
-            Ok(Json(json!({"topic": topic, "partition": partition, "offset": offset, "records": values.len()}))
-                .into_response())
-        }
-        Err(IngestError::Refused(reason, records)) => {
+/// Unlike other handlers, it also gets the error of an invalid path, because each error says whether records are stored.
+pub(super) async fn store(call: Result<Call, PathRejection>) -> Answer {
+    let call = call.map_err(|error| unstored(ApiError::new(ErrorKind::InvalidRequest, error.body_text())))?;
+    let body = call.bytes().await;
+    let to = call.query().map_err(|error| unstored(error.into()))?;
+    let (lines, values) = body.map_err(unread).and_then(|body| values(call.headers(), body)).map_err(unstored)?;
+    match call.control().ingest(&call.caller, call.name(), &to, &values).await {
+        Err(ControlError::RecordsRefused { reason, records }) => {
             let line = |index: i32| lines.get(usize::try_from(index).ok()?);
             let records: Vec<_> =
-                records.iter().map(|it| json!({"line": line(it.index), "reason": it.reason})).collect();
+                records.iter().map(|(index, reason)| json!({"line": line(*index), "reason": reason})).collect();
             let advice =
                 if records.is_empty() { "" } else { "; correct or remove the refused lines, and post all again" };
             let answer =
                 json!({"kind": "refused", "error": format!("{reason}{advice}; nothing is stored"), "refused": records});
-            Ok((StatusCode::UNPROCESSABLE_ENTITY, Json(answer)).into_response())
+            Ok(json_with(StatusCode::UNPROCESSABLE_ENTITY, &answer))
         }
-        Err(IngestError::NotFound(reason)) => Err(refused(ErrorKind::NotFound, reason)),
-        Err(IngestError::Closed(reason)) => Err(refused(ErrorKind::Conflict, reason)),
-        Err(IngestError::NotNow(reason)) => Err(refused(ErrorKind::Unavailable, format!("{reason}; try again later"))),
-        Err(IngestError::Unavailable(reason)) => {
-            Err(ErrorAnswer::new(ErrorKind::Unavailable, format!("{reason}; the records may be stored")))
-        }
+        stored => Ok(json(&stored?)),
     }
 }

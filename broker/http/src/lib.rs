@@ -12,7 +12,7 @@
 //! GET  /v1/topics                    topics with configs and plugins
 //! GET  /v1/topics/NAME/refusals      the last records that the topic's plugins refused on all brokers
 //! POST /v1/topics/NAME/plugins/NAME  pauses, resumes or resets a plugin at the stage follow (`FollowAction`)
-//! GET  /v1/topics/NAME/plugins/NAME/state   its committed state; see `state`
+//! GET  /v1/topics/NAME/plugins/NAME/state   its committed state (`StateQuery`, `StateAnswer`)
 //! POST /v1/topics/NAME/records       stores records; see `ingest`
 //! POST /v1/topics/NAME/rollback      attaches the earlier plugins again; the body is `{}`
 //! POST /v1/topics/NAME/redrive       sends the letters of a dead-letter topic back (`RedriveRequest`, `RedriveReport`)
@@ -33,41 +33,32 @@
 //! - Without a token, only this machine is served. The Host header is checked, too, because a web page can use a name
 //!   of its own that resolves to 127.0.0.1.
 //! - The size of bodies is limited, and silent connections are closed.
-//! - [`Applier`] makes all changes; those of topics and plugins one at a time.
 //!
-//! This module uses no log, no Raft and no wasmtime. [`apply`] defines the traits through which it accesses them.
+//! This crate only translates: a handler passes the caller to an operation of [`Control`], and turns the result into a
+//! response. `millrace_api` has the types of the bodies.
 
-mod answer;
-pub mod apply;
+mod call;
 mod connect;
 mod connections;
 mod error;
 mod guard;
 mod ingest;
-mod moves;
-mod preview;
+mod log_targets;
+mod probes;
 mod routes;
-mod state;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
 mod tests;
 mod uploads;
 
-pub use answer::{
-    AttachmentInfo, BrokerInfo, GenerationInfo, LimitsInfo, PlanAnswer, PluginInfo, ProblemsAnswer, RefusalInfo,
-    RefusalsAnswer, Scope, ShadowRequest, StatusAnswer, TopicInfo, UnansweredBroker, UsageAnswer, VersionsAnswer,
-};
-pub use apply::{Applier, AtStart, ClusterMetadata, PluginStore};
-pub use connect::{LogLevels, path_segment};
+pub use connect::LogLevels;
 pub use connections::{HttpPort, serve};
-pub use error::{ControlError, ErrorAnswer, ErrorKind};
-pub use moves::{MoveInfo, MovesAnswer, MovesRequest};
-pub use preview::PreviewRequest;
-pub use state::{as_json, from_hex};
+pub use log_targets::log_filter;
 
 use futures::future::BoxFuture;
-use millrace_model::TopicId;
+use millrace_api::{Scope, UsageAnswer};
+use millrace_control::Control;
 use millrace_problems::Problem;
 use std::fmt;
 use std::sync::Arc;
@@ -76,30 +67,23 @@ use std::sync::Arc;
 const MAX_REQUEST: usize = 8 << 20;
 
 /// The state that the handlers share.
-#[derive(Clone)]
 pub struct HttpContext {
-    /// Plans and applies.
-    pub applier: Arc<Applier>,
-    /// Reads the state of plugins. Without it, there is none.
-    pub processor: Option<millrace_processor::Processor>,
+    /// The operations.
+    pub control: Arc<Control>,
     /// Returns the text of `/metrics`.
     pub metrics: Arc<dyn Fn() -> BoxFuture<'static, String> + Send + Sync>,
     /// Returns what each attachment has done on all brokers.
     pub plugin_usage: Arc<dyn Fn() -> BoxFuture<'static, UsageAnswer> + Send + Sync>,
     /// Returns the list of problems.
     pub problems: Arc<dyn Fn(Scope) -> BoxFuture<'static, Vec<Problem>> + Send + Sync>,
-    /// Returns the plugins that handled the records of a topic, by range of offsets.
-    pub generations: Arc<dyn Fn(TopicId) -> Vec<GenerationInfo> + Send + Sync>,
     /// Returns true if requests of Kafka clients are served.
     pub ready: Arc<dyn Fn() -> bool + Send + Sync>,
     /// The token that requests must carry as `Authorization: Bearer`. Without a token, only this machine is served.
     pub token: Option<Arc<str>>,
-    /// The id of this node.
-    pub node_id: millrace_model::NodeId,
 }
 
 impl fmt::Debug for HttpContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("HttpContext").field("node_id", &self.node_id).finish_non_exhaustive()
+        f.debug_struct("HttpContext").finish_non_exhaustive()
     }
 }

@@ -1,20 +1,23 @@
 //! An HTTP port for tests, with the metadata in memory and a store that accepts or refuses components by their content.
 #![allow(clippy::unwrap_used, missing_docs, dead_code, reason = "only tests use it")]
 
-use super::*;
+use super::{HttpContext, HttpPort, serve};
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use millrace_api::{
+    ApplyRequest, Effect, GenerationInfo, RefusalsAnswer, ShadowReport, UnansweredBroker, Upload, UsageAnswer,
+};
 use millrace_cluster::{PluginError, ProposeError, StartProgress};
-use millrace_config::bundle::ApplyRequest;
 use millrace_config::follow::StateLimits;
-use millrace_config::plan::{Defaults, Upload};
 use millrace_config::topic::SourceFile;
+use millrace_control::plan::Defaults;
+use millrace_control::{ClusterMetadata, Control, PluginStore};
 use millrace_metadata::{Attachment, BrokerRegistration, Command, ContentHash, Image};
-use millrace_model::{NodeId, PartitionId, SystemRandom, Timestamp};
+use millrace_model::{NodeId, PartitionId, SystemRandom, Timestamp, TopicId};
 use millrace_plugin_host::{AttachError, LoadError};
-use millrace_plugins::{AttachmentError, AttachmentFault, ComponentError, Effect, Refusal};
+use millrace_plugins::{AttachmentError, AttachmentFault, ComponentError, Refusal};
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
@@ -38,6 +41,10 @@ impl ClusterMetadata for Memory {
 
     fn controller(&self) -> Option<NodeId> {
         Some(NodeId::new(1))
+    }
+
+    fn generations(&self, _: TopicId) -> Vec<GenerationInfo> {
+        Vec::new()
     }
 
     fn versions(&self) -> BoxFuture<'_, std::collections::BTreeMap<NodeId, Option<millrace_cluster::NodeVersion>>> {
@@ -125,7 +132,7 @@ impl PluginStore for Store {
         _: &'a millrace_metadata::Topic,
         _: &'a [Attachment],
         _: std::time::Duration,
-    ) -> BoxFuture<'a, Result<millrace_plugins::ShadowReport, PluginError>> {
+    ) -> BoxFuture<'a, Result<ShadowReport, PluginError>> {
         Box::pin(std::future::pending())
     }
 
@@ -147,6 +154,10 @@ impl PluginStore for Store {
         })
     }
 
+    fn metadata_propagated(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
     fn refusals(&self, _: &str) -> BoxFuture<'_, RefusalsAnswer> {
         let refusal = Refusal {
             time: Timestamp::new(5),
@@ -166,7 +177,7 @@ pub struct Port {
     pub base: String,
     pub(crate) metadata: Arc<Memory>,
     pub(crate) store: Arc<Store>,
-    pub(crate) applier: Arc<Applier>,
+    pub(crate) control: Arc<Control>,
     pub(crate) token: Option<&'static str>,
 }
 
@@ -189,26 +200,29 @@ impl Port {
         let store = Arc::new(Store { compiled, components, awaited, broken, elsewhere, meanwhile: Mutex::default() });
         let defaults = Defaults { partitions: 3, replication_factor: 1 };
         let shared: Arc<dyn ClusterMetadata> = Arc::clone(&metadata) as _;
-        let applier =
-            Applier::new(shared, Arc::clone(&store) as _, Arc::new(SystemRandom), defaults, StateLimits::DEFAULT);
-        let applier = Arc::new(applier);
+        let control = Control::new(
+            NodeId::new(1),
+            shared,
+            Arc::clone(&store) as _,
+            Arc::new(SystemRandom),
+            defaults,
+            StateLimits::DEFAULT,
+        );
+        let control = Arc::new(control);
         let context = HttpContext {
-            applier: Arc::clone(&applier),
+            control: Arc::clone(&control),
             metrics: Arc::new(|| Box::pin(async { "# EOF\n".to_owned() })),
-            plugin_usage: Arc::new(|| Box::pin(async { super::UsageAnswer::default() })),
+            plugin_usage: Arc::new(|| Box::pin(async { UsageAnswer::default() })),
             problems: Arc::new(|_| Box::pin(async { Vec::new() })),
-            generations: Arc::new(|_| Vec::new()),
-            processor: None,
             ready: Arc::new(|| true),
             token: token.map(Arc::from),
-            node_id: NodeId::new(1),
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let base = format!("http://{}", listener.local_addr().unwrap());
         let port = HttpPort::new(context.token.clone(), StartProgress::default());
         port.open(context);
         tokio::spawn(serve(Arc::new(listener), port, std::future::pending()));
-        Self { base, metadata, store, applier, token }
+        Self { base, metadata, store, control, token }
     }
 
     pub async fn ask(

@@ -1,20 +1,26 @@
 //! Tests of the HTTP port over a socket.
 
-use super::*;
-use crate::testing::*;
+use crate::MAX_REQUEST;
+use crate::testing::{COMPONENT, Port};
+use millrace_access::Caller;
+use millrace_api::{
+    ApplyRequest, Difference, ErrorAnswer, ErrorKind, LimitsInfo, PlanAnswer, PluginInfo, RefusalsAnswer, StatusAnswer,
+    TopicInfo, Upload,
+};
 use millrace_builtins::builtins;
 use millrace_cluster::{PluginError, PluginErrorKind};
-use millrace_config::bundle::ApplyRequest;
-use millrace_config::plan::Upload;
 use millrace_config::topic::SourceFile;
+use millrace_control::bundle::Bundle;
+use millrace_control::{AtStart, ClusterMetadata};
 use millrace_metadata::{Command, ContentHash, Plugin};
 use millrace_model::NodeId;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 fn differences(body: &str) -> Vec<String> {
     let answer: PlanAnswer = serde_json::from_str(body).unwrap_or_else(|error| panic!("{error}: {body}"));
     let text = |value: &Option<serde_json::Value>| value.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string);
-    let line = |d: &millrace_config::plan::Difference| {
+    let line = |d: &Difference| {
         format!("{} {} {}: {} -> {}", d.action.name(), d.topic, d.what, text(&d.before), text(&d.after))
     };
     answer.differences.iter().map(line).collect()
@@ -185,15 +191,16 @@ async fn a_start_applies_to_a_cluster_without_topics_and_only_compares_afterward
     let port = Port::open(None).await;
     let bundle = |text: &str| {
         let files = vec![SourceFile { file: "a.toml".to_owned(), text: text.to_owned() }];
-        Ok(millrace_config::Bundle { request: ApplyRequest { files, components: Vec::new() }, components: Vec::new() })
+        Ok(Bundle { request: ApplyRequest { files, components: Vec::new() }, components: Vec::new() })
     };
-    let first = port.applier.at_start(&bundle("[topic]\nname = \"a\"\n")).await.unwrap();
+    let node = Caller::Node(NodeId::new(1));
+    let first = port.control.at_start(&node, &bundle("[topic]\nname = \"a\"\n")).await.unwrap();
     assert!(matches!(first, AtStart::Applied(plan) if plan.differences.len() == 2));
     let changed = "[topic]\nname = \"a\"\n[topic.config]\n\"retention.ms\" = 5\n";
-    let second = port.applier.at_start(&bundle(changed)).await.unwrap();
+    let second = port.control.at_start(&node, &bundle(changed)).await.unwrap();
     assert!(matches!(second, AtStart::Compared(plan) if plan.differences.len() == 1));
     assert!(port.metadata.image().topic("a").unwrap().config.is_empty());
-    let refused = port.applier.at_start(&bundle("[topic]\nnames = \"a\"\n")).await.unwrap();
+    let refused = port.control.at_start(&node, &bundle("[topic]\nnames = \"a\"\n")).await.unwrap();
     assert!(matches!(refused, AtStart::Refused(_)));
 }
 

@@ -3,13 +3,14 @@
 //! A body is collected in memory before its request is handled. Clients can send many bodies without their last bytes, so the size of each is
 //! not enough of a limit.
 
-use super::error::{ErrorAnswer, ErrorKind};
+use super::error::ApiError;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use futures::{Stream, StreamExt};
-use millrace_config::bundle::MAX_COMPONENT;
+use millrace_api::ErrorKind;
+use millrace_config::component::MAX_COMPONENT;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -52,7 +53,7 @@ pub(super) async fn limit(State(budget): State<Arc<Semaphore>>, request: Request
     let response = next.run(Request::from_parts(parts, body)).await;
     if taken.lock().unwrap_or_else(PoisonError::into_inner).is_refused {
         let error = "the broker is receiving too many uploads at the same time; try again later";
-        return ErrorAnswer::new(ErrorKind::Unavailable, error).into_response();
+        return ApiError::new(ErrorKind::Unavailable, error).into_response();
     }
     response
 }

@@ -22,6 +22,13 @@ pub struct Plugin {
     pub size: u64,
 }
 
+impl Plugin {
+    /// Returns the reference with which attachments and connectors name this plugin.
+    pub fn reference(&self) -> PluginReference {
+        PluginReference { name: self.name.clone(), version: self.version.clone(), hash: self.hash }
+    }
+}
+
 /// The exact plugin that an attachment runs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PluginReference {

@@ -1,6 +1,7 @@
 //! Newtypes for offsets, epochs, ids and timestamps, which are never
 //! plain integers.
 
+use crate::Random;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use uuid::Uuid;
@@ -137,6 +138,17 @@ pub struct TopicId(Uuid);
 impl TopicId {
     /// No topic id, as in old versions of requests.
     pub const NIL: Self = Self(Uuid::nil());
+
+    /// Returns the id for a new topic. Kafka avoids ids whose base64 form begins with a dash, because tools would take
+    /// them for options.
+    pub fn random(random: &dyn Random) -> Self {
+        loop {
+            let id = random.uuid();
+            if id.as_bytes().first().is_some_and(|byte| byte >> 2 != 62) {
+                return Self(id);
+            }
+        }
+    }
 
     /// Creates the id from its UUID.
     pub const fn new(id: Uuid) -> Self {

@@ -26,14 +26,15 @@ pub use seams::{Seams, new_runtime};
 
 use futures::future::join_all;
 use metadata::AppliedMetadata;
+use millrace_access::Caller;
 use millrace_cluster::{ClusterHandle, NodePlugins, NodeRequests, ProposeError, move_changelogs, spread_replicas};
 use millrace_config::kafka_keys::{BrokerKeys, BrokerSettings, TopicSettings};
-use millrace_config::plan::Defaults;
 use millrace_config::{HostPort, NodeOptions};
+use millrace_control::Control;
+use millrace_control::plan::Defaults;
 use millrace_coordinator::NodeContext;
 use millrace_coordinator::groups::GroupCoordinator;
 use millrace_coordinator::transactions::TxnCoordinator;
-use millrace_http::Applier;
 use millrace_metadata::Command;
 use millrace_metadata::Image;
 use millrace_metrics::Metrics;
@@ -94,7 +95,7 @@ pub struct Node {
     groups: GroupCoordinator,
     transactions: TxnCoordinator,
     metrics: Arc<Metrics>,
-    applier: Arc<Applier>,
+    control: Arc<Control>,
     processor: Processor,
     connectors: Connectors,
     stop: watch::Sender<bool>,
@@ -245,8 +246,9 @@ impl Node {
         });
         let served: Arc<dyn NodePlugins> = Arc::<SharedPlugins>::clone(&plugins);
         cluster.serve_plugins(&served);
-        let applier = Arc::new(
-            Applier::new(
+        let control = Arc::new(
+            Control::new(
+                options.node_id,
                 Arc::new(AppliedMetadata {
                     cluster: cluster.clone(),
                     partitions: partitions.clone(),
@@ -260,7 +262,7 @@ impl Node {
                 },
                 options.plugins.state,
             )
-            .with_connectors(connectors.clone()),
+            .with_processor(processor.clone(), connectors.clone()),
         );
         // The logs are open and other nodes are served, so this broker can lead partitions.
         seams.progress.set("the controller must let this broker lead partitions");
@@ -274,7 +276,7 @@ impl Node {
             groups,
             transactions,
             metrics,
-            applier,
+            control,
             processor,
             connectors,
             stop,
@@ -304,9 +306,14 @@ impl Node {
         &self.partitions
     }
 
-    /// Returns the applier of topic files.
-    pub fn applier(&self) -> &Arc<Applier> {
-        &self.applier
+    /// Returns the control service.
+    pub fn control(&self) -> &Arc<Control> {
+        &self.control
+    }
+
+    /// Returns the caller of the operations that this node begins itself.
+    pub fn caller(&self) -> Caller {
+        Caller::Node(self.cluster.node_id())
     }
 
     /// Returns the problems of this node.

@@ -1,13 +1,15 @@
-//! The cluster metadata, as the applier of topic files accesses it. A proposal returns after the partitions of this
+//! The cluster metadata, as the control service accesses it. A proposal returns after the partitions of this
 //! node have applied the change. Otherwise a producer that sends immediately after an apply could find no partition, or
 //! the previous plugins.
 
 use futures::future::BoxFuture;
+use millrace_api::GenerationInfo;
 use millrace_cluster::{ClusterHandle, NodeVersion, ProposeError};
-use millrace_http::ClusterMetadata;
+use millrace_control::ClusterMetadata;
 use millrace_metadata::{Command, Image, InternalFactors, Response};
-use millrace_model::NodeId;
-use millrace_partition::Partitions;
+use millrace_model::{NodeId, TopicId};
+use millrace_partition::{PartitionHandle, Partitions};
+use millrace_storage::GenerationStart;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -34,6 +36,21 @@ impl ClusterMetadata for AppliedMetadata {
 
     fn internal_factors(&self) -> Option<InternalFactors> {
         Some(self.factors)
+    }
+
+    fn generations(&self, topic: TopicId) -> Vec<GenerationInfo> {
+        let Some(topic) = self.partitions.topic(topic) else { return Vec::new() };
+        let of = |partition: &PartitionHandle| {
+            let index = partition.index().get();
+            let info = |entry: &GenerationStart| GenerationInfo {
+                partition: index,
+                generation: entry.generation,
+                first_offset: entry.start.get(),
+                plugins: entry.plugins.split_whitespace().map(str::to_owned).collect(),
+            };
+            partition.generations().iter().map(info).collect::<Vec<_>>()
+        };
+        topic.iter().flat_map(of).collect()
     }
 
     fn versions(&self) -> BoxFuture<'_, BTreeMap<NodeId, Option<NodeVersion>>> {

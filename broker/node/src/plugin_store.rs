@@ -1,16 +1,17 @@
-//! Makes the plugins of this node available to the applier of topic files and to the other nodes.
+//! Makes the plugins of this node available to the control service and to the other nodes.
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join, join_all, pending, try_join};
+use millrace_api::{RefusalInfo, RefusalsAnswer, ShadowReport, UnansweredBroker};
 use millrace_cluster::{ClusterHandle, NodePlugins, PluginError};
-use millrace_http::{PluginStore, RefusalInfo, RefusalsAnswer, UnansweredBroker};
+use millrace_control::PluginStore;
 use millrace_metadata::{Attachment, ContentHash, HostGrants, Topic};
 use millrace_metrics::PluginUsage;
 use millrace_model::{Offload, TopicId};
 use millrace_partition::Partitions;
 use millrace_plugin_host::Need;
-use millrace_plugins::{AttachmentError, ComponentError, Plugins, ShadowReport};
+use millrace_plugins::{AttachmentError, ComponentError, Plugins};
 use millrace_processor::Positions;
 use std::collections::BTreeMap;
 use std::io;
@@ -133,6 +134,10 @@ impl PluginStore for SharedPlugins {
             [here, elsewhere].concat()
         }
         .boxed()
+    }
+
+    fn metadata_propagated(&self) -> BoxFuture<'_, ()> {
+        self.cluster.in_force(&[]).map(drop).boxed()
     }
 
     fn refusals<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, RefusalsAnswer> {

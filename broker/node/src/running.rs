@@ -4,15 +4,16 @@ use super::tasks::{keep_running, once};
 use super::watchdog::Watchdog;
 use super::{CLUSTER_DIR, Listeners, Node, Seams, StartError, descriptors};
 use futures::FutureExt;
+use millrace_api::Scope;
 use millrace_cluster::ClusterHandle;
 use millrace_config::paths::read_token;
 use millrace_config::{HostPort, NodeOptions};
-use millrace_http::{Applier, GenerationInfo, HttpContext, HttpPort, Scope};
-use millrace_model::{Offload, TopicId};
-use millrace_partition::{PartitionHandle, Partitions};
+use millrace_control::Control;
+use millrace_http::{HttpContext, HttpPort};
+use millrace_model::Offload;
 use millrace_plugin_host::allocator;
 use millrace_server::net::{Listener, Tcp};
-use millrace_storage::{GenerationStart, StorageError};
+use millrace_storage::StorageError;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +27,6 @@ pub struct Running {
     node: Node,
     kafka: Option<SocketAddr>,
     http: Option<SocketAddr>,
-    applier: Arc<Applier>,
     stop: watch::Sender<bool>,
     open: watch::Sender<bool>,
     tasks: Vec<JoinHandle<()>>,
@@ -92,8 +92,7 @@ impl Running {
         let node = Node::start_on(options, seams, listeners).await;
         let node = node.inspect_err(|_| serving.iter().for_each(JoinHandle::abort))?;
         port.open(context(&node, token, options, (opened, stopped)));
-        let applier = Arc::clone(node.applier());
-        let topics = (node.cluster().clone(), Arc::clone(&applier));
+        let topics = (node.cluster().clone(), Arc::clone(node.control()));
         let mut tasks = vec![
             keep_running("topic files", move || watch_topics(topics.0.clone(), Arc::clone(&topics.1))),
             keep_running("file descriptors", || once(descriptors::watch())),
@@ -103,17 +102,12 @@ impl Running {
         let watchdog = Watchdog::start(node.cluster().clone(), node.partitions().clone())
             .inspect_err(|error| tracing::warn!(%error, "no thread can be started to notice disks that block"))
             .ok();
-        Ok(Self { node, kafka, http, applier, stop, open, tasks, watchdog })
+        Ok(Self { node, kafka, http, stop, open, tasks, watchdog })
     }
 
     /// Returns true if a node was started with this data directory before.
     pub fn has_started(options: &NodeOptions) -> bool {
         options.data_dir.join(CLUSTER_DIR).exists()
-    }
-
-    /// Returns the applier of topic files.
-    pub fn applier(&self) -> &Applier {
-        &self.applier
     }
 
     /// Begins to accept Kafka clients.
@@ -175,7 +169,7 @@ fn context(
     options: &NodeOptions,
     (opened, stopped): (watch::Receiver<bool>, watch::Receiver<bool>),
 ) -> HttpContext {
-    let (scraper, for_usage, partitions) = (node.scraper(), node.scraper(), node.partitions().clone());
+    let (scraper, for_usage) = (node.scraper(), node.scraper());
     let (cluster, node_id) = (node.cluster().clone(), options.node_id);
     let takes_part = move || {
         let is_fenced = cluster.image().broker(node_id).is_some_and(|broker| broker.fenced);
@@ -189,39 +183,20 @@ fn context(
     };
     HttpContext {
         problems: Arc::new(problems),
-        generations: Arc::new(move |topic| generations(&partitions, topic)),
-        applier: Arc::clone(node.applier()),
-        processor: Some(node.processor.clone()),
+        control: Arc::clone(node.control()),
         metrics: Arc::new(move || Box::pin(scraper.clone().scrape())),
         plugin_usage: Arc::new(move || Box::pin(for_usage.clone().plugin_usage())),
         ready: Arc::new(move || *opened.borrow() && !*stopped.borrow() && takes_part()),
         token,
-        node_id: options.node_id,
     }
 }
 
-/// Returns the generations of plugins of a topic's partitions on this node.
-fn generations(partitions: &Partitions, topic: TopicId) -> Vec<GenerationInfo> {
-    let Some(topic) = partitions.topic(topic) else { return Vec::new() };
-    let of = |partition: &PartitionHandle| {
-        let index = partition.index().get();
-        let info = |entry: &GenerationStart| GenerationInfo {
-            partition: index,
-            generation: entry.generation,
-            first_offset: entry.start.get(),
-            plugins: entry.plugins.split_whitespace().map(str::to_owned).collect(),
-        };
-        partition.generations().iter().map(info).collect::<Vec<_>>()
-    };
-    topic.iter().flat_map(of).collect()
-}
-
 /// Logs a warning if a client creates a topic before its topic file is applied.
-async fn watch_topics(cluster: ClusterHandle, applier: Arc<Applier>) {
+async fn watch_topics(cluster: ClusterHandle, control: Arc<Control>) {
     let mut images = cluster.watch();
     while images.changed().await.is_ok() {
         let image = Arc::clone(&images.borrow_and_update());
-        applier.warn_of_created(&image);
+        control.warn_of_created(&image);
     }
 }
 

@@ -2,10 +2,10 @@
 //! volumes.
 
 use super::problems::Monitor;
+use millrace_api::{UnansweredBroker, UsageAnswer};
 use millrace_cluster::ClusterHandle;
 use millrace_coordinator::group::OffsetFetch;
 use millrace_coordinator::groups::GroupCoordinator;
-use millrace_http::{UnansweredBroker, UsageAnswer};
 use millrace_metadata::{Image, NO_LEADER};
 use millrace_metrics::{
     CommittedOffset, MOST_SERIES, Metrics, PartitionSample, PluginUsage, ReplicationSample, Snapshot,

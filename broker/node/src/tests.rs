@@ -5,7 +5,7 @@ mod warming;
 
 use super::*;
 use millrace_config::Overrides;
-use millrace_http::{ClusterMetadata, PluginStore};
+use millrace_control::{ClusterMetadata, PluginStore};
 use millrace_metadata::{
     Attachment, ContentHash, FaultPolicy, Grants, Limits as StoredLimits, NewTopic, Placement, Plugin, PluginReference,
     Stage,

@@ -12,7 +12,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, ready};
 use millrace_builtins::builtins;
 use millrace_cluster::ClusterHandle;
-use millrace_config::bundle::MAX_COMPONENT;
+use millrace_config::component::MAX_COMPONENT;
 use millrace_model::{Clock, ContentHash};
 use millrace_plugin_host::{GuestThreads, Lane, LoadError, Plugin, Runtime};
 use millrace_storage::io::{Disk, Open};

@@ -32,9 +32,10 @@ mod tests;
 pub use components::ComponentError;
 pub use dead_letters::{DeadLetterError, DeadLetterWriter, DeadLetters};
 pub use error::{AttachmentError, AttachmentFault, AttachmentPart};
+pub use millrace_api::{Effect, PluginTotals, ShadowReport};
 pub use pipeline::Processed;
-pub use refusals::{Effect, Refusal};
-pub use shadow::{LONGEST_SHADOW, PluginTotals, ShadowReport};
+pub use refusals::Refusal;
+pub use shadow::LONGEST_SHADOW;
 pub use stage::{Halt, TopicStage};
 
 pub use millrace_plugin_host::{KeyChange, KeyedStore, Route, RoutePartition, StoredValue, Stores, Values};

@@ -8,10 +8,11 @@
 //!
 //! The result of a view may end before its batch does. It then has a lower last offset, and the consumer asks for the rest.
 
-use super::refusals::{Effect, KEPT, Refusal};
+use super::refusals::{KEPT, Refusal};
 use super::run::{AttachmentRun, Breaker, CallSize, RunResult};
 use super::{Halt, PluginsInner};
 use bytes::Bytes;
+use millrace_api::Effect;
 use millrace_metadata::{Attachment, FaultPolicy, Grants, Stage};
 use millrace_metrics::{Metrics, PluginMetrics, RecordBalance};
 use millrace_model::batch::HEADER_LEN;

@@ -1,8 +1,8 @@
 //! The last records of each topic that its plugins refused or failed on, and batches that plugins cannot read. The reasons are kept for
 //! operators, because many producers show only an error code.
 
+use millrace_api::{Effect, RefusalInfo};
 use millrace_model::{Offset, PartitionId, Timestamp};
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -30,36 +30,16 @@ pub struct Refusal {
     pub effect: Effect,
 }
 
-/// The effect of the fault policy on a record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Effect {
-    /// The batch was refused, and the client got an error (`on-fault = "reject"`, for a view `"halt"`).
-    BatchRefused,
-    /// The record was dropped (`on-fault = "drop"`).
-    Dropped,
-    /// The record was stored as it was produced, or sent as it was stored (`on-fault = "pass"`).
-    StoredUnchanged,
-    /// The record was written to the dead-letter topic (`on-fault = "dead-letter"`).
-    DeadLettered,
-    /// The plugin does not advance (`on-fault = "halt"`).
-    Halted,
-}
-
-impl Effect {
-    /// Returns true if the other records of the batch do not pass either.
-    pub(super) const fn ends_batch(self) -> bool {
-        matches!(self, Self::BatchRefused | Self::Halted)
-    }
-
-    /// Returns the name that the log shows, which is also that in JSON.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::BatchRefused => "batch-refused",
-            Self::Dropped => "dropped",
-            Self::StoredUnchanged => "stored-unchanged",
-            Self::DeadLettered => "dead-lettered",
-            Self::Halted => "halted",
+impl From<Refusal> for RefusalInfo {
+    fn from(refusal: Refusal) -> Self {
+        Self {
+            time_ms: refusal.time.get(),
+            plugin: refusal.plugin.to_string(),
+            partition: refusal.partition.get(),
+            record: refusal.record,
+            offset: refusal.offset.map(Offset::get),
+            effect: refusal.effect,
+            reason: refusal.reason,
         }
     }
 }

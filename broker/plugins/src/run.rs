@@ -13,7 +13,8 @@
 //! its own. So a run takes at most a few times the limit for each record, as if they came one by one.
 
 use super::pipeline::{AttachmentState, Pipeline};
-use super::refusals::{Effect, KEPT};
+use super::refusals::KEPT;
+use millrace_api::Effect;
 use millrace_metadata::Stage;
 use millrace_metrics::RecordBalance;
 use millrace_partition::{RecordRejection, StageContext, StageOutcome};

@@ -90,8 +90,7 @@ pub(super) async fn prepare(parts: &Parts, source: TopicId, name: &str) -> Resul
             config.retain(|key, _| INHERITED.contains(&key.as_str()));
             config.extend(CONFIG.map(|(key, value)| (key.to_owned(), value.to_owned())));
             let factor = i16::try_from(source.replication_factor().min(image.brokers().len())).unwrap_or(i16::MAX);
-            let (id, placement) =
-                (millrace_config::plan::topic_id(&*parts.random), Placement::Spread { partitions, factor, seed });
+            let (id, placement) = (TopicId::random(&*parts.random), Placement::Spread { partitions, factor, seed });
             let topic = NewTopic { id, name: name.to_owned(), placement, config, attachments: Vec::new() };
             Command::CreateTopics { topics: vec![topic] }
         }

@@ -7,11 +7,10 @@ use super::Parts;
 use super::connect::CONNECTOR_SUBJECT;
 use super::error::FollowError;
 use super::producer::{addressed, check};
-use millrace_config::plan::topic_id;
 use millrace_metadata::{Command, Image, NewTopic, PLUGIN_LOGS, Placement};
-use millrace_model::PartitionId;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
+use millrace_model::{PartitionId, TopicId};
 use millrace_plugin_host::LogLine;
 use millrace_protocol::messages::ProduceRequest;
 use serde::{Deserialize, Serialize};
@@ -90,7 +89,7 @@ async fn write(parts: &Parts, topic: &str, lines: &[LogLine]) -> Result<(), Foll
 async fn create(parts: &Parts) -> Result<(), FollowError> {
     let factor = i16::try_from(parts.cluster.image().brokers().len().min(3)).unwrap_or(1);
     let topic = NewTopic {
-        id: topic_id(&*parts.random),
+        id: TopicId::random(&*parts.random),
         name: PLUGIN_LOGS.to_owned(),
         placement: Placement::Spread { partitions: 1, factor, seed: parts.random.u64() },
         config: CONFIG.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),

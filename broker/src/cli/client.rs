@@ -4,13 +4,14 @@ use super::error::CliError;
 use super::kafka::{Kafka, KafkaError};
 use super::runtime::in_runtime;
 use clap::Args;
+use millrace_api::connect::ErrorBody;
+use millrace_api::{ErrorAnswer, ErrorKind, StatusAnswer};
 use millrace_config::HostPort;
 use millrace_config::node::DEFAULT_HTTP;
 use millrace_config::paths::read_token;
-use millrace_http::{ErrorAnswer, ErrorKind, StatusAnswer};
 use millrace_peer::PeerError;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -257,13 +258,7 @@ fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CliError> {
 }
 
 fn refused(status: StatusCode, bytes: &[u8]) -> CliError {
-    /// An error of Kafka Connect's REST API.
-    #[derive(Deserialize)]
-    struct RestError {
-        error_code: u16,
-        message: String,
-    }
-    if let Ok(RestError { error_code, message }) = serde_json::from_slice(bytes) {
+    if let Ok(ErrorBody { error_code, message }) = serde_json::from_slice(bytes) {
         let kind = match error_code {
             404 => ErrorKind::NotFound,
             409 => ErrorKind::Conflict,

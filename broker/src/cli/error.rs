@@ -1,7 +1,8 @@
 //! The errors of commands, printed as text or as JSON.
 
+use millrace_api::{ErrorAnswer, ErrorKind};
 use millrace_config::{Problem, Problems};
-use millrace_http::{ControlError, ErrorAnswer, ErrorKind};
+use millrace_control::ControlError;
 use serde::Serialize;
 
 /// The reason why a command failed.

@@ -2,8 +2,8 @@
 
 use super::error::CliError;
 use comfy_table::{ContentArrangement, Table, presets};
+use millrace_api::{Action, Difference};
 use millrace_config::connector::CLASS;
-use millrace_config::plan::{Action, Difference};
 use serde::Serialize;
 use serde_json::Value;
 use std::fmt;

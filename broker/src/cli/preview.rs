@@ -4,8 +4,7 @@ use super::client::{Client, Connection};
 use super::error::CliError;
 use super::output::{Output, printable};
 use clap::Args;
-use millrace_http::{ErrorKind, PlanAnswer, PreviewRequest};
-use millrace_processor::Impact;
+use millrace_api::{ErrorKind, Impact, PlanAnswer, PreviewRequest};
 
 /// The option of the commands that can repeat or skip records.
 #[derive(Clone, Copy, Debug, Default, Args)]

@@ -3,8 +3,8 @@
 use super::client::Client;
 use super::error::CliError;
 use super::output::{Output, Paint, printable};
+use millrace_api::{ErrorKind, ProblemsAnswer};
 use millrace_config::units::show_age;
-use millrace_http::{ErrorKind, ProblemsAnswer};
 use millrace_model::{Clock, SystemClock};
 use millrace_problems::Problem;
 

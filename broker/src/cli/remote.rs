@@ -6,14 +6,16 @@ use super::output::{Output, Paint};
 use super::{preview, problems};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use millrace_config::bundle::read_component;
+use millrace_api::{
+    ApplyRequest, BrokerInfo, Effect, PlanAnswer, PluginInfo, RefusalInfo, RefusalsAnswer, StatusAnswer, TopicInfo,
+};
+use millrace_config::Problems;
+use millrace_config::component::read_component;
 use millrace_config::topic::check_plugin_version;
 use millrace_config::units::{show_age, show_bytes};
-use millrace_config::{ApplyRequest, Bundle, Problems};
-use millrace_http::{BrokerInfo, PlanAnswer, PluginInfo, RefusalInfo, RefusalsAnswer, StatusAnswer, TopicInfo};
+use millrace_control::bundle::Bundle;
 use millrace_model::{Clock, SystemClock, Timestamp};
 use millrace_plugin_host::Interfaces;
-use millrace_plugins::Effect;
 use millrace_problems::Problem;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

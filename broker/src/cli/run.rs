@@ -9,8 +9,9 @@ use clap::Args;
 use millrace_cluster::ClusterError;
 use millrace_config::node::{DEFAULT_DATA_DIR, DEFAULT_HTTP, DEFAULT_LISTEN};
 use millrace_config::topic::read_files;
-use millrace_config::{Bundle, NodeOptions, Overrides};
-use millrace_http::AtStart;
+use millrace_config::{NodeOptions, Overrides};
+use millrace_control::AtStart;
+use millrace_control::bundle::Bundle;
 use millrace_node::{Running, StartError};
 use millrace_storage::StorageError;
 use std::future::Future;
@@ -135,15 +136,16 @@ pub(super) fn serve(arguments: &NodeArguments) -> Result<ExitCode, CliError> {
             running => running?,
         };
         if let Some((dir, files)) = &topics {
+            let (control, caller) = (running.node().control(), running.node().caller());
             let at_start = async {
                 wait_for_all_brokers(&running).await;
-                running.applier().at_start(files).await
+                control.at_start(&caller, files).await
             };
             match stop.or(at_start).await {
                 Some(Ok(at_start)) => {
-                    at_start.log(dir);
+                    at_start.log(&caller, dir);
                     if !matches!(at_start, AtStart::Applied(_)) {
-                        running.applier().expect_topics(&read_files(&[dir]).unwrap_or_default());
+                        control.expect_topics(&read_files(&[dir]).unwrap_or_default());
                     }
                 }
                 Some(Err(problems)) => {
@@ -222,7 +224,7 @@ fn quickstart_cluster(dir: &Path, output: &mut Output) -> Result<(), CliError> {
 /// Applies the quickstart's topic file, accepts clients, and then produces and reads the records as a client.
 async fn run_quickstart(running: &Running, output: &mut Output) -> Result<(), CliError> {
     let working = compiling("starting; the first start compiles the plugins", output);
-    let applied = running.applier().at_start(&Ok(quickstart::bundle())).await;
+    let applied = running.node().control().at_start(&running.node().caller(), &Ok(quickstart::bundle())).await;
     working.finish_and_clear();
     applied?;
     running.open();

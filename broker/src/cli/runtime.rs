@@ -2,7 +2,7 @@
 
 use super::error::CliError;
 use futures::FutureExt;
-use millrace_http::LogLevels;
+use millrace_http::{LogLevels, log_filter};
 use millrace_node::new_runtime;
 use std::future::Future;
 use std::io::IsTerminal;
@@ -10,8 +10,10 @@ use tracing_subscriber::EnvFilter;
 
 /// Writes the log to stderr.
 pub(super) fn start_log(default: &str) {
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(default));
-    let directives = filter.to_string();
+    // The loggers keep the names that the operator has written.
+    let written = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(default));
+    let directives = written.to_string();
+    let filter = log_filter(&directives).unwrap_or(written);
     let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     // With `log_internal_errors`, a failed write to the log is reported on stderr, which is the log itself, and a
     // second failure panics. A full disk would then end every task that logs. Without it, such lines are lost.

@@ -8,7 +8,7 @@ use super::preview::DryRun;
 use super::produce::pair;
 use super::remote;
 use clap::{Args, Subcommand};
-use millrace_http::{PreviewRequest, TopicInfo, path_segment};
+use millrace_api::{PreviewRequest, TopicInfo, path_segment};
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use millrace_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest};
 use millrace_protocol::{ErrorCode, StrBytes};

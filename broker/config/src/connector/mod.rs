@@ -16,8 +16,8 @@ pub use fields::{
 pub use file::{ConnectorFile, describes_connector, parse_connectors};
 pub use mirror::{MirrorSettings, mirror_fields};
 
-use super::{kafka_keys, plan, units};
-use millrace_metadata::{ConnectorKind, Image, MIRROR, PluginReference, Settings, check_topic_name};
+use super::{component, kafka_keys, units};
+use millrace_metadata::{ConnectorKind, Image, MIRROR, Plugin, PluginReference, Settings, check_topic_name};
 use millrace_model::{Compression, NodeId};
 use millrace_plugin_host::Limits;
 use millrace_plugin_host::connector::{ConnectorLimits, FieldProblem};
@@ -330,11 +330,11 @@ pub fn find_plugin(image: &Image, class: &str) -> Result<PluginReference, String
         _ => class.trim().split_once('@').map_or((class.trim(), None), |(name, version)| (name, Some(version))),
     };
     match version.and_then(|version| image.plugin(name, version)) {
-        Some(exact) => Ok(plan::reference(exact)),
+        Some(exact) => Ok(exact.reference()),
         None if name == MIRROR && version.is_none_or(|it| it == PluginReference::mirror().version) => {
             Ok(PluginReference::mirror())
         }
-        None => plan::newest(image, name, version).map(plan::reference),
+        None => component::newest(image, name, version).map(Plugin::reference),
     }
 }
 

@@ -1,18 +1,15 @@
 //! The paths below `/connectors`.
 
-use super::{Answer, Body, RestError, path_segment};
-use axum::Json;
-use axum::extract::{Path, Query};
-use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{IntoResponse, Response};
-use millrace_config::HostPort;
-use millrace_config::connector::{CLASS, shown};
-use millrace_metadata::{Connector, ConnectorChange, Image, Run, RunState, Settings, TargetState};
-use millrace_processor::{ConnectorOffset, Connectors};
+use super::{Answer, RestError};
+use crate::call::{Call, json, json_with};
+use axum::http::{StatusCode, header};
+use axum::response::IntoResponse;
+use millrace_api::connect::{ExpandedConnector, Offsets};
+use millrace_api::path_segment;
+use millrace_control::{ConnectError, ControlError, Restart};
+use millrace_metadata::{Settings, TargetState};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-
-type Parameters = Query<Vec<(String, String)>>;
 
 /// Returns the settings of a request. Numbers and booleans count as their text, and null removes a key from `settings`.
 pub(super) fn merged(mut settings: Settings, given: Map<String, Value>) -> Answer<Settings> {
@@ -27,240 +24,157 @@ pub(super) fn merged(mut settings: Settings, given: Map<String, Value>) -> Answe
     Ok(settings)
 }
 
-fn info_of(connector: &Connector) -> Value {
-    info_with(connector, connector.tasks.len())
-}
-
-fn info_with(connector: &Connector, tasks: usize) -> Value {
-    let tasks: Vec<_> = (0..tasks).map(|task| json!({"connector": connector.name, "task": task})).collect();
-    json!({"name": connector.name, "config": shown(&connector.spec), "tasks": tasks, "type": connector.spec.kind})
-}
-
-fn state_of(image: &Image, connector: &Connector, task: Option<u32>, run: &Run) -> Value {
-    let broker =
-        run.broker.and_then(|it| image.broker(it.id)).map(|it| HostPort::new(it.host(), it.port()).to_string());
-    let always =
-        [("state", json!(run.state)), ("worker_id", json!(broker)), ("version", json!(connector.spec.plugin.version))];
-    let others = [task.map(|task| ("id", json!(task))), run.trace.as_ref().map(|trace| ("trace", json!(trace)))];
-    always.into_iter().chain(others.into_iter().flatten()).collect()
-}
-
-fn status_of(image: &Image, connector: &Connector) -> Value {
-    let mut states = connector.runs().map(|(id, run)| state_of(image, connector, id.task, run));
-    json!({"name": connector.name, "connector": states.next(), "tasks": states.collect::<Vec<_>>(), "type": connector.spec.kind})
-}
-
-pub(super) async fn list(connectors: Connectors, Query(parameters): Parameters) -> Json<Value> {
-    let image = connectors.image();
-    let expanded: Vec<_> =
-        parameters.iter().filter(|(name, _)| name == "expand").map(|(_, part)| part.as_str()).collect();
+pub(super) async fn list(call: Call) -> Answer {
+    let (connectors, expanded) = (call.control().connectors(&call.caller)?.into_iter(), call.parameter("expand"));
     if expanded.is_empty() {
-        return Json(image.connectors().map(|connector| connector.name.as_str()).collect());
+        return Ok(json(&connectors.map(|connector| connector.info.name).collect::<Value>()));
     }
-    let parts = |connector: &Connector| {
-        let status = expanded.contains(&"status").then(|| ("status", status_of(&image, connector)));
-        status.into_iter().chain(expanded.contains(&"info").then(|| ("info", info_of(connector)))).collect::<Value>()
+    let entry = |ExpandedConnector { info, status }| {
+        let parts = [("info", json!(info)), ("status", json!(status))].into_iter();
+        (info.name, parts.filter(|(part, _)| expanded.iter().any(|wanted| wanted == part)).collect::<Value>())
     };
-    Json(image.connectors().map(|connector| (connector.name.as_str(), parts(connector))).collect())
+    Ok(json(&connectors.map(entry).collect::<Value>()))
 }
 
-/// Stores a config, which gets the name of its connector.
-async fn store(
-    connectors: &Connectors,
-    headers: &HeaderMap,
-    name: &str,
-    mut settings: Settings,
-    initial: Option<TargetState>,
-) -> Answer<Response> {
-    let named = settings.entry("name".to_owned()).or_insert_with(|| name.to_owned());
-    if named != name {
-        return Err(RestError::invalid(format!(
-            "Connector name configuration ({named}) doesn't match connector name in the URL ({name})"
-        )));
+async fn store(call: &Call, name: &str, settings: Settings, initial: Option<TargetState>) -> Answer {
+    let (info, is_new) = call.control().put_connector(&call.caller, name, settings, initial).await?;
+    if !is_new {
+        return Ok(json(&info));
     }
-    if !settings.contains_key(CLASS) {
-        return Err(RestError::invalid(format!("Connector config contains no connector type: {CLASS} is missing")));
-    }
-    let before = connectors.get(name).ok();
-    connectors.put(name, settings, initial).await?;
-    // The new tasks are not known yet, so the answer has the earlier ones, as that of Kafka does.
-    let info = Json(info_with(&*connectors.get(name)?, before.as_ref().map_or(0, |before| before.tasks.len())));
-    if before.is_some() {
-        return Ok(info.into_response());
-    }
-    let origin = headers.get(header::HOST).and_then(|host| host.to_str().ok()).map(|host| format!("http://{host}"));
-    let location = format!("{}/connectors/{}", origin.unwrap_or_default(), path_segment(name));
-    Ok((StatusCode::CREATED, [(header::LOCATION, location)], info).into_response())
+    let host = call.headers().get(header::HOST).and_then(|host| host.to_str().ok());
+    let origin = host.map(|host| format!("http://{host}")).unwrap_or_default();
+    let location = format!("{origin}/connectors/{}", path_segment(name));
+    Ok(([(header::LOCATION, location)], json_with(StatusCode::CREATED, &info)).into_response())
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object with the fields name and config")]
-pub(super) struct Creation {
+struct Creation {
     #[serde(default)]
     name: Value,
     config: Map<String, Value>,
     initial_state: Option<String>,
 }
 
-pub(super) async fn create(connectors: Connectors, headers: HeaderMap, body: Body<Creation>) -> Answer<Response> {
-    let Creation { name, config, initial_state } = body?.0;
+pub(super) async fn create(call: Call) -> Answer {
+    let Creation { name, config, initial_state } = call.json().await?;
     let initial =
         initial_state.map_or(Ok(TargetState::Running), |state| serde_json::from_value(state.to_lowercase().into()));
     let initial = initial.map_err(|_| RestError::invalid("initial_state must be RUNNING, PAUSED or STOPPED"))?;
     let name = merged(Settings::new(), Map::from_iter([("name".to_owned(), name)]))?.remove("name").unwrap_or_default();
-    store(&connectors, &headers, name.trim(), merged(Settings::new(), config)?, Some(initial)).await
+    store(&call, name.trim(), merged(Settings::new(), config)?, Some(initial)).await
 }
 
-pub(super) async fn put_config(
-    connectors: Connectors,
-    Path(name): Path<String>,
-    headers: HeaderMap,
-    body: Body<Map<String, Value>>,
-) -> Answer<Response> {
-    store(&connectors, &headers, &name, merged(Settings::new(), body?.0)?, None).await
+pub(super) async fn put_config(call: Call) -> Answer {
+    store(&call, call.name(), merged(Settings::new(), call.json().await?)?, None).await
 }
 
-pub(super) async fn patch_config(
-    connectors: Connectors,
-    Path(name): Path<String>,
-    headers: HeaderMap,
-    body: Body<Map<String, Value>>,
-) -> Answer<Response> {
-    store(&connectors, &headers, &name, merged(shown(&connectors.get(&name)?.spec), body?.0)?, None).await
+pub(super) async fn patch_config(call: Call) -> Answer {
+    let given = call.json().await;
+    let before = call.control().connector_info(&call.caller, call.name())?.config;
+    store(&call, call.name(), merged(before, given?)?, None).await
 }
 
-pub(super) async fn info(connectors: Connectors, Path(name): Path<String>) -> Answer {
-    Ok(Json(info_of(&*connectors.get(&name)?)))
+pub(super) async fn info(call: Call) -> Answer {
+    Ok(json(&call.control().connector_info(&call.caller, call.name())?))
 }
 
-pub(super) async fn config(connectors: Connectors, Path(name): Path<String>) -> Answer {
-    Ok(Json(json!(shown(&connectors.get(&name)?.spec))))
+pub(super) async fn config(call: Call) -> Answer {
+    Ok(json(&call.control().connector_info(&call.caller, call.name())?.config))
 }
 
-pub(super) async fn status(connectors: Connectors, Path(name): Path<String>) -> Answer {
-    let connector = connectors.get(&name).map_err(RestError::unknown_as("No status found for connector"))?;
-    Ok(Json(status_of(&connectors.image(), &connector)))
+pub(super) async fn status(call: Call) -> Answer {
+    let status = call.control().connector_status(&call.caller, call.name());
+    Ok(json(&status.map_err(RestError::unknown_as("No status found for connector"))?))
 }
 
-pub(super) async fn delete(connectors: Connectors, Path(name): Path<String>) -> Answer<StatusCode> {
-    connectors.delete(&name).await?;
-    Ok(StatusCode::NO_CONTENT)
+pub(super) async fn delete(call: Call) -> Answer {
+    call.control().delete_connector(&call.caller, call.name()).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-async fn set_target(connectors: &Connectors, name: &str, target: TargetState) -> Answer<()> {
-    connectors
-        .change(name, ConnectorChange::SetTarget(target))
-        .await
-        .map_err(RestError::unknown_as("Unknown connector"))
+async fn set_target(call: Call, target: TargetState, status: StatusCode) -> Answer {
+    let set = call.control().set_connector_target(&call.caller, call.name(), target).await;
+    set.map(|()| status.into_response()).map_err(RestError::unknown_as("Unknown connector"))
 }
 
-pub(super) async fn pause(connectors: Connectors, Path(name): Path<String>) -> Answer<StatusCode> {
-    set_target(&connectors, &name, TargetState::Paused).await?;
-    Ok(StatusCode::ACCEPTED)
+pub(super) async fn pause(call: Call) -> Answer {
+    set_target(call, TargetState::Paused, StatusCode::ACCEPTED).await
 }
 
-pub(super) async fn resume(connectors: Connectors, Path(name): Path<String>) -> Answer<StatusCode> {
-    set_target(&connectors, &name, TargetState::Running).await?;
-    Ok(StatusCode::ACCEPTED)
+pub(super) async fn resume(call: Call) -> Answer {
+    set_target(call, TargetState::Running, StatusCode::ACCEPTED).await
 }
 
-pub(super) async fn stop(connectors: Connectors, Path(name): Path<String>) -> Answer<StatusCode> {
-    set_target(&connectors, &name, TargetState::Stopped).await?;
-    Ok(StatusCode::NO_CONTENT)
+pub(super) async fn stop(call: Call) -> Answer {
+    set_target(call, TargetState::Stopped, StatusCode::NO_CONTENT).await
 }
 
-pub(super) async fn restart(
-    connectors: Connectors,
-    Path(name): Path<String>,
-    Query(parameters): Parameters,
-) -> Answer<Response> {
-    let is_set =
-        |wanted: &str| parameters.iter().any(|(name, value)| name == wanted && value.eq_ignore_ascii_case("true"));
-    let (with_tasks, only_failed) = (is_set("includeTasks"), is_set("onlyFailed"));
-    let mut connector = Connector::clone(&*connectors.get(&name).map_err(RestError::unknown_as("Unknown connector:"))?);
-    let chosen = connector
-        .runs()
-        .filter(|(id, run)| (with_tasks || id.task.is_none()) && (!only_failed || run.state == RunState::Failed));
-    let chosen: Vec<_> = chosen.map(|(id, _)| id.task).collect();
-    connectors.change(&name, ConnectorChange::Restart(chosen.clone())).await?;
-    if !with_tasks && !only_failed {
+pub(super) async fn restart(call: Call) -> Answer {
+    let is_set = |name| call.parameter(name).iter().any(|value| value.eq_ignore_ascii_case("true"));
+    let restart = Restart { with_tasks: is_set("includeTasks"), only_failed: is_set("onlyFailed") };
+    let status = call.control().restart_connector(&call.caller, call.name(), restart).await;
+    let status = status.map_err(RestError::unknown_as("Unknown connector:"))?;
+    if !restart.with_tasks && !restart.only_failed {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
-    // The response shows what is restarted, even if that has already happened.
-    let tasks = (0..).map(Some).zip(connector.tasks.iter_mut().map(|task| &mut task.run));
-    for (_, run) in tasks.chain([(None, &mut connector.run)]).filter(|(task, _)| chosen.contains(task)) {
-        run.state = RunState::Restarting;
+    Ok(json_with(StatusCode::ACCEPTED, &status))
+}
+
+pub(super) async fn tasks(call: Call) -> Answer {
+    Ok(json(&call.control().connector_tasks(&call.caller, call.name())?))
+}
+
+/// Returns the number of the task in a path.
+fn task_number(call: &Call) -> Answer<i64> {
+    call.segment("task").parse().map_err(|_| RestError::plain(StatusCode::NOT_FOUND))
+}
+
+/// Treats a connector that does not exist as one that has nothing.
+fn or_empty<T: Default>(found: Result<T, ControlError>) -> Answer<T> {
+    match found {
+        Err(ControlError::Connect(ConnectError::Unknown(_))) => Ok(T::default()),
+        found => Ok(found?),
     }
-    Ok((StatusCode::ACCEPTED, Json(status_of(&connectors.image(), &connector))).into_response())
 }
 
-pub(super) async fn tasks(connectors: Connectors, Path(name): Path<String>) -> Answer {
-    let connector = connectors.get(&name)?;
-    let tasks = connector.tasks.iter().enumerate().map(|(index, task)| {
-        let config: Settings = shown(&connector.spec).into_iter().chain(task.settings.clone()).collect();
-        json!({"id": {"connector": name, "task": index}, "config": config})
-    });
-    Ok(Json(tasks.collect()))
-}
-
-/// Returns the number of a task in a path.
-fn task_number(text: &str) -> Answer<i64> {
-    text.parse().map_err(|_| RestError::plain(StatusCode::NOT_FOUND))
-}
-
-fn find_task(connector: &Connector, number: i64) -> Option<(Option<u32>, &Run)> {
-    connector.runs().map(|(id, run)| (id.task, run)).find(|(task, _)| task.map(i64::from) == Some(number))
-}
-
-pub(super) async fn task_status(connectors: Connectors, Path((name, number)): Path<(String, String)>) -> Answer {
-    let (image, number) = (connectors.image(), task_number(&number)?);
-    let status = image.connector(&name).and_then(|connector| {
-        find_task(connector, number).map(|(task, run)| Json(state_of(&image, connector, task, run)))
-    });
+pub(super) async fn task_status(call: Call) -> Answer {
+    let (name, number) = (call.name(), task_number(&call)?);
+    let tasks = or_empty(call.control().connector_status(&call.caller, name).map(|status| status.tasks))?;
+    let status = tasks.iter().find(|task| task.id.map(i64::from) == Some(number)).map(json);
     status.ok_or_else(|| RestError::new(StatusCode::NOT_FOUND, format!("No status found for task {name}-{number}")))
 }
 
-pub(super) async fn restart_task(
-    connectors: Connectors,
-    Path((name, number)): Path<(String, String)>,
-) -> Answer<StatusCode> {
-    let number = task_number(&number)?;
-    let connector = connectors.get(&name).map_err(RestError::unknown_as("Unknown connector:"))?;
-    let (task, _) = find_task(&connector, number)
-        .ok_or_else(|| RestError::new(StatusCode::NOT_FOUND, format!("Unknown task: {name}-{number}")))?;
-    connectors.change(&name, ConnectorChange::Restart(vec![task])).await?;
-    Ok(StatusCode::NO_CONTENT)
+pub(super) async fn restart_task(call: Call) -> Answer {
+    let restarted = call.control().restart_task(&call.caller, call.name(), task_number(&call)?).await;
+    restarted.map(|()| StatusCode::NO_CONTENT.into_response()).map_err(RestError::unknown_as("Unknown connector:"))
 }
 
-pub(super) async fn topics(connectors: Connectors, Path(name): Path<String>) -> Json<Value> {
-    Json(json!({&name: {"topics": connectors.get(&name).map(|it| it.topics.clone()).unwrap_or_default()}}))
+pub(super) async fn topics(call: Call) -> Answer {
+    let topics = or_empty(call.control().connector_topics(&call.caller, call.name()))?;
+    Ok(json(&json!({call.name(): {"topics": topics}})))
 }
 
-pub(super) async fn reset_topics(connectors: Connectors, Path(name): Path<String>) -> Answer<StatusCode> {
-    if connectors.get(&name).is_ok() {
-        connectors.change(&name, ConnectorChange::ResetTopics).await?;
-    }
-    Ok(StatusCode::ACCEPTED)
+pub(super) async fn reset_topics(call: Call) -> Answer {
+    call.control().reset_connector_topics(&call.caller, call.name()).await?;
+    Ok(StatusCode::ACCEPTED.into_response())
 }
 
-pub(super) async fn offsets(connectors: Connectors, Path(name): Path<String>) -> Answer {
-    Ok(Json(json!({"offsets": connectors.offsets(&name).await?})))
+pub(super) async fn offsets(call: Call) -> Answer {
+    let offsets = Some(call.control().connector_offsets(&call.caller, call.name()).await?);
+    // As a `Value`, the fields are sorted by name, like all others of this API.
+    Ok(json(&json!(Offsets { offsets })))
 }
 
-#[derive(Debug, Deserialize)]
-pub(super) struct Offsets {
-    offsets: Option<Vec<ConnectorOffset>>,
-}
-
-pub(super) async fn alter_offsets(connectors: Connectors, Path(name): Path<String>, body: Body<Offsets>) -> Answer {
-    let wanted = body?.0.offsets.filter(|offsets| !offsets.is_empty());
+pub(super) async fn alter_offsets(call: Call) -> Answer {
+    let wanted = call.json::<Offsets>().await?.offsets.filter(|offsets| !offsets.is_empty());
     let wanted = wanted
         .ok_or_else(|| RestError::invalid("Partitions / offsets need to be provided for an alter offsets request"))?;
-    connectors.alter_offsets(&name, Some(wanted)).await?;
-    Ok(Json(json!({"message": "The offsets for this connector have been altered successfully"})))
+    call.control().alter_connector_offsets(&call.caller, call.name(), Some(wanted)).await?;
+    Ok(json(&json!({"message": "The offsets for this connector have been altered successfully"})))
 }
 
-pub(super) async fn reset_offsets(connectors: Connectors, Path(name): Path<String>) -> Answer {
-    connectors.alter_offsets(&name, None).await?;
-    Ok(Json(json!({"message": "The offsets for this connector have been reset successfully"})))
+pub(super) async fn reset_offsets(call: Call) -> Answer {
+    call.control().alter_connector_offsets(&call.caller, call.name(), None).await?;
+    Ok(json(&json!({"message": "The offsets for this connector have been reset successfully"})))
 }

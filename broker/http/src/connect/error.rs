@@ -1,12 +1,12 @@
 //! Errors in the form of Kafka Connect.
 
-use axum::Json;
 use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use millrace_api::ErrorAnswer;
+use millrace_api::connect::ErrorBody;
+use millrace_control::{ConnectError, ControlError};
 use millrace_plugin_host::connector::FieldProblem;
-use millrace_processor::ConnectError;
-use serde_json::json;
 
 /// A response with the fields `error_code` and `message`.
 #[derive(Debug)]
@@ -27,9 +27,11 @@ impl RestError {
     }
 
     /// Converts an error. Kafka has other words for an unknown connector on many paths: `words`, followed by the name.
-    pub(super) fn unknown_as(words: &'static str) -> impl Fn(ConnectError) -> Self {
+    pub(super) fn unknown_as(words: &'static str) -> impl Fn(ControlError) -> Self {
         move |error| match error {
-            ConnectError::Unknown(name) => Self::new(StatusCode::NOT_FOUND, format!("{words} {name}")),
+            ControlError::Connect(ConnectError::Unknown(name)) => {
+                Self::new(StatusCode::NOT_FOUND, format!("{words} {name}"))
+            }
             error => error.into(),
         }
     }
@@ -37,7 +39,7 @@ impl RestError {
 
 impl IntoResponse for RestError {
     fn into_response(self) -> Response {
-        (self.0, Json(json!({"error_code": self.0.as_u16(), "message": self.1}))).into_response()
+        crate::call::json_with(self.0, &ErrorBody { error_code: self.0.as_u16(), message: self.1 })
     }
 }
 
@@ -46,6 +48,21 @@ impl From<JsonRejection> for RestError {
         match rejection.status() {
             status @ (StatusCode::UNSUPPORTED_MEDIA_TYPE | StatusCode::PAYLOAD_TOO_LARGE) => Self::plain(status),
             _ => Self::invalid(rejection.body_text()),
+        }
+    }
+}
+
+impl From<ControlError> for RestError {
+    fn from(error: ControlError) -> Self {
+        match error {
+            ControlError::Connect(error) => error.into(),
+            ControlError::UnknownTask { connector, task } => {
+                Self::new(StatusCode::NOT_FOUND, format!("Unknown task: {connector}-{task}"))
+            }
+            error => {
+                let answer = ErrorAnswer::from(error);
+                Self::new(crate::error::status(answer.kind), answer.error)
+            }
         }
     }
 }

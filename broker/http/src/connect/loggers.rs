@@ -2,13 +2,12 @@
 //!
 //! A logger is a target of `tracing`, such as `millrace::processor`. Its name here has dots instead of `::`. `root` is the default level.
 
-use super::{Answer, Body, RestError};
-use crate::HttpContext;
-use axum::Json;
-use axum::extract::{Path, Query, State};
+use super::{Answer, RestError};
+use crate::call::{Call, json};
+use crate::log_filter;
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
-use millrace_metadata::Settings;
+use axum::response::IntoResponse;
+use millrace_control::{Operation, Resource};
 use millrace_model::{Clock, SystemClock};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -122,46 +121,46 @@ impl LogLevels {
             name => format!("{}={}", name.replace('.', "::"), logger.level.1),
         };
         let directives: Vec<_> = loggers.iter().map(directive).chain(self.others.iter().cloned()).collect();
-        let filter = EnvFilter::try_new(directives.join(",")).map_err(|error| RestError::invalid(error.to_string()))?;
+        let filter = log_filter(&directives.join(",")).map_err(|error| RestError::invalid(error.to_string()))?;
         (self.reload)(filter).map_err(|reason| RestError::new(StatusCode::INTERNAL_SERVER_ERROR, reason))?;
         self.loggers = loggers;
         Ok(changed)
     }
 }
 
-pub(super) async fn list() -> Answer {
-    Ok(Json(LogLevels::lock()?.loggers.iter().map(|(name, logger)| (name.as_str(), logger.json())).collect()))
+pub(super) async fn list(call: Call) -> Answer {
+    call.control().authorize(&call.caller, Operation::Read, Resource::Cluster)?;
+    Ok(json(&LogLevels::lock()?.loggers.iter().map(|(name, logger)| (name.as_str(), logger.json())).collect::<Value>()))
 }
 
-pub(super) async fn level(Path(name): Path<String>) -> Answer {
+pub(super) async fn level(call: Call) -> Answer {
+    call.control().authorize(&call.caller, Operation::Read, Resource::Cluster)?;
+    let name = call.name();
     let logger = LogLevels::lock()?.loggers.get(&name.replace("::", ".")).map(Logger::json);
-    logger.map(Json).ok_or_else(|| RestError::new(StatusCode::NOT_FOUND, format!("Logger {name} not found.")))
+    logger.as_ref().map(json).ok_or_else(|| RestError::new(StatusCode::NOT_FOUND, format!("Logger {name} not found.")))
 }
 
 #[derive(Debug, Deserialize)]
-pub(super) struct NewLevel {
+struct NewLevel {
     level: Option<String>,
 }
 
-pub(super) async fn set_level(
-    State(context): State<HttpContext>,
-    Path(name): Path<String>,
-    Query(parameters): Query<Settings>,
-    body: Body<NewLevel>,
-) -> Answer<Response> {
-    let text =
-        body?.0.level.ok_or_else(|| RestError::invalid("Desired 'level' parameter was not specified in request."))?;
+pub(super) async fn set_level(call: Call) -> Answer {
+    let change = call.control().authorize(&call.caller, Operation::Alter, Resource::Cluster)?;
+    let NewLevel { level } = call.json().await?;
+    let text = level.ok_or_else(|| RestError::invalid("Desired 'level' parameter was not specified in request."))?;
     let level = find_level(&text)
         .ok_or_else(|| RestError::new(StatusCode::NOT_FOUND, format!("invalid log level '{text}'.")))?;
-    let name = logger_name(&name)
+    let name = logger_name(call.name())
         .ok_or_else(|| RestError::invalid("A logger is root or the path of a module, such as millrace.processor."))?;
-    let of_cluster = parameters.get("scope").is_some_and(|scope| scope.eq_ignore_ascii_case("cluster"));
-    if of_cluster && (context.applier.image().brokers().count() > 1 || context.applier.voters().len() > 1) {
+    let of_cluster = call.parameter("scope").pop().is_some_and(|scope| scope.eq_ignore_ascii_case("cluster"));
+    let status = call.control().status(&call.caller, (call.context.ready)())?;
+    if of_cluster && (status.brokers.len() > 1 || status.voters.len() > 1) {
         return Err(RestError::invalid(
             "scope=cluster is not supported with several nodes. Send the request to each node without it.",
         ));
     }
     let changed = LogLevels::lock()?.set(&name, level)?;
-    tracing::info!(logger = name, level = level.0, "log level set");
-    Ok(if of_cluster { StatusCode::NO_CONTENT.into_response() } else { Json(changed).into_response() })
+    tracing::info!(parent: &change, logger = name, level = level.0, "log level set");
+    Ok(if of_cluster { StatusCode::NO_CONTENT.into_response() } else { json(&changed) })
 }

@@ -1,28 +1,25 @@
 //! The paths below `/connector-plugins`.
 
 use super::connectors::merged;
-use super::{Answer, Body, RestError};
-use axum::Json;
-use axum::extract::{Path, Query};
+use super::{Answer, RestError};
+use crate::call::{Call, json};
 use axum::http::StatusCode;
-use millrace_config::connector::{CLASS, common_fields, find_plugin, shown};
-use millrace_metadata::{ConnectorKind, Settings};
+use millrace_config::connector::{CLASS, common_fields};
+use millrace_control::{ControlError, Described, Validation};
+use millrace_metadata::ConnectorKind;
 use millrace_plugin_host::connector::{Field, FieldType};
-use millrace_processor::{Checked, Connectors, Described};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 /// The group of the settings that the broker reads.
 const COMMON: &str = "Common";
 
-pub(super) async fn list(connectors: Connectors, Query(parameters): Query<Settings>) -> Json<Value> {
-    let all = parameters.get("connectorsOnly").is_some_and(|value| value.eq_ignore_ascii_case("false"));
-    let plugins = connectors.plugins().await.into_iter().filter(|(_, kind)| all || kind.is_some());
+pub(super) async fn list(call: Call) -> Answer {
+    let all = call.parameter("connectorsOnly").pop().is_some_and(|value| value.eq_ignore_ascii_case("false"));
+    let plugins = call.control().connector_plugins(&call.caller).await?;
     let kind = |kind: Option<_>| kind.map_or_else(|| json!("transformation"), |kind| json!(kind));
-    Json(
-        plugins
-            .map(|(plugin, it)| json!({"class": plugin.name, "type": kind(it), "version": plugin.version}))
-            .collect(),
-    )
+    let listed = plugins.into_iter().filter(|(_, kind)| all || kind.is_some());
+    let listed = listed.map(|(plugin, it)| json!({"class": plugin.name, "type": kind(it), "version": plugin.version}));
+    Ok(json(&listed.collect::<Value>()))
 }
 
 /// A setting with the group in which consoles show it.
@@ -62,27 +59,21 @@ impl Definition<'_> {
     }
 }
 
-pub(super) async fn fields(connectors: Connectors, Path(class): Path<String>) -> Answer {
-    let described = connectors.describe(&connectors.image(), &class).await;
-    let Described { plugin, kind, fields } =
-        described.map_err(|error| RestError::new(StatusCode::NOT_FOUND, error.to_string()))?;
-    Ok(Json(definitions(kind, &plugin.name, fields).iter().map(Definition::json).collect()))
+pub(super) async fn fields(call: Call) -> Answer {
+    let described = call.control().describe_connector_plugin(&call.caller, call.segment("class")).await;
+    let Described { plugin, kind, fields } = described.map_err(|error| match error {
+        ControlError::Connect(error) => RestError::new(StatusCode::NOT_FOUND, error.to_string()),
+        error => error.into(),
+    })?;
+    Ok(json(&definitions(kind, &plugin.name, fields).iter().map(Definition::json).collect::<Value>()))
 }
 
-pub(super) async fn validate(
-    connectors: Connectors,
-    Path(class): Path<String>,
-    body: Body<Map<String, Value>>,
-) -> Answer {
-    let (image, settings) = (connectors.image(), merged([(CLASS.to_owned(), class.clone())].into(), body?.0)?);
-    let plugin = |class| find_plugin(&image, class).map(|plugin| plugin.name).ok();
-    if let Some(included) = settings.get(CLASS).filter(|included| plugin(included.as_str()) != plugin(&class)) {
-        return Err(RestError::invalid(format!(
-            "Included connector type {included} does not match request type {class}"
-        )));
-    }
-    let Checked { spec, fields, problems, .. } = connectors.check(&image, settings).await?;
-    let (all, values) = (definitions(spec.kind, &spec.plugin.name, fields), shown(&spec));
+pub(super) async fn validate(call: Call) -> Answer {
+    let class = call.segment("class");
+    let settings = merged([(CLASS.to_owned(), class.to_owned())].into(), call.json().await?)?;
+    let Validation { described: Described { plugin, kind, fields }, values, problems } =
+        call.control().validate_connector(&call.caller, class, settings).await?;
+    let all = definitions(kind, &plugin.name, fields);
     // A problem that belongs to no setting is shown with the class.
     let owner = |key: &str| all.iter().find(|it| it.field.defines(key)).map_or(CLASS, |it| &it.field.name);
     let configs = all.iter().map(|definition| {
@@ -92,6 +83,6 @@ pub(super) async fn validate(
         let value = json!({"name": name, "value": value, "recommended_values": [], "errors": errors, "visible": true});
         json!({"definition": definition.json(), "value": value})
     });
-    let (name, groups, configs) = (values.get(CLASS), [COMMON, &spec.plugin.name], configs.collect::<Vec<_>>());
-    Ok(Json(json!({"name": name, "error_count": problems.len(), "groups": groups, "configs": configs})))
+    let (name, groups, configs) = (values.get(CLASS), [COMMON, &plugin.name], configs.collect::<Vec<_>>());
+    Ok(json(&json!({"name": name, "error_count": problems.len(), "groups": groups, "configs": configs})))
 }

@@ -2,11 +2,11 @@
 
 use super::super::*;
 use bytes::Bytes;
+use millrace_api::{ApplyRequest, RefusalInfo};
 use millrace_config::Overrides;
-use millrace_config::bundle::ApplyRequest;
-use millrace_config::plan::Plan;
 use millrace_config::topic::SourceFile;
-use millrace_http::{ControlError, RefusalInfo};
+use millrace_control::ControlError;
+use millrace_control::plan::Plan;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::control::Marker;
 use millrace_model::record::Records;
@@ -69,7 +69,7 @@ impl Bench {
         let files = texts.iter().enumerate();
         let files = files.map(|(at, text)| SourceFile { file: format!("{at}.toml"), text: (*text).to_owned() });
         let request = ApplyRequest { files: files.collect(), components: Vec::new() };
-        self.node.applier().apply(&request).await
+        self.node.control().apply(&self.node.caller(), &request).await
     }
 
     /// Produces a batch to a partition of `orders`, if necessary again while the coordinator starts.
@@ -152,7 +152,7 @@ impl Bench {
     async fn refusals(&self) -> Vec<RefusalInfo> {
         let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
         loop {
-            let found = self.node.applier().refusals("orders").await.unwrap().refusals;
+            let found = self.node.control().refusals(&self.node.caller(), "orders").await.unwrap().refusals;
             if !found.is_empty() {
                 return found;
             }

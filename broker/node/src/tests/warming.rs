@@ -1,8 +1,8 @@
 //! The start of a broker whose topics have plugins.
 
 use super::super::*;
+use millrace_api::ApplyRequest;
 use millrace_config::Overrides;
-use millrace_config::bundle::ApplyRequest;
 use millrace_config::topic::SourceFile;
 use millrace_peer::Peer;
 use millrace_plugin_host::{Compiler, GuestThreads, Lane};
@@ -50,7 +50,7 @@ fn a_broker_that_returns_does_not_lead_before_its_plugins_have_started() {
     new_runtime().unwrap().block_on(async {
         let node = start(dir.path(), seams()).await.1.await.unwrap();
         let files = vec![SourceFile { file: "orders.toml".to_owned(), text: TOPIC.to_owned() }];
-        node.applier().apply(&ApplyRequest { files, components: Vec::new() }).await.unwrap();
+        node.control().apply(&node.caller(), &ApplyRequest { files, components: Vec::new() }).await.unwrap();
         node.shutdown().await.unwrap();
     });
     new_runtime().unwrap().block_on(async {

@@ -66,7 +66,7 @@ impl Connectors {
         let list = move || {
             let one = |plugin: &std::sync::Arc<millrace_metadata::Plugin>| {
                 let direction = Interfaces::of(&plugins.component(plugin.hash).ok()?).direction();
-                Some((millrace_config::plan::reference(plugin), direction.map(kind)))
+                Some((plugin.reference(), direction.map(kind)))
             };
             image.plugins().filter_map(one).chain([(PluginReference::mirror(), Some(ConnectorKind::Source))]).collect()
         };

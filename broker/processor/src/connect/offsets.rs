@@ -3,6 +3,8 @@
 //! Keys and values are those of Kafka Connect's offsets topic: `["NAME", PARTITION]` and `OFFSET`, as JSON. All offsets of a connector are in
 //! one partition, which its name determines.
 
+pub use millrace_api::connect::ConnectorOffset;
+
 use super::topics;
 use super::worker::Patience;
 use crate::Parts;
@@ -15,8 +17,7 @@ use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Compression, Offset, PartitionId, partition_of_key};
 use millrace_plugin_host::RoutePartition;
 use millrace_plugin_host::connector::{Failure, SourceOffset};
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// The number of partitions that a new topic gets. A task reads the whole partition of its connector when it starts.
@@ -32,15 +33,6 @@ const CONFIG: [(&str, &str); 4] = [
 const MOST_OF_ONE: usize = 256 << 10;
 /// The most bytes of all offsets of a connector.
 const MOST_OF_ALL: usize = 8 << 20;
-
-/// An offset of a source or a sink, as Kafka Connect's REST API has it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ConnectorOffset {
-    /// What is read.
-    pub partition: Option<Map<String, Value>>,
-    /// How far it was read. `None` deletes the offset.
-    pub offset: Option<Map<String, Value>>,
-}
 
 /// New offsets by source partition, both as JSON with sorted keys. `None` deletes an offset.
 pub(super) type Changes = BTreeMap<String, Option<String>>;

@@ -8,11 +8,10 @@ use crate::output::{Batches, NewRecord, Output, OutputBatch};
 use millrace_cluster::ProposeError;
 use millrace_config::connector::{ConnectorSettings, TopicCreation};
 use millrace_config::kafka_keys::BrokerSettings;
-use millrace_config::plan::topic_id;
 use millrace_metadata::{ApplyError, Command, NewTopic, Placement, Response};
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::record::encode::HeaderSource;
-use millrace_model::{Offset, PartitionId};
+use millrace_model::{Offset, PartitionId, TopicId};
 use millrace_plugin_host::RoutePartition;
 use millrace_plugin_host::connector::Failure;
 
@@ -69,7 +68,7 @@ pub(super) fn new_topic(parts: &Parts, name: &str, creation: &TopicCreation) -> 
         factor: creation.factor.unwrap_or(defaults.default_replication_factor.try_into().unwrap_or(i16::MAX)),
         seed: parts.random.u64(),
     };
-    let (id, config) = (topic_id(&*parts.random), creation.config.clone());
+    let (id, config) = (TopicId::random(&*parts.random), creation.config.clone());
     Ok(NewTopic { id, name: name.to_owned(), placement, config, attachments: Vec::new() })
 }
 

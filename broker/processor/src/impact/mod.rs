@@ -4,6 +4,8 @@
 mod connectors;
 mod followers;
 
+pub use millrace_api::Impact;
+
 use super::error::FollowError;
 use super::leaders::{self, Boundary};
 use super::producer::{GroupOffset, Pending, group_offsets};
@@ -11,7 +13,6 @@ use super::redrive::inbox;
 use super::{ConnectorOffset, Parts, Processor};
 use millrace_metadata::{CONSUMER_OFFSETS, Connector, Image, StartAt, Topic};
 use millrace_model::{Offset, PartitionId};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
@@ -21,21 +22,6 @@ use tokio::time::{Instant, timeout_at};
 const READING: Duration = Duration::from_secs(2);
 /// The time after which a change does without the numbers.
 const LIMIT: Duration = Duration::from_secs(5);
-
-/// What a change does to the records of one plugin or connector.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Impact {
-    /// The plugin or the connector.
-    pub subject: String,
-    /// The number of records that it would process a second time, if that is known.
-    pub repeated: Option<u64>,
-    /// The number of stored records that it would not process, if that is known.
-    pub skipped: Option<u64>,
-    /// False if the numbers are upper bounds.
-    pub exact: bool,
-    /// Why, and how to avoid it.
-    pub reason: String,
-}
 
 /// A number of committed records.
 #[derive(Clone, Copy, Debug, Default)]
@@ -164,11 +150,4 @@ impl Counter<'_> {
 
 fn offsets(saved: &[GroupOffset]) -> Offsets {
     saved.iter().map(|it| (PartitionId::new(it.partition), Offset::new(it.offset))).collect()
-}
-
-impl Impact {
-    /// Returns true if it is known that no record is repeated or skipped.
-    fn is_nothing(&self) -> bool {
-        (self.repeated, self.skipped) == (Some(0), Some(0))
-    }
 }

@@ -15,10 +15,9 @@ use crate::Parts;
 use crate::error::FollowError;
 use crate::leaders::{self, Boundary};
 use crate::source::Chunk;
-use millrace_config::plan::topic_id;
 use millrace_metadata::{Command, INBOXES, NewPartitions, NewTopic, Placement, Topic};
 use millrace_model::builder::BatchBuilder;
-use millrace_model::{ContentHash, Offset, Timestamp};
+use millrace_model::{ContentHash, Offset, Timestamp, TopicId};
 
 const HEADER: &str = "millrace.redriven";
 /// The configs that an inbox has whatever the defaults are. It must accept every record that its source has stored.
@@ -51,7 +50,7 @@ pub(super) async fn prepare(parts: &Parts, name: &str, source: &Topic, letters: 
             config.extend(CONFIG.map(|(key, value)| (key.to_owned(), value.to_owned())));
             let running = image.brokers().filter(|broker| !broker.fenced && !broker.drained).count();
             let factor = i16::try_from(letters.replication_factor().min(running.max(1))).unwrap_or(i16::MAX);
-            let (id, placement) = (topic_id(&*parts.random), Placement::Spread { partitions, factor, seed });
+            let (id, placement) = (TopicId::random(&*parts.random), Placement::Spread { partitions, factor, seed });
             let topic = NewTopic { id, name: name.to_owned(), placement, config, attachments: Vec::new() };
             Command::CreateTopics { topics: vec![topic] }
         }

@@ -15,12 +15,11 @@ mod batches;
 pub(super) mod inbox;
 pub(super) mod judge;
 pub(super) mod letter;
-mod report;
 mod send;
 mod survey;
 mod unmarked;
 
-pub use report::{RedriveReport, RedriveRequest, RedriveStop};
+pub use millrace_api::{RedriveReport, RedriveRequest, RedriveStop};
 
 use super::error::FollowError;
 use super::producer::Producer;

@@ -12,8 +12,8 @@ use super::client::{Client, Connection};
 use super::error::CliError;
 use super::output::Output;
 use clap::Args;
+use millrace_api::{AttachmentInfo, TopicInfo};
 use millrace_config::REPARTITION_PREFIX;
-use millrace_http::{AttachmentInfo, TopicInfo};
 use millrace_metadata::Follow;
 
 /// A plugin at the stage follow.

@@ -6,8 +6,8 @@ use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use crate::cli::preview::DryRun;
 use clap::{Args, Subcommand};
+use millrace_api::{ErrorKind, PlanAnswer, PreviewRequest};
 use millrace_config::follow::start_at;
-use millrace_http::{ErrorKind, PlanAnswer, PreviewRequest};
 use millrace_metadata::{FollowAction, StartAt};
 use serde_json::{Value, json};
 

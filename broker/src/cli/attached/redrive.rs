@@ -6,12 +6,12 @@ use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};
 use crate::cli::output::{Output, printable};
 use clap::Args;
-use millrace_http::{ErrorKind, StatusAnswer, path_segment};
+use millrace_api::{ErrorKind, RedriveReport, RedriveRequest, RedriveStop, StatusAnswer, path_segment};
 use millrace_metadata::redrive_group;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Compression, Offset};
-use millrace_processor::{BATCH_HEADER, RedriveReport, RedriveRequest, RedriveStop, is_without_transaction};
+use millrace_processor::{BATCH_HEADER, is_without_transaction};
 use serde_json::json;
 use std::collections::BTreeMap;
 

@@ -7,7 +7,8 @@ use crate::cli::error::CliError;
 use crate::cli::kafka::Record;
 use crate::cli::output::Output;
 use clap::{Args, Subcommand};
-use millrace_http::as_json;
+use millrace_api::StateEntry;
+use millrace_api::as_json;
 use millrace_processor::{ENTRY_PREFIX, EXPIRES_HEADER};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -91,8 +92,7 @@ fn shown(key: &[u8], record: &Record, json: bool) -> String {
     let (partition, value) = (record.partition, record.value.as_deref());
     if json {
         let expires = record.header(EXPIRES_HEADER).and_then(|time| time.parse::<i64>().ok());
-        json!({"partition": partition, "key": as_json(Some(key)), "value": as_json(value), "expires": expires})
-            .to_string()
+        json!(StateEntry { expires, key: as_json(Some(key)), partition, value: as_json(value) }).to_string()
     } else {
         format!("{partition}\t{}\t{}", on_one_line(key), on_one_line(value.unwrap_or_default()))
     }

@@ -5,8 +5,8 @@ use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use crate::cli::runtime::in_runtime;
 use clap::Args;
+use millrace_api::{TopicInfo, UsageAnswer};
 use millrace_config::units::show_bytes;
-use millrace_http::{TopicInfo, UsageAnswer};
 use millrace_metrics::{PluginUsage, RecordBalance};
 use std::time::Duration;
 

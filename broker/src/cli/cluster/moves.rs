@@ -5,7 +5,7 @@ use crate::cli::error::CliError;
 use crate::cli::output::{Output, Paint, joined};
 use crate::cli::remote::progress;
 use clap::Args;
-use millrace_http::{MoveInfo, MovesAnswer, MovesRequest};
+use millrace_api::{MoveInfo, MovesAnswer, MovesRequest};
 use millrace_metadata::Goal;
 use millrace_model::{NodeId, PartitionId};
 use std::time::{Duration, Instant};

@@ -7,10 +7,9 @@ use crate::cli::output::{MOST_LISTED, Output, Paint, joined};
 use crate::cli::problems;
 use crate::cli::remote::DIFFERS;
 use clap::Args;
-use millrace_cluster::NodeVersion;
+use millrace_api::{StatusAnswer, VersionInfo, VersionsAnswer};
 use millrace_config::HostPort;
 use millrace_config::units::show_bytes;
-use millrace_http::{StatusAnswer, VersionsAnswer};
 use millrace_model::NodeId;
 use millrace_problems::Problem;
 use millrace_protocol::ErrorCode;
@@ -73,7 +72,7 @@ pub(super) struct Node {
     metadata_lag: Option<i64>,
     pub replicas: usize,
     leaders: usize,
-    version: Option<NodeVersion>,
+    version: Option<VersionInfo>,
     directories: Vec<Directory>,
 }
 

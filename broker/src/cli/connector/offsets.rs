@@ -6,9 +6,9 @@ use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use crate::cli::preview::DryRun;
 use clap::Args;
-use millrace_http::PreviewRequest;
+use millrace_api::PreviewRequest;
+use millrace_api::connect::ConnectorOffset;
 use millrace_metadata::{ConnectorKind, RunState};
-use millrace_processor::ConnectorOffset;
 use serde_json::{Map, Value, json};
 
 /// `millrace connector offsets`

@@ -6,7 +6,7 @@ use crate::cli::error::CliError;
 use crate::cli::output::{Output, printable};
 use crate::cli::preview::DryRun;
 use clap::Args;
-use millrace_http::PreviewRequest;
+use millrace_api::PreviewRequest;
 use millrace_metadata::RunState;
 use serde_json::json;
 use std::time::{Duration, Instant};

@@ -3,9 +3,8 @@
 use crate::cli::client::{Client, Connection};
 use crate::cli::error::CliError;
 use clap::Args;
-use millrace_http::{ErrorKind, path_segment};
-use millrace_processor::ConnectorOffset;
-use serde::Deserialize;
+use millrace_api::connect::{ConnectorOffset, Offsets};
+use millrace_api::{ErrorKind, path_segment};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -60,11 +59,7 @@ impl<'a> RemoteConnector<'a> {
 
 /// Returns the saved offsets of a connector.
 pub(super) fn saved(connector: &RemoteConnector<'_>) -> Result<Vec<ConnectorOffset>, CliError> {
-    #[derive(Deserialize)]
-    struct Offsets {
-        offsets: Vec<ConnectorOffset>,
-    }
-    Ok(connector.get::<Offsets>("/offsets")?.offsets)
+    Ok(connector.get::<Offsets>("/offsets")?.offsets.unwrap_or_default())
 }
 
 /// Returns the topic, the partition and the offset of a sink.

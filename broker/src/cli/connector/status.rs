@@ -5,10 +5,11 @@ use crate::cli::client::{Client, Connection, KafkaConnection};
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, Paint, printable};
 use crate::cli::remote::{DIFFERS, or_dash};
+use millrace_api::connect::ConnectorInfo;
+use millrace_api::{StatusAnswer, TopicInfo};
 use millrace_config::connector::{CLASS, ConnectorSettings, Topics};
 use millrace_config::suggest::nearest;
-use millrace_http::{StatusAnswer, TopicInfo};
-use millrace_metadata::{ConnectorKind, RunState, Settings};
+use millrace_metadata::{ConnectorKind, RunState};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -36,11 +37,6 @@ pub(super) struct Status {
     pub kind: ConnectorKind,
     pub connector: RunStatus,
     pub tasks: Vec<RunStatus>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Info {
-    config: Settings,
 }
 
 /// The position of a sink in a partition.
@@ -92,7 +88,7 @@ impl Status {
 }
 
 impl Description {
-    fn new(mut status: Status, info: &Info, cluster: &StatusAnswer) -> Self {
+    fn new(mut status: Status, info: &ConnectorInfo, cluster: &StatusAnswer) -> Self {
         for run in status.tasks.iter_mut().chain([&mut status.connector]) {
             run.node = cluster.brokers.iter().find(|it| Some(&it.address) == run.worker_id.as_ref()).map(|it| it.id);
         }
@@ -123,7 +119,7 @@ pub(super) fn list(connection: &Connection, output: &mut Output) -> Result<(), C
     #[derive(Deserialize)]
     struct Expanded {
         status: Status,
-        info: Info,
+        info: ConnectorInfo,
     }
     let client = Client::new(connection)?;
     let all: BTreeMap<String, Expanded> = client.get("/connectors?expand=status&expand=info")?;
@@ -203,7 +199,7 @@ fn print(Description { status, plugin, positions }: &Description, output: &mut O
 /// Returns a position for each partition that a sink reads, and notes the topics that it waits for.
 fn positions(
     connector: &RemoteConnector<'_>,
-    info: &Info,
+    info: &ConnectorInfo,
     connection: &KafkaConnection,
     output: &mut Output,
 ) -> Result<Vec<Position>, CliError> {

@@ -13,7 +13,7 @@ use crate::cli::output::{Output, Paint, printable};
 use crate::cli::remote::{ApplyOptions, apply};
 use crate::cli::runtime::start_log;
 use clap::Args;
-use millrace_http::PluginInfo;
+use millrace_api::PluginInfo;
 use millrace_model::Offset;
 use millrace_plugin_host::{Attachment, Stores};
 use serde_json::{Value, json};

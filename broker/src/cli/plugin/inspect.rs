@@ -4,7 +4,7 @@ use super::local::load;
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use clap::Args;
-use millrace_config::bundle::read_component;
+use millrace_config::component::read_component;
 use millrace_config::units::show_bytes;
 use millrace_model::ContentHash;
 use millrace_plugin_host::{Direction, Interfaces, Kind};

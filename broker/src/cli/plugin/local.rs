@@ -5,7 +5,7 @@ use super::records::JsonRecord;
 use crate::cli::error::CliError;
 use crate::cli::remote::progress;
 use millrace_config::Problems;
-use millrace_config::bundle::read_component;
+use millrace_config::component::read_component;
 use millrace_config::connector::ConnectorPolicy;
 use millrace_metadata::Stage;
 use millrace_model::record::Records as RecordViews;

@@ -1,7 +1,7 @@
 //! Records in the JSON that `millrace consume --json` prints.
 
 use crate::cli::kafka::Record;
-use millrace_http::{as_json, from_hex};
+use millrace_api::{as_json, from_hex};
 use millrace_model::record::RecordView;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

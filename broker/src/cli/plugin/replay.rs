@@ -19,7 +19,7 @@ use crate::cli::kafka::Kafka;
 use crate::cli::output::{Output, Paint, printable};
 use crate::cli::runtime::start_log;
 use clap::Args;
-use millrace_http::{AttachmentInfo, ErrorKind, GenerationInfo, StatusAnswer, TopicInfo};
+use millrace_api::{AttachmentInfo, ErrorKind, GenerationInfo, StatusAnswer, TopicInfo};
 use millrace_metadata::Stage;
 use millrace_model::Offset;
 use millrace_processor::{DEAD_LETTER_HEADERS, VersionHistory};

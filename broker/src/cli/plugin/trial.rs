@@ -6,16 +6,15 @@ use super::records::JsonRecord;
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};
-use millrace_config::bundle::ComponentFile;
+use millrace_api::{AttachmentInfo, PluginTotals};
 use millrace_config::connector::ConnectorPolicy;
 use millrace_config::secrets;
-use millrace_http::AttachmentInfo;
+use millrace_control::bundle::ComponentFile;
 use millrace_metadata::{FaultPolicy, HostGrants};
 use millrace_plugin_host::connector::Grants;
 use millrace_plugin_host::{
     AttachError, Attachment, AttachmentOptions, CancelToken, KeyedStore, Limits, StoredValue, Stores,
 };
-use millrace_plugins::PluginTotals;
 use serde::Deserialize as _;
 use serde_json::Value;
 use std::collections::BTreeMap;

@@ -14,8 +14,9 @@ pub use story::{Outcome, run};
 
 use super::error::CliError;
 use super::output::Output;
+use millrace_api::ApplyRequest;
 use millrace_config::topic::SourceFile;
-use millrace_config::{ApplyRequest, Bundle};
+use millrace_control::bundle::Bundle;
 use std::net::SocketAddr;
 
 /// The topic file, and the name that errors show.

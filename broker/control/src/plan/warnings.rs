@@ -1,6 +1,6 @@
 //! Consequences of a change of a topic that its differences do not show.
 
-use super::repartition;
+use super::links;
 use millrace_metadata::{Attachment, Follow, Image, Stage, Topic};
 
 /// Returns the warnings about a topic that is created or changed. `image` has it as it is planned.
@@ -59,7 +59,7 @@ fn old_keys(attachment: &Attachment, topic: &Topic, image: &Image) -> Option<Str
 fn follower(attachment: &Attachment, old: &Follow, planned: &Topic, image: &Image) -> Option<String> {
     let (topic, name) = (&planned.name, &old.name);
     let new = planned.followers().find(|(_, new)| new.name == old.name);
-    if let Some(internal) = repartition::internal_output(attachment).filter(|name| image.topic(name).is_some())
+    if let Some(internal) = links::internal_output(attachment).filter(|name| image.topic(name).is_some())
         && new.is_none_or(|(new, _)| new.outputs != attachment.outputs)
     {
         return Some(format!(

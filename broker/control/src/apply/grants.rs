@@ -1,10 +1,10 @@
 //! The grants for the clock and for random numbers about which a topic file says nothing. A plugin gets those that its component needs.
 
-use super::Applier;
-use millrace_config::plan::Desired;
+use crate::Control;
+use crate::plan::Desired;
 use millrace_metadata::Image;
 
-impl Applier {
+impl Control {
     /// Takes away the unstated grants that components do not need. Returns a note for each new attachment that keeps one.
     pub(super) async fn settle_grants(&self, desired: &mut [Desired], image: &Image) -> Vec<String> {
         let mut notes = Vec::new();

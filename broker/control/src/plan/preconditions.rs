@@ -2,8 +2,8 @@
 //!
 //! Each node plans with its own image, so two plans can be valid alone and not together.
 
-use super::follow::StateLimits;
-use super::plan::Plan;
+use super::{Plan, state_budget};
+use millrace_config::follow::StateLimits;
 use millrace_metadata::{Command, ConfigOf, Image, MetadataVersion, Precondition};
 use millrace_model::TopicId;
 use std::collections::BTreeSet;
@@ -22,8 +22,10 @@ impl Plan {
                 Command::ExpectConfig { of: ConfigOf::Topic(topic.id), configs: topic.config.clone() },
             ]
         });
-        let memory =
-            Precondition::StateMemory { of_partition: state_limits.of_partition, most: state_limits.most(image) };
+        let memory = Precondition::StateMemory {
+            of_partition: state_limits.of_partition,
+            most: state_budget::most(state_limits, image),
+        };
         let valid = changed.iter().copied().map(Precondition::Links).chain([memory]).map(Command::Expect);
         Command::All(unchanged.chain(self.commands.iter().cloned()).chain(valid).collect())
     }

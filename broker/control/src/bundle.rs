@@ -1,28 +1,13 @@
-//! The requests of `plan` and `apply`: topic files, and the components that they name by path.
+//! Reads what `plan` and `apply` need from the disk: topic files, and the components that they name by path.
 
-use super::connector::parse_connectors;
-use super::document::Located;
-use super::paths::check_topics;
-use super::plan::Upload;
-use super::problem::{Place, Problem, Problems};
-use super::topic::{Component, SourceFile, parse_all, read_files};
+use millrace_api::{ApplyRequest, Upload};
+use millrace_config::component::read_component;
+use millrace_config::connector::parse_connectors;
+use millrace_config::paths::check_topics;
+use millrace_config::topic::{Component, SourceFile, parse_all, read_files};
+use millrace_config::{Located, Place, Problem, Problems};
 use millrace_metadata::ContentHash;
-use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
-
-/// The largest component file that is read, in bytes.
-pub const MAX_COMPONENT: usize = 64 << 20;
-
-/// The body of `POST /v1/plan` and `POST /v1/apply`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ApplyRequest {
-    /// The topic files.
-    pub files: Vec<SourceFile>,
-    /// The components that the files name by path. They are uploaded before this request.
-    #[serde(default)]
-    pub components: Vec<Upload>,
-}
 
 /// Topic files with the content of their components.
 #[derive(Clone, Debug, Default)]
@@ -112,26 +97,4 @@ impl Bundle {
             self.components.push(ComponentFile { hash, bytes, place: place.clone(), path: path.to_owned() });
         }
     }
-}
-
-/// Reads a component file. Checks only that it is WebAssembly; the broker compiles it.
-///
-/// # Errors
-/// Fails with the reason, without a place.
-pub fn read_component(path: &Path) -> Result<Vec<u8>, String> {
-    let shown = path.display();
-    let stat = std::fs::metadata(path).map_err(|error| format!("{shown}: {error}"))?;
-    // Reading a pipe or a device may never end.
-    if !stat.is_file() {
-        return Err(format!("{shown} is not a file"));
-    }
-    let size = stat.len();
-    if size > MAX_COMPONENT as u64 {
-        return Err(format!("{shown} has {size} bytes; the maximum is {MAX_COMPONENT}"));
-    }
-    let bytes = std::fs::read(path).map_err(|error| format!("{shown}: {error}"))?;
-    if !bytes.starts_with(b"\0asm") {
-        return Err(format!("{shown} is not a WebAssembly component"));
-    }
-    Ok(bytes)
 }

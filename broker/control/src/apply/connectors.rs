@@ -1,16 +1,17 @@
 //! Plans connector files. A file describes its connector completely, but not whether it is paused or stopped. No plan deletes a connector.
 
-use super::Applier;
+use crate::Control;
+use crate::plan::{self, Plan};
+use millrace_api::{Action, ApplyRequest, Difference};
 use millrace_config::connector::{CLASS, ConnectorFile, common_fields, parse_connectors, shown};
-use millrace_config::plan::{self, Action, Difference, Plan};
 use millrace_config::suggest::did_you_mean;
 use millrace_config::topic::Component;
-use millrace_config::{ApplyRequest, Problem, Problems};
+use millrace_config::{Problem, Problems};
 use millrace_metadata::{Command, ConnectorChange, ConnectorSpec, Image, MIRROR, PluginReference, Settings};
 use millrace_processor::{Checked, Connectors};
 use std::collections::BTreeSet;
 
-impl Applier {
+impl Control {
     /// Adds the differences of the connector files, and the commands that remove them, to a plan.
     pub(super) async fn plan_connectors(
         &self,

@@ -1,4 +1,4 @@
-//! The request for a redrive and its result, as the HTTP port and the command line exchange them.
+//! The request for a redrive and its result.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,38 +1,45 @@
 //! Changes of topics without topic files: pause, resume, reset and rollback of plugins, and promotion. Each returns when it is in force. A shadow
 //! changes nothing.
 
-use super::Applier;
-use crate::ShadowRequest;
-use crate::error::ControlError;
+use crate::plan::{self, Plan};
+use crate::{Control, ControlError, Operation, Resource};
+use millrace_access::Caller;
+use millrace_api::{ShadowReport, ShadowRequest};
 use millrace_cluster::ProposeError;
-use millrace_config::plan::{self, Plan};
 use millrace_config::topic::parse_all;
 use millrace_metadata::{Command, FollowAction, Image, MirrorSource, Stage, Topic};
-use millrace_plugins::ShadowReport;
-use millrace_processor::Processor;
-use std::sync::Arc;
 use std::time::Duration;
 
-impl Applier {
+impl Control {
     /// Pauses, resumes or resets a plugin at the stage follow.
     ///
     /// # Errors
     /// Fails if the topic has no such plugin. With [`ControlError::Unconfirmed`], the change was made.
-    pub async fn control(&self, topic: &str, name: &str, action: FollowAction) -> Result<(), ControlError> {
+    pub async fn control_follower(
+        &self,
+        caller: &Caller,
+        topic: &str,
+        name: &str,
+        action: FollowAction,
+    ) -> Result<(), ControlError> {
+        let change = self.authorize(caller, Operation::Alter, Resource::Topic(topic))?;
         let topic = self.topic(topic)?;
         let (image, command) =
             (self.image(), Command::ControlFollower { topic: topic.id, name: name.to_owned(), action });
         // During an upgrade, older nodes could not read the command in the log.
         image.apply(image.index() + 1, &command).1.map_err(ProposeError::Refused)?;
         self.metadata.propose(command).await?;
-        self.confirm(&topic).await
+        self.confirm(&topic).await?;
+        tracing::info!(parent: &change, topic = topic.name, name, ?action, "command for a plugin at the stage follow");
+        Ok(())
     }
 
     /// Gives a topic the plugins that it had before their last change. A second rollback undoes the first.
     ///
     /// # Errors
     /// Fails if it had none, or if they cannot run any more. With [`ControlError::Unconfirmed`], the change was made.
-    pub async fn roll_back(&self, name: &str, processor: Option<&Processor>) -> Result<Plan, ControlError> {
+    pub async fn roll_back(&self, caller: &Caller, name: &str) -> Result<Plan, ControlError> {
+        let change = self.authorize(caller, Operation::Alter, Resource::Topic(name))?;
         let refused = |reason: String| ControlError::Rollback { topic: name.to_owned(), reason };
         let topic = self.topic(name)?;
         // Compiling can take minutes. Other changes do not wait for it.
@@ -47,30 +54,19 @@ impl Applier {
         if image.topic(name).is_none_or(|now| now.generation != topic.generation) {
             return Err(refused("somebody has changed them in the meantime".to_owned()));
         }
-        let plan = self.rollback_of(&topic, &image, processor).await?;
+        let plan = self.rollback_of(&topic, &image).await?;
         self.metadata.propose(plan.command(&image, self.state_limits)).await?;
         drop(one);
-        self.confirm(&topic).await.map(|()| plan)
-    }
-
-    /// Returns what [`Self::roll_back`] would do. It does not start the plugins.
-    ///
-    /// # Errors
-    /// Fails if the topic has no earlier plugins, or if they cannot be attached any more.
-    pub async fn plan_rollback(&self, name: &str, processor: Option<&Processor>) -> Result<Plan, ControlError> {
-        self.rollback_of(&*self.topic(name)?, &self.image(), processor).await
+        self.confirm(&topic).await?;
+        tracing::info!(parent: &change, topic = name, "plugins rolled back");
+        Ok(plan)
     }
 
     /// Plans a rollback after which the plugins that return continue at their positions.
-    async fn rollback_of(
-        &self,
-        topic: &Topic,
-        image: &Image,
-        processor: Option<&Processor>,
-    ) -> Result<Plan, ControlError> {
+    pub(crate) async fn rollback_of(&self, topic: &Topic, image: &Image) -> Result<Plan, ControlError> {
         let refused = |reason: String| ControlError::Rollback { topic: topic.name.clone(), reason };
         let mut plan = Plan::rollback(topic, image, self.state_limits).map_err(refused)?;
-        if let Some(processor) = processor {
+        if let Some(processor) = &self.processor {
             let unknown = |reason| refused(format!("their positions cannot be read now, so try again: {reason}"));
             plan.commands.extend(processor.continuations(topic).await.map_err(unknown)?);
         }
@@ -81,7 +77,13 @@ impl Applier {
     ///
     /// # Errors
     /// Fails if the topic or its file is missing, or if the plugins do not start on a broker.
-    pub async fn shadow(&self, name: &str, request: &ShadowRequest) -> Result<ShadowReport, ControlError> {
+    pub async fn shadow(
+        &self,
+        caller: &Caller,
+        name: &str,
+        request: &ShadowRequest,
+    ) -> Result<ShadowReport, ControlError> {
+        self.authorize(caller, Operation::Read, Resource::Topic(name))?;
         let (topic, image, ShadowRequest { bundle, time_ms }) = (self.topic(name)?, self.image(), request);
         let desired = plan::resolve(parse_all(&bundle.files)?, &image, &bundle.components)?;
         let file = desired.into_iter().find(|it| it.file.name.value == name);
@@ -97,20 +99,23 @@ impl Applier {
     ///
     /// # Errors
     /// Fails if the topic never was a mirror topic. With [`ControlError::Unconfirmed`], the change was made.
-    pub async fn promote(&self, name: &str) -> Result<(), ControlError> {
+    pub async fn promote(&self, caller: &Caller, name: &str) -> Result<(), ControlError> {
+        let change = self.authorize(caller, Operation::Alter, Resource::Topic(name))?;
         let topic = self.topic(name)?;
-        let source = topic.mirror_of.clone().ok_or_else(|| ControlError::NoMirror { topic: name.to_owned() })?;
-        let source = MirrorSource { promoted: true, ..source };
-        self.metadata.propose(Command::SetMirror { topic: topic.id, source }).await?;
-        self.confirm(&topic).await
-    }
-
-    fn topic(&self, name: &str) -> Result<Arc<Topic>, ControlError> {
-        self.image().topic(name).cloned().ok_or_else(|| ControlError::UnknownTopic { topic: name.to_owned() })
+        self.metadata.propose(promotion(&topic)?).await?;
+        self.confirm(&topic).await?;
+        tracing::info!(parent: &change, topic = name, "mirror topic promoted");
+        Ok(())
     }
 
     async fn confirm(&self, topic: &Topic) -> Result<(), ControlError> {
         let failed = self.in_force(vec![topic.id]).await.pop();
         failed.map_or(Ok(()), |(_, error)| Err(ControlError::Unconfirmed(error)))
     }
+}
+
+/// Returns the command that makes a mirror topic an ordinary topic.
+pub(crate) fn promotion(topic: &Topic) -> Result<Command, ControlError> {
+    let source = topic.mirror_of.clone().ok_or_else(|| ControlError::NoMirror { topic: topic.name.clone() })?;
+    Ok(Command::SetMirror { topic: topic.id, source: MirrorSource { promoted: true, ..source } })
 }

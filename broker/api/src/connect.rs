@@ -1,0 +1,103 @@
+//! The bodies of Kafka Connect's REST API. Configs in responses have no passwords.
+
+use millrace_metadata::{ConnectorKind, RunState, Settings};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+/// The body of every error response of this API.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ErrorBody {
+    /// The HTTP status.
+    pub error_code: u16,
+    /// The message, for people.
+    pub message: String,
+}
+
+/// The response to `GET /connectors/NAME`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConnectorInfo {
+    /// Its config.
+    pub config: Settings,
+    /// Its name.
+    pub name: String,
+    /// Its tasks.
+    pub tasks: Vec<TaskId>,
+    /// Its direction.
+    #[serde(rename = "type")]
+    pub kind: ConnectorKind,
+}
+
+/// A task of a connector.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskId {
+    /// The name of the connector.
+    pub connector: String,
+    /// The number of the task.
+    pub task: usize,
+}
+
+/// An entry of `GET /connectors/NAME/tasks`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskInfo {
+    /// The config of the connector, with the task's own settings.
+    pub config: Settings,
+    /// The task.
+    pub id: TaskId,
+}
+
+/// The response to `GET /connectors/NAME/status`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConnectorStatus {
+    /// The status of the connector itself.
+    pub connector: RunStatus,
+    /// Its name.
+    pub name: String,
+    /// The status of each task.
+    pub tasks: Vec<RunStatus>,
+    /// Its direction.
+    #[serde(rename = "type")]
+    pub kind: ConnectorKind,
+}
+
+/// The status of a connector itself or of one task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunStatus {
+    /// The number of the task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<u32>,
+    /// Its state.
+    pub state: RunState,
+    /// The reason why it has failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trace: Option<String>,
+    /// The version of the plugin.
+    #[serde(default)]
+    pub version: String,
+    /// The address of its broker.
+    pub worker_id: Option<String>,
+}
+
+/// An entry of `GET /connectors?expand=info&expand=status`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpandedConnector {
+    /// Its config and tasks.
+    pub info: ConnectorInfo,
+    /// Their states.
+    pub status: ConnectorStatus,
+}
+
+/// The body of the requests and responses of `/connectors/NAME/offsets`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Offsets {
+    /// The offsets. Only an invalid request has none.
+    pub offsets: Option<Vec<ConnectorOffset>>,
+}
+
+/// An offset of a source or a sink, as Kafka Connect's REST API has it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConnectorOffset {
+    /// What is read.
+    pub partition: Option<Map<String, Value>>,
+    /// How far it was read. `None` deletes the offset.
+    pub offset: Option<Map<String, Value>>,
+}

@@ -1,0 +1,27 @@
+//! The requests and responses of the HTTP port. The server and the command line use the same types.
+//!
+//! Their JSON is a promise of each release: a field keeps its name and its place, and a new one needs a default.
+
+mod bytes;
+mod cluster;
+pub mod connect;
+mod error;
+mod plan;
+mod plugins;
+mod records;
+mod redrive;
+mod shadow;
+mod topics;
+
+pub use bytes::{as_json, from_hex, path_segment, to_hex};
+pub use cluster::{
+    BrokerInfo, MoveInfo, MovesAnswer, MovesRequest, ProblemsAnswer, Scope, StatusAnswer, UnansweredBroker,
+    VersionInfo, VersionsAnswer,
+};
+pub use error::{ErrorAnswer, ErrorKind};
+pub use plan::{Action, ApplyRequest, Difference, Impact, PlanAnswer, PreviewRequest, StartInfo, Upload};
+pub use plugins::{Effect, PluginInfo, RefusalInfo, RefusalsAnswer, UsageAnswer};
+pub use records::{Destination, IngestAnswer, StateAnswer, StateEntry, StateQuery};
+pub use redrive::{RedriveReport, RedriveRequest, RedriveStop};
+pub use shadow::{PluginTotals, ShadowReport, ShadowRequest};
+pub use topics::{AttachmentInfo, GenerationInfo, LimitsInfo, TopicInfo};

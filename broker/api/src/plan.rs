@@ -1,0 +1,169 @@
+//! Plans, applies and previews.
+
+use crate::connect::ConnectorOffset;
+use millrace_config::topic::SourceFile;
+use millrace_metadata::{ContentHash, StartAt};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// The body of `POST /v1/plan` and `POST /v1/apply`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ApplyRequest {
+    /// The topic files.
+    pub files: Vec<SourceFile>,
+    /// The components that the files name by path. They are uploaded before this request.
+    #[serde(default)]
+    pub components: Vec<Upload>,
+}
+
+/// A component that a topic file names by path. The broker already has its bytes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Upload {
+    /// The topic file.
+    pub file: String,
+    /// The path as the topic file writes it.
+    pub path: String,
+    /// The hash of the component.
+    pub hash: ContentHash,
+    /// Its size in bytes.
+    pub size: u64,
+}
+
+/// A command that can repeat or skip records. `POST /v1/plan` does the same for an apply.
+///
+/// `POST /v1/preview` is a path of its own, and not a parameter of each command, because a node of an earlier release
+/// would ignore the parameter and act.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum PreviewRequest {
+    /// The reset of a plugin at the stage follow.
+    Reset {
+        /// Its topic.
+        topic: String,
+        /// Its name.
+        name: String,
+        /// Its new position.
+        to: StartAt,
+    },
+    /// The rollback of the plugins of this topic.
+    Rollback(String),
+    /// Other offsets of a connector.
+    Offsets {
+        /// Its name.
+        connector: String,
+        /// The offsets that change. Without them, all are deleted.
+        offsets: Option<Vec<ConnectorOffset>>,
+    },
+    /// The deletion of this connector.
+    DeleteConnector(String),
+    /// The deletion of these topics.
+    DeleteTopics(Vec<String>),
+    /// The promotion of these mirror topics.
+    Promote(Vec<String>),
+}
+
+/// The response to a plan or an apply.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlanAnswer {
+    /// The differences between the topic files and the broker. After an apply, those that it removed.
+    pub differences: Vec<Difference>,
+    /// True if the files were applied.
+    pub applied: bool,
+    /// Topics that have plugins but no topic file. They keep their plugins.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unnamed: Vec<String>,
+    /// Where new plugins at the stage follow would begin if the files were applied now. Only a plan has them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub starts: Vec<StartInfo>,
+    /// Consequences that the differences do not show.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// The records that plugins and connectors would repeat or skip. Only a plan and a preview have them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub impacts: Vec<Impact>,
+}
+
+/// The first records of a plugin at the stage follow.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartInfo {
+    /// The topic.
+    pub topic: String,
+    /// The name of the attachment.
+    pub name: String,
+    /// The offset in each partition.
+    pub offsets: Vec<i64>,
+}
+
+/// One value that differs between the topic files and the broker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Difference {
+    /// The topic, or `connector NAME`.
+    pub topic: String,
+    /// How the value changes.
+    pub action: Action,
+    /// The name of the value: `partitions`, `replication-factor`, a config key, `plugin[0]` or `plugin[0].config`.
+    pub what: String,
+    /// The current value, in the notation of topic files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub before: Option<Value>,
+    /// The value in the topic file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub after: Option<Value>,
+}
+
+/// How a value changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Action {
+    /// The value is added.
+    Create,
+    /// The value is replaced.
+    Change,
+    /// The value is removed.
+    Remove,
+}
+
+impl Action {
+    /// Returns how a value changes, or `None` if it exists neither before nor after.
+    pub const fn between(before: &Option<Value>, after: &Option<Value>) -> Option<Self> {
+        match (before, after) {
+            (Some(_), Some(_)) => Some(Self::Change),
+            (None, Some(_)) => Some(Self::Create),
+            (Some(_), None) => Some(Self::Remove),
+            (None, None) => None,
+        }
+    }
+
+    /// Returns the name that tables and JSON show.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Create => "create",
+            Self::Change => "change",
+            Self::Remove => "remove",
+        }
+    }
+}
+
+/// What a change does to the records of one plugin or connector.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Impact {
+    /// The plugin or the connector.
+    pub subject: String,
+    /// The number of records that it would process a second time, if that is known.
+    pub repeated: Option<u64>,
+    /// The number of stored records that it would not process, if that is known.
+    pub skipped: Option<u64>,
+    /// False if the numbers are upper bounds.
+    pub exact: bool,
+    /// Why, and how to avoid it.
+    pub reason: String,
+}
+
+impl Impact {
+    /// Returns true if it is known that no record is repeated or skipped.
+    pub fn is_nothing(&self) -> bool {
+        (self.repeated, self.skipped) == (Some(0), Some(0))
+    }
+}

@@ -1,0 +1,140 @@
+//! Topics and their plugins.
+
+use millrace_config::secrets;
+use millrace_metadata::{Attachment, FaultPolicy, Follow, HostGrants, Image, Stage, Topic};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// A topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicInfo {
+    /// Its name.
+    pub name: String,
+    /// Its id.
+    pub id: String,
+    /// The number of partitions.
+    pub partitions: usize,
+    /// The number of replicas of each partition.
+    pub replication_factor: usize,
+    /// True for the broker's internal topics.
+    pub internal: bool,
+    /// The topic whose records this one shows, if it is a view.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub view_of: Option<String>,
+    /// Its original in another cluster, while it is a mirror topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirror_of: Option<millrace_metadata::MirrorSource>,
+    /// The configs that the topic itself sets.
+    pub config: BTreeMap<String, String>,
+    /// The plugins in the order in which they run.
+    pub plugins: Vec<AttachmentInfo>,
+    /// The generation of these plugins.
+    #[serde(default)]
+    pub generation: u64,
+    /// The plugins before their last change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub previous_plugins: Vec<AttachmentInfo>,
+    /// The names of the plugins at the stage follow that are paused.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub paused: Vec<String>,
+    /// The plugins that handled the records of this node's partitions, by range of offsets.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub generations: Vec<GenerationInfo>,
+}
+
+impl TopicInfo {
+    /// Describes a topic of this image.
+    pub fn new(topic: &Topic, image: &Image, generations: Vec<GenerationInfo>) -> Self {
+        let source = image.source(topic);
+        Self {
+            name: topic.name.clone(),
+            id: topic.id.get().to_string(),
+            partitions: source.partitions.len(),
+            replication_factor: source.replication_factor(),
+            internal: topic.internal,
+            view_of: topic.view_of.map(|_| source.name.clone()),
+            mirror_of: topic.mirror_of.clone().filter(|_| topic.is_mirror()),
+            config: source.config.clone(),
+            plugins: topic.attachments.iter().map(AttachmentInfo::from).collect(),
+            generation: topic.generation,
+            previous_plugins: topic.previous_attachments.iter().map(AttachmentInfo::from).collect(),
+            paused: topic.controls.iter().filter(|(_, control)| control.paused).map(|(name, _)| name.clone()).collect(),
+            generations,
+        }
+    }
+}
+
+/// The plugins that handled the records of a partition from an offset on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GenerationInfo {
+    /// The partition.
+    pub partition: i32,
+    /// The generation of the topic's plugins.
+    pub generation: u64,
+    /// The first offset of this generation.
+    pub first_offset: i64,
+    /// The plugins in order, as `name@version:hash`.
+    pub plugins: Vec<String>,
+}
+
+/// A plugin that is attached to a topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AttachmentInfo {
+    /// `name@version`.
+    pub plugin: String,
+    /// The hash of the component.
+    pub hash: String,
+    /// The stage at which the plugin runs.
+    pub stage: Stage,
+    /// What happens to records on which the plugin fails.
+    pub on_fault: FaultPolicy,
+    /// The plugin's config without its secrets.
+    pub config: serde_json::Value,
+    /// The limits of the plugin.
+    pub limits: LimitsInfo,
+    /// The topics to which it writes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outputs: Vec<String>,
+    /// The options of the stage follow.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follow: Option<Follow>,
+    /// The dead-letter topic, at any stage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dead_letter_topic: Option<String>,
+    /// Whether the plugin may read the clock and random numbers. Before metadata version 7, it may read both.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_grants: Option<HostGrants>,
+}
+
+/// The limits of a plugin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LimitsInfo {
+    /// The memory of one instance in bytes.
+    pub memory_bytes: u64,
+    /// The CPU time of one call in milliseconds.
+    pub time_ms: u32,
+    /// The failures in a row after which the plugin counts as broken.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failures: Option<u32>,
+}
+
+impl From<&Attachment> for AttachmentInfo {
+    fn from(attachment: &Attachment) -> Self {
+        Self {
+            plugin: attachment.plugin.to_string(),
+            hash: attachment.plugin.hash.to_string(),
+            stage: attachment.stage,
+            on_fault: attachment.on_fault,
+            config: secrets::hide(&attachment.config, None),
+            limits: LimitsInfo {
+                memory_bytes: attachment.limits.memory_bytes,
+                time_ms: attachment.limits.time_ms,
+                failures: attachment.limits.failures,
+            },
+            outputs: attachment.outputs.clone(),
+            follow: attachment.follow.clone(),
+            dead_letter_topic: attachment.dead_letters().map(str::to_owned),
+            host_grants: attachment.host_grants,
+        }
+    }
+}

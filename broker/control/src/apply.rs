@@ -1,0 +1,229 @@
+//! Plans and applies topic files and connector files.
+//!
+//! A request takes effect completely or not at all. The topic files are parsed, every plugin is started once, and all
+//! commands are applied to a copy of the metadata. Only then are they proposed as one command. Changes wait for each
+//! other.
+
+mod connectors;
+mod grants;
+
+use crate::plan::{self, Desired, Plan};
+use crate::{Control, ControlError, Operation, Resource};
+use futures::FutureExt;
+use futures::future::{BoxFuture, try_join_all};
+use millrace_access::Caller;
+use millrace_api::{ApplyRequest, PlanAnswer, StartInfo};
+use millrace_cluster::{PluginError, ProposeError};
+use millrace_config::topic::{PluginUse, named_topic, parse_all};
+use millrace_config::{Place, Problem, Problems, serde_text};
+use millrace_metadata::{ApplyError, Attachment, Command, ConnectorChange, ContentHash, Follow, Image, StartAt, Topic};
+use millrace_model::TopicId;
+use millrace_plugins::{AttachmentError, AttachmentPart};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// How often the brokers are asked to confirm a change, at most.
+const CONFIRMATIONS: usize = 4;
+/// How often files are planned while other nodes change the same topics, at most.
+const ATTEMPTS: usize = 5;
+/// The time after which a plan does without the offsets at which a plugin would begin.
+const START_LIMIT: Duration = Duration::from_secs(3);
+
+impl Control {
+    /// Returns the changes that an apply would make.
+    ///
+    /// # Errors
+    /// Fails with all problems of the files.
+    pub async fn plan(&self, caller: &Caller, request: &ApplyRequest) -> Result<PlanAnswer, ControlError> {
+        self.authorize(caller, Operation::Read, Resource::Files)?;
+        let (_, plan) = self.resolve(request, &self.image()).await?;
+        Ok(PlanAnswer { starts: self.starts(&plan).await, impacts: self.impacts(&plan).await, ..plan.into() })
+    }
+
+    /// Returns where the new plugins at the stage follow would begin now.
+    async fn starts(&self, plan: &Plan) -> Vec<StartInfo> {
+        let mut starts = Vec::new();
+        let Some(processor) = &self.processor else { return starts };
+        for (topic, follow) in &plan.new_followers {
+            let found = tokio::time::timeout(START_LIMIT, processor.start_offsets(topic, follow.from)).await;
+            if let Ok(Some(offsets)) = found {
+                let offsets = offsets.iter().map(|offset| offset.get()).collect();
+                starts.push(StartInfo { topic: topic.name.clone(), name: follow.name.clone(), offsets });
+            }
+        }
+        starts
+    }
+
+    /// Applies topic files. Returns when the new configs and plugins are in force on every running broker with replicas
+    /// of the topics.
+    ///
+    /// # Errors
+    /// With [`ControlError::NotInForce`] and [`ControlError::ConnectorsDoNotRun`], the files are applied. With [`ProposeError::TimedOut`], they may be. With any
+    /// other error nothing has changed.
+    pub async fn apply(&self, caller: &Caller, request: &ApplyRequest) -> Result<Plan, ControlError> {
+        let change = self.authorize(caller, Operation::Alter, Resource::Files)?;
+        let plan = self.change(request).await?;
+        self.wait_for_connectors(request).await.map_err(ControlError::ConnectorsDoNotRun)?;
+        tracing::info!(parent: &change, differences = plan.differences.len(), "files applied");
+        Ok(plan)
+    }
+
+    /// Like [`Self::apply`], but does not wait for connectors.
+    pub(crate) fn change<'a>(&'a self, request: &'a ApplyRequest) -> BoxFuture<'a, Result<Plan, ControlError>> {
+        async move {
+            // Compiling can take minutes. Other changes do not wait for it.
+            self.compile(request).await.inspect_err(|_| self.expect_topics(&request.files))?;
+            let one = self.one_at_a_time.lock().await;
+            // From here on, a topic of these files is created by the files and not by a client.
+            for topic in request.files.iter().filter_map(|file| named_topic(&file.text)) {
+                self.expected().remove(&topic);
+            }
+            let (desired, plan) = self.commit(request).await.inspect_err(|_| self.expect_topics(&request.files))?;
+            // A plugin that does not start, or a broker that does not answer, must not delay the change that mends it.
+            drop(one);
+            self.wait_until_in_force(&desired).await.map_err(ControlError::NotInForce)?;
+            Ok(plan)
+        }
+        .boxed()
+    }
+
+    /// Compiles the plugins of the files on every running broker, and starts the new ones there once.
+    async fn compile(&self, request: &ApplyRequest) -> Result<(), ControlError> {
+        let (desired, plan) = self.resolve(request, &self.image()).await?;
+        if plan.commands.is_empty() {
+            return Ok(());
+        }
+        self.share(components(&desired, &plan)).await?;
+        for (topic, _, attachment) in new_attachments(&desired, &self.metadata.image()) {
+            let checked = self.store.check_elsewhere(topic, attachment).await;
+            checked.map_err(|error| ControlError::DoesNotStart { topic: topic.to_owned(), error })?;
+        }
+        Ok(())
+    }
+
+    /// Plans and proposes. If another node has changed what the plan relies on, the files are planned again.
+    async fn commit(&self, request: &ApplyRequest) -> Result<(Vec<Desired>, Plan), ControlError> {
+        let mut attempts = 1..ATTEMPTS;
+        loop {
+            let image = self.metadata.image();
+            let (desired, plan) = self.resolve(request, &image).await?;
+            if plan.commands.is_empty() {
+                return Ok((desired, plan));
+            }
+            // A broker may have started since.
+            self.share(components(&desired, &plan)).await?;
+            match self.metadata.propose(plan.command(&image, self.state_limits)).await {
+                Err(ProposeError::Refused(ApplyError::ConfigChanged | ApplyError::Request { .. }))
+                    if attempts.next().is_some() => {}
+                proposed => return Ok(proposed.map(|()| (desired, plan))?),
+            }
+        }
+    }
+
+    pub(crate) async fn share(&self, components: BTreeSet<ContentHash>) -> Result<(), ControlError> {
+        let shared = components.into_iter().map(|hash| self.store.share(hash));
+        try_join_all(shared).await.map(drop).map_err(ControlError::NotShared)
+    }
+
+    /// Parses the files, starts their new plugins once, and compares them with an image.
+    pub(crate) fn resolve<'a>(
+        &'a self,
+        request: &'a ApplyRequest,
+        image: &'a Image,
+    ) -> BoxFuture<'a, Result<(Vec<Desired>, Plan), Problems>> {
+        async move {
+            let mut desired = plan::resolve(parse_all(&request.files)?, image, &request.components)?;
+            let implied = self.settle_grants(&mut desired, image).await;
+            self.check_attachments(&desired, image).await?;
+            let mut plan = Plan::new(&desired, image, self.defaults, self.state_limits, &*self.random)?;
+            plan.warnings.extend(implied);
+            self.plan_connectors(request, image, &mut plan).await?;
+            Ok((desired, plan))
+        }
+        .boxed()
+    }
+
+    /// Waits until these topics are in force on all brokers with replicas of them.
+    async fn wait_until_in_force(&self, applied: &[Desired]) -> Result<(), Problems> {
+        let image = self.metadata.image();
+        let name = |topic: &Desired| Some((image.topic(&topic.file.name.value)?.id, topic.file.name.place.clone()));
+        let places: BTreeMap<TopicId, Place> = applied.iter().filter_map(name).collect();
+        let failed = self.in_force(places.keys().copied().collect()).await;
+        let problem = |(topic, error): (TopicId, PluginError)| {
+            let place = Place { key: "topic".to_owned(), ..places.get(&topic)?.clone() };
+            Some(place.problem(error.reason))
+        };
+        Problems::check(failed.into_iter().filter_map(problem).collect())
+    }
+
+    /// Like [`in_force`](crate::PluginStore::in_force). A leader finds the start of a plugin at the stage follow when it first runs it. If it is replaced before that,
+    /// its successor may already have answered, so all are asked again.
+    pub(crate) async fn in_force(&self, topics: Vec<TopicId>) -> Vec<(TopicId, PluginError)> {
+        if topics.is_empty() {
+            return Vec::new();
+        }
+        let leaders = || {
+            let image = self.image();
+            let all = topics.iter().filter_map(|topic| image.topic_by_id(*topic));
+            let partitions = all.filter(|topic| has_late_start(topic)).flat_map(|topic| topic.partitions.iter());
+            partitions.map(|partition| partition.leader_epoch).collect::<Vec<_>>()
+        };
+        for _ in 1..CONFIRMATIONS {
+            let (asked, failed) = (leaders(), self.store.in_force(topics.clone()).await);
+            if asked.is_empty() || !failed.is_empty() {
+                return failed;
+            }
+            // After an empty command, the image has all earlier ones.
+            if self.metadata.propose(Command::All(Vec::new())).await.is_err() || leaders() == asked {
+                return failed;
+            }
+        }
+        self.store.in_force(topics).await
+    }
+
+    /// Starts each new attachment once. Existing attachments were checked when they were attached.
+    async fn check_attachments(&self, desired: &[Desired], image: &Image) -> Result<(), Problems> {
+        let mut problems = Vec::new();
+        for (topic, plugin, attachment) in new_attachments(desired, image) {
+            if let Err(error) = self.store.check(topic, attachment).await {
+                problems.push(refused(plugin, &error));
+            }
+        }
+        Problems::check(problems)
+    }
+}
+
+/// Returns true if a plugin of the topic would skip the records that are produced before it has started.
+fn has_late_start(topic: &Topic) -> bool {
+    let start = |follow: &Follow| topic.control(&follow.name).reset.map_or(follow.from, |(start, _)| start);
+    topic.followers().any(|(_, follow)| start(follow) != StartAt::Beginning)
+}
+
+/// Returns the attachments that their topics do not have yet, each with the name of the topic and its table in the file.
+fn new_attachments<'a>(desired: &'a [Desired], image: &Image) -> Vec<(&'a str, &'a PluginUse, &'a Attachment)> {
+    let all = desired.iter().flat_map(|topic| {
+        let attached = topic.file.plugins.iter().zip(&topic.attachments);
+        attached.map(|(plugin, attachment)| (topic.file.name.value.as_str(), plugin, attachment))
+    });
+    all.filter(|(name, _, attachment)| image.topic(name).is_none_or(|it| !it.attachments.contains(attachment)))
+        .collect()
+}
+
+fn components(desired: &[Desired], plan: &Plan) -> BTreeSet<ContentHash> {
+    let connectors = plan.commands.iter().filter_map(|command| match command {
+        Command::Connector { change: ConnectorChange::Put(spec), .. } => Some(spec.plugins()),
+        _ => None,
+    });
+    let attached = desired.iter().flat_map(|topic| &topic.attachments).map(|attachment| &attachment.plugin);
+    attached.chain(connectors.flatten()).map(|plugin| plugin.hash).collect()
+}
+
+/// Converts the error of an attachment to a problem at the key that must change.
+fn refused(plugin: &PluginUse, error: &AttachmentError) -> Problem {
+    let place = match error.part() {
+        AttachmentPart::Plugin => &plugin.component.place,
+        AttachmentPart::Config => &plugin.config.place,
+        AttachmentPart::Limits => &plugin.limits,
+    };
+    place.problem(serde_text::plain(&error.to_string()))
+}

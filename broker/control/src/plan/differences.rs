@@ -1,0 +1,129 @@
+//! Lists the values of a topic that a plan changes, in the notation of topic files and without secrets.
+
+use millrace_api::{Action, Difference};
+use millrace_config::secrets;
+use millrace_config::units::exact_bytes;
+use millrace_metadata::{Attachment, HostGrants};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) struct Differences<'a> {
+    topic: &'a str,
+    pub(super) all: Vec<Difference>,
+}
+
+impl<'a> Differences<'a> {
+    pub(super) const fn of(topic: &'a str) -> Self {
+        Self { topic, all: Vec::new() }
+    }
+
+    pub(super) fn push(&mut self, what: impl Into<String>, before: Option<Value>, after: Option<Value>) {
+        let Some(action) = Action::between(&before, &after) else { return };
+        self.all.push(Difference { topic: self.topic.to_owned(), action, what: what.into(), before, after });
+    }
+
+    pub(super) fn configs(&mut self, before: &BTreeMap<String, String>, after: &BTreeMap<String, String>) {
+        let keys: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
+        for key in keys {
+            let (old, new) = (before.get(key), after.get(key));
+            if old != new {
+                self.push(key, old.map(|text| text.as_str().into()), new.map(|text| text.as_str().into()));
+            }
+        }
+    }
+
+    pub(super) fn attachments(&mut self, before: &[Attachment], after: &[Attachment]) {
+        for (at, old, new) in paired(before, after) {
+            for (name, value) in PARTS {
+                let (before, after) = (old.and_then(value), new.and_then(value));
+                if before != after {
+                    self.push(format!("plugin[{at}]{name}"), before, after);
+                }
+            }
+            self.host_grants(at, [old, new]);
+            self.with_secrets(format!("plugin[{at}].config"), [old, new].map(|one| Some(one?.config.clone())));
+            self.with_secrets(
+                format!("plugin[{at}].env"),
+                [old, new].map(|one| Some(json!(one?.grants.env).to_string())),
+            );
+            if let (Some(old), Some(new)) = (old, new)
+                && old.plugin.to_string() == new.plugin.to_string()
+                && old.plugin.hash != new.plugin.hash
+            {
+                let hash = |one: &Attachment| Some(one.plugin.hash.to_string().into());
+                self.push(format!("plugin[{at}].hash"), hash(old), hash(new));
+            }
+        }
+    }
+
+    /// Adds the grants for the clock and for random numbers, unless the cluster has no such grants yet.
+    fn host_grants(&mut self, at: usize, attachments: [Option<&Attachment>; 2]) {
+        if attachments.iter().flatten().all(|one| one.host_grants.is_none()) {
+            return;
+        }
+        let grants = attachments.map(|one| one.map(|one| one.host_grants.unwrap_or(HostGrants::ALL)));
+        for (name, has) in [("clock", grants.map(|it| Some(it?.clock))), ("random", grants.map(|it| Some(it?.random)))]
+        {
+            let [before, after] = has.map(|has| has.filter(|has| *has).map(Value::from));
+            if before != after {
+                self.push(format!("plugin[{at}].{name}"), before, after);
+            }
+        }
+    }
+
+    /// Compares two JSON objects, and adds them without their secrets.
+    fn with_secrets(&mut self, what: String, objects: [Option<String>; 2]) {
+        let [old, new] = objects.map(|object| object.filter(|object| object != "{}"));
+        if old != new {
+            let after = new.map(|new| secrets::hide(&new, old.as_deref()));
+            self.push(what, old.map(|old| secrets::hide(&old, None)), after);
+        }
+    }
+}
+
+/// Pairs the attachments before and after a change, each pair with its position in the newer list that has it. At the stage follow they belong
+/// together by their names, otherwise by their order.
+fn paired<'a>(
+    before: &'a [Attachment],
+    after: &'a [Attachment],
+) -> Vec<(usize, Option<&'a Attachment>, Option<&'a Attachment>)> {
+    let name = |one: &'a Attachment| one.follow.as_ref().map(|follow| &follow.name);
+    let (mut left, mut pairs): (Vec<_>, _) = (before.iter().enumerate().collect(), Vec::new());
+    for (at, new) in after.iter().enumerate() {
+        let old = left.iter().position(|(_, old)| name(old) == name(new)).map(|found| left.remove(found).1);
+        pairs.push((at, old, Some(new)));
+    }
+    left.into_iter().map(|(at, old)| (at, Some(old), None)).chain(pairs).collect()
+}
+
+type PartOf = fn(&Attachment) -> Option<Value>;
+
+/// The parts of an attachment in the notation of topic files. Empty parts have no value.
+const PARTS: [(&str, PartOf); 20] = [
+    ("", |one| Some(one.plugin.to_string().into())),
+    (".stage", |one| Some(one.stage.name().into())),
+    (".on-fault", |one| Some(one.on_fault.name().into())),
+    (".limits", |one| {
+        let time = format!("{}ms", one.limits.time_ms);
+        Some(json!({"memory": exact_bytes(one.limits.memory_bytes), "time": time}))
+    }),
+    (".limits.failures", |one| one.limits.failures.map(Into::into)),
+    (".network", |one| Some(one.grants.network.clone()).filter(|all| !all.is_empty()).map(Into::into)),
+    (".dirs", |one| Some(one.grants.dirs.clone()).filter(|all| !all.is_empty()).map(Into::into)),
+    (".name", |one| one.follow.as_ref().map(|follow| follow.name.as_str().into())),
+    (".outputs", |one| one.follow.as_ref().map(|_| one.outputs.clone().into())),
+    (".from", |one| one.follow.as_ref().map(|follow| follow.from.to_string().into())),
+    (".dead-letter-topic", |one| one.dead_letters().map(Into::into)),
+    (".keep", |one| one.follow.as_ref()?.deletes_processed.then_some(false.into())),
+    (".rate", |one| one.follow.as_ref()?.rate.map(Into::into)),
+    (".standby", |one| one.follow.as_ref()?.standby.then_some(true.into())),
+    (".retract", |one| one.follow.as_ref()?.retracts.then_some(true.into())),
+    (".late", |one| one.follow.as_ref()?.time.keeps_late.then_some("dead-letter".into())),
+    (".idle-timeout", |one| Some(format!("{}ms", one.follow.as_ref()?.time.idle_timeout_ms?).into())),
+    (".upstream-idle", |one| Some(format!("{}ms", one.follow.as_ref()?.time.upstream_idle_ms?).into())),
+    (".state", |one| Some(exact_bytes(one.follow.as_ref()?.state_bytes?).into())),
+    (".table", |one| {
+        let table = one.follow.as_ref()?.table.as_ref()?;
+        Some(json!({"topic": table.topic, "memory": exact_bytes(table.memory_bytes)}))
+    }),
+];

@@ -1,0 +1,69 @@
+//! Checks the topics that plugins write to and look up in: outputs, dead-letter topics, changelogs and tables.
+
+use super::Desired;
+use millrace_config::follow::FollowOptions;
+use millrace_config::topic::PluginUse;
+use millrace_config::{Located, Problem};
+use millrace_metadata::{Attachment, Follow, Image, LookupTable, MAX_TOPIC_NAME, REPARTITION_PREFIX};
+use std::collections::BTreeSet;
+
+/// Checks the outputs of the desired topics in the image that will have them.
+pub(super) fn check(desired: &[Desired], image: &Image) -> Vec<Problem> {
+    desired.iter().flat_map(|topic| check_topic(topic, image)).collect()
+}
+
+fn check_topic(topic: &Desired, image: &Image) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let mut names = BTreeSet::new();
+    for (plugin, attachment) in topic.file.plugins.iter().zip(&topic.attachments) {
+        let name = &topic.file.name.value;
+        let checked = attachment.dead_letters().map(|letters| image.check_output(name, letters));
+        if let Err(reason) = checked.unwrap_or(Ok(())).and_then(|()| image.check_produce_stage(name, attachment)) {
+            let place = plugin.dead_letter_topic.as_ref().map_or(&plugin.component.place, |topic| &topic.place);
+            problems.push(place.problem(reason));
+        }
+        let (PluginUse { follow: Some(options), component, .. }, Some(follow)) = (plugin, &attachment.follow) else {
+            continue;
+        };
+        if !names.insert(&follow.name) {
+            let reason = format!("two plugins at the stage follow are called {}; give one a name = \"…\"", follow.name);
+            problems.push(component.place.problem(reason));
+        }
+        problems.extend(check_stores(&topic.file.name.value, options, follow, image).err());
+        if let (Some(keep), Err(reason)) = (&options.keep, image.check_deletion(name, follow)) {
+            problems.push(keep.place.problem(reason));
+        }
+        let refused = attachment.outputs.iter().filter_map(|output| image.check_output(name, output).err());
+        problems.extend(refused.map(|reason| options.outputs.place.problem(reason)));
+    }
+    problems
+}
+
+/// Checks the state and the table of a plugin.
+fn check_stores(topic: &str, options: &FollowOptions, follow: &Follow, image: &Image) -> Result<(), Problem> {
+    if let Some(state) = &options.state
+        && follow.changelog(topic).len() > MAX_TOPIC_NAME
+    {
+        let reason = format!("the name of its topic, __state.TOPIC.NAME, would exceed {MAX_TOPIC_NAME} characters");
+        return Err(state.place.problem(reason));
+    }
+    let Some(Located { value: LookupTable { topic, .. }, place }) = &options.table else { return Ok(()) };
+    image.check_table(topic).map_err(|reason| place.problem(reason))
+}
+
+/// Returns the internal topic to which a plugin writes, if it has one.
+pub(super) fn internal_output(attachment: &Attachment) -> Option<&String> {
+    attachment.outputs.iter().find(|output| output.starts_with(REPARTITION_PREFIX))
+}
+
+/// Refuses to add a plugin whose internal topic remains from an earlier one. The plugin that reads it would get the records twice.
+pub(super) fn check_unused(topic: &str, attachments: &[Attachment], image: &Image) -> Result<(), String> {
+    let attached = image.topic(topic).map_or(&[][..], |topic| &topic.attachments);
+    let is_left_over =
+        |name: &&String| image.topic(name).is_some() && !attached.iter().any(|one| one.outputs.contains(name));
+    attachments.iter().filter_map(internal_output).find(is_left_over).map_or(Ok(()), |name| {
+        Err(format!(
+            "{name} remains from an earlier plugin, and its records would count twice; use `millrace topic delete {name}`, and apply the topic file"
+        ))
+    })
+}

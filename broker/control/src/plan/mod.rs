@@ -1,0 +1,350 @@
+//! Compares topic files with the cluster metadata, and returns the commands that bring the metadata in line with the
+//! files.
+//!
+//! This module performs no I/O. A topic file describes its topic completely: configs and plugins that it does not
+//! contain are removed. Topics without a file do not change. No plan deletes a topic or removes partitions.
+
+mod differences;
+mod links;
+mod preconditions;
+mod resolve;
+mod state_budget;
+#[cfg(test)]
+mod tests;
+mod warnings;
+
+pub(crate) use resolve::component;
+pub use resolve::{Desired, resolve};
+
+use differences::Differences;
+use millrace_api::{Difference, PlanAnswer};
+use millrace_config::follow::StateLimits;
+use millrace_config::topic::{Component, TopicFile};
+use millrace_config::{Located, Problem, Problems};
+use millrace_metadata::{
+    ApplyError, Attachment, Command, Follow, Image, NewPartitions, NewTopic, Placement, Plugin, REPARTITION_PREFIX,
+    Topic,
+};
+use millrace_model::{NodeId, PartitionId, Random, TopicId};
+use resolve::FILE_VERSION;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The values for topic files that do not set them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Defaults {
+    /// `num.partitions`.
+    pub partitions: i32,
+    /// `default.replication.factor`.
+    pub replication_factor: i16,
+}
+
+/// The differences, and the commands that remove them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// The differences in the order of the files, those of views last.
+    pub differences: Vec<Difference>,
+    /// The commands. They must be proposed as one, so that all take effect or none.
+    pub commands: Vec<Command>,
+    /// Topics that have plugins but no topic file. They keep their plugins.
+    pub unnamed: Vec<String>,
+    /// The new plugins at the stage follow of topics that exist, each with its topic.
+    pub new_followers: Vec<(Arc<Topic>, Follow)>,
+    /// Consequences that the differences do not show.
+    pub warnings: Vec<String>,
+}
+
+impl Plan {
+    /// Compares the files with an image. Every command is applied to a copy of the image, so the cluster accepts the
+    /// plan unless its metadata changes in between.
+    ///
+    /// # Errors
+    /// Fails with a problem for each change that is impossible, with its place in the file.
+    pub fn new(
+        desired: &[Desired],
+        image: &Image,
+        defaults: Defaults,
+        state_limits: StateLimits,
+        random: &dyn Random,
+    ) -> Result<Self, Problems> {
+        let mut plan = Self::default();
+        let mut problems = Vec::new();
+        let mut tried = image.clone();
+        // A view may be in the same files as its source.
+        let (views, topics): (Vec<_>, Vec<_>) = desired.iter().partition(|topic| topic.file.view_of.is_some());
+        for topic in topics.into_iter().chain(views) {
+            let step = check_kind(&topic.file, image).and_then(|()| match image.topic(&topic.file.name.value) {
+                None => create(topic, &tried, defaults, random),
+                Some(existing) => change(topic, existing, &tried, random),
+            });
+            let outcome = step.and_then(|(differences, commands)| {
+                if commands.is_empty() {
+                    return Ok((differences, commands, tried.clone()));
+                }
+                let (next, answer) = tried.apply(tried.index() + 1, &Command::All(commands.clone()));
+                answer.map(|_| (differences, commands, next)).map_err(|error| refused(&topic.file, &error))
+            });
+            match outcome {
+                Ok((differences, commands, next)) => {
+                    plan.differences.extend(differences);
+                    plan.commands.extend(commands);
+                    tried = next;
+                }
+                Err(problem) => problems.push(problem),
+            }
+        }
+        if problems.is_empty() {
+            problems = links::check(desired, &tried);
+            problems.extend(desired.iter().filter_map(|topic| {
+                let reason = links::check_unused(&topic.file.name.value, &topic.attachments, image).err()?;
+                Some(topic.file.name.place.problem(reason))
+            }));
+            problems.extend(state_budget::check_files(state_limits, desired, image, &tried).err());
+        }
+        Problems::check(problems)?;
+        let is_named = |topic: &Topic| desired.iter().any(|it| it.file.name.value == topic.name);
+        let unnamed = image.topics().filter(|topic| !topic.attachments.is_empty() && !is_named(topic));
+        plan.unnamed = unnamed.map(|topic| topic.name.clone()).collect();
+        for wanted in desired {
+            let Some(planned) = tried.topic(&wanted.file.name.value) else { continue };
+            let topic = image.topic(&planned.name);
+            plan.warnings.extend(warnings::of_change(topic.map(|topic| &**topic), planned, &tried));
+            let Some(topic) = topic else { continue };
+            let follows = wanted.attachments.iter().filter_map(|attachment| attachment.follow.clone());
+            let new = follows.filter(|follow| !topic.followed_since.contains_key(&follow.name));
+            plan.new_followers.extend(new.map(|follow| (Arc::clone(topic), follow)));
+        }
+        Ok(plan)
+    }
+
+    /// Returns the plan that gives a topic the plugins that it had before their last change.
+    ///
+    /// # Errors
+    /// Fails with the reason if it had none, if a plugin at the stage produce or fetch would be removed, or if they cannot be attached any more.
+    pub fn rollback(topic: &Topic, image: &Image, state_limits: StateLimits) -> Result<Self, String> {
+        let attachments = topic.previous_attachments.clone();
+        // Without its plugins, a topic or a view would show what they hide.
+        if attachments.is_empty() {
+            return Err("it has no earlier plugins; to remove plugins, apply a topic file without them".to_owned());
+        }
+        // A topic can have the same plugin several times, for example to mask different fields. A new version in a file may have another name.
+        let is_file = |it: &Attachment| it.plugin.version.starts_with(FILE_VERSION);
+        let keeps = |is_same: &dyn Fn(&Attachment) -> bool, stage| {
+            let count = |all: &[Attachment]| all.iter().filter(|it| it.stage == stage && is_same(it)).count();
+            count(&attachments) >= count(&topic.attachments)
+        };
+        let remains = |it: &Attachment| {
+            keeps(&|other| other.plugin.name == it.plugin.name, it.stage) || is_file(it) && keeps(&is_file, it.stage)
+        };
+        if let Some(removed) = topic.attachments.iter().find(|it| it.follow.is_none() && !remains(it)) {
+            return Err(format!(
+                "that would remove {}; to remove it, apply a topic file without it",
+                removed.plugin.name
+            ));
+        }
+        attachments.iter().try_for_each(|attachment| image.check_links(&topic.name, attachment))?;
+        links::check_unused(&topic.name, &attachments, image)?;
+        let mut differences = Differences::of(&topic.name);
+        differences.attachments(&topic.attachments, &attachments);
+        let command = Command::SetAttachments { topic: topic.id, attachments };
+        let (after, applied) = image.apply(image.index() + 1, &command);
+        applied.map_err(|error| error.to_string())?;
+        state_budget::check_images(state_limits, image, &after)?;
+        let warnings = after.topic(&topic.name).map(|planned| warnings::of_change(Some(topic), planned, &after));
+        let warnings = warnings.unwrap_or_default();
+        Ok(Self { differences: differences.all, commands: vec![command], warnings, ..Self::default() })
+    }
+
+    /// Returns true if there are no differences.
+    pub const fn is_empty(&self) -> bool {
+        self.differences.is_empty()
+    }
+}
+
+impl From<Plan> for PlanAnswer {
+    fn from(Plan { differences, unnamed, warnings, .. }: Plan) -> Self {
+        Self { differences, unnamed, warnings, ..Self::default() }
+    }
+}
+
+type PlannedPart = Result<(Vec<Difference>, Vec<Command>), Problem>;
+
+/// Refuses to turn a topic into a view, a view into a topic, or a view into one of another topic. Its consumers would not notice.
+fn check_kind(file: &TopicFile, image: &Image) -> Result<(), Problem> {
+    let Some(existing) = image.topic(&file.name.value) else { return Ok(()) };
+    let source = existing.view_of.map(|_| image.source(existing).name.as_str());
+    let wanted = file.view_of.as_ref();
+    if source == wanted.map(|of| of.value.as_str()) {
+        return Ok(());
+    }
+    let found = source.map_or_else(|| "a topic of its own".to_owned(), |source| format!("a view of {source}"));
+    let reason = format!("{} exists and is {found}; delete it first", existing.name);
+    Err(wanted.map_or(&file.name.place, |of| &of.place).problem(reason))
+}
+
+/// Returns the placement of a new topic.
+fn placement(
+    file: &TopicFile,
+    image: &Image,
+    defaults: Defaults,
+    random: &dyn Random,
+    differences: &mut Differences<'_>,
+) -> Result<Placement, Problem> {
+    if let Some(of) = &file.view_of {
+        let source =
+            image.topic(&of.value).ok_or_else(|| of.place.problem(format!("there is no topic {}", of.value)))?;
+        differences.push("view of", None, Some(of.value.as_str().into()));
+        return Ok(Placement::View { of: source.id });
+    }
+    if let Some(Located { value: lists, .. }) = &file.replica_assignment {
+        differences.push("replica-assignment", None, Some(lists.clone().into()));
+        return Ok(Placement::Assigned((0..).map(PartitionId::new).zip(node_ids(lists)).collect()));
+    }
+    let partitions = file.partitions.as_ref().map_or(defaults.partitions, |found| found.value);
+    let factor = file.replication_factor.as_ref().map_or(defaults.replication_factor, |found| found.value);
+    differences.push("partitions", None, Some(partitions.into()));
+    differences.push("replication-factor", None, Some(factor.into()));
+    Ok(Placement::Spread { partitions, factor, seed: random.u64() })
+}
+
+fn node_ids(lists: &[Vec<i32>]) -> Vec<Vec<NodeId>> {
+    lists.iter().map(|ids| ids.iter().copied().map(NodeId::new).collect()).collect()
+}
+
+fn create(topic: &Desired, image: &Image, defaults: Defaults, random: &dyn Random) -> PlannedPart {
+    let name = &topic.file.name.value;
+    let mut differences = Differences::of(name);
+    let placement = placement(&topic.file, image, defaults, random, &mut differences)?;
+    differences.configs(&BTreeMap::new(), &topic.file.configs());
+    differences.attachments(&[], &topic.attachments);
+    let mut commands = registrations(topic, image);
+    commands.push(Command::CreateTopics {
+        topics: vec![NewTopic {
+            id: TopicId::random(random),
+            name: name.clone(),
+            placement,
+            config: topic.file.configs(),
+            attachments: topic.attachments.clone(),
+        }],
+    });
+    Ok((differences.all, commands))
+}
+
+fn change(topic: &Desired, existing: &Topic, image: &Image, random: &dyn Random) -> PlannedPart {
+    let mut differences = Differences::of(&topic.file.name.value);
+    let mut commands = registrations(topic, image);
+    partitions(topic, existing, random, &mut differences, &mut commands)?;
+    let configs = topic.file.configs();
+    if existing.config != configs {
+        differences.configs(&existing.config, &configs);
+        let set = configs.into_iter().map(|(key, text)| (key, Some(text))).collect();
+        commands.push(Command::SetTopicConfig { topic: existing.id, set, replace: true });
+    }
+    if existing.attachments != topic.attachments {
+        check_names(topic, existing)?;
+        differences.attachments(&existing.attachments, &topic.attachments);
+        let attachments = topic.attachments.clone();
+        commands.push(Command::SetAttachments { topic: existing.id, attachments });
+    }
+    // A component that no topic uses is not registered.
+    if differences.all.is_empty() {
+        commands.clear();
+    }
+    Ok((differences.all, commands))
+}
+
+/// Refuses to give a component at the stage follow another name only because of the name of its file. It would process all records again.
+fn check_names(topic: &Desired, existing: &Topic) -> Result<(), Problem> {
+    let is_kept = |name: &str| topic.attachments.iter().flat_map(|it| &it.follow).any(|follow| follow.name == name);
+    for (plugin, attachment) in topic.file.plugins.iter().zip(&topic.attachments) {
+        let (Component::File(_), Some(options), Some(Follow { name, .. })) =
+            (&plugin.component.value, &plugin.follow, &attachment.follow)
+        else {
+            continue;
+        };
+        if options.name.is_some() || existing.followed_since.contains_key(name) {
+            continue;
+        }
+        let mut same = existing.followers().filter(|(old, _)| old.plugin.hash == attachment.plugin.hash);
+        if let Some((_, Follow { name: old, .. })) = same.find(|(_, old)| !is_kept(&old.name)) {
+            return Err(plugin.component.place.problem(format!(
+                "this component runs as {old}; write name = \"{old}\" to continue at its position, or name = \"{name}\" to begin anew"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn partitions(
+    topic: &Desired,
+    existing: &Topic,
+    random: &dyn Random,
+    differences: &mut Differences<'_>,
+    commands: &mut Vec<Command>,
+) -> Result<(), Problem> {
+    let there = existing.partitions.len();
+    if let Some(factor) = &topic.file.replication_factor {
+        let now = existing.replication_factor();
+        if usize::try_from(factor.value).ok() != Some(now) {
+            let reason = format!("the partitions have {now} replicas; change that with `millrace cluster reassign`");
+            return Err(factor.place.problem(reason));
+        }
+    }
+    let (wanted, assignment) = match (&topic.file.replica_assignment, &topic.file.partitions) {
+        (Some(Located { value: lists, place }), _) => {
+            let lists = node_ids(lists);
+            if let Some(((index, moved), _)) =
+                existing.numbered().zip(&lists).find(|((_, it), ids)| it.target() != **ids)
+            {
+                let brokers: Vec<_> = moved.target().into_iter().map(NodeId::get).collect();
+                let reason = format!(
+                    "partition {index} is on the brokers {brokers:?}; move it with `millrace cluster reassign`"
+                );
+                return Err(place.problem(reason));
+            }
+            let total = Located { value: i32::try_from(lists.len()).unwrap_or(i32::MAX), place: place.clone() };
+            (total, lists.get(there..).map(<[_]>::to_vec))
+        }
+        (None, Some(wanted)) => (wanted.clone(), None),
+        (None, None) => return Ok(()),
+    };
+    let total = usize::try_from(wanted.value).unwrap_or_default();
+    if total != there && existing.name.starts_with(REPARTITION_PREFIX) {
+        let advice = "to begin anew, give this plugin another name";
+        return Err(wanted.place.problem(format!("the keys and their state are in {there} partitions; {advice}")));
+    }
+    if total < there {
+        let reason = format!("the topic has {there} partitions; partitions can be added, but not removed");
+        return Err(wanted.place.problem(reason));
+    }
+    if total > there {
+        differences.push("partitions", Some(there.into()), Some(total.into()));
+        let more = NewPartitions { topic: existing.id, total: wanted.value, assignment, seed: random.u64() };
+        commands.push(Command::CreatePartitions { topics: vec![more] });
+    }
+    Ok(())
+}
+
+fn registrations(topic: &Desired, image: &Image) -> Vec<Command> {
+    let mut new: Vec<&Plugin> = Vec::new();
+    for plugin in &topic.register {
+        if image.plugin(&plugin.name, &plugin.version).is_none() && !new.contains(&plugin) {
+            new.push(plugin);
+        }
+    }
+    new.into_iter().cloned().map(Command::RegisterPlugin).collect()
+}
+
+/// Converts the error of a command to a problem at the responsible key.
+fn refused(file: &TopicFile, error: &ApplyError) -> Problem {
+    match (error, &file.replication_factor) {
+        (ApplyError::NotEnoughBrokers { factor, brokers }, Some(asked)) => {
+            asked.place.problem(format!("{factor} replicas need {factor} brokers, but the cluster has {brokers}"))
+        }
+        (ApplyError::ReplicaAssignment { .. }, _) => {
+            file.replica_assignment.as_ref().map_or(&file.name.place, |lists| &lists.place).problem(error.to_string())
+        }
+        (ApplyError::IsView { .. }, _) => file.view_of.as_ref().unwrap_or(&file.name).place.problem(error.to_string()),
+        _ => file.name.place.problem(error.to_string()),
+    }
+}

@@ -1,0 +1,138 @@
+//! Turns the plugins that topic files name into attachments, each with a component of the registry or an uploaded one.
+
+use millrace_api::Upload;
+use millrace_config::component::newest;
+use millrace_config::topic::{Component, PluginUse, TopicFile};
+use millrace_config::{Located, Problem, Problems, secrets};
+use millrace_metadata::{Attachment, Follow, Image, Limits, MetadataVersion, Plugin, PluginReference};
+
+/// The beginning of the version of a component from a file.
+pub(super) const FILE_VERSION: &str = "0.0.0+";
+
+/// The desired state of one topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Desired {
+    /// The topic file.
+    pub file: TopicFile,
+    /// The plugins in the order of the file, with their components resolved.
+    pub attachments: Vec<Attachment>,
+    /// Components that must be registered first.
+    pub register: Vec<Plugin>,
+}
+
+/// Resolves the components that topic files name.
+///
+/// # Errors
+/// Fails with a problem for each plugin that does not exist.
+pub fn resolve(files: Vec<TopicFile>, image: &Image, uploads: &[Upload]) -> Result<Vec<Desired>, Problems> {
+    let mut problems = Vec::new();
+    let mut all = Vec::new();
+    for file in files {
+        let mut desired = Desired { attachments: Vec::new(), register: Vec::new(), file };
+        for plugin in &desired.file.plugins {
+            // An older node would give the plugin the reference, which it might use as its key.
+            if image.version() < MetadataVersion::V7 && secrets::has_references(&plugin.config.value) {
+                let reason = "references to secrets need metadata version 7; raise it when all nodes are upgraded";
+                problems.push(plugin.config.place.problem(reason));
+            }
+            match component(&plugin.component, image, uploads) {
+                Ok((reference, register)) => {
+                    desired.attachments.push(attachment(&desired.file.name.value, plugin, reference, image.version()));
+                    desired.register.extend(register);
+                }
+                Err(problem) => problems.push(problem),
+            }
+        }
+        all.push(desired);
+    }
+    Problems::check(problems)?;
+    Ok(all)
+}
+
+/// Returns the plugin that a file names, and its entry for the registry if that has none yet.
+///
+/// # Errors
+/// Fails if there is no such plugin.
+pub(crate) fn component(
+    component: &Located<Component>,
+    image: &Image,
+    uploads: &[Upload],
+) -> Result<(PluginReference, Option<Plugin>), Problem> {
+    let place = &component.place;
+    match &component.value {
+        Component::Registered { name, version } => {
+            let found = newest(image, name, version.as_deref()).map_err(|reason| place.problem(reason))?;
+            Ok((found.reference(), None))
+        }
+        Component::File(path) => {
+            let upload = uploads
+                .iter()
+                .find(|upload| upload.file == place.file && upload.path == *path)
+                .ok_or_else(|| place.problem(format!("the component {path} was not uploaded")))?;
+            let entry = entry_for(path, upload);
+            let same = image.plugins().filter(|known| known.hash == entry.hash);
+            match same.min_by_key(|known| known.name != entry.name) {
+                Some(known) => Ok((known.reference(), None)),
+                None => Ok((entry.reference(), Some(entry))),
+            }
+        }
+    }
+}
+
+/// Returns the name of the plugin in a file.
+fn name_of_file(path: &str) -> String {
+    let stem = path.rsplit(['/', '\\']).next().unwrap_or(path).trim_end_matches(".wasm").to_lowercase();
+    let legal = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
+    let name: String = stem.chars().map(legal).take(64).collect();
+    if name.is_empty() { "plugin".to_owned() } else { name }
+}
+
+/// A component from a file gets the name of the file, and a version made from the hash of its content.
+fn entry_for(path: &str, upload: &Upload) -> Plugin {
+    let content: String = upload.hash.to_string().chars().take(12).collect();
+    Plugin {
+        name: name_of_file(path),
+        version: format!("{FILE_VERSION}{content}"),
+        hash: upload.hash,
+        size: upload.size,
+    }
+}
+
+fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference, version: MetadataVersion) -> Attachment {
+    let mut dead_letter_topic = plugin.has_dead_letters().then(|| match &plugin.dead_letter_topic {
+        Some(named) => named.value.clone(),
+        None => format!("{topic}-dead-letters"),
+    });
+    let follow = plugin.follow.as_ref().map(|options| Follow {
+        // The position is stored under this name, so it must not depend on what else is in the registry.
+        name: options.name.clone().unwrap_or_else(|| match &plugin.component.value {
+            Component::Registered { name, .. } => name.clone(),
+            Component::File(path) => name_of_file(path),
+        }),
+        from: options.from,
+        dead_letter_topic: dead_letter_topic.take(),
+        state_bytes: options.state.as_ref().map(|state| state.value),
+        table: options.table.as_ref().map(|table| table.value.clone()),
+        deletes_processed: options.keep.as_ref().is_some_and(|keep| !keep.value),
+        rate: options.rate,
+        standby: options.standby,
+        time: options.time,
+        retracts: options.retracts,
+    });
+    Attachment {
+        plugin: reference,
+        stage: plugin.stage,
+        config: plugin.config.value.clone(),
+        limits: Limits {
+            memory_bytes: plugin.memory,
+            time_ms: u32::try_from(plugin.time.as_micros().div_ceil(1000)).unwrap_or(u32::MAX),
+            failures: plugin.failures,
+        },
+        on_fault: plugin.on_fault,
+        grants: plugin.grants.clone(),
+        outputs: plugin.follow.as_ref().map(|options| options.outputs.value.clone()).unwrap_or_default(),
+        follow,
+        dead_letter_topic,
+        host_grants: (version >= MetadataVersion::V7).then_some(plugin.host_grants),
+    }
+}

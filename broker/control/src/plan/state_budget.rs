@@ -1,0 +1,38 @@
+//! Checks that the states and tables of all plugins fit the memory that a node has for them.
+
+use super::Desired;
+use millrace_config::follow::StateLimits;
+use millrace_config::{Problem, units};
+use millrace_metadata::Image;
+
+/// Like [`check_images`], with the place of the last state or table in the files.
+pub(super) fn check_files(
+    limits: StateLimits,
+    desired: &[Desired],
+    before: &Image,
+    after: &Image,
+) -> Result<(), Problem> {
+    let options = desired.iter().flat_map(|topic| &topic.file.plugins).filter_map(|plugin| plugin.follow.as_ref());
+    let mut places =
+        options.filter_map(|it| it.table.as_ref().map(|it| &it.place).or(it.state.as_ref().map(|it| &it.place)));
+    let Some(place) = places.next_back() else { return Ok(()) };
+    check_images(limits, before, after).map_err(|reason| place.problem(reason))
+}
+
+/// Refuses a change after which a broker could need more than the budget, unless that is no more than before.
+pub(super) fn check_images(limits: StateLimits, before: &Image, after: &Image) -> Result<(), String> {
+    let needed = after.state_memory(limits.of_partition);
+    if needed <= most(limits, before) {
+        return Ok(());
+    }
+    let [needed, budget] = [needed, limits.budget].map(units::show_bytes);
+    Err(format!(
+        "the states and tables of all plugins could take {needed} on one node, which has {budget} for them; \
+             lower their limits, or raise state-budget in the [plugins] table of the nodes"
+    ))
+}
+
+/// Returns the most that the brokers may need after a change of this image.
+pub(super) fn most(limits: StateLimits, before: &Image) -> u64 {
+    limits.budget.max(before.state_memory(limits.of_partition))
+}

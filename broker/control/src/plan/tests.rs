@@ -1,0 +1,141 @@
+//! Tests of the checks of a plan.
+
+use super::*;
+use millrace_config::topic::{SourceFile, parse_all};
+use millrace_metadata::{BrokerRegistration, Command, ContentHash, MetadataVersion, Plugin};
+use millrace_model::{NodeId, SystemRandom};
+
+/// Plans topic files for a cluster without topics. Returns the problems.
+fn problems(files: &[(&str, &str)]) -> String {
+    problems_at(MetadataVersion::NEWEST, files)
+}
+
+fn problems_at(version: MetadataVersion, files: &[(&str, &str)]) -> String {
+    let broker = BrokerRegistration {
+        id: NodeId::new(1),
+        host: "localhost".to_owned(),
+        port: 9092,
+        rack: None,
+        incarnation: uuid::Uuid::from_u128(1),
+        node_address: None,
+        lost_unsynced: false,
+    };
+    let hash = ContentHash::new([1; 32]);
+    let plugin =
+        |name: &str| Command::RegisterPlugin(Plugin { name: name.into(), version: "1.0.0".into(), hash, size: 1 });
+    let mut image = Image::default();
+    for command in
+        [Command::Upgrade(version), Command::RegisterBroker(broker), plugin("filter-fields"), plugin("route-by-field")]
+    {
+        let (next, applied) = image.apply(image.index() + 1, &command);
+        applied.unwrap();
+        image = next;
+    }
+    let file = |(file, text): &(&str, &str)| SourceFile { file: (*file).into(), text: (*text).into() };
+    let files = parse_all(&files.iter().map(file).collect::<Vec<_>>()).unwrap();
+    let defaults = Defaults { partitions: 1, replication_factor: 1 };
+    let plan = resolve(files, &image, &[])
+        .and_then(|desired| Plan::new(&desired, &image, defaults, StateLimits::DEFAULT, &SystemRandom));
+    plan.map_or_else(|problems| problems.to_string(), |_| String::new())
+}
+
+/// Returns a topic file with a filter for each of these outputs.
+fn topic(name: &str, outputs: &[&str]) -> String {
+    let plugin = |(at, output): (usize, &&str)| {
+        format!("[[plugin]]\nuse = \"filter-fields\"\nname = \"f{at}\"\nstage = \"follow\"\noutputs = [\"{output}\"]\n")
+    };
+    format!("[topic]\nname = \"{name}\"\n{}", outputs.iter().enumerate().map(plugin).collect::<String>())
+}
+
+#[test]
+fn records_cannot_return_to_a_topic_from_its_outputs() {
+    let [a, b, c] = [topic("a", &["b"]), topic("b", &["c", "d"]), topic("c", &["a"])];
+    let d = topic("d", &[]);
+    assert_eq!(problems(&[("b", &b), ("c", &topic("c", &["d"])), ("d", &d)]), "");
+    let returned = problems(&[("a", &a), ("b", &b), ("c", &c), ("d", &d)]);
+    let lines: Vec<_> = returned.lines().collect();
+    assert_eq!(lines.len(), 3, "{returned}");
+    assert_eq!(lines[0], "a:7: plugin[0].outputs: records would return from b to this topic without end");
+    assert!(problems(&[("a", &topic("a", &["a"]))]).contains("would return from a to this topic"));
+}
+
+#[test]
+fn outputs_must_exist_and_names_must_be_different() {
+    let missing = problems(&[("a", &topic("a", &["b"]))]);
+    let reason = "the topic b does not exist; create it, or apply its topic file as well";
+    assert_eq!(missing, format!("a:7: plugin[0].outputs: {reason}"));
+    let same = topic("a", &["b", "b"]).replace("f1", "f0");
+    assert!(problems(&[("a", &same), ("b", &topic("b", &[]))]).contains("plugin[1].use: two plugins"));
+}
+
+#[test]
+fn the_dead_letter_topic_is_checked_like_an_output() {
+    let file = |more: &str| format!("{}on-fault = \"dead-letter\"\n{more}", topic("a", &["b"]));
+    let b = topic("b", &[]);
+    let missing = problems(&[("a", &file("")), ("b", &b)]);
+    assert!(missing.starts_with("a:4: plugin[0].use: the topic a-dead-letters does not exist"), "{missing}");
+    assert_eq!(problems(&[("a", &file("")), ("b", &b), ("c", &topic("a-dead-letters", &[]))]), "");
+    let returned = problems(&[("a", &file("dead-letter-topic = \"a\"\n")), ("b", &b)]);
+    assert!(returned.starts_with("a:9: plugin[0].dead-letter-topic: records would return"), "{returned}");
+}
+
+#[test]
+fn a_table_is_compacted_and_a_changelog_has_a_valid_name() {
+    let (a, b) = (format!("{}table.topic = \"c\"\n", topic("a", &["b"])), topic("b", &[]));
+    assert!(problems(&[("a", &a), ("b", &b)]).starts_with("a:8: plugin[0].table.topic: the topic c does not"));
+    assert!(problems(&[("a", &a), ("b", &b), ("c", &topic("c", &[]))]).contains("a table is a compacted topic"));
+    let long = format!("{}state = \"1MiB\"\n", topic(&"a".repeat(245), &["b"]));
+    assert!(problems(&[("a", &long), ("b", &b)]).contains("would exceed 249 characters"));
+}
+
+#[test]
+fn dead_letters_of_the_stage_produce_pass_no_plugins_and_do_not_return() {
+    let filter = "[[plugin]]\nuse = 'filter-fields'\nstage = 'produce'\n";
+    let source = format!("{}{filter}on-fault = 'dead-letter'\ndead-letter-topic = 'b'\n", topic("a", &[]));
+    let with = |letters: &str| problems(&[("a", &source), ("b", letters)]);
+    assert_eq!(with(&topic("b", &[])), "");
+    assert!(problems(&[("a", &source)]).contains("the topic b does not exist"));
+    assert!(with(&topic("b", &["a"])).contains("records would return from b"));
+    let both = with(&(topic("b", &[]) + filter));
+    assert_eq!(both.matches("b gets dead letters of the stage produce from a").count(), 2, "{both}");
+    let old = problems_at(MetadataVersion::V6, &[("a", &source), ("b", &topic("b", &[]))]);
+    assert!(old.contains("need metadata version 7"), "{old}");
+}
+
+#[test]
+fn the_grants_of_the_stage_follow_include_the_clock() {
+    let file = topic("a", &["b"]) + "env.A = 'a'\nclock = false";
+    assert!(
+        parse_all(&[SourceFile { file: "a".to_owned(), text: file }])
+            .unwrap_err()
+            .to_string()
+            .contains("include clock")
+    );
+}
+
+#[test]
+fn options_that_older_nodes_do_not_know_need_an_upgrade() {
+    for option in ["", "state = \"1MiB\"", "keep = false", "from = \"7\"", "table.topic = \"b\""] {
+        let found = problems_at(MetadataVersion::V1, &[("a", &(topic("a", &["b"]) + option)), ("b", &topic("b", &[]))]);
+        assert_eq!(found.contains("need metadata version 2"), !option.is_empty(), "{option}: {found}");
+    }
+}
+
+#[test]
+fn a_reference_to_a_secret_needs_an_upgrade() {
+    let file = topic("a", &["b"]) + "config.key = '${file:/keys}'";
+    let files = [("a", file.as_str()), ("b", &topic("b", &[]))];
+    assert_eq!(problems(&files), "");
+    assert!(problems_at(MetadataVersion::V6, &files).contains("secrets need metadata version 7"));
+}
+
+#[test]
+fn the_example_is_valid() {
+    let files = [
+        ("orders.toml", include_str!("../../../../examples/follow/orders.toml")),
+        ("orders-eu.toml", include_str!("../../../../examples/follow/orders-eu.toml")),
+        ("orders-large.toml", include_str!("../../../../examples/follow/orders-large.toml")),
+        ("orders-small.toml", include_str!("../../../../examples/follow/orders-small.toml")),
+    ];
+    assert_eq!(problems(&files), "");
+}

@@ -1,0 +1,53 @@
+//! Operations that write records: those that a client posts, and dead letters that are sent back.
+
+use crate::{Control, ControlError, Operation, Resource};
+use bytes::Bytes;
+use millrace_access::Caller;
+use millrace_api::{Destination, IngestAnswer, RedriveReport, RedriveRequest};
+
+impl Control {
+    /// Appends values with a common key to one partition, all or none. Returns when all in-sync replicas have them.
+    ///
+    /// # Errors
+    /// With [`ControlError::Unacknowledged`], the records may be stored. With any other error, none is.
+    pub async fn ingest(
+        &self,
+        caller: &Caller,
+        topic: &str,
+        to: &Destination,
+        values: &[Bytes],
+    ) -> Result<IngestAnswer, ControlError> {
+        self.authorize(caller, Operation::Write, Resource::Topic(topic))?;
+        let processor = self.processor.as_ref().ok_or(ControlError::NoProcessor)?;
+        let key = to.key.as_deref().map(str::as_bytes);
+        let (partition, offset) = processor.ingest(topic, to.partition, key, values).await?;
+        Ok(IngestAnswer {
+            offset: offset.get(),
+            partition: partition.get(),
+            records: values.len(),
+            topic: topic.into(),
+        })
+    }
+
+    /// Sends the letters of a dead-letter topic back, or only counts them.
+    ///
+    /// # Errors
+    /// Fails if there is no such topic, or if a leader or a coordinator does not answer.
+    pub async fn redrive(
+        &self,
+        caller: &Caller,
+        name: &str,
+        request: RedriveRequest,
+    ) -> Result<RedriveReport, ControlError> {
+        let operation = if request.dry_run { Operation::Read } else { Operation::Alter };
+        let change = self.authorize(caller, operation, Resource::Topic(name))?;
+        let topic = self.image().topic(name).filter(|topic| topic.view_of.is_none()).cloned();
+        let topic = topic.ok_or_else(|| ControlError::UnknownTopic { topic: format!("{name:.250}") })?;
+        let processor = self.processor.as_ref().ok_or(ControlError::NoProcessor)?;
+        let report = processor.redrive(topic, request).await.map_err(ControlError::Unavailable)?;
+        if operation == Operation::Alter {
+            tracing::info!(parent: &change, topic = name, records = report.records, "dead letters sent back");
+        }
+        Ok(report)
+    }
+}

@@ -1,0 +1,108 @@
+//! The registry of plugins, and the components that topic files name by path.
+
+use crate::{Control, ControlError, Operation, Resource};
+use bytes::Bytes;
+use millrace_access::Caller;
+use millrace_api::PluginInfo;
+use millrace_builtins::builtins;
+use millrace_config::topic::{check_plugin_name, check_plugin_version};
+use millrace_metadata::{Command, ContentHash, Plugin};
+
+impl Control {
+    /// Returns the plugins of the registry.
+    pub fn plugins(&self, caller: &Caller) -> Result<Vec<PluginInfo>, ControlError> {
+        self.authorize(caller, Operation::Read, Resource::Registry)?;
+        let image = self.image();
+        Ok(image.plugins().map(|plugin| PluginInfo::new(plugin, &image)).collect())
+    }
+
+    /// Adds a plugin to the registry.
+    ///
+    /// # Errors
+    /// Fails if the name, the version or the component is invalid, if the name is reserved, or if a broker cannot store
+    /// the component.
+    pub async fn push(
+        &self,
+        caller: &Caller,
+        name: &str,
+        version: &str,
+        component: Bytes,
+    ) -> Result<PluginInfo, ControlError> {
+        let change = self.authorize(caller, Operation::Alter, Resource::Registry)?;
+        check_plugin_name(name).map_err(ControlError::PluginName)?;
+        check_plugin_version(version).map_err(ControlError::PluginName)?;
+        if version.split('.').count() != 3 {
+            return Err(ControlError::PluginName(format!("{version:?} is not a complete version: write 1.2.3")));
+        }
+        // Topic files that name a first-party plugin without a version must continue to get that plugin.
+        if name == millrace_metadata::MIRROR || builtins().iter().any(|builtin| builtin.name == name) {
+            return Err(ControlError::ReservedName { name: name.to_owned() });
+        }
+        let hash = ContentHash::of(&component);
+        let size = component.len() as u64;
+        // Compiling can take minutes. Other changes do not wait for it. Even a component that is here may not compile: nodes fetch uploads before
+        // that is known.
+        self.store.store(hash, component).await?;
+        self.share([hash].into()).await?;
+        let one = self.one_at_a_time.lock().await;
+        let plugin = Plugin { name: name.to_owned(), version: version.to_owned(), hash, size };
+        self.metadata.propose(Command::RegisterPlugin(plugin.clone())).await?;
+        drop(one);
+        // The user's next request may go to another node.
+        self.store.metadata_propagated().await;
+        tracing::info!(parent: &change, plugin = %name, %version, %hash, "plugin registered");
+        Ok(PluginInfo::new(&plugin, &self.image()))
+    }
+
+    /// Removes a plugin from the registry.
+    ///
+    /// # Errors
+    /// Fails if the plugin does not exist, is part of Millrace, or is attached to a topic.
+    pub async fn delete_plugin(&self, caller: &Caller, name: &str, version: &str) -> Result<(), ControlError> {
+        let change = self.authorize(caller, Operation::Alter, Resource::Registry)?;
+        let _one = self.one_at_a_time.lock().await;
+        let plugin = format!("{name}@{version}");
+        if self.metadata.image().plugin(name, version).is_none() {
+            return Err(ControlError::UnknownPlugin { plugin });
+        }
+        if builtins().iter().any(|builtin| (builtin.name, builtin.version) == (name, version)) {
+            return Err(ControlError::PartOfMillrace { plugin });
+        }
+        self.metadata.propose(Command::RemovePlugin { name: name.to_owned(), version: version.to_owned() }).await?;
+        tracing::info!(parent: &change, plugin = name, version, "plugin deleted");
+        Ok(())
+    }
+
+    /// Stores a component that a topic file names by path.
+    ///
+    /// # Errors
+    /// Fails if the bytes have another hash or are not a plugin.
+    pub async fn store_component(
+        &self,
+        caller: &Caller,
+        hash: ContentHash,
+        component: Bytes,
+    ) -> Result<(), ControlError> {
+        self.authorize(caller, Operation::Alter, Resource::Registry)?;
+        let found = ContentHash::of(&component);
+        if found != hash {
+            return Err(ControlError::ComponentHash { expected: hash, found });
+        }
+        if !self.store.has(hash) {
+            self.store.store(hash, component).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the bytes of a component.
+    ///
+    /// # Errors
+    /// Fails if this node does not have it.
+    pub async fn component(&self, caller: &Caller, hash: ContentHash) -> Result<Bytes, ControlError> {
+        self.authorize(caller, Operation::Read, Resource::Registry)?;
+        if !self.store.has(hash) {
+            return Err(ControlError::UnknownPlugin { plugin: hash.to_string() });
+        }
+        Ok(self.store.component(hash).await?)
+    }
+}

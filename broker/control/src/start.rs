@@ -1,0 +1,149 @@
+//! The topic files of a node that starts, and the topics that clients create before their files are applied.
+
+use crate::bundle::Bundle;
+use crate::plan::Plan;
+use crate::{Control, ControlError, Operation, Resource};
+use bytes::Bytes;
+use millrace_access::Caller;
+use millrace_cluster::ProposeError;
+use millrace_config::Problems;
+use millrace_config::topic::{SourceFile, named_topic};
+use millrace_metadata::Image;
+use std::collections::BTreeMap;
+use std::sync::PoisonError;
+
+/// The result of applying a node's topic files at its start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AtStart {
+    /// The files were applied.
+    Applied(Plan),
+    /// The files were only compared with the metadata. `millrace apply` applies them.
+    Compared(Plan),
+    /// The files are invalid. The topics do not change.
+    Refused(Problems),
+}
+
+impl AtStart {
+    /// Logs the result.
+    pub fn log(&self, caller: &Caller, dir: &std::path::Path) {
+        let dir = dir.display();
+        if let Self::Applied(plan) | Self::Compared(plan) = self {
+            for topic in &plan.unnamed {
+                tracing::warn!(%dir, topic, "this topic has plugins, but no topic file; it keeps them");
+            }
+        }
+        match self {
+            Self::Applied(plan) => {
+                tracing::info!(?caller, %dir, differences = plan.differences.len(), "files applied");
+            }
+            Self::Compared(plan) if plan.is_empty() => tracing::info!(%dir, "the files have not changed"),
+            Self::Compared(plan) => {
+                for one in &plan.differences {
+                    let value = |value: &'_ Option<serde_json::Value>| value.as_ref().map(ToString::to_string);
+                    let (before, after) = (value(&one.before), value(&one.after));
+                    tracing::warn!(
+                        topic = one.topic,
+                        what = one.what,
+                        action = one.action.name(),
+                        before,
+                        after,
+                        "file differs from the broker"
+                    );
+                }
+                tracing::warn!(%dir, "the topics keep their configs and plugins; run millrace apply to change them");
+            }
+            Self::Refused(problems) => {
+                for problem in problems.iter() {
+                    tracing::error!(%problem, "a file is invalid");
+                }
+                tracing::error!(%dir, "the topics keep their configs and plugins");
+            }
+        }
+    }
+}
+
+impl Control {
+    /// Handles the topic files of a node that starts. If the cluster has no topics, they are applied. Otherwise they
+    /// are only compared, because a restart must not undo later changes. Invalid files then do not prevent the start.
+    ///
+    /// # Errors
+    /// Fails like [`Control::apply`], and only if the cluster has no topics.
+    pub async fn at_start(&self, caller: &Caller, files: &Result<Bundle, Problems>) -> Result<AtStart, ControlError> {
+        self.authorize(caller, Operation::Alter, Resource::Files)?;
+        if self.has_topics() {
+            return Ok(self.compare(files).await);
+        }
+        match files {
+            Ok(bundle) => match self.apply_bundle(caller, bundle).await {
+                // Another node applied its files at the same time.
+                Err(ControlError::Cluster(ProposeError::Refused(_))) if self.has_topics() => {
+                    Ok(self.compare(files).await)
+                }
+                applied => applied.map(AtStart::Applied),
+            },
+            Err(problems) => Err(problems.clone().into()),
+        }
+    }
+
+    /// Applies the files in a bundle. Stores their components first. Does not wait for connectors, whose systems may start later.
+    ///
+    /// # Errors
+    /// Fails like [`Control::apply`].
+    pub async fn apply_bundle(&self, caller: &Caller, bundle: &Bundle) -> Result<Plan, ControlError> {
+        self.authorize(caller, Operation::Alter, Resource::Files)?;
+        self.store_components(bundle).await?;
+        self.change(&bundle.request).await
+    }
+
+    fn has_topics(&self) -> bool {
+        self.metadata.image().topics().any(|topic| !topic.internal)
+    }
+
+    async fn compare(&self, files: &Result<Bundle, Problems>) -> AtStart {
+        let compared = async {
+            let bundle = files.as_ref().map_err(Problems::clone)?;
+            self.store_components(bundle).await?;
+            self.resolve(&bundle.request, &self.image()).await.map(|(_, plan)| plan)
+        };
+        compared.await.map_or_else(AtStart::Refused, AtStart::Compared)
+    }
+
+    async fn store_components(&self, bundle: &Bundle) -> Result<(), Problems> {
+        for one in &bundle.components {
+            if self.store.has(one.hash) {
+                continue;
+            }
+            let stored = self.store.store(one.hash, Bytes::from(one.bytes.clone())).await;
+            stored.map_err(|error| one.refused(&error.to_string()))?;
+        }
+        Ok(())
+    }
+
+    /// Records the topics of these files that do not exist, for [`Control::warn_of_created`]. The caller passes files
+    /// that were not applied.
+    pub fn expect_topics(&self, files: &[SourceFile]) {
+        let image = self.metadata.image();
+        let named = files.iter().filter_map(|file| Some((named_topic(&file.text)?, file.file.clone())));
+        self.expected().extend(named.filter(|(topic, _)| image.topic(topic).is_none()));
+    }
+
+    /// Warns about topics that a client created although their topic files were not applied.
+    pub fn warn_of_created(&self, image: &Image) {
+        self.expected().retain(|topic, file| {
+            let is_created = image.topic(topic).is_some();
+            if is_created {
+                tracing::warn!(
+                    topic,
+                    file,
+                    "a client created this topic before its topic file was applied: \
+                     the topic has none of the file's configs and plugins; run millrace apply"
+                );
+            }
+            !is_created
+        });
+    }
+
+    pub(crate) fn expected(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, String>> {
+        self.expected.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

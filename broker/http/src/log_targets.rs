@@ -1,0 +1,83 @@
+//! Translates the names of `RUST_LOG` and `/admin/loggers` into the targets of `tracing`.
+//!
+//! Operators name a layer as a module, `millrace::cluster`. Its code is in a crate, whose target is `millrace_cluster`.
+//! `millrace` alone needs no translation, because a directive selects all targets that begin with its own.
+
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::ParseError;
+
+/// The modules whose code is not only in the crate of the same name, each with its other targets.
+const MOVED: [(&str, &[&str]); 4] = [
+    ("processor", &["millrace_writers", "millrace_follow", "millrace_connect", "millrace_client"]),
+    ("processor::connect", &["millrace_connect"]),
+    ("http", &["millrace_control"]),
+    ("http::apply", &["millrace_control::start"]),
+];
+
+/// Returns the filter for directives in the syntax of `RUST_LOG`.
+///
+/// # Errors
+/// Fails if a directive is invalid.
+pub fn log_filter(directives: &str) -> Result<EnvFilter, ParseError> {
+    // A module and its parent can stand for the same crate, and then the later directive holds.
+    let mut directives: Vec<_> = directives.split(',').collect();
+    directives.sort_by_key(|directive| directive.matches("::").count());
+    EnvFilter::builder().parse(directives.into_iter().flat_map(translate).collect::<Vec<_>>().join(","))
+}
+
+/// Returns the directives that one stands for.
+fn translate(directive: &str) -> Vec<String> {
+    // The command line is the crate `millrace`, so the directive itself remains.
+    let mut all = vec![directive.to_owned()];
+    let Some(path) = directive.strip_prefix("millrace::").filter(|path| !path.starts_with("cli")) else { return all };
+    all.push(format!("millrace_{path}"));
+    for (module, targets) in MOVED {
+        if let Some(rest) = path.strip_prefix(module) {
+            all.extend(targets.iter().map(|target| format!("{target}{rest}")));
+        }
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tracing::Level;
+    use tracing_subscriber::layer::SubscriberExt;
+
+    /// Returns those of some targets that log at the level DEBUG under these directives.
+    fn selected(directives: &str) -> Vec<&'static str> {
+        macro_rules! enabled {
+            ($($target:literal),*) => { [$(tracing::enabled!(target: $target, Level::DEBUG).then_some($target)),*] };
+        }
+        let subscriber = tracing_subscriber::registry().with(log_filter(directives).unwrap());
+        let found = tracing::subscriber::with_default(subscriber, || {
+            enabled!(
+                "millrace::cli::run",
+                "millrace_client",
+                "millrace_cluster::elections",
+                "millrace_cluster::links",
+                "millrace_connect::worker",
+                "millrace_control::apply",
+                "millrace_follow::task",
+                "openraft"
+            )
+        });
+        found.into_iter().flatten().collect()
+    }
+
+    #[test]
+    fn the_name_of_a_module_selects_the_crates_that_have_its_code() {
+        assert_eq!(selected("millrace=debug").len(), 7);
+        assert_eq!(selected("info,millrace::cluster::elections=debug"), ["millrace_cluster::elections"]);
+        assert_eq!(selected("millrace::cluster,millrace::cluster::elections=off"), ["millrace_cluster::links"]);
+        let processor = ["millrace_client", "millrace_connect::worker", "millrace_follow::task"];
+        assert_eq!(selected("millrace::processor=debug"), processor);
+        assert_eq!(selected("millrace::processor::connect::worker=debug"), ["millrace_connect::worker"]);
+        let others = ["millrace_client", "millrace_follow::task"];
+        assert_eq!(selected("millrace::processor::connect=off,millrace::processor=debug"), others);
+        assert_eq!(selected("millrace::http=debug"), ["millrace_control::apply"]);
+        assert_eq!(selected("millrace::cli=debug"), ["millrace::cli::run"]);
+        assert_eq!(selected("millrace_follow=debug,openraft=debug"), ["millrace_follow::task", "openraft"]);
+    }
+}

@@ -1,0 +1,66 @@
+//! The paths that orchestrators poll, and the answers of a node that starts.
+
+use crate::call::Call;
+use crate::error::ApiError;
+use crate::guard;
+use crate::routes::Answer;
+use axum::Router;
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use millrace_api::{ErrorKind, Scope};
+use millrace_cluster::StartProgress;
+use millrace_control::{Operation, Resource};
+use millrace_problems::Code;
+use std::sync::Arc;
+
+/// Answers all paths while the node starts.
+pub(crate) fn starting(token: Option<Arc<str>>, progress: StartProgress) -> Router {
+    Router::new()
+        .fallback(move |request: Request| std::future::ready(not_started(token.as_deref(), &progress, &request)))
+}
+
+fn not_started(token: Option<&str>, progress: &StartProgress, request: &Request) -> Response {
+    let refusal = guard::refusal(token, request.headers());
+    // The reason can contain the addresses of other nodes.
+    let reason = if refusal.is_none() { progress.get() } else { String::new() };
+    let text = if reason.is_empty() { "starting".to_owned() } else { format!("starting: {reason}") };
+    match (request.uri().path(), refusal) {
+        ("/health" | "/healthz", _) => line(StatusCode::OK, &text),
+        ("/ready" | "/readyz" | "/in-sync", _) => line(StatusCode::SERVICE_UNAVAILABLE, &text),
+        (_, Some(refusal)) => refusal.into_response(),
+        (_, None) => ApiError::new(ErrorKind::Unavailable, format!("the node is {text}")).into_response(),
+    }
+}
+
+/// Names the problems of this node's disks. The status is 200 nevertheless, because an orchestrator would restart a
+/// node that still serves consumers.
+pub(crate) async fn health(call: Call) -> Answer {
+    call.control().authorize(&call.caller, Operation::Read, Resource::Health)?;
+    let problems = (call.context.problems)(Scope::Node).await;
+    let codes = [Code::DiskFull, Code::DiskFailed].map(Code::name).into_iter();
+    let found: Vec<_> = codes.filter(|code| problems.iter().any(|problem| problem.code == *code)).collect();
+    let text = if found.is_empty() { "ok".to_owned() } else { format!("degraded: {}", found.join(", ")) };
+    Ok(line(StatusCode::OK, &text))
+}
+
+pub(crate) async fn ready(call: Call) -> Answer {
+    Ok(match ((call.context.ready)(), call.control().is_drained(&call.caller)?) {
+        (true, false) => line(StatusCode::OK, "ready"),
+        (true, true) => line(StatusCode::SERVICE_UNAVAILABLE, "drained"),
+        (false, _) => line(StatusCode::SERVICE_UNAVAILABLE, "not ready"),
+    })
+}
+
+/// Tells an orchestrator whether this node's replicas count, so that it may stop another node.
+pub(crate) async fn in_sync(call: Call) -> Answer {
+    Ok(match ((call.context.ready)(), call.control().replicas_out_of_sync(&call.caller)?) {
+        (true, 0) => line(StatusCode::OK, "in sync"),
+        (true, behind) => line(StatusCode::SERVICE_UNAVAILABLE, &format!("{behind} replicas are not in sync")),
+        (false, _) => line(StatusCode::SERVICE_UNAVAILABLE, "not ready"),
+    })
+}
+
+fn line(status: StatusCode, text: &str) -> Response {
+    (status, format!("{text}\n")).into_response()
+}
