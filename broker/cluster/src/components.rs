@@ -6,23 +6,19 @@
 use super::handle::ClusterHandle;
 use super::messages::{NodeRequest, PluginError, PluginRequest, RequestError};
 use super::network::{CallError, decode};
-use super::requests::encode;
+use super::node_plugins::PART;
 use bytes::{Bytes, BytesMut};
-use futures::future::{BoxFuture, join_all, try_join_all};
+use futures::future::{join_all, try_join_all};
 use millrace_config::component::MAX_COMPONENT;
 use millrace_metadata::{Attachment, Broker, ContentHash, MetadataVersion, Topic};
 use millrace_metrics::PluginUsage;
 use millrace_model::{NodeId, TopicId};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
-use std::fmt;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The largest part of a component in one response.
-const PART: usize = 1 << 20;
 /// The time for the response with a part.
 const PART_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for the response with the refusals of a topic, or with the usage of plugins.
@@ -37,56 +33,6 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(60);
 const WITHOUT_CONTROLLER: Duration = Duration::from_secs(10);
 /// The time after which a node that did not answer is asked again.
 const RETRY: Duration = Duration::from_millis(50);
-
-/// The plugins of this node, for the requests of other nodes.
-pub trait NodePlugins: Send + Sync + fmt::Debug {
-    /// Returns the size of a component, and at most `most` of its bytes from `offset` on. Returns `None` if this node does not have it.
-    fn part(&self, hash: ContentHash, offset: u64, most: usize) -> BoxFuture<'_, io::Result<Option<(u64, Bytes)>>>;
-
-    /// Fetches a component from another node, stores and compiles it, unless that was done before.
-    fn keep(&self, hash: ContentHash) -> BoxFuture<'_, Result<(), PluginError>>;
-
-    /// Starts and configures a plugin once, for this topic.
-    fn start_once(&self, topic: &str, attachment: &Attachment) -> BoxFuture<'_, Result<(), PluginError>>;
-
-    /// Waits until this node has applied the metadata up to `index`, has opened its partitions of the topics, and runs their plugins. Returns the
-    /// topics whose plugins do not start.
-    fn in_force(&self, topics: Vec<TopicId>, index: u64) -> BoxFuture<'_, Vec<(TopicId, PluginError)>>;
-
-    /// Returns the last records of a topic that its plugins refused on this node, as JSON.
-    fn refusals(&self, topic: &str) -> serde_json::Value;
-
-    /// Returns what each attachment has done on this node.
-    fn usage(&self) -> Vec<PluginUsage>;
-
-    /// Compares plugins at the stage produce with those in force, over the batches that this node gets within a time. Returns the report as JSON.
-    fn shadow(
-        &self,
-        topic: TopicId,
-        attachments: Vec<Attachment>,
-        time: Duration,
-    ) -> BoxFuture<'_, Result<serde_json::Value, PluginError>>;
-}
-
-/// Answers a request of another node.
-pub(super) async fn answer(plugins: &dyn NodePlugins, request: PluginRequest) -> Vec<u8> {
-    match request {
-        PluginRequest::Keep { hash } => encode(plugins.keep(hash).await.map_err(Into::into)),
-        PluginRequest::Check { topic, attachment } => {
-            encode(plugins.start_once(&topic, &attachment).await.map_err(Into::into))
-        }
-        PluginRequest::InForce { topics, index } => encode(Ok(plugins.in_force(topics, index).await)),
-        PluginRequest::Refusals { topic } => encode(Ok(plugins.refusals(&topic))),
-        PluginRequest::Shadow { topic, attachments, time_ms } => {
-            encode(plugins.shadow(topic, attachments, Duration::from_millis(time_ms)).await.map_err(Into::into))
-        }
-        PluginRequest::Part { hash, offset } => match plugins.part(hash, offset, PART).await {
-            Ok(Some((size, part))) => [&encode(Ok(Some(size)))[..], &part].concat(),
-            Ok(None) => encode(Ok(None::<u64>)),
-            Err(error) => encode::<()>(Err(PluginError::failed(error).into())),
-        },
-    }
-}
 
 /// Splits the response to a request for a part. Returns the size of the component and the part, or `None` if the node does not have the component.
 pub(super) fn split_part(response: &Bytes) -> Result<Result<Option<(u64, Bytes)>, RequestError>, serde_json::Error> {

@@ -5,7 +5,7 @@
 
 use super::error::ProposeError;
 use super::heartbeats::INTERVAL;
-use super::proposer::PendingProposal;
+use super::proposal::PendingProposal;
 use super::quorum::Quorum;
 use futures::future::join_all;
 use millrace_metadata::{Broker, BrokerEpoch, Command, Response};

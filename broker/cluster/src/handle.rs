@@ -1,13 +1,13 @@
 //! The handle to the metadata group on this node.
 
-use super::components::NodePlugins;
 use super::error::{ClusterError, ProposeError};
 use super::frame;
 use super::machine::NewestSnapshot;
 use super::network::node_id;
-use super::proposer::{Applied, PendingProposal};
+use super::node_plugins::NodePlugins;
+use super::proposal::{Applied, PendingProposal};
 use super::quorum::{Group, Quorum};
-use super::start::Tasks;
+use super::requests::NodeRequests;
 use super::types::Member;
 use millrace_metadata::{BrokerEpoch, Command, Image, Response};
 use millrace_model::NodeId;
@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 /// The time that a node waits for the others to take over its partitions when it shuts down.
@@ -53,6 +54,29 @@ pub(super) struct ClusterNode {
     /// The last index of the metadata that was on the disk at the start.
     pub(super) stored_index: u64,
     pub(super) tasks: Tasks,
+}
+
+/// The tasks of a node with other nodes. They end when this value is dropped.
+#[derive(Debug)]
+pub(super) struct Tasks {
+    pub(super) tasks: Vec<AbortHandle>,
+    pub(super) requests: Option<NodeRequests>,
+}
+
+impl Tasks {
+    /// Ends the tasks and the answers to other nodes.
+    pub(super) fn stop(&self) {
+        self.tasks.iter().for_each(AbortHandle::abort);
+        if let Some(requests) = &self.requests {
+            requests.stop();
+        }
+    }
+}
+
+impl Drop for Tasks {
+    fn drop(&mut self) {
+        self.stop();
+    }
 }
 
 impl fmt::Debug for ClusterHandle {

@@ -3,10 +3,9 @@
 //! They have a connection of their own, so that no slow request delays them, and so that both sides notice at once when the other process ends.
 
 use super::links::Sender;
-use super::messages::{Heartbeat, HeartbeatResponse, NodeRequest};
+use super::messages::{Heartbeat, HeartbeatResponse, NodeRequest, max_level};
 use super::network::{CallError, decode};
 use super::quorum::Quorum;
-use super::versions::max_level;
 use millrace_metadata::BrokerEpoch;
 use millrace_model::NodeId;
 use millrace_peer::{PeerError, SharedConnection};

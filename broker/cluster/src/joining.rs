@@ -7,6 +7,7 @@
 //! A voter is recognised by its data directory. A node with the id of a voter and an empty directory has lost its vote, and could vote again for another
 //! controller in the same term. Therefore it is refused.
 
+use super::error::JoinError;
 use super::messages::{NodeRequest, NodeStatus, RequestError};
 use super::network::decode;
 use super::progress::StartProgress;
@@ -17,7 +18,6 @@ use millrace_model::NodeId;
 use millrace_peer::Peers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use thiserror::Error;
 use tokio::time::Instant;
 
 /// The time between two rounds of questions.
@@ -26,84 +26,6 @@ const INTERVAL: Duration = Duration::from_millis(50);
 const LIMIT: Duration = Duration::from_secs(1);
 /// How often the reason for waiting is logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Why a new node can neither form nor join a cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum JoinError {
-    /// Two nodes have different seeds.
-    #[error(
-        "a new cluster needs the same seeds in the [cluster] table of every node, but here they are {}, and at {address} they are {}",
-        ours.join(", "), theirs.join(", ")
-    )]
-    DifferentSeeds {
-        /// The address of the other node.
-        address: String,
-        /// The seeds of this node.
-        ours: Vec<String>,
-        /// The seeds of the other node.
-        theirs: Vec<String>,
-    },
-    /// Two nodes have the same node id.
-    #[error("the nodes at {first} and {second} both have node-id = {id}; every node of a cluster needs its own")]
-    SameNodeId {
-        /// The node id.
-        id: NodeId,
-        /// The address of one node.
-        first: String,
-        /// The address of the other node.
-        second: String,
-    },
-    /// Two seeds are the same node.
-    #[error("the seeds {first} and {second} are the same node; list every node once")]
-    SameNode {
-        /// One seed.
-        first: String,
-        /// The other seed.
-        second: String,
-    },
-    /// This node is not among its seeds.
-    #[error("no cluster exists at the seeds {}, and a new one is formed by the seeds, of which this node ({address}) is none", seeds.join(", "))]
-    NotASeed {
-        /// The address of this node for other nodes.
-        address: String,
-        /// The seeds.
-        seeds: Vec<String>,
-    },
-    /// The seeds or the data directory belong to different clusters.
-    #[error("{first} belongs to the cluster {one}, but {second} belongs to {other}")]
-    OtherCluster {
-        /// A seed, or the data directory of this node.
-        first: String,
-        /// Its cluster.
-        one: String,
-        /// Another seed.
-        second: String,
-        /// Its cluster.
-        other: String,
-    },
-    /// Another data directory has the node id.
-    #[error(
-        "the cluster {cluster} has node {node} with another data directory. A voter must not forget its votes: restore that directory, or \
-         start this node with a node-id that was never used in the cluster"
-    )]
-    OtherDirectory {
-        /// The cluster.
-        cluster: String,
-        /// This node.
-        node: NodeId,
-    },
-    /// The data directory belongs to a member of the cluster, but the metadata log is missing.
-    #[error(
-        "the data directory belongs to node {node} of the cluster {cluster}, but its subdirectory cluster/ is missing. A voter must not forget \
-         its votes: restore the subdirectory, or start with an empty data directory and a node-id that was never used in the cluster"
-    )]
-    LostJournal {
-        /// The cluster.
-        cluster: String,
-        /// This node.
-        node: NodeId,
-    },
-}
 
 /// A node without a journal.
 #[derive(Clone, Debug)]

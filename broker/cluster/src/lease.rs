@@ -11,12 +11,13 @@
 use super::contact::SILENCE;
 use super::handle::ClusterHandle;
 use super::heartbeats::INTERVAL;
+use super::lease_state::Standing;
 use super::links::{Answer, Probed};
 use super::messages::Grant;
 use super::quorum::Quorum;
 use millrace_model::NodeId;
 use millrace_problems::Code;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -27,61 +28,6 @@ const GRACE: Duration = Duration::from_secs(1);
 const DISMISSAL_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a request that waits for the lease looks again.
 const POLL: Duration = Duration::from_millis(10);
-
-/// What a node does with its clients.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
-    /// It serves them.
-    Serving,
-    /// It has no lease, but the other brokers seem to have ended. It serves reads, because nobody else may be left. It also closes the connections now
-    /// and then, so that clients try other brokers: a firewall can refuse connections, too.
-    Alone,
-    /// It has no lease, and other brokers may lead its partitions. It sends its clients to them.
-    CutOff,
-}
-
-/// The lease of this node.
-#[derive(Debug)]
-pub(super) struct Lease {
-    term: Mutex<Term>,
-    standing: watch::Sender<Standing>,
-    /// Changes whenever the connections of clients have to be closed.
-    dismissals: watch::Sender<()>,
-}
-
-#[derive(Debug)]
-struct Term {
-    until: Instant,
-    /// The lease holds once the image has this index. The entries up to it may have replaced this node.
-    index: u64,
-    /// The reason why the controller cannot reach this node, according to its last response.
-    unreachable: Option<String>,
-}
-
-impl Lease {
-    pub(super) fn new() -> Self {
-        let term = Mutex::new(Term { until: Instant::now(), index: 0, unreachable: None });
-        Self { term, standing: watch::Sender::new(Standing::Serving), dismissals: watch::Sender::new(()) }
-    }
-
-    fn term(&self) -> MutexGuard<'_, Term> {
-        self.term.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Extends the lease. If it had ended, the node first has to apply the metadata up to `index`.
-    pub(super) fn extend(&self, until: Instant, index: u64) {
-        let mut term = self.term();
-        if term.until <= Instant::now() {
-            term.index = term.index.max(index);
-        }
-        term.until = term.until.max(until);
-    }
-
-    /// Returns the time until the lease ends.
-    fn remaining(&self) -> Duration {
-        self.term().until.saturating_duration_since(Instant::now())
-    }
-}
 
 impl Quorum {
     /// Returns true if this node has a lease.

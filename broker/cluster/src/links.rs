@@ -4,12 +4,11 @@
 //! metadata log. A *claimed* address comes from a heartbeat, a seed or another node, and is used only while the node does not answer at the stored one.
 //! So a cluster finds together at new addresses, and the copy of a node cannot take the traffic of the original.
 
-use super::handle::ClusterHandle;
 use super::messages::ProbeResponse;
 use millrace_model::NodeId;
 use millrace_problems::{Code, Problems, Slot};
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::AtomicI64;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -229,24 +228,14 @@ impl Links {
             (link.clock, link.doubted_ms) = (Some((time_ms, sent + took / 2)), doubted_ms);
         }
     }
-}
 
-impl ClusterHandle {
-    /// Tells the other nodes by how many milliseconds the wall clock of this one is ahead of the time that it believes.
-    pub fn doubt_clock(&self, by_ms: i64) {
-        self.quorum().inspect(|quorum| quorum.links.doubted_ms.store(by_ms, Ordering::Relaxed));
-    }
-
-    /// Compares the wall clocks of the nodes that have answered in the last 30 seconds with that of this node. Each is read about once a second, and
-    /// continued with the monotonic clock. So a step of this node's clock shows at once, in all offsets.
-    pub fn clock_offsets(&self) -> Vec<ClockOffset> {
-        let Some(quorum) = self.quorum() else { return Vec::new() };
-        let (links, now) = (quorum.links.links(), quorum.clock.now().get());
+    /// Compares the clocks that were read lately with `now`, in milliseconds since 1970.
+    pub(super) fn clock_offsets(&self, now: i64) -> Vec<ClockOffset> {
         let offset = |(node, link): (&NodeId, &Link)| {
             let (time_ms, age) = link.clock.map(|(time_ms, at)| (time_ms, at.elapsed()))?;
             let ahead_ms = time_ms.saturating_add(i64::try_from(age.as_millis()).ok()?).saturating_sub(now);
             (age < OLDEST_CLOCK).then_some(ClockOffset { node: *node, ahead_ms, doubted_ms: link.doubted_ms, age })
         };
-        links.iter().filter_map(offset).collect()
+        self.links().iter().filter_map(offset).collect()
     }
 }

@@ -4,8 +4,7 @@
 //! [`RequestError::Invalid`] from an older node.
 
 use super::types::{LogId, Member, SnapshotMeta, Types, Vote};
-use super::voters::VoterChange;
-use millrace_metadata::{ApplyError, Attachment, BrokerEpoch, Command, ContentHash, Response};
+use millrace_metadata::{ApplyError, Attachment, BrokerEpoch, Command, ContentHash, MetadataVersion, Response};
 use millrace_model::{NodeId, TopicId};
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use serde::{Deserialize, Serialize};
@@ -41,6 +40,14 @@ pub(super) enum NodeRequest {
     PluginUsage,
     /// Asks what the modules of the node have reported. A list of [`Problem`](millrace_problems::Problem)
     Problems,
+}
+
+/// Encodes a response.
+pub(super) fn encode<T: Serialize>(response: Result<T, RequestError>) -> Vec<u8> {
+    serde_json::to_vec(&response).unwrap_or_else(|error| {
+        tracing::error!(%error, "a response to a node could not be encoded");
+        Vec::new()
+    })
 }
 
 /// A request that concerns the plugins of a node.
@@ -128,6 +135,14 @@ impl RequestError {
     }
 }
 
+/// The version of this program.
+pub(super) const RELEASE: &str = env!("CARGO_PKG_VERSION");
+
+/// Returns the newest version that a node accepts. The releases that know only the first one do not state it.
+pub(super) fn max_level(stated: Option<i16>) -> i16 {
+    stated.unwrap_or(MetadataVersion::V1.level())
+}
+
 /// What a node knows of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct NodeStatus {
@@ -181,6 +196,17 @@ pub(super) struct Consent {
     pub(super) granted: bool,
     /// The time until the node can vote.
     pub(super) after_ms: u64,
+}
+
+/// A change of the voters.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VoterChange {
+    /// The node.
+    pub node: NodeId,
+    /// The id of its data directory.
+    pub directory: Uuid,
+    /// Whether the node gets a vote or loses it.
+    pub votes: bool,
 }
 
 /// The result of a forwarded proposal.

@@ -3,7 +3,8 @@
 //! Heartbeats show that a node can send. Probes show that it can be reached, at which address, and which process answers there. They also keep the
 //! names of all nodes resolved, so that an election waits for no name server. The results are in `links`, and lasting failures in the list of problems.
 
-use super::links::{Answer, Probed};
+use super::handle::ClusterHandle;
+use super::links::{Answer, ClockOffset, Probed};
 use super::messages::{NodeRequest, ProbeResponse, RequestError};
 use super::network::{CallError, decode, node_id};
 use super::quorum::Quorum;
@@ -234,5 +235,18 @@ impl Quorum {
             doubted_ms: Some(self.links.doubted_ms.load(Ordering::Relaxed)).filter(|ms| *ms != 0),
             moved: self.links.moved(),
         }
+    }
+}
+
+impl ClusterHandle {
+    /// Tells the other nodes by how many milliseconds the wall clock of this one is ahead of the time that it believes.
+    pub fn doubt_clock(&self, by_ms: i64) {
+        self.quorum().inspect(|quorum| quorum.links.doubted_ms.store(by_ms, Ordering::Relaxed));
+    }
+
+    /// Compares the wall clocks of the nodes that have answered in the last 30 seconds with that of this node. Each is read about once a second, and
+    /// continued with the monotonic clock. So a step of this node's clock shows at once, in all offsets.
+    pub fn clock_offsets(&self) -> Vec<ClockOffset> {
+        self.quorum().map(|quorum| quorum.links.clock_offsets(quorum.clock.now().get())).unwrap_or_default()
     }
 }

@@ -7,21 +7,18 @@
 
 use super::error::ProposeError;
 use super::messages::{NodeRequest, ProposalResult};
+use super::proposal::{AnswerSender, Applied, PendingProposal};
 use super::quorum::{Group, Quorum};
 use super::types::{Member, Outcome, Proposal};
-use millrace_metadata::{ApplyError, Command, Response};
+use millrace_metadata::Command;
 use millrace_model::NodeId;
 use openraft::error::{ClientWriteError, RaftError};
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 
 /// The capacity of the queue, and the most proposals in one entry.
 pub(super) const QUEUE: usize = 1024;
-
-/// The largest command, as JSON. Topic files may have half of it.
-const LARGEST_COMMAND: usize = 16 << 20;
 
 /// The size up to which commands are put into one entry. A larger command is alone in its entry.
 const LARGEST_ENTRY: usize = 4 << 20;
@@ -35,46 +32,6 @@ const RETRY: Duration = Duration::from_millis(20);
 /// The time for the response of the controller. The callers have timeouts of their own.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A proposal in the queue.
-#[derive(Debug)]
-pub(super) struct PendingProposal {
-    command: Command,
-    /// The size of the command as JSON.
-    bytes: usize,
-    answer: AnswerSender,
-    /// The proposal comes from another node, or only makes sense on this one: it is refused if this node is not the controller.
-    is_forwarded: bool,
-}
-
-impl PendingProposal {
-    /// Returns a proposal and the receiver of its result.
-    pub(super) fn new(command: Command, is_forwarded: bool) -> Result<(Self, AnswerReceiver), ProposeError> {
-        let mut size = Size(0);
-        // The sink does not fail.
-        drop(serde_json::to_writer(&mut size, &command));
-        let Size(bytes) = size;
-        if bytes > LARGEST_COMMAND {
-            return Err(ProposeError::TooLarge { bytes, limit: LARGEST_COMMAND });
-        }
-        let (answer, answered) = oneshot::channel();
-        Ok((Self { command, bytes, answer, is_forwarded }, answered))
-    }
-}
-
-/// Counts the bytes that are written to it.
-struct Size(usize);
-
-impl io::Write for Size {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0 += bytes.len();
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
 /// Returns how many of the first proposals fit into one entry, at least one.
 fn fitting(waiting: &[PendingProposal]) -> usize {
     let mut bytes = 0;
@@ -83,13 +40,6 @@ fn fitting(waiting: &[PendingProposal]) -> usize {
         bytes <= LARGEST_ENTRY
     };
     waiting.iter().take_while(fits).count().max(1)
-}
-
-/// The result of a command, and the index of its entry.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Applied {
-    pub(super) index: u64,
-    pub(super) result: Result<Response, ApplyError>,
 }
 
 /// Writes or forwards proposals.
@@ -185,9 +135,6 @@ impl Proposer {
         }
     }
 }
-
-type AnswerSender = oneshot::Sender<Result<Applied, ProposeError>>;
-type AnswerReceiver = oneshot::Receiver<Result<Applied, ProposeError>>;
 
 fn fail(answers: impl Iterator<Item = AnswerSender>, error: &ProposeError) {
     answers.for_each(|answer| drop(answer.send(Err(error.clone()))));

@@ -1,15 +1,14 @@
 //! A node of a cluster with other nodes: what its tasks and the requests of the others share.
 
 use super::contact::{Contact, SILENCE};
-use super::lease::Lease;
+use super::lease_state::Lease;
 use super::links::Links;
 use super::log_store::LogStore;
 use super::machine::Published;
 use super::network::{NodeClient, node_id};
 use super::progress::StartProgress;
-use super::proposer::PendingProposal;
+use super::proposal::PendingProposal;
 use super::sessions::Sessions;
-use super::start::OtherNodes;
 use super::types::{Member, Raft, ServerMetrics};
 use millrace_metadata::{BrokerEpoch, Image};
 use millrace_model::{Clock, LogLimiter, NodeId, Random};
@@ -42,7 +41,7 @@ pub(super) struct Quorum {
     pub(super) process: u64,
     /// Set once a controller has reached this process under the address of the node, and no other one.
     pub(super) is_admitted: AtomicBool,
-    started: Instant,
+    pub(super) started: Instant,
     /// The last index of the metadata log at the start, unless an operator has accepted the data directory however old it is.
     pub(super) stored: Option<u64>,
     /// The address of another process that is this node, and whether that still runs.
@@ -65,7 +64,7 @@ pub(super) struct Quorum {
     pub(super) random: Arc<dyn Random>,
     pub(super) clock: Arc<dyn Clock>,
     /// Limits the log lines about faults of other nodes.
-    faults: LogLimiter,
+    pub(super) faults: LogLimiter,
     /// The time after which a silent broker is fenced.
     pub(super) session_timeout: Duration,
     /// How often the preferred leaders are elected, or `None` if only administrators do it.
@@ -108,58 +107,6 @@ impl fmt::Debug for Quorum {
 }
 
 impl Quorum {
-    pub(super) fn new(
-        me: NodeId,
-        others: &OtherNodes,
-        stored: Option<u64>,
-        cluster: String,
-        group: Group,
-        queue: mpsc::Sender<PendingProposal>,
-        random: Arc<dyn Random>,
-    ) -> Self {
-        let version = group.published.current.load().version().level();
-        let client =
-            |peers| NodeClient { peers, published: Arc::clone(&group.published), links: Arc::clone(&group.links) };
-        Self {
-            me,
-            member: Member {
-                addr: others.address.clone(),
-                directory: Some(others.directory),
-                only_controller: others.only_controller,
-                max_version: Some(others.max_version.level()),
-            },
-            process: random.u64(),
-            is_admitted: AtomicBool::new(false),
-            started: Instant::now(),
-            stored,
-            duplicate_of: watch::Sender::new(None),
-            seeds: others.sorted_seeds(),
-            cluster,
-            client: client(others.peers.separate()),
-            proposals: client(others.peers.clone()),
-            contact: Contact::new(),
-            sessions: Sessions::new(),
-            links: Arc::clone(&group.links),
-            lease: Lease::new(),
-            progress: others.progress.clone(),
-            queue,
-            random,
-            clock: Arc::clone(&others.clock),
-            faults: LogLimiter::default(),
-            session_timeout: others.session_timeout,
-            balance_interval: others.balance_interval,
-            leaving: AtomicBool::new(false),
-            can_lead: AtomicBool::new(true),
-            is_blocked: AtomicBool::new(false),
-            membership: tokio::sync::Mutex::default(),
-            behind: AtomicBool::new(false),
-            metrics: group.raft.server_metrics(),
-            known: Mutex::default(),
-            required_version: watch::Sender::new(version),
-            group,
-        }
-    }
-
     pub(super) fn known(&self) -> MutexGuard<'_, Known> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }

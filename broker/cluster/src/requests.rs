@@ -2,10 +2,10 @@
 //!
 //! openraft trusts the requests that it gets, and ends its task if they contradict each other. Therefore their form is checked here.
 
-use super::components::{self, NodePlugins};
 use super::frame;
-use super::messages::{NodeRequest, NodeStatus, RequestError, SnapshotPart};
+use super::messages::{NodeRequest, NodeStatus, RELEASE, RequestError, SnapshotPart, encode};
 use super::network::has_plausible_term;
+use super::node_plugins::{self, NodePlugins};
 use super::quorum::Quorum;
 use super::types::{SnapshotMeta, Types, Vote};
 use bytes::Bytes;
@@ -15,7 +15,6 @@ use millrace_peer::{Introduction, Welcome};
 use openraft::RaftLogId;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use openraft::storage::Snapshot;
-use serde::Serialize;
 use std::io::Cursor;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -176,7 +175,7 @@ impl NodeRequests {
             NodeRequest::Probe => encode(Ok(quorum.answer_probe())),
             NodeRequest::ChangeVoter(change) => encode(Ok(quorum.change_voter(&change).await)),
             NodeRequest::Plugins(request) => match self.plugins() {
-                Some(plugins) => components::answer(&*plugins, request).await,
+                Some(plugins) => node_plugins::answer(&*plugins, request).await,
                 None => encode::<()>(Err(RequestError::NotJoined)),
             },
             NodeRequest::Problems => encode(Ok(quorum.group.problems.list(quorum.clock.now()))),
@@ -227,14 +226,6 @@ impl NodeRequests {
     }
 }
 
-/// Encodes a response.
-pub(super) fn encode<T: Serialize>(response: Result<T, RequestError>) -> Vec<u8> {
-    serde_json::to_vec(&response).unwrap_or_else(|error| {
-        tracing::error!(%error, "a response to a node could not be encoded");
-        Vec::new()
-    })
-}
-
 fn stopped(error: impl ToString) -> RequestError {
     RequestError::Stopped { reason: error.to_string() }
 }
@@ -242,7 +233,7 @@ fn stopped(error: impl ToString) -> RequestError {
 impl Quorum {
     fn status(&self) -> NodeStatus {
         NodeStatus {
-            release: Some(super::versions::RELEASE.to_owned()),
+            release: Some(RELEASE.to_owned()),
             node: self.me,
             directory: self.member.directory.unwrap_or_default(),
             seeds: self.seeds.clone(),

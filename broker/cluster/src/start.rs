@@ -1,42 +1,39 @@
 //! Starts the metadata group on this node: comes back with its journal, or finds or forms its cluster.
 
-use super::controller;
+use super::contact::Contact;
 use super::elections::{self, LEASE};
 use super::error::{ClusterError, ProposeError};
-use super::handle::{ClusterHandle, ClusterNode};
-use super::heartbeats;
+use super::handle::{ClusterHandle, ClusterNode, Tasks};
 use super::id::new_cluster_id;
 use super::joining::{Newcomer, Origin, find_cluster};
 use super::journal::{Journal, State};
-use super::lease;
+use super::lease_state::Lease;
 use super::links::Links;
 use super::log_store::LogStore;
 use super::machine::Machine;
-use super::messages::NodeStatus;
+use super::messages::{NodeStatus, RELEASE};
 use super::network::{Network, NodeClient};
-use super::probes;
-use super::progress::StartProgress;
-use super::proposer::{PendingProposal, Proposer, QUEUE};
+use super::options::{ClusterOptions, OtherNodes, Seams};
+use super::proposal::PendingProposal;
+use super::proposer::{Proposer, QUEUE};
 use super::quorum::{Group, Quorum};
-use super::requests::NodeRequests;
 use super::runtime::with_random;
+use super::sessions::Sessions;
 use super::snapshot::SnapshotFile;
 use super::types::{Entry, LogId, Member, Proposal, Raft, Vote};
+use super::{controller, heartbeats, lease, probes};
 use millrace_metadata::{ApplyError, BrokerEpoch, BrokerRegistration, Command, MetadataVersion, Response};
-use millrace_model::{Clock, NodeId, Offload, Random};
+use millrace_model::{LogLimiter, NodeId, Random};
 use millrace_peer::{Introduction, NoDial, PeerError, Peers};
 use millrace_problems::Problems;
-use millrace_storage::io::Disk;
 use openraft::{CommittedLeaderId, Config, EntryPayload, Membership, SnapshotPolicy};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
-use tokio::sync::mpsc;
-use tokio::task::AbortHandle;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
-use uuid::Uuid;
 
 /// The time for a response to Raft's AppendEntries, which the other node sends after it has synced the entries.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
@@ -48,93 +45,6 @@ const KEPT_ENTRIES: u64 = 100;
 const CONFLICT_PAUSE: Duration = Duration::from_millis(250);
 /// How often a node that cannot register logs the reason.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The options of the metadata group on this node.
-#[derive(Clone, Debug)]
-pub struct ClusterOptions {
-    /// This node.
-    pub node_id: NodeId,
-    /// The directory of the journal and the snapshot. It is created if it is missing; its parent must exist.
-    pub dir: PathBuf,
-    /// The cluster id, if it is known from `meta.properties`. Otherwise a new cluster gets a random one.
-    pub cluster_id: Option<String>,
-    /// The registration of this broker, with the address for clients.
-    pub broker: Option<BrokerRegistration>,
-    /// The timeout of a proposal.
-    pub propose_timeout: Duration,
-    /// The number of entries after which a snapshot is written and the journal is truncated.
-    pub snapshot_every: u64,
-    /// How this node finds the others; `None` if it is its own cluster.
-    pub others: Option<OtherNodes>,
-}
-
-/// How a node finds the other nodes of its cluster.
-#[derive(Clone, Debug)]
-pub struct OtherNodes {
-    /// The address of this node for the others.
-    pub address: String,
-    /// The addresses at which the cluster can be found.
-    pub seeds: Vec<String>,
-    /// The id of the data directory of this node.
-    pub directory: Uuid,
-    /// Whether a node of a cluster has used the data directory before.
-    pub was_member: bool,
-    /// Whether this node takes part in forming a cluster. One that does not waits for it.
-    pub forms: bool,
-    /// The connections to other nodes.
-    pub peers: Peers,
-    /// The requests of other nodes. They must be served before the start.
-    pub requests: NodeRequests,
-    /// The time after which the controller fences a silent broker (`broker.session.timeout.ms`).
-    pub session_timeout: Duration,
-    /// How often the controller elects the preferred leaders (`leader.imbalance.check.interval.seconds`), if it does at all
-    /// (`auto.leader.rebalance.enable`).
-    pub balance_interval: Option<Duration>,
-    /// Whether this node is no broker.
-    pub only_controller: bool,
-    /// The newest metadata version that this node accepts.
-    pub max_version: MetadataVersion,
-    /// The wall clock, which the controller compares with its own.
-    pub clock: Arc<dyn Clock>,
-    /// Shows what the start waits for.
-    pub progress: StartProgress,
-}
-
-impl OtherNodes {
-    /// Returns the seeds in an order that does not depend on the file.
-    pub(super) fn sorted_seeds(&self) -> Vec<String> {
-        let mut seeds = self.seeds.clone();
-        seeds.sort();
-        seeds.dedup();
-        seeds
-    }
-}
-
-impl ClusterOptions {
-    /// Returns the default options.
-    pub const fn new(node_id: NodeId, dir: PathBuf) -> Self {
-        Self {
-            node_id,
-            dir,
-            cluster_id: None,
-            broker: None,
-            propose_timeout: Duration::from_secs(30),
-            snapshot_every: 1000,
-            others: None,
-        }
-    }
-}
-
-/// The traits through which the group uses its environment.
-#[derive(Clone, Debug)]
-pub struct Seams {
-    /// The disk of the journal and the snapshot.
-    pub disk: Arc<dyn Disk>,
-    /// Runs writes on threads that may block.
-    pub offload: Arc<dyn Offload>,
-    /// The source of randomness.
-    pub random: Arc<dyn Random>,
-}
 
 /// The file with which an operator says that the data directory is the only one left of its node, although it is an old copy.
 const RESTORED: &str = "restored";
@@ -238,11 +148,58 @@ impl Cluster {
     }
 }
 
-/// The tasks of a node with other nodes. They end when this value is dropped.
-#[derive(Debug)]
-pub(super) struct Tasks {
-    tasks: Vec<AbortHandle>,
-    pub(super) requests: Option<NodeRequests>,
+impl Quorum {
+    fn new(
+        me: NodeId,
+        others: &OtherNodes,
+        stored: Option<u64>,
+        cluster: String,
+        group: Group,
+        queue: mpsc::Sender<PendingProposal>,
+        random: Arc<dyn Random>,
+    ) -> Self {
+        let version = group.published.current.load().version().level();
+        let client =
+            |peers| NodeClient { peers, published: Arc::clone(&group.published), links: Arc::clone(&group.links) };
+        Self {
+            me,
+            member: Member {
+                addr: others.address.clone(),
+                directory: Some(others.directory),
+                only_controller: others.only_controller,
+                max_version: Some(others.max_version.level()),
+            },
+            process: random.u64(),
+            is_admitted: AtomicBool::new(false),
+            started: Instant::now(),
+            stored,
+            duplicate_of: watch::Sender::new(None),
+            seeds: others.sorted_seeds(),
+            cluster,
+            client: client(others.peers.separate()),
+            proposals: client(others.peers.clone()),
+            contact: Contact::new(),
+            sessions: Sessions::new(),
+            links: Arc::clone(&group.links),
+            lease: Lease::new(),
+            progress: others.progress.clone(),
+            queue,
+            random,
+            clock: Arc::clone(&others.clock),
+            faults: LogLimiter::default(),
+            session_timeout: others.session_timeout,
+            balance_interval: others.balance_interval,
+            leaving: AtomicBool::new(false),
+            can_lead: AtomicBool::new(true),
+            is_blocked: AtomicBool::new(false),
+            membership: tokio::sync::Mutex::default(),
+            behind: AtomicBool::new(false),
+            metrics: group.raft.server_metrics(),
+            known: Mutex::default(),
+            required_version: watch::Sender::new(version),
+            group,
+        }
+    }
 }
 
 impl Tasks {
@@ -268,20 +225,6 @@ impl Tasks {
             tokio::spawn(controller::run(Arc::clone(quorum))).abort_handle(),
         ];
         Self { tasks, requests: Some(others.requests.clone()) }
-    }
-
-    /// Ends the tasks and the answers to other nodes.
-    pub(super) fn stop(&self) {
-        self.tasks.iter().for_each(AbortHandle::abort);
-        if let Some(requests) = &self.requests {
-            requests.stop();
-        }
-    }
-}
-
-impl Drop for Tasks {
-    fn drop(&mut self) {
-        self.stop();
     }
 }
 
@@ -458,7 +401,7 @@ async fn joined(
     node: u64,
 ) -> Result<State, ClusterError> {
     let status = NodeStatus {
-        release: Some(super::versions::RELEASE.to_owned()),
+        release: Some(RELEASE.to_owned()),
         node: options.node_id,
         directory: others.directory,
         seeds: others.sorted_seeds(),

@@ -5,7 +5,7 @@
 
 use super::error::ClusterError;
 use super::handle::ClusterHandle;
-use super::messages::{NodeRequest, NodeStatus};
+use super::messages::{NodeRequest, NodeStatus, RELEASE, max_level};
 use super::quorum::Quorum;
 use futures::future::join_all;
 use millrace_metadata::{Command, MetadataVersion};
@@ -17,9 +17,6 @@ use thiserror::Error;
 
 /// The time in which a node must say which versions it knows.
 const LIMIT: Duration = Duration::from_secs(3);
-
-/// The version of this program.
-pub(super) const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
 /// The versions of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,11 +36,6 @@ pub enum UpgradeError {
     /// A node may not know the version.
     #[error("node {0} does not say which metadata versions it knows; start it, or remove it from the cluster")]
     NoAnswer(NodeId),
-}
-
-/// Returns the newest version that a node accepts. The releases that know only the first one do not state it.
-pub(super) fn max_level(stated: Option<i16>) -> i16 {
-    stated.unwrap_or(MetadataVersion::V1.level())
 }
 
 impl ClusterHandle {

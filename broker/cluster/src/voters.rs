@@ -10,7 +10,7 @@
 use super::contact::SILENCE;
 use super::handle::ClusterHandle;
 use super::heartbeats::INTERVAL;
-use super::messages::NodeRequest;
+use super::messages::{NodeRequest, VoterChange};
 use super::network::node_id;
 use super::quorum::Quorum;
 use super::types::Member;
@@ -35,17 +35,6 @@ const ENDING_LIMIT: Duration = Duration::from_secs(5);
 const HANDOVER: Duration = Duration::from_secs(3);
 /// The reason with which a node refuses a change that another one has to make.
 const NO_CONTROLLER: &str = "there is no controller";
-
-/// A change of the voters.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VoterChange {
-    /// The node.
-    pub node: NodeId,
-    /// The id of its data directory.
-    pub directory: Uuid,
-    /// Whether the node gets a vote or loses it.
-    pub votes: bool,
-}
 
 /// Why the voters were not changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
