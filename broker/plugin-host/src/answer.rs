@@ -1,7 +1,5 @@
 //! The result of a call: the guest's answer or a fault.
 
-use crate::apply::MOST_RESULTS;
-use crate::state::State;
 use std::time::Duration;
 use thiserror::Error;
 use wasmtime::component::{ComponentType, Lift};
@@ -94,14 +92,14 @@ impl Answer {
         matches!(self.0, AnswerContent::Unchanged)
     }
 
-    /// Removes the secrets of an instance from the reasons.
-    pub(crate) fn without_secrets(mut self, state: &State) -> Self {
+    /// Replaces the reason of each rejection.
+    pub(crate) fn map_reasons(mut self, map: impl Fn(String) -> String) -> Self {
         if let AnswerContent::Selection(Selection { rejected, .. })
         | AnswerContent::Changes(Changes { rejected, .. })
         | AnswerContent::Routes(Routes { rejected, .. })
         | AnswerContent::Emitted(Emitted { rejected, .. }) = &mut self.0
         {
-            rejected.iter_mut().for_each(|it| it.reason = state.without_secrets(std::mem::take(&mut it.reason)));
+            rejected.iter_mut().for_each(|it| it.reason = map(std::mem::take(&mut it.reason)));
         }
         self
     }
@@ -162,6 +160,9 @@ impl From<Emitted> for Answer {
         Self(AnswerContent::Emitted(emitted))
     }
 }
+
+/// The most records in the answers for a batch. The index of a small record takes several times its size.
+pub(crate) const MOST_RESULTS: i32 = 1 << 20;
 
 /// The reason why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

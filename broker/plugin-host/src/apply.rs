@@ -1,6 +1,6 @@
 //! Checks an answer and encodes the records that are stored. Every number from a guest is checked before it is used.
 
-use crate::answer::{Answer, AnswerContent, Changes, Emitted, Fault, Routes, Selection};
+use crate::answer::{Answer, AnswerContent, Changes, Emitted, Fault, MOST_RESULTS, Routes, Selection};
 use crate::records::{NULL, Place, Records, WORDS, skip_headers};
 use crate::threads::let_others_run;
 use crate::varint::{Cursor, long_len, put_long};
@@ -17,8 +17,6 @@ const SAME_PARTITION: u32 = u32::MAX - 1;
 /// The most bytes of records to which the answers for a batch may grow, unless the batch itself has more than half of it. An answer may give
 /// every record the same bytes as its value, so it says little about the size of the result.
 const LARGEST_RESULT: usize = 64 << 20;
-/// The most records in those answers. The index of a small record takes several times its size.
-pub(crate) const MOST_RESULTS: i32 = 1 << 20;
 
 /// The bytes of a large result after which other threads may run.
 const AT_ONCE: usize = 512 << 10;

@@ -1,11 +1,12 @@
 //! A plugin with a config and limits, and its pool of configured instances.
 
 use crate::answer::{Answer, Fault};
-use crate::budget::{IdleInstance, IdleInstances};
+use crate::budget::Reclaim;
 use crate::cancel::CancelToken;
-use crate::connector::Granted;
+use crate::connector::granted::Granted;
 use crate::error::AttachError;
 use crate::host::Host;
+use crate::idle::{IdleInstance, IdleInstances};
 use crate::instance::Instance;
 use crate::keyed::Stores;
 use crate::limits::{AttachmentOptions, LimitError};
@@ -62,7 +63,8 @@ impl Attachment {
         if given > host {
             return Err(LimitError::HostMemory { given, host }.into());
         }
-        let idle = runtime.budget.new_idle();
+        let idle = Arc::<IdleInstances>::default();
+        runtime.budget.reclaim_from(Arc::<IdleInstances>::downgrade(&idle));
         let mut attachment =
             Self { runtime, plugin, kind, granted, options, idle, log_rate: Arc::default(), can_wake: false };
         let mut waited = Duration::ZERO;

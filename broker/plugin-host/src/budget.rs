@@ -1,6 +1,5 @@
 //! The memory that all instances share, and the idle instances that give it back when others need it.
 
-use crate::instance::Instance;
 use std::cmp::Reverse;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -14,24 +13,18 @@ pub(crate) struct Budget {
     used: AtomicU64,
     limit: u64,
     /// The idle instances of each attachment.
-    idle: Mutex<Vec<Weak<IdleInstances>>>,
+    idle: Mutex<Vec<Weak<dyn Reclaim>>>,
     /// The budget of which this is a share.
     whole: Option<Arc<Self>>,
 }
 
-/// The idle instances of an attachment. The last one that became idle is used first.
-#[derive(Debug, Default)]
-pub(crate) struct IdleInstances {
-    instances: Mutex<Vec<IdleInstance>>,
-    /// The bytes of linear memory that they use. It changes only under the lock.
-    memory: AtomicU64,
-}
+/// The idle instances of an attachment, as far as a budget needs them.
+pub(crate) trait Reclaim: Send + Sync {
+    /// Returns the bytes of linear memory that they use.
+    fn memory(&self) -> u64;
 
-/// An instance and the buffer for the index of its calls.
-#[derive(Debug)]
-pub(crate) struct IdleInstance {
-    pub instance: Instance,
-    pub index: Vec<u32>,
+    /// Drops one of them. Returns false if there is none.
+    fn drop_one(&self) -> bool;
 }
 
 impl Budget {
@@ -74,55 +67,28 @@ impl Budget {
         self.whole.iter().for_each(|whole| whole.give(bytes));
     }
 
-    /// Creates the list of an attachment's idle instances.
-    pub(crate) fn new_idle(&self) -> Arc<IdleInstances> {
-        let instances = Arc::new(IdleInstances::default());
+    /// Lets the budget drop these idle instances, as long as they exist.
+    pub(crate) fn reclaim_from(&self, instances: Weak<dyn Reclaim>) {
         let mut idle = self.idle();
         idle.retain(|other| other.strong_count() > 0);
-        idle.push(Arc::downgrade(&instances));
-        instances
+        idle.push(instances);
     }
 
     /// Drops an idle instance of the attachment whose idle instances use most memory. Returns false if there is none.
     pub(crate) fn drop_idle(&self) -> bool {
         let mut all: Vec<_> = self.idle().iter().filter_map(Weak::upgrade).collect();
         all.sort_by_cached_key(|instances| Reverse(instances.memory()));
-        all.iter().any(|instances| instances.pop().is_some())
+        all.iter().any(|instances| instances.drop_one())
     }
 
-    fn idle(&self) -> MutexGuard<'_, Vec<Weak<IdleInstances>>> {
+    fn idle(&self) -> MutexGuard<'_, Vec<Weak<dyn Reclaim>>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl IdleInstances {
-    pub(crate) fn pop(&self) -> Option<IdleInstance> {
-        let mut instances = self.lock();
-        let idle = instances.pop()?;
-        self.memory.store(self.memory() - idle.instance.memory(), Ordering::Relaxed);
-        Some(idle)
-    }
-
-    pub(crate) fn push(&self, idle: IdleInstance) {
-        let mut instances = self.lock();
-        self.memory.store(self.memory() + idle.instance.memory(), Ordering::Relaxed);
-        instances.push(idle);
-    }
-
-    /// Returns the bytes of linear memory that they use.
-    pub(crate) fn memory(&self) -> u64 {
-        self.memory.load(Ordering::Relaxed)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<IdleInstance>> {
-        self.instances.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     #[test]
     fn a_share_gets_three_quarters_of_what_the_others_leave() {
@@ -131,13 +97,5 @@ mod tests {
         assert_eq!(shares.each_ref().map(|share| (0..).take_while(|_| share.take(1)).count()), [48, 12, 3]);
         shares[0].give(48);
         assert_eq!((whole.used(), shares[0].used()), (15, 0));
-    }
-
-    #[test]
-    fn the_memory_of_idle_instances_is_read_without_their_lock() {
-        let (idle, (send, receive)) = (Arc::new(IdleInstances::default()), std::sync::mpsc::channel());
-        let (_locked, reader) = (idle.lock(), Arc::clone(&idle));
-        std::thread::spawn(move || send.send(reader.memory()));
-        assert_eq!(receive.recv_timeout(Duration::from_secs(60)), Ok(0));
     }
 }

@@ -1,4 +1,4 @@
-//! Compiles components in child processes.
+//! Compiles components, in a broker in child processes.
 //!
 //! The memory and the time that the compiler needs do not follow from the size of a component: 100 KB can take gigabytes, and if an allocation
 //! fails, the process ends. Therefore a broker compiles in child processes of its own binary, which have limits.
@@ -14,19 +14,23 @@ use crate::answer::cut;
 use crate::cancel::CancelToken;
 use crate::error::{CompileLimit, LoadError};
 use crate::layout::Layout;
-use crate::plugin::compile_error;
-use crate::runtime::{RuntimeOptions, config};
+use crate::limits::{
+    COMPILER_CODE, COMPILER_CPU_SECONDS, COMPILER_MEMORY, COMPILER_TIME, MOST_CORE_INSTANCES, MOST_MEMORIES,
+    MOST_TABLES,
+};
 use rustix::process::{Resource, Rlimit, getrlimit, setpriority_process, setrlimit};
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 use std::os::unix::process::ExitStatusExt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 use wasmtime::Engine;
+use wasmtime::component::Component;
 
 /// Where components are compiled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,14 +47,6 @@ const ARGUMENT: &str = "compile-component";
 /// The exit code if the component does not compile.
 const REFUSED: u8 = 3;
 
-/// The most bytes of memory that a child may use.
-pub(crate) const MEMORY: u64 = 1 << 30;
-/// The most CPU time of a child, in seconds. A plugin in Python needs 30 to 40.
-pub(crate) const CPU_SECONDS: u64 = 120;
-/// The most time that a child may take on a busy machine.
-pub(crate) const TIME: Duration = Duration::from_secs(300);
-/// The most bytes of compiled code.
-pub(crate) const CODE: u64 = 512 << 20;
 /// The `nice` value of a child. Requests are served first.
 const PRIORITY: i32 = 10;
 /// The most children at the same time.
@@ -90,7 +86,7 @@ fn compile_stdin() -> Result<(), String> {
     let text = |error: wasmtime::Error| format!("{error:#}");
     let is_compact = std::env::args_os().nth(2).is_some_and(|name| name == Layout::Compact.name());
     let layout = if is_compact { Layout::Compact } else { Layout::Reserved };
-    let engine = Engine::new(&config(&RuntimeOptions::default(), layout)).map_err(text)?;
+    let engine = Engine::new(layout.config().epoch_interruption(true)).map_err(text)?;
     let code = engine.precompile_component(&component).map_err(text)?;
     let stdout = io::stdout().as_fd().try_clone_to_owned();
     let written = stdout.and_then(|stdout| File::from(stdout).write_all(&code));
@@ -106,7 +102,12 @@ fn restrict_this_process() -> io::Result<()> {
     }
     setpriority_process(None, PRIORITY)?;
     // Address space that is only reserved takes no memory, so the writable memory is limited.
-    let limits = [(Resource::Data, MEMORY), (Resource::Cpu, CPU_SECONDS), (Resource::Fsize, CODE), (Resource::Core, 0)];
+    let limits = [
+        (Resource::Data, COMPILER_MEMORY),
+        (Resource::Cpu, COMPILER_CPU_SECONDS),
+        (Resource::Fsize, COMPILER_CODE),
+        (Resource::Core, 0),
+    ];
     for (resource, most) in limits {
         let Rlimit { current, maximum } = getrlimit(resource);
         setrlimit(resource, Rlimit { current: Some(current.map_or(most, |current| current.min(most))), maximum })?;
@@ -175,7 +176,7 @@ impl RunningChild {
             if cancel.is_cancelled() {
                 return Err(cancelled());
             }
-            if began.elapsed() >= TIME {
+            if began.elapsed() >= COMPILER_TIME {
                 return Err(CompileLimit::Time.into());
             }
             // The last pause adds at most two percent to the time of a deployment.
@@ -222,6 +223,35 @@ impl Drop for Place {
         *RUNNING.0.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
         RUNNING.1.notify_one();
     }
+}
+
+/// Compiles a component without limits. A panic of the compiler is returned as an error.
+pub(crate) fn compile_in_process(engine: &Engine, bytes: &[u8]) -> Result<Component, LoadError> {
+    match catch_unwind(AssertUnwindSafe(|| Component::from_binary(engine, bytes))) {
+        Ok(compiled) => compiled.map_err(|error| compile_error(format!("{error:#}"))),
+        Err(_) => Err(LoadError::Compile("the compiler panicked".to_owned())),
+    }
+}
+
+/// Returns the error for a component that the compiler refuses.
+fn compile_error(reason: String) -> LoadError {
+    match too_many_parts(&reason) {
+        Some(error) => error,
+        None if reason.contains("component model async") => LoadError::Async,
+        None => LoadError::Compile(reason),
+    }
+}
+
+/// Returns the error for a component with more parts than the engine's pool has for one, or `None` if wasmtime refuses it for another reason.
+pub(crate) fn too_many_parts(reason: &str) -> Option<LoadError> {
+    let parts = [
+        ("core module instances", "core instances", MOST_CORE_INSTANCES),
+        ("linear memories", "linear memories", MOST_MEMORIES),
+        ("tables", "tables", MOST_TABLES),
+    ];
+    let is_exceeded = |name: &str| reason.contains(&format!("{name}, which exceeds the configured maximum"));
+    let (_, parts, most) = parts.into_iter().find(|(name, ..)| is_exceeded(name))?;
+    Some(LoadError::TooManyParts { parts, most })
 }
 
 #[cfg(test)]

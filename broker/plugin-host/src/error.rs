@@ -1,9 +1,7 @@
 //! The errors of starting the runtime, loading a plugin and attaching it.
 
 use crate::answer::Fault;
-use crate::compiler;
-use crate::limits::LimitError;
-use crate::runtime::RuntimeOptions;
+use crate::limits::{COMPILER_CODE, COMPILER_CPU_SECONDS, COMPILER_MEMORY, COMPILER_TIME, LimitError};
 use std::path::PathBuf;
 use thiserror::Error;
 
@@ -21,14 +19,16 @@ pub enum RuntimeError {
         /// The error of the system.
         error: std::io::Error,
     },
-    /// The memory for all plugins is less than [`RuntimeOptions::LEAST_MEMORY`].
+    /// The memory for all plugins is too small.
     #[error(
         "the memory of all plugins is {} KiB; it must be at least {} MiB, which one plugin may use",
-        given >> 10, RuntimeOptions::LEAST_MEMORY >> 20
+        given >> 10, least >> 20
     )]
     Memory {
         /// The memory in bytes.
         given: u64,
+        /// The smallest valid memory in bytes.
+        least: u64,
     },
     /// The thread that increments the epoch cannot be started.
     #[error("the thread that interrupts plugins cannot be started: {0}")]
@@ -39,16 +39,16 @@ pub enum RuntimeError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum CompileLimit {
     /// The memory of the compiler.
-    #[error("{} MiB of memory", compiler::MEMORY >> 20)]
+    #[error("{} MiB of memory", COMPILER_MEMORY >> 20)]
     Memory,
     /// The CPU time of the compiler.
-    #[error("{} s of CPU time", compiler::CPU_SECONDS)]
+    #[error("{} s of CPU time", COMPILER_CPU_SECONDS)]
     CpuTime,
     /// The time of the compiler on a busy machine.
-    #[error("{} s", compiler::TIME.as_secs())]
+    #[error("{} s", COMPILER_TIME.as_secs())]
     Time,
     /// The size of the compiled code.
-    #[error("{} MiB of compiled code", compiler::CODE >> 20)]
+    #[error("{} MiB of compiled code", COMPILER_CODE >> 20)]
     Code,
 }
 

@@ -10,29 +10,11 @@ use crate::cancel::CancelToken;
 use crate::keyed::{Entries, KeyedStore, Stores};
 use crate::records::{Records, WORDS};
 use crate::varint::put_long;
-use std::collections::BTreeMap;
 
 /// No call of an aggregate has this many records.
 const MOST_RECORDS: u32 = 1 << 16;
 /// [`Attachment::wake`] ends after this many calls, or when their results have this many bytes.
 const ENOUGH: (u64, usize) = (4096, 1 << 20);
-
-/// The part of a state that is about time and is not stored.
-#[derive(Debug, Default)]
-pub(crate) struct EventTime {
-    /// Whether records leave the stream time as it is.
-    pub is_held: bool,
-    /// The timestamp of the current record.
-    pub timestamp: i64,
-    /// The earliest time for which the guest has asked to be woken.
-    pub wake_at: Option<i64>,
-    /// Whether the next call has no records.
-    pub is_waking: bool,
-    /// Whether the guest scans the state, if it has been called.
-    pub scans: Option<bool>,
-    /// The late records of the current call, with their distance from the stream time.
-    pub late: BTreeMap<u32, i64>,
-}
 
 /// A record that an aggregate has left out because it is late.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

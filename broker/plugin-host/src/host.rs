@@ -3,7 +3,7 @@
 use crate::budget::Budget;
 use crate::cache::Cache;
 use crate::compiler::Compiler;
-use crate::connector::ConnectorHost;
+use crate::connector::host::ConnectorHost;
 use crate::layout::Layout;
 use crate::logs::WaitingLines;
 use crate::shortage::RunningCalls;

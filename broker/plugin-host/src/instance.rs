@@ -2,20 +2,19 @@
 
 use crate::answer::{Answer, Changes, Emitted, Fault, Routes, Selection};
 use crate::cancel::CancelToken;
-use crate::connector::{ConnectorState, Granted};
+use crate::connector::granted::Granted;
+use crate::connector::store::ConnectorState;
 use crate::error::AttachError;
 use crate::host::{Host, Interrupt};
 use crate::keyed::Stores;
 use crate::limits::AttachmentOptions;
 use crate::logs::LogRate;
 use crate::plugin::{Kind, Linked, Plugin};
-use crate::state::State;
+use crate::state::{Mode, State};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-use wasmtime::component::{
-    ComponentExportIndex, ComponentNamedList, ComponentType, Func, InstancePre, Lift, Lower, TypedFunc,
-};
+use wasmtime::component::{ComponentExportIndex, ComponentType, Func, InstancePre, Lower, TypedFunc};
 use wasmtime::{PoolConcurrencyLimitError, Store, StoreContextMut, Trap, UpdateDeadline};
 
 #[derive(Clone, Copy, ComponentType, Lower)]
@@ -34,35 +33,6 @@ struct Setup<'a> {
 
 /// The results of `configure`.
 type Configured = (core::result::Result<(), String>,);
-
-/// How the functions of an instance with this data are called.
-pub(crate) trait Mode: AsMut<State> + Sized + 'static {
-    fn instantiate(pre: &InstancePre<Self>, store: &mut Store<Self>)
-    -> wasmtime::Result<wasmtime::component::Instance>;
-
-    fn call<P, R>(func: TypedFunc<P, R>, store: &mut Store<Self>, arguments: P) -> wasmtime::Result<R>
-    where
-        P: ComponentNamedList + Lower + Send + Sync,
-        R: ComponentNamedList + Lift + Send + Sync + 'static;
-}
-
-impl Mode for State {
-    fn instantiate(
-        pre: &InstancePre<Self>,
-        store: &mut Store<Self>,
-    ) -> wasmtime::Result<wasmtime::component::Instance> {
-        pre.instantiate(store)
-    }
-
-    #[inline]
-    fn call<P, R>(func: TypedFunc<P, R>, store: &mut Store<Self>, arguments: P) -> wasmtime::Result<R>
-    where
-        P: ComponentNamedList + Lower + Send + Sync,
-        R: ComponentNamedList + Lift + Send + Sync + 'static,
-    {
-        func.call(store, arguments)
-    }
-}
 
 /// The store of an instance without grants, or with some.
 enum AnyStore {
@@ -268,7 +238,8 @@ fn call<T: Mode>(
     let state = store.data_mut().as_mut();
     state.stores = Stores::default();
     state.end_lines();
-    answer.map(|answer: Answer| answer.without_secrets(state)).map_err(|error| fault(state, &error))
+    let answer: Answer = answer.map_err(|error| fault(state, &error))?;
+    Ok(answer.map_reasons(|reason| state.without_secrets(reason)))
 }
 
 /// Sets the time limit of the next call.

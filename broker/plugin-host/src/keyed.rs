@@ -10,11 +10,11 @@
 //! If the file of a store fails, all later functions that return a `Result` fail. So nothing that depends on a failed read or write is committed.
 
 use crate::answer::Fault;
-use crate::event_time::EventTime;
 use crate::values::{InMemory, StoredValue, Values};
 use std::collections::BTreeMap;
+use std::fmt;
+use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::{fmt, io};
 
 /// The bytes that are counted for an entry in addition to its key and value: an estimate of allocations and tree nodes. Changelogs have the
 /// size of their state, so this must not change.
@@ -173,6 +173,23 @@ struct Accepted {
 
 fn size(key: &[u8], value: Option<&StoredValue>) -> u64 {
     OVERHEAD + (key.len() + value.map_or(0, |value| value.bytes.len())) as u64
+}
+
+/// The part of a state that is about time and is not stored.
+#[derive(Debug, Default)]
+pub(crate) struct EventTime {
+    /// Whether records leave the stream time as it is.
+    pub is_held: bool,
+    /// The timestamp of the current record.
+    pub timestamp: i64,
+    /// The earliest time for which the guest has asked to be woken.
+    pub wake_at: Option<i64>,
+    /// Whether the next call has no records.
+    pub is_waking: bool,
+    /// Whether the guest scans the state, if it has been called.
+    pub scans: Option<bool>,
+    /// The late records of the current call, with their distance from the stream time.
+    pub late: BTreeMap<u32, i64>,
 }
 
 fn is_live(value: &StoredValue, time: i64) -> bool {

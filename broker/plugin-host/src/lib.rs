@@ -31,6 +31,7 @@ pub mod connector;
 mod error;
 mod event_time;
 mod host;
+mod idle;
 mod imports;
 mod instance;
 mod interfaces;

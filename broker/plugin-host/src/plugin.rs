@@ -1,17 +1,15 @@
 //! A compiled component that was checked to be a plugin.
 
-use crate::connector::{self, ConnectorState};
+use crate::connector::linker;
+use crate::connector::store::ConnectorState;
 use crate::error::LoadError;
 use crate::imports::{is_our_version, link};
 use crate::needs::{self, Need};
-use crate::runtime::{MOST_CORE_INSTANCES, MOST_MEMORIES, MOST_TABLES};
 use crate::state::State;
 use millrace_model::ContentHash;
 use std::fmt;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use wasmparser::{Parser, Payload};
-use wasmtime::Engine;
 use wasmtime::component::{Component, InstancePre};
 
 /// The kind of a plugin, which its exports determine.
@@ -134,7 +132,7 @@ impl Plugin {
         let engine = component.engine();
         let direction = Direction::of(component.component_type().exports(engine).map(|(name, _)| name));
         if direction.is_some() {
-            let pre = connector::link(engine)?.instantiate_pre(component);
+            let pre = linker::link(engine)?.instantiate_pre(component);
             let linked = Linked::Connector(pre.map_err(|error| LoadError::Link(format!("{error:#}")))?);
             let ([uses_table, uses_http, can_close_windows], needs) = ([false; 3], [Need::None; 2]);
             return Ok(Self(Arc::new(Compiled {
@@ -188,35 +186,6 @@ pub(crate) fn check_bytes(bytes: &[u8], limit: usize) -> Result<(), LoadError> {
         Some(b"\0asm\x01\0\0\0") => Err(LoadError::CoreModule),
         _ => Err(LoadError::NotWasm),
     }
-}
-
-/// Compiles a component. A panic of the compiler is returned as an error.
-pub(crate) fn compile(engine: &Engine, bytes: &[u8]) -> Result<Component, LoadError> {
-    match catch_unwind(AssertUnwindSafe(|| Component::from_binary(engine, bytes))) {
-        Ok(compiled) => compiled.map_err(|error| compile_error(format!("{error:#}"))),
-        Err(_) => Err(LoadError::Compile("the compiler panicked".to_owned())),
-    }
-}
-
-/// Returns the error for a component that the compiler refuses.
-pub(crate) fn compile_error(reason: String) -> LoadError {
-    match too_many_parts(&reason) {
-        Some(error) => error,
-        None if reason.contains("component model async") => LoadError::Async,
-        None => LoadError::Compile(reason),
-    }
-}
-
-/// Returns the error for a component with more parts than the engine's pool has for one, or `None` if wasmtime refuses it for another reason.
-pub(crate) fn too_many_parts(reason: &str) -> Option<LoadError> {
-    let parts = [
-        ("core module instances", "core instances", MOST_CORE_INSTANCES),
-        ("linear memories", "linear memories", MOST_MEMORIES),
-        ("tables", "tables", MOST_TABLES),
-    ];
-    let is_exceeded = |name: &str| reason.contains(&format!("{name}, which exceeds the configured maximum"));
-    let (_, parts, most) = parts.into_iter().find(|(name, ..)| is_exceeded(name))?;
-    Some(LoadError::TooManyParts { parts, most })
 }
 
 /// The most levels of components within components. Tools that compose components produce a few.

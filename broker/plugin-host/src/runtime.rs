@@ -5,14 +5,15 @@ use crate::attachment::Attachment;
 use crate::budget::Budget;
 use crate::cache::Cache;
 use crate::cancel::CancelToken;
-use crate::compiler::{self, Compiler};
-use crate::connector::{ConnectorInstance, ConnectorOptions, Failure, Granted, Grants};
+use crate::compiler::{self, Compiler, too_many_parts};
+use crate::connector::granted::Granted;
+use crate::connector::{ConnectorInstance, ConnectorOptions, Failure, Grants};
 use crate::error::{AttachError, LoadError, RuntimeError};
 use crate::host::{Host, Interrupt};
 use crate::interfaces::Interfaces;
 use crate::layout::Layout;
-use crate::limits::AttachmentOptions;
-use crate::plugin::{Linked, Plugin, check_bytes, check_nesting, compile, too_many_parts};
+use crate::limits::{AttachmentOptions, MOST_CORE_INSTANCES, MOST_MEMORIES, MOST_TABLES};
+use crate::plugin::{Linked, Plugin, check_bytes, check_nesting};
 use crate::shortage::RunningCalls;
 use crate::threads::will_take_long;
 use crate::ticker::Ticker;
@@ -79,13 +80,6 @@ impl Default for RuntimeOptions {
     }
 }
 
-/// The most core instances, linear memories and tables of one component. Components in Rust and C have up to 10, 1 and 2. Those in
-/// Python and JavaScript have more, because their language runtimes consist of several modules. Each memory takes one of the slots that
-/// `RuntimeOptions::instances` reserves.
-pub(crate) const MOST_CORE_INSTANCES: u32 = 100;
-pub(crate) const MOST_MEMORIES: u32 = 4;
-pub(crate) const MOST_TABLES: u32 = 32;
-
 /// Compiles and runs plugins. There is one per process; clones share it.
 #[derive(Clone, Debug)]
 pub struct Runtime(Arc<Host>);
@@ -97,7 +91,7 @@ impl Runtime {
     /// Fails if the engine refuses its configuration, or if the cache directory or the ticker's thread cannot be created.
     pub fn new(options: RuntimeOptions, clock: Arc<dyn Clock>, random: Arc<dyn Random>) -> Result<Self, RuntimeError> {
         if options.memory < RuntimeOptions::LEAST_MEMORY {
-            return Err(RuntimeError::Memory { given: options.memory });
+            return Err(RuntimeError::Memory { given: options.memory, least: RuntimeOptions::LEAST_MEMORY });
         }
         let (engine, layout) = start_engine(&options)?;
         let cache = match &options.cache {
@@ -165,7 +159,7 @@ impl Runtime {
         if let (Compiler::ChildProcesses, Some(cache)) = (self.0.compiler, cache) {
             return compile_in_child((engine, self.0.layout), cache, bytes, hash, cancel);
         }
-        let component = compile(engine, bytes)?;
+        let component = compiler::compile_in_process(engine, bytes)?;
         let plugin = Plugin::inspect(&component, hash)?;
         let Some(cache) = cache else {
             give_back_memory();
@@ -298,7 +292,7 @@ fn pool(options: &RuntimeOptions) -> PoolingAllocationConfig {
 }
 
 /// Returns the options of the engine, without its pool.
-pub(crate) fn config(options: &RuntimeOptions, layout: Layout) -> Config {
+fn config(options: &RuntimeOptions, layout: Layout) -> Config {
     let mut config = layout.config();
     match options.interruption {
         Interruption::Epochs { .. } => config.epoch_interruption(true),

@@ -6,16 +6,15 @@ use crate::cancel::CancelToken;
 use crate::host::Host;
 use crate::keyed::Stores;
 use crate::layout::is_out_of_address_space;
-use crate::limits::AttachmentOptions;
+use crate::limits::{AttachmentOptions, MOST_CORE_INSTANCES, MOST_MEMORIES, MOST_TABLES};
 use crate::logs::{LogLine, LogRate, WaitingLines};
-use crate::runtime::{MOST_CORE_INSTANCES, MOST_MEMORIES, MOST_TABLES};
 use crate::threads::{ThreadTime, computing};
 use millrace_model::{Clock, Random};
 use rustix::time::{ClockId, clock_gettime};
 use std::sync::Arc;
 use std::time::Duration;
-use wasmtime::component::{ComponentType, Lift, Lower};
-use wasmtime::{ResourceLimiter, Result};
+use wasmtime::component::{ComponentNamedList, ComponentType, Instance, InstancePre, Lift, Lower, TypedFunc};
+use wasmtime::{ResourceLimiter, Result, Store};
 
 /// The most elements of a table. Guests have only function tables.
 const TABLE: usize = 100_000;
@@ -66,6 +65,31 @@ pub(crate) struct State {
     pub(crate) cancel: CancelToken,
     /// The time at the first tick of the call.
     pub(crate) began: Option<ThreadTime>,
+}
+
+/// How the functions of an instance with this data are called.
+pub(crate) trait Mode: AsMut<State> + Sized + 'static {
+    fn instantiate(pre: &InstancePre<Self>, store: &mut Store<Self>) -> Result<Instance>;
+
+    fn call<P, R>(func: TypedFunc<P, R>, store: &mut Store<Self>, arguments: P) -> Result<R>
+    where
+        P: ComponentNamedList + Lower + Send + Sync,
+        R: ComponentNamedList + Lift + Send + Sync + 'static;
+}
+
+impl Mode for State {
+    fn instantiate(pre: &InstancePre<Self>, store: &mut Store<Self>) -> Result<Instance> {
+        pre.instantiate(store)
+    }
+
+    #[inline]
+    fn call<P, R>(func: TypedFunc<P, R>, store: &mut Store<Self>, arguments: P) -> Result<R>
+    where
+        P: ComponentNamedList + Lower + Send + Sync,
+        R: ComponentNamedList + Lift + Send + Sync + 'static,
+    {
+        func.call(store, arguments)
+    }
 }
 
 /// The level of a log line.

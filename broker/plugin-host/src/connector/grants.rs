@@ -1,6 +1,6 @@
 //! What a connector may reach, and the checks of its network addresses.
 
-use super::restricted::has_spare_descriptors;
+use super::descriptors::has_spare_descriptors;
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};

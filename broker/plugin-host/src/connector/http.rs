@@ -1,7 +1,7 @@
 //! Sends the requests of wasi:http. They do not pass the checks of sockets, so the grants are checked here.
 
+use super::descriptors::has_spare_descriptors;
 use super::grants::{Address, Gate};
-use super::restricted::has_spare_descriptors;
 use http_body_util::BodyExt;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::{Request, Response, Uri};

@@ -1,8 +1,10 @@
 //! An instance of a source or a sink, and the limits of its calls.
 
+use super::grants::Grants;
+use super::host::ConnectorHost;
 use super::polled::{Polled, check_indexes};
+use super::store::ConnectorState;
 use super::types::{Failure, Field, FieldProblem, Position, SourceOffset, TaskSetup, Unconfirmed};
-use super::{ConnectorHost, ConnectorState, Grants};
 use crate::answer::{Fault, cut};
 use crate::host::Host;
 use crate::instance::{BatchArgument, fault};

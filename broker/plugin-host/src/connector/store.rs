@@ -1,11 +1,9 @@
-//! The host's data of an instance of a connector, and the interfaces that it can import.
+//! The host's data of an instance of a connector.
 
-use super::ConnectorHost;
+use super::descriptors::open_without_links;
 use super::grants::{Gate, Grants};
+use super::host::ConnectorHost;
 use super::http::Client;
-use super::restricted::{open_without_links, restrict};
-use crate::error::LoadError;
-use crate::imports::{OURS, define_ours};
 use crate::state::{Output, State};
 use std::io;
 use std::os::fd::AsRawFd as _;
@@ -14,8 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use tokio::io::AsyncWrite;
 use tokio::runtime::Handle;
-use wasmtime::Engine;
-use wasmtime::component::{Linker, ResourceTable};
+use wasmtime::component::ResourceTable;
 use wasmtime_wasi::cli::{IsTerminal, StdoutStream};
 use wasmtime_wasi::{FsPerms, WasiCtx, WasiCtxView, WasiView};
 use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
@@ -99,20 +96,6 @@ impl WasiHttpView for ConnectorState {
     fn http(&mut self) -> WasiHttpCtxView<'_> {
         WasiHttpCtxView { hooks: &mut self.client, table: &mut self.table, ctx: &mut self.http }
     }
-}
-
-/// Returns a linker with all interfaces for connectors.
-pub(crate) fn link(engine: &Engine) -> Result<Linker<ConnectorState>, LoadError> {
-    let define = |linker: &mut Linker<ConnectorState>| {
-        wasmtime_wasi::p2::add_to_linker_async(linker)?;
-        wasmtime_wasi_http::p2::add_only_http_to_linker_async(linker)?;
-        restrict(linker.allow_shadowing(true))?;
-        OURS.into_iter()
-            .try_for_each(|name| define_ours(name, &mut linker.instance(&format!("millrace:plugin/{name}@0.1.0"))?))
-    };
-    let mut linker = Linker::new(engine);
-    define(&mut linker).map_err(|error: wasmtime::Error| LoadError::Link(error.to_string()))?;
-    Ok(linker)
 }
 
 /// The first bytes that the guest has written to a standard stream in this call.

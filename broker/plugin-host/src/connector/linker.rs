@@ -1,24 +1,24 @@
-//! The functions of WASI with which a guest could take more from the host than its limits allow. Each checks its arguments, and then calls
-//! wasmtime's own.
+//! The interfaces that a connector can import.
+//!
+//! With some functions of WASI, a guest could take more from the host than its limits allow. Their replacements check
+//! the arguments, and then call wasmtime's own.
 
-use super::ConnectorState;
-use rustix::fs::{CWD, Mode, OFlags, openat};
-use rustix::process::{Resource as Limit, getrlimit};
-use std::io;
-use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
-use std::path::Path;
+use super::descriptors::has_spare_descriptors;
+use super::store::ConnectorState;
+use crate::error::LoadError;
+use crate::imports::{OURS, define_ours};
 use wasmtime::component::{Linker, Resource};
-use wasmtime::{Result, StoreContextMut, ensure};
+use wasmtime::{Engine, Result, StoreContextMut, ensure};
 use wasmtime_wasi::WasiView as _;
 use wasmtime_wasi::filesystem::WasiFilesystemView as _;
 use wasmtime_wasi::p2::bindings::filesystem::types::{
     self as files, Descriptor, DescriptorFlags, DescriptorType, HostDescriptor as _, OpenFlags, PathFlags,
 };
 use wasmtime_wasi::p2::bindings::io::streams::{Host as _, HostOutputStream, OutputStream};
+use wasmtime_wasi::p2::bindings::sockets::ip_name_lookup::Host as _;
 use wasmtime_wasi::p2::bindings::sockets::network::{ErrorCode, Host as _, IpAddressFamily, Network};
-use wasmtime_wasi::p2::bindings::sockets::{
-    ip_name_lookup::Host as _, tcp_create_socket::Host as _, udp_create_socket::Host as _,
-};
+use wasmtime_wasi::p2::bindings::sockets::tcp_create_socket::Host as _;
+use wasmtime_wasi::p2::bindings::sockets::udp_create_socket::Host as _;
 use wasmtime_wasi::sockets::WasiSocketsView as _;
 use wasmtime_wasi_http::WasiHttpView as _;
 use wasmtime_wasi_http::p2::bindings::http::types::{HostOutgoingRequest as _, Method, OutgoingRequest};
@@ -32,11 +32,18 @@ const NAME: usize = 1024;
 
 type Store<'a> = StoreContextMut<'a, ConnectorState>;
 
-/// Returns false if three quarters of the process's file descriptors are in use. The rest is for the logs and the clients of the broker.
-pub(super) fn has_spare_descriptors() -> bool {
-    // A new descriptor gets the lowest number that is free.
-    let lowest = io::stderr().as_fd().try_clone_to_owned().map(|probe| u64::from(probe.as_raw_fd().unsigned_abs()));
-    lowest.is_ok_and(|lowest| getrlimit(Limit::Nofile).current.is_none_or(|limit| lowest < limit / 4 * 3))
+/// Returns a linker with all interfaces for connectors.
+pub(crate) fn link(engine: &Engine) -> Result<Linker<ConnectorState>, LoadError> {
+    let define = |linker: &mut Linker<ConnectorState>| {
+        wasmtime_wasi::p2::add_to_linker_async(linker)?;
+        wasmtime_wasi_http::p2::add_only_http_to_linker_async(linker)?;
+        restrict(linker.allow_shadowing(true))?;
+        OURS.into_iter()
+            .try_for_each(|name| define_ours(name, &mut linker.instance(&format!("millrace:plugin/{name}@0.1.0"))?))
+    };
+    let mut linker = Linker::new(engine);
+    define(&mut linker).map_err(|error: wasmtime::Error| LoadError::Link(error.to_string()))?;
+    Ok(linker)
 }
 
 fn check_descriptors() -> Result<()> {
@@ -44,19 +51,8 @@ fn check_descriptors() -> Result<()> {
     Ok(())
 }
 
-/// Opens a directory. Fails if a part of its path is a link, which another guest may have put there after the grant was checked.
-pub(super) fn open_without_links(dir: &Path) -> io::Result<OwnedFd> {
-    #[cfg(target_os = "linux")]
-    const ACCESS: OFlags = OFlags::PATH;
-    #[cfg(not(target_os = "linux"))]
-    const ACCESS: OFlags = OFlags::RDONLY;
-    let flags = ACCESS | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let root = openat(CWD, "/", flags, Mode::empty())?;
-    Ok(dir.iter().try_fold(root, |parent, name| openat(parent, name, flags, Mode::empty()))?)
-}
-
 /// Replaces the functions in a linker that allows shadowing.
-pub(super) fn restrict(linker: &mut Linker<ConnectorState>) -> Result<()> {
+fn restrict(linker: &mut Linker<ConnectorState>) -> Result<()> {
     restrict_sockets(linker)?;
     restrict_files(linker)?;
     let mut streams = linker.instance(&format!("wasi:io/streams@{VERSION}"))?;

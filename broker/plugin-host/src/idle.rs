@@ -1,0 +1,65 @@
+//! The idle instances of an attachment.
+
+use crate::budget::Reclaim;
+use crate::instance::Instance;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// The last instance that became idle is used first.
+#[derive(Debug, Default)]
+pub(crate) struct IdleInstances {
+    instances: Mutex<Vec<IdleInstance>>,
+    /// The bytes of linear memory that they use. It changes only under the lock.
+    memory: AtomicU64,
+}
+
+/// An instance and the buffer for the index of its calls.
+#[derive(Debug)]
+pub(crate) struct IdleInstance {
+    pub instance: Instance,
+    pub index: Vec<u32>,
+}
+
+impl IdleInstances {
+    pub(crate) fn pop(&self) -> Option<IdleInstance> {
+        let mut instances = self.lock();
+        let idle = instances.pop()?;
+        self.memory.store(self.memory() - idle.instance.memory(), Ordering::Relaxed);
+        Some(idle)
+    }
+
+    pub(crate) fn push(&self, idle: IdleInstance) {
+        let mut instances = self.lock();
+        self.memory.store(self.memory() + idle.instance.memory(), Ordering::Relaxed);
+        instances.push(idle);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<IdleInstance>> {
+        self.instances.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Reclaim for IdleInstances {
+    fn memory(&self) -> u64 {
+        self.memory.load(Ordering::Relaxed)
+    }
+
+    fn drop_one(&self) -> bool {
+        self.pop().is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    #[test]
+    fn the_memory_of_idle_instances_is_read_without_their_lock() {
+        let (idle, (send, receive)) = (Arc::new(IdleInstances::default()), std::sync::mpsc::channel());
+        let (_locked, reader) = (idle.lock(), Arc::clone(&idle));
+        std::thread::spawn(move || send.send(reader.memory()));
+        assert_eq!(receive.recv_timeout(Duration::from_secs(60)), Ok(0));
+    }
+}
