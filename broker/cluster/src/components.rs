@@ -5,7 +5,7 @@
 
 use super::handle::ClusterHandle;
 use super::messages::{NodeRequest, PluginError, PluginRequest, RequestError};
-use super::network::{CallError, decode};
+use super::network::{CallError, ask_over};
 use super::node_plugins::PART;
 use bytes::{Bytes, BytesMut};
 use futures::future::{join_all, try_join_all};
@@ -81,8 +81,7 @@ impl ClusterHandle {
         let address = self.quorum().and_then(|quorum| quorum.address(node));
         let address = address.ok_or_else(|| format!("node {node} has no address for other nodes"))?;
         let request = NodeRequest::Plugins(PluginRequest::Part { hash, offset });
-        let request = serde_json::to_vec(&request).map_err(|error| error.to_string())?;
-        let response = self.peers().ask_node(&address, Some(node), (&request, &[]), PART_TIMEOUT).await;
+        let response = self.peers().ask_node(&address, Some(node), (&request.encode(), &[]), PART_TIMEOUT).await;
         let part = split_part(&response.map_err(|error| error.to_string())?).map_err(|error| error.to_string())?;
         part.map_err(|error| format!("node {node}: {error}"))
     }
@@ -187,12 +186,10 @@ impl ClusterHandle {
     }
 
     async fn report_of<T: DeserializeOwned>(&self, node: NodeId, request: &NodeRequest) -> Result<T, String> {
-        let address = self.address_of(node);
-        let address = address.ok_or("it has no address for other nodes")?;
-        let request = serde_json::to_vec(request).map_err(|error| error.to_string())?;
-        let response = self.peers().ask_node(&address, Some(node), (&request, &[]), REPORT_TIMEOUT).await;
-        let response = response.map_err(|error| error.to_string())?;
-        decode(node, &address, &response).map_err(|error| error.to_string())
+        let (Some(quorum), Some(address)) = (self.quorum(), self.address_of(node)) else {
+            return Err("it has no address for other nodes".to_owned());
+        };
+        quorum.proposals.ask((node, &address), request, REPORT_TIMEOUT).await.map_err(|error| error.to_string())
     }
 
     /// Sends a request that may take minutes until the broker has answered it. Returns the default value if the broker is fenced. The request gets a
@@ -202,7 +199,7 @@ impl ClusterHandle {
         node: NodeId,
         request: &PluginRequest,
     ) -> Result<T, PluginError> {
-        let text = serde_json::to_vec(&NodeRequest::Plugins(request.clone())).map_err(PluginError::failed)?;
+        let request = NodeRequest::Plugins(request.clone());
         let began = Instant::now();
         loop {
             let image = self.image();
@@ -210,7 +207,7 @@ impl ClusterHandle {
             let (epoch, Some(address)) = (broker.epoch, self.address_of(node)) else { return Ok(T::default()) };
             let asked = async {
                 let connection = self.peers().connect_now(&address, Some(node), CONNECT_TIMEOUT).await?;
-                decode(node, &address, &connection.ask_node(&text, &[], PLUGIN_TIMEOUT).await?)
+                ask_over(&connection, &address, &request, PLUGIN_TIMEOUT).await
             };
             let is_gone = |broker: Option<&Arc<Broker>>| broker.is_none_or(|it| it.fenced || it.epoch != epoch);
             let mut images = self.watch();

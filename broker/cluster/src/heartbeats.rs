@@ -4,7 +4,7 @@
 
 use super::links::Sender;
 use super::messages::{Heartbeat, HeartbeatResponse, NodeRequest, max_level};
-use super::network::{CallError, decode};
+use super::network::{CallError, ask_over};
 use super::quorum::Quorum;
 use millrace_metadata::BrokerEpoch;
 use millrace_model::NodeId;
@@ -150,9 +150,7 @@ impl Quorum {
             process: Some(self.process),
             stored: self.stored.filter(|_| self.known().broker.is_none()),
         };
-        let text = serde_json::to_vec(&NodeRequest::Heartbeat(heartbeat)).unwrap_or_default();
-        let response = connection.ask_node(&text, &[], LIMIT).await?;
-        decode(connection.node(), &target.address, &response)
+        ask_over(connection, &target.address, &NodeRequest::Heartbeat(heartbeat), LIMIT).await
     }
 
     fn take_response(&self, from: NodeId, target: &Target, response: HeartbeatResponse, sent: Instant) {

@@ -94,8 +94,8 @@ pub(super) async fn find_cluster(
 }
 
 async fn ask(peers: &Peers, seed: &str) -> Result<NodeStatus, String> {
-    let request = serde_json::to_vec(&NodeRequest::Status).map_err(|error| error.to_string())?;
-    let text = peers.ask_node(seed, None, (&request, &[]), LIMIT).await.map_err(|error| error.to_string())?;
+    let text = peers.ask_node(seed, None, (&NodeRequest::Status.encode(), &[]), LIMIT).await;
+    let text = text.map_err(|error| error.to_string())?;
     let answer = decode::<NodeStatus>(NodeId::new(-1), seed, &text);
     answer.map_err(|error| match error {
         super::network::CallError::Refused { error: RequestError::NotJoined, .. } => format!("{seed} is starting"),

@@ -42,10 +42,22 @@ pub(super) enum NodeRequest {
     Problems,
 }
 
+impl NodeRequest {
+    /// Returns the text of the request.
+    pub(super) fn encode(&self) -> Vec<u8> {
+        to_json(self)
+    }
+}
+
 /// Encodes a response.
 pub(super) fn encode<T: Serialize>(response: Result<T, RequestError>) -> Vec<u8> {
-    serde_json::to_vec(&response).unwrap_or_else(|error| {
-        tracing::error!(%error, "a response to a node could not be encoded");
+    to_json(&response)
+}
+
+/// The types of the messages always have a JSON form. The other node would refuse the empty text.
+fn to_json(message: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(message).unwrap_or_else(|error| {
+        tracing::error!(%error, "a message to a node could not be encoded");
         Vec::new()
     })
 }

@@ -5,10 +5,9 @@ use super::machine::Published;
 use super::messages::{NodeRequest, RequestError, SnapshotPart};
 use super::types::{Member, Types, Vote};
 use millrace_model::NodeId;
-use millrace_peer::{PeerError, Peers};
+use millrace_peer::{PeerError, Peers, SharedConnection};
 use openraft::error::{
-    Fatal, InstallSnapshotError, NetworkError, PayloadTooLarge, RPCError, RaftError, ReplicationClosed, StreamingError,
-    Unreachable,
+    Fatal, InstallSnapshotError, PayloadTooLarge, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
 };
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
@@ -99,8 +98,7 @@ impl NodeClient {
         request: &NodeRequest,
         limit: Duration,
     ) -> Result<T, CallError> {
-        let text = serde_json::to_vec(request).map_err(|error| malformed(address, &error))?;
-        self.send((node, address), (&text, &[]), limit).await
+        self.send((node, address), (&request.encode(), &[]), limit).await
     }
 
     async fn send<T: DeserializeOwned>(
@@ -112,6 +110,16 @@ impl NodeClient {
         let text = self.peers.ask_node(address, Some(node), request, limit).await?;
         decode(node, address, &text)
     }
+}
+
+/// Sends a request over a connection of the caller to this address, and returns the response.
+pub(super) async fn ask_over<T: DeserializeOwned>(
+    connection: &SharedConnection,
+    address: &str,
+    request: &NodeRequest,
+    limit: Duration,
+) -> Result<T, CallError> {
+    decode(connection.node(), address, &connection.ask_node(&request.encode(), &[], limit).await?)
 }
 
 /// Decodes the response of a node.
@@ -181,10 +189,6 @@ pub(super) fn node_id(raft_id: u64) -> Option<NodeId> {
     i32::try_from(raft_id).ok().map(NodeId::new)
 }
 
-fn encode(request: &NodeRequest) -> Result<Vec<u8>, NetworkError> {
-    serde_json::to_vec(request).map_err(|error| NetworkError::new(&error))
-}
-
 impl RaftNetwork<Types> for Connection {
     async fn append_entries(
         &mut self,
@@ -192,7 +196,7 @@ impl RaftNetwork<Types> for Connection {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, Failure> {
         let (entries, vote) = (rpc.entries.len(), rpc.vote);
-        let text = encode(&NodeRequest::Append(rpc))?;
+        let text = NodeRequest::Append(rpc).encode();
         if text.len() > LARGEST_APPEND && entries > 1 {
             return Err(PayloadTooLarge::new_entries_hint((entries / 2) as u64).into());
         }
@@ -212,7 +216,7 @@ impl RaftNetwork<Types> for Connection {
 
     async fn vote(&mut self, rpc: VoteRequest<u64>, option: RPCOption) -> Result<VoteResponse<u64>, Failure> {
         let sent = rpc.vote;
-        let text = encode(&NodeRequest::Vote(rpc))?;
+        let text = NodeRequest::Vote(rpc).encode();
         let response: VoteResponse<u64> = self.send(&text, &[], option.hard_ttl()).await?;
         check_term(response.vote, &sent)?;
         Ok(response)
@@ -259,7 +263,7 @@ impl Connection {
             let data = bytes.get(offset..bytes.len().min(offset + SNAPSHOT_PART)).unwrap_or_default();
             let (meta, done) = (snapshot.meta.clone(), part + 1 == parts);
             let request = NodeRequest::Snapshot(SnapshotPart { vote, meta, offset: offset as u64, done });
-            let text = encode(&request)?;
+            let text = request.encode();
             highest = check_term(self.send(&text, data, limit).await?, &vote)?;
             if highest > vote {
                 break;

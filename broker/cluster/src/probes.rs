@@ -6,7 +6,7 @@
 use super::handle::ClusterHandle;
 use super::links::{Answer, ClockOffset, Probed};
 use super::messages::{NodeRequest, ProbeResponse, RequestError};
-use super::network::{CallError, decode, node_id};
+use super::network::{CallError, ask_over, node_id};
 use super::quorum::Quorum;
 use super::types::Member;
 use millrace_model::NodeId;
@@ -128,9 +128,9 @@ impl Prober {
             Some(connected) => connected,
             None => self.connect(stored.clone()).await?,
         };
-        let (text, sent) = (serde_json::to_vec(&NodeRequest::Probe).unwrap_or_default(), Instant::now());
-        let text = connected.connection.ask_node(&text, &[], LIMIT).await?;
-        let response = match decode::<ProbeResponse>(self.node, &connected.address, &text) {
+        let sent = Instant::now();
+        let asked = ask_over::<ProbeResponse>(&connected.connection, &connected.address, &NodeRequest::Probe, LIMIT);
+        let response = match asked.await {
             // An earlier release does not know the request.
             Err(CallError::Refused { error: RequestError::Invalid { .. }, .. }) => None,
             response => Some(response?),
