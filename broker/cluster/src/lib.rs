@@ -69,7 +69,7 @@ mod tests;
 
 pub use error::{ClusterError, JoinError, ProposeError};
 pub use handle::ClusterHandle;
-pub use id::{base64url, new_cluster_id};
+pub use id::new_cluster_id;
 pub use links::ClockOffset;
 pub use messages::{PluginError, PluginErrorKind, VoterChange};
 pub use node_plugins::NodePlugins;

@@ -1,5 +1,6 @@
 //! Sizes, durations and dates as text, such as `16MiB` and `20ms`.
 
+use chrono::NaiveDate;
 use std::time::Duration;
 
 /// Parses a number of bytes, optionally with one of the units B, KB, KiB, MB, MiB, GB and GiB.
@@ -48,24 +49,9 @@ pub fn date(text: &str) -> Option<i64> {
         [hour, minute, second] => (hour, minute, second),
         _ => return None,
     };
-    let length = match month {
-        2 if year % 4 == 0 && (year % 100 != 0 || year % 400 == 0) => 29,
-        2 => 28,
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    };
-    if !(1970..=9999).contains(&year) || !(1..=12).contains(&month) || !(1..=length).contains(&day) {
-        return None;
-    }
-    if hour > 23 || minute > 59 || second > 59 {
-        return None;
-    }
-    // Years that begin in March have their leap day at the end, and the lengths of their months follow a formula.
-    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let (year, month, day) = (i64::from(year), i64::from(month), i64::from(day));
-    let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 719_469;
-    let seconds = (days * 24 + i64::from(hour)) * 3600 + i64::from(minute) * 60 + i64::from(second);
-    Some(seconds * 1000)
+    let date = NaiveDate::from_ymd_opt(year.into(), month.into(), day.into())?;
+    let time = date.and_hms_opt(hour.into(), minute.into(), second.into())?;
+    (1970..=9999).contains(&year).then(|| time.and_utc().timestamp_millis())
 }
 
 fn numbers(text: &str, separator: char) -> Option<Vec<u16>> {

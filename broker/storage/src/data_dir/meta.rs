@@ -1,6 +1,9 @@
 //! The files that identify a data directory (`meta.properties`) and the topic of a partition's directory
 //! (`partition.metadata`).
 
+use base64::Engine as _;
+use base64::alphabet::URL_SAFE;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use millrace_model::TopicId;
 use std::fmt::Write;
 
@@ -68,36 +71,17 @@ pub(super) fn parse_partition_meta(text: &str) -> Option<TopicId> {
     decode_uuid(field("topic_id")?).filter(|id| *id != TopicId::NIL)
 }
 
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+/// Like Java's decoder, it ignores the four unused bits of the last character.
+const BASE64URL: GeneralPurpose = GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
 /// Encodes an id as Kafka does: in base64url without padding.
 pub fn encode_uuid(id: TopicId) -> String {
-    // 128 bits and four zero bits are 22 characters of six bits.
-    let mut bits = id.get().as_u128();
-    let mut letters = [0; 22];
-    let last = (bits & 3) << 4;
-    bits >>= 2;
-    for (i, letter) in letters.iter_mut().rev().enumerate() {
-        let six = if i == 0 { last } else { bits & 63 };
-        if i > 0 {
-            bits >>= 6;
-        }
-        *letter = usize::try_from(six).ok().and_then(|six| ALPHABET.get(six)).copied().unwrap_or(b'A');
-    }
-    letters.iter().copied().map(char::from).collect()
+    BASE64URL.encode(id.get())
 }
 
 /// Decodes the text of [`encode_uuid`].
 pub fn decode_uuid(text: &str) -> Option<TopicId> {
-    if text.len() != 22 {
-        return None;
-    }
-    let mut bits = 0_u128;
-    for (i, letter) in text.bytes().enumerate() {
-        let six = ALPHABET.iter().position(|other| *other == letter)? as u128;
-        bits = if i < 21 { bits << 6 | six } else { bits << 2 | six >> 4 };
-    }
-    Some(TopicId::new(uuid::Uuid::from_u128(bits)))
+    uuid::Uuid::from_slice(&BASE64URL.decode(text).ok()?).ok().map(TopicId::new)
 }
 
 #[cfg(test)]
@@ -112,7 +96,14 @@ mod tests {
         let odd = TopicId::new(uuid::Uuid::from_u128(u128::MAX));
         assert_eq!(encode_uuid(odd), "_____________________w");
         assert_eq!(decode_uuid(&encode_uuid(odd)), Some(odd));
-        for broken in ["", "dGVzdC1pZC0xMjM0NTY3O", "dGVzdC1pZC0xMjM0NTY3O+", "dGVzdC1pZC0xMjM0NTY3OAA"] {
+        assert_eq!(decode_uuid("______________________"), Some(odd));
+        for broken in [
+            "",
+            "dGVzdC1pZC0xMjM0NTY3O",
+            "dGVzdC1pZC0xMjM0NTY3O+",
+            "dGVzdC1pZC0xMjM0NTY3OAA",
+            "dGVzdC1pZC0xMjM0NTY3OA==",
+        ] {
             assert_eq!(decode_uuid(broken), None);
         }
     }

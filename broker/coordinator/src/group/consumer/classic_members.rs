@@ -16,13 +16,14 @@ use crate::group::machine::{Action, GroupAppend, GroupMachine, GroupStep, Now, R
 use crate::group::records::{ClassicSide, ConsumerMemberValue, ConsumerRecord, GroupRecord, MemberState};
 use crate::group::timers::{Due, Key};
 use crate::group::types::{GroupError, Heartbeat, JoinGroup, Joined, SyncGroup, Synced};
-use millrace_cluster::base64url;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use std::borrow::Cow;
 use std::sync::Arc;
 
 impl GroupMachine {
     pub(in crate::group) fn join_consumer_group(&mut self, token: Token, join: JoinGroup, now: Now) -> GroupStep {
-        let id = if join.member_id.is_empty() { base64url(join.fresh.as_bytes()) } else { join.member_id.clone() };
+        let id = if join.member_id.is_empty() { URL_SAFE_NO_PAD.encode(join.fresh) } else { join.member_id.clone() };
         self.join_as_classic(token, &id, &join, now).unwrap_or_else(|error| GroupStep::reply(token, refuse(error, "")))
     }
 
