@@ -84,7 +84,7 @@ impl Operator {
             let Some(view) = self.newest() else { continue };
             let Some(commands) = next(&view.cluster.image()) else {
                 // The nodes with newer metadata may be down.
-                let confirmed = timeout(10 * PAUSE, view.cluster.propose(Command::All(Vec::new()))).await;
+                let confirmed = timeout(10 * PAUSE, view.cluster.propose(Command::BARRIER)).await;
                 if matches!(confirmed, Ok(Ok(_))) && next(&view.cluster.image()).is_none() {
                     return;
                 }

@@ -690,7 +690,7 @@ async fn a_forwarded_proposal_ends_when_its_controller_is_elected_again_after_a_
     let (lost, _controller) =
         tokio::join!(biased; observer.cluster.propose(Command::SetClusterConfig { set, replace: false }), restart);
     assert!(matches!(lost, Err(ProposeError::Unknown { .. })), "{lost:?}");
-    observer.cluster.propose(Command::All(Vec::new())).await.unwrap();
+    observer.cluster.propose(Command::BARRIER).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

@@ -173,8 +173,7 @@ impl Control {
             if asked.is_empty() || !failed.is_empty() {
                 return failed;
             }
-            // After an empty command, the image has all earlier ones.
-            if self.metadata.propose(Command::All(Vec::new())).await.is_err() || leaders() == asked {
+            if self.metadata.propose(Command::BARRIER).await.is_err() || leaders() == asked {
                 return failed;
             }
         }

@@ -76,7 +76,7 @@ async fn a_plugin_that_begins_now_is_confirmed_again_if_a_leader_has_changed() {
     let (id, image) = (NodeId::new(1), port.metadata.image());
     let broker = millrace_metadata::BrokerEpoch { id, epoch: image.broker(id).unwrap().epoch };
     let failure = Command::FenceBrokers { brokers: vec![broker] };
-    for (meanwhile, confirmations) in [(Command::All(Vec::new()), 1), (failure, 2)] {
+    for (meanwhile, confirmations) in [(Command::BARRIER, 1), (failure, 2)] {
         *port.store.meanwhile.lock().unwrap() = Some((Arc::clone(&port.metadata), meanwhile));
         assert_eq!(port.post("/v1/apply", &files, Vec::new()).await.0, 200);
         assert_eq!(std::mem::take(&mut *port.store.awaited.lock().unwrap()).len(), confirmations * files.len());

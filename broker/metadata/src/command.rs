@@ -245,6 +245,9 @@ pub enum Command {
 }
 
 impl Command {
+    /// Changes nothing. Once its proposal is answered, the image of the proposer has all earlier commands.
+    pub const BARRIER: Self = Self::All(Vec::new());
+
     /// Returns true if partitions may be unavailable until the command is applied.
     pub const fn is_urgent(&self) -> bool {
         matches!(self, Self::FenceBrokers { .. } | Self::AlterPartitions { .. } | Self::ReportLogEnds { .. })

@@ -121,8 +121,7 @@ impl PositionKey {
 
     /// Returns true if the controller confirms the leader epoch. A position can have a higher one after the metadata was recovered from an old copy.
     async fn is_of_current_leader(&self, parts: &Parts) -> bool {
-        // After an empty command, the image has all earlier ones.
-        parts.cluster.propose(Command::All(Vec::new())).await.is_ok()
+        parts.cluster.propose(Command::BARRIER).await.is_ok()
             && (parts.cluster.image().topic(&self.topic))
                 .and_then(|topic| topic.partition(PartitionId::new(self.partition)))
                 .is_some_and(|partition| partition.leader_epoch == self.epoch)

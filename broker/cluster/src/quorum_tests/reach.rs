@@ -118,7 +118,7 @@ async fn a_node_that_cannot_be_reached_is_fenced_and_knows_it_also_the_controlle
         let cluster = victim.cluster.clone();
         let proposing = tokio::spawn(async move {
             loop {
-                drop(cluster.propose(Command::All(Vec::new())).await);
+                drop(cluster.propose(Command::BARRIER).await);
                 tokio::time::sleep(SECOND / 10).await;
             }
         });

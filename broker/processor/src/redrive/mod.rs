@@ -69,7 +69,7 @@ async fn redrive(parts: &Arc<Parts>, topic: &Topic, request: &RedriveRequest) ->
     // A new epoch aborts an open transaction, and is granted only when the markers of the last one are written.
     drop(patiently(|| Producer::begin(Arc::clone(parts), &id)).await);
     // New metadata makes tasks look into their inboxes at once.
-    drop(parts.cluster.propose(Command::All(Vec::new())).await);
+    drop(parts.cluster.propose(Command::BARRIER).await);
     let sent = report.records;
     outcome
         .map(|()| report)
