@@ -6,7 +6,7 @@ use millrace_protocol::Request;
 use std::time::Duration;
 
 /// Sends a request to a node and returns the response, or why there is none.
-pub(super) async fn ask<R: Request>(
+pub(super) async fn ask<R: Request + Sync>(
     cluster: &ClusterHandle,
     node: NodeId,
     request: &R,

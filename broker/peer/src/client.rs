@@ -1,14 +1,13 @@
-//! A small Kafka client: a connection to a broker, with requests and responses in order.
-//!
-//! The broker uses it for its own requests, for example those of the quickstart and of a replica that fetches.
+//! A connection to any Kafka broker for one user, with requests and responses in order.
 
 use super::error::PeerError;
 use super::frames::{Frames, LARGEST_RESPONSE};
 use super::introduction::Welcome;
+use super::request::{AnyRequest, RawResponse, newest_version};
 use bytes::{Bytes, BytesMut};
 use millrace_protocol::message::{common_versions, decode_response, encode_request};
 use millrace_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
-use millrace_protocol::{ErrorCode, Request, StrBytes};
+use millrace_protocol::{ApiKey, ErrorCode, Request, StrBytes};
 use std::collections::BTreeMap;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, ToSocketAddrs};
@@ -86,7 +85,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     /// # Errors
     /// Fails with [`PeerError::Version`] if there is none.
     pub fn version<R: Request>(&self) -> Result<i16, PeerError> {
-        newest_version::<R>(&self.served)
+        newest_version(R::KEY, common_versions::<R>(), &self.served)
+    }
+
+    /// Sends a request in no newer version than this one from now on.
+    pub fn limit_version(&mut self, key: ApiKey, newest: i16) {
+        self.served.entry(key.code()).and_modify(|(_, max)| *max = newest.min(*max));
     }
 
     /// Sends a request in the newest common version.
@@ -103,9 +107,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     /// # Errors
     /// Fails if the request cannot be encoded or sent.
     pub async fn send_version<R: Request>(&mut self, version: i16, request: &R) -> Result<Sent<R>, PeerError> {
-        let correlation = self.next;
-        self.next = self.next.wrapping_add(1);
-        let mut out = BytesMut::new();
+        let (correlation, mut out) = (self.correlation(), BytesMut::new());
         encode_request(&mut out, version, correlation, &self.client_id, request)?;
         self.stream.write_all(&out).await.map_err(PeerError::io("send"))?;
         Ok(Sent { correlation, version, request: std::marker::PhantomData })
@@ -137,16 +139,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         self.receive(sent).await
     }
 
+    /// Like [`Peer::ask`], for a request of any type.
+    pub async fn exchange(&mut self, request: &dyn AnyRequest) -> Result<RawResponse, PeerError> {
+        let version = newest_version(request.key(), request.versions(), &self.served)?;
+        let correlation = self.correlation();
+        let frame = request.frame(version, correlation, &self.client_id)?;
+        self.stream.write_all(&frame).await.map_err(PeerError::io("send"))?;
+        Ok(RawResponse { frame: self.frame().await?, version, correlation })
+    }
+
+    const fn correlation(&mut self) -> i32 {
+        let correlation = self.next;
+        self.next = correlation.wrapping_add(1);
+        correlation
+    }
+
     async fn frame(&mut self) -> Result<Bytes, PeerError> {
         self.input.next(&mut self.stream).await
     }
-}
-
-/// Returns the newest version of a request that this build and a broker with these versions support.
-pub(super) fn newest_version<R: Request>(served: &BTreeMap<i16, (i16, i16)>) -> Result<i16, PeerError> {
-    let none = || PeerError::Version { key: R::KEY };
-    let ours = common_versions::<R>().ok_or_else(none)?;
-    let (min, max) = *served.get(&R::KEY).ok_or_else(none)?;
-    let version = max.min(ours.max);
-    if version >= min.max(ours.min) { Ok(version) } else { Err(none()) }
 }

@@ -39,6 +39,12 @@ pub enum PeerError {
         /// The address.
         address: String,
     },
+    /// All connections that the pool may open to the node are in use.
+    #[error("{address} has too many requests of this node in progress")]
+    Busy {
+        /// The address.
+        address: String,
+    },
     /// The connection was closed before the response arrived.
     #[error("the connection was closed before the response arrived: {reason}")]
     Closed {
@@ -108,6 +114,7 @@ impl PeerError {
             Self::Unreachable { .. }
                 | Self::Unresolved { .. }
                 | Self::Starting { .. }
+                | Self::Busy { .. }
                 | Self::Closed { sent: false, .. }
                 | Self::Encode(_)
                 | Self::Version { .. }

@@ -1,7 +1,7 @@
-//! The home of outbound connections: a small Kafka client, and the connections between the nodes of a cluster.
+//! The home of outbound connections: a connection to any Kafka broker, and the connections between the nodes of a cluster.
 //!
 //! ```text
-//! Peers::ask ─▶ the pool: a few connections to each address, each used by many requests at once
+//! Peers::ask ─▶ the pool: a connection for each request in progress (`connections`)
 //!                 └─▶ SharedConnection ─▶ Dial: TCP, or the network of a simulation
 //! Peers::connect ─▶ Peer: a connection for one user, for example a replica that fetches
 //! ```
@@ -11,6 +11,7 @@
 //! caller knows whether a request may be sent twice. [`PeerError::is_unsent`] returns true if it was certainly not received.
 
 mod client;
+mod connections;
 mod dial;
 mod error;
 mod frames;
@@ -18,6 +19,7 @@ mod introduction;
 pub mod memory;
 mod names;
 mod pool;
+mod request;
 mod shared;
 #[cfg(test)]
 mod tests;
@@ -28,4 +30,5 @@ pub use error::PeerError;
 pub use frames::LARGEST_RESPONSE;
 pub use introduction::{Introduction, Welcome};
 pub use pool::{Peers, first_success};
+pub use request::{AnyRequest, RawResponse};
 pub use shared::SharedConnection;

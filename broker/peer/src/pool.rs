@@ -1,10 +1,12 @@
-//! The connections of this node to the others: opened when they are needed, shared by requests, opened again after a failure.
+//! The connections of this node to the others: opened when they are needed, and again after a failure.
 
 use super::client::Peer;
+use super::connections::{Connections, Lease, Turn};
 use super::dial::{Dial, PeerStream};
 use super::error::PeerError;
 use super::introduction::{Introduction, Welcome, introduce};
 use super::names::Names;
+use super::request::{AnyRequest, RawResponse};
 use super::shared::SharedConnection;
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -17,9 +19,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The most connections to one address. A request uses a connection without requests if there is one, because a node answers the requests of a
-/// connection one after the other.
-const MOST_CONNECTIONS: usize = 4;
 /// The time after which a failed attempt to connect is repeated. It doubles with every failure.
 const FIRST_BACKOFF: Duration = Duration::from_millis(10);
 const LAST_BACKOFF: Duration = Duration::from_millis(250);
@@ -50,7 +49,7 @@ struct State {
 
 #[derive(Debug, Default)]
 struct Address {
-    open: Vec<SharedConnection>,
+    connections: Option<Arc<Connections>>,
     /// The backoff after the last failure, and when it ends.
     backoff: Option<(Duration, Instant)>,
 }
@@ -66,7 +65,7 @@ impl Peers {
         Self { shared: Arc::new(Shared { dial, names, state }) }
     }
 
-    /// Returns a pool for the same nodes with connections of its own. Its requests never wait behind those of this pool.
+    /// Returns a pool for the same nodes with connections, limits and backoffs of its own.
     #[must_use]
     pub fn separate(&self) -> Self {
         Self::with_names(
@@ -89,15 +88,25 @@ impl Peers {
     ///
     /// # Errors
     /// Fails if the node cannot be reached, the limit passes, or the request or the response cannot be converted.
-    pub async fn ask<R: Request>(
+    pub async fn ask<R: Request + Sync>(
         &self,
-        (node, address): (NodeId, &str),
+        to: (NodeId, &str),
         request: &R,
         limit: Duration,
     ) -> Result<R::Response, PeerError> {
+        Ok(self.exchange(to, request, limit).await?.decode::<R>()?)
+    }
+
+    /// Like [`Self::ask`], for a request of any type.
+    pub async fn exchange(
+        &self,
+        (node, address): (NodeId, &str),
+        request: &dyn AnyRequest,
+        limit: Duration,
+    ) -> Result<RawResponse, PeerError> {
         let deadline = Instant::now() + limit;
-        let connection = self.connection(address, Some(node), limit).await?;
-        connection.ask(request, deadline - Instant::now()).await
+        let lease = self.lease(address, Some(node), limit).await?;
+        lease.connection().exchange(request, deadline - Instant::now()).await
     }
 
     /// Sends a request of [`ApiKey::Node`](millrace_protocol::ApiKey::Node), and returns the text of the response. `node` is `None` only for a
@@ -113,8 +122,8 @@ impl Peers {
         limit: Duration,
     ) -> Result<Bytes, PeerError> {
         let deadline = Instant::now() + limit;
-        let connection = self.connection(address, node, limit).await?;
-        connection.ask_node(text, data, deadline - Instant::now()).await
+        let lease = self.lease(address, node, limit).await?;
+        lease.connection().ask_node(text, data, deadline - Instant::now()).await
     }
 
     /// Opens a connection for one user.
@@ -147,39 +156,27 @@ impl Peers {
         Some(PeerError::Unresolved { address: address.to_owned(), reason })
     }
 
-    /// Returns a connection of the pool, or opens one.
-    async fn connection(
-        &self,
-        address: &str,
-        node: Option<NodeId>,
-        limit: Duration,
-    ) -> Result<SharedConnection, PeerError> {
-        let deadline = Instant::now() + limit;
-        if let Some(connection) = self.free_connection(address, node) {
-            return Ok(connection);
+    /// Leases a free connection of the pool, or a new one.
+    async fn lease(&self, address: &str, node: Option<NodeId>, limit: Duration) -> Result<Lease, PeerError> {
+        let (deadline, pool) = (Instant::now() + limit, self.connections(address, node));
+        if let Some(lease) = pool.lease() {
+            return Ok(lease);
         }
         self.back_off(address, node, limit).await?;
-        // Another request may have opened a connection meanwhile.
-        if let Some(connection) = self.free_connection(address, node) {
-            return Ok(connection);
+        let deadline = deadline.min(Instant::now() + CONNECT_TIMEOUT);
+        match tokio::time::timeout_at(deadline, pool.turn()).await {
+            Ok(Turn::Reuse(lease)) => Ok(lease),
+            Ok(Turn::Open(_permit)) => {
+                pool.add(address, self.connect_now(address, node, deadline - Instant::now())).await
+            }
+            Err(_) => Err(unreachable(address, io::ErrorKind::TimedOut.into())),
         }
-        let (stream, welcome) = self.open(address, node, deadline - Instant::now()).await?;
-        let connection = SharedConnection::new(stream, welcome);
-        let mut state = self.state();
-        let open = &mut state.addresses.entry((address.to_owned(), node)).or_default().open;
-        if open.len() < MOST_CONNECTIONS {
-            open.push(connection.clone());
-        }
-        Ok(connection)
     }
 
-    /// Returns the connection with the fewest requests, unless another one should be opened.
-    fn free_connection(&self, address: &str, node: Option<NodeId>) -> Option<SharedConnection> {
+    fn connections(&self, address: &str, node: Option<NodeId>) -> Arc<Connections> {
         let mut state = self.state();
-        let open = &mut state.addresses.get_mut(&(address.to_owned(), node))?.open;
-        open.retain(|connection| !connection.is_closed());
-        let best = open.iter().min_by_key(|connection| connection.unanswered())?;
-        (best.unanswered() == 0 || open.len() >= MOST_CONNECTIONS).then(|| best.clone())
+        let connections = &mut state.addresses.entry((address.to_owned(), node)).or_default().connections;
+        Arc::clone(connections.get_or_insert_with(Connections::new))
     }
 
     /// Waits until the backoff after the last failure is over.

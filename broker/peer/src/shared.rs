@@ -3,15 +3,14 @@
 //! A request whose deadline passes closes the connection, because all responses behind it would be as late. A caller that stops waiting does not
 //! disturb the others.
 
-use super::client::newest_version;
 use super::dial::PeerStream;
 use super::error::PeerError;
 use super::frames::Frames;
 use super::introduction::Welcome;
+use super::request::{AnyRequest, RawResponse, newest_version};
 use bytes::{Bytes, BytesMut};
 use millrace_model::NodeId;
-use millrace_protocol::message::{decode_response, encode_request};
-use millrace_protocol::{Request, node};
+use millrace_protocol::node;
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::atomic::{AtomicI32, AtomicUsize, Ordering};
@@ -81,12 +80,11 @@ impl SharedConnection {
     ///
     /// # Errors
     /// Fails if the connection fails, the limit passes, or the request or the response cannot be converted.
-    pub async fn ask<R: Request>(&self, request: &R, limit: Duration) -> Result<R::Response, PeerError> {
-        let version = newest_version::<R>(&self.inner.welcome.versions)?;
+    pub(super) async fn exchange(&self, request: &dyn AnyRequest, limit: Duration) -> Result<RawResponse, PeerError> {
+        let version = newest_version(request.key(), request.versions(), &self.inner.welcome.versions)?;
         let correlation = self.correlation();
-        let mut frame = BytesMut::new();
-        encode_request(&mut frame, version, correlation, "millrace", request)?;
-        Ok(decode_response::<R>(self.exchange(frame, limit).await?, version, correlation)?)
+        let frame = self.round_trip(request.frame(version, correlation, "millrace")?, limit).await?;
+        Ok(RawResponse { frame, version, correlation })
     }
 
     /// Sends a request of [`ApiKey::Node`](millrace_protocol::ApiKey::Node), and returns the text of the response.
@@ -96,14 +94,14 @@ impl SharedConnection {
     pub async fn ask_node(&self, text: &[u8], data: &[u8], limit: Duration) -> Result<Bytes, PeerError> {
         let correlation = self.correlation();
         let frame = node::encode_request(correlation, text, data)?;
-        Ok(node::response_text(self.exchange(frame, limit).await?, correlation)?)
+        Ok(node::response_text(self.round_trip(frame, limit).await?, correlation)?)
     }
 
     fn correlation(&self) -> i32 {
         self.inner.next.fetch_add(1, Ordering::Relaxed)
     }
 
-    async fn exchange(&self, frame: BytesMut, limit: Duration) -> Result<Bytes, PeerError> {
+    async fn round_trip(&self, frame: BytesMut, limit: Duration) -> Result<Bytes, PeerError> {
         let (response, received) = oneshot::channel();
         self.inner.unanswered.fetch_add(1, Ordering::Relaxed);
         self.inner
