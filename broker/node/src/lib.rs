@@ -27,6 +27,7 @@ pub use seams::{Seams, new_runtime};
 use futures::future::join_all;
 use metadata::AppliedMetadata;
 use millrace_access::Caller;
+use millrace_client::Client;
 use millrace_cluster::{ClusterHandle, NodePlugins, NodeRequests, ProposeError, move_changelogs, spread_replicas};
 use millrace_config::kafka_keys::{BrokerKeys, BrokerSettings, TopicSettings};
 use millrace_config::{HostPort, NodeOptions};
@@ -200,8 +201,6 @@ impl Node {
         let parts = millrace_processor::Parts {
             cluster: cluster.clone(),
             partitions: partitions.clone(),
-            groups: groups.clone(),
-            transactions: transactions.clone(),
             plugins: plugins.clone(),
             keys: options.keys.clone(),
             clock: Arc::clone(&seams.clock),
@@ -212,7 +211,12 @@ impl Node {
                 options.data_dir.join(PLUGINS_DIR).join("state"),
                 options.plugins.state.of_partition,
             ),
-            brokers: millrace_processor::Brokers::new(cluster.clone(), Arc::<KafkaApi>::clone(&service)),
+            // The requests of the cluster itself do not share their limit of connections with those of plugins.
+            client: Client::of_node(
+                Arc::<KafkaApi>::clone(&service),
+                cluster.peers().separate(),
+                Caller::Node(options.node_id),
+            ),
             metrics: Metrics::clone(&metrics),
         };
         let positions = Positions::default();

@@ -11,9 +11,9 @@
 
 use super::Parts;
 use super::error::FollowError;
-use super::leaders::{self, Boundary};
 use super::output::{self, Output, OutputBatch};
-use super::producer::Producer;
+use super::reader;
+use millrace_client::{OffsetSpec, Producer};
 use millrace_metadata::{Command, Image, NewPartitions, NewTopic, Placement, Topic};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::RecordView;
@@ -142,12 +142,12 @@ impl StateCopy {
         parts: &Parts,
         topic: &Topic,
         partition: PartitionId,
-        upto: Boundary,
+        upto: OffsetSpec,
         is_wanted: &(dyn Fn(&[u8]) -> bool + Sync),
     ) -> Result<Range<Offset>, FollowError> {
-        let end = leaders::offset(parts, topic, partition, upto).await?;
+        let end = parts.client.offset(topic, partition, upto).await?;
         if self.topic != topic.id || self.next > end || self.complete_at.elapsed() > STALE {
-            let next = leaders::offset(parts, topic, partition, Boundary::LogStart).await?;
+            let next = parts.client.offset(topic, partition, OffsetSpec::LogStart).await?;
             *self = Self { topic: topic.id, next, ..Self::new(self.limit) };
         }
         let (from, mut reported) = (self.next, Instant::now());
@@ -155,7 +155,7 @@ impl StateCopy {
             if self.state.bytes() > 2 * self.limit + SLACK {
                 return Err(FollowError::new(format!("the state in {} exceeds its limit; raise `state`", topic.name)));
             }
-            let chunk = leaders::read(parts, topic, partition, self.next..end).await?;
+            let chunk = reader::read(parts, topic, partition, self.next..end).await?;
             let mut changes = Vec::new();
             chunk.for_each(|record| {
                 if record.key() == Some(CHECKPOINT) {
@@ -206,7 +206,7 @@ impl Changelog {
         position: Option<Offset>,
     ) -> Result<Self, FollowError> {
         let began = Instant::now();
-        let read = copy.catch_up(parts, &topic, partition, Boundary::HighWatermark, &|_| true).await?;
+        let read = copy.catch_up(parts, &topic, partition, OffsetSpec::HighWatermark, &|_| true).await?;
         let (StateCopy { state, checkpoint, .. }, name) =
             (std::mem::replace(copy, StateCopy::new(copy.limit)), &topic.name);
         tracing::info!(
@@ -246,7 +246,7 @@ impl Changelog {
             encode(changes, checkpoint, now, topic, partition).map(|batches| (batches, checkpoint.is_some()))
         };
         let (batches, is_last) = parts.compute(take).await??;
-        if let Some(refused) = producer.produce(batches).await?.first() {
+        if let Some(refused) = output::produce(parts, producer, batches).await?.first() {
             return Err(FollowError::new(format!("the state cannot be stored: {}", refused.reason)));
         }
         Ok(is_last)

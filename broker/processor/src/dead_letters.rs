@@ -4,22 +4,21 @@
 //!
 //! At the stage follow, the task writes them in its transaction. At the stage produce, [`ProduceStageWriter`] does so without one.
 
+use super::Parts;
 use super::error::FollowError;
 use super::marks::{ATTACHMENT_HEADER, AttachmentMark, BATCH_HEADER, BatchMark};
-use super::output::{NewRecord, Output};
-use super::producer::{addressed, refusal};
-use super::{Brokers, Parts};
+use super::output::{NewRecord, Output, Refusal, not_accepted};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use millrace_client::{Acks, ClientError, PartitionRef};
 use millrace_metadata::{PluginReference, Stage};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::record::{RecordView, Records};
 use millrace_model::validate::DECOMPRESSED_LIMIT;
-use millrace_model::{Batch, Compression, Offset, PartitionId, Timestamp, TopicPartition, rewrite};
+use millrace_model::{Batch, Compression, Offset, PartitionId, Timestamp, rewrite};
 use millrace_partition::RecordRejection;
 use millrace_plugins::{DeadLetterError, DeadLetterWriter, DeadLetters};
-use millrace_protocol::messages::ProduceRequest;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
@@ -27,8 +26,6 @@ use tokio::sync::Semaphore;
 const MOST_BYTES: usize = 64 << 20;
 /// The bytes that the headers add to a letter, roughly.
 const HEADER_BYTES: usize = 500;
-/// How long a leader waits for the in-sync replicas of the dead-letter topic.
-const TIMEOUT_MS: i32 = 8_000;
 /// The offset in the letter of a record that was never stored.
 const NO_OFFSET: &str = "-1";
 
@@ -126,22 +123,22 @@ pub(super) fn collect(
 }
 
 /// Writes the dead letters of the stage produce, to the partition with the number of their source, modulo the number of partitions.
+///
+/// A letter never waits for a batch that waits for it, because each request of the client has a connection for itself.
 #[derive(Debug)]
 pub(super) struct ProduceStageWriter {
     parts: Arc<Parts>,
-    /// On shared connections, a letter could wait behind a batch that waits for another letter.
-    brokers: Brokers,
     /// Permits for the bytes that headers add to the letters of all batches.
     memory: Semaphore,
 }
 
 impl ProduceStageWriter {
     pub fn new(parts: Arc<Parts>) -> Self {
-        Self { brokers: parts.brokers.separate(), parts, memory: Semaphore::new(MOST_BYTES) }
+        Self { parts, memory: Semaphore::new(MOST_BYTES) }
     }
 
     async fn send(&self, letters: DeadLetters) -> Result<(), DeadLetterError> {
-        let Self { parts, brokers, .. } = self;
+        let parts = &self.parts;
         let (image, topic) = (parts.cluster.image(), letters.topic.clone());
         // `apply` refuses this, but two changes through different nodes do not see each other.
         if image.topic(&topic).is_some_and(|it| it.attachments.iter().any(|it| it.stage == Stage::Produce)) {
@@ -149,8 +146,8 @@ impl ProduceStageWriter {
         }
         let keys = parts.keys.with_dynamic(image.cluster_config(), image.broker_config(parts.cluster.node_id()));
         let output = Output::find(&topic, &image, &keys)?;
-        let partition = PartitionId::new(letters.context.partition.get() % output.partitions.max(1));
-        let at = TopicPartition { topic: output.topic, partition };
+        let index = PartitionId::new(letters.context.partition.get() % output.partitions.max(1));
+        let partition = PartitionRef { topic: topic.as_str().into(), topic_id: output.topic, index };
         let source = image.locate(&letters.context.topic, letters.context.partition);
         let (source, log) = source
             .and_then(|source| Some((source, parts.partitions.get(source)?)))
@@ -158,14 +155,12 @@ impl ProduceStageWriter {
         let mark = BatchMark::new(source.topic, log.reader().end_offset(), letters.batch.header());
         let batches = parts.compute(move || in_batches(&letters, mark, output.batch_bytes())).await?;
         for batch in batches.map_err(|error| DeadLetterError::Refused(error.to_string()))? {
-            let (leader, data) = addressed(&image, at, &batch)?;
-            let request =
-                ProduceRequest::default().with_acks(-1).with_timeout_ms(TIMEOUT_MS).with_topic_data(vec![data]);
-            let answer = brokers.ask(leader, &request).await?.responses.into_iter().next();
-            let answer = answer.and_then(|topic| topic.partition_responses.into_iter().next());
-            let answer = answer.ok_or_else(|| FollowError::new("the response to Produce has no partition"))?;
-            if let Some(refused) = refusal(&topic, answer)? {
-                return Err(DeadLetterError::Refused(refused.reason));
+            match parts.client.append(&partition, &batch, Acks::ALL).await {
+                Ok(_) => {}
+                Err(ClientError::Refused { response, .. }) if response.is_of_records() => {
+                    return Err(DeadLetterError::Refused(Refusal::new(&topic, &response).reason));
+                }
+                Err(error) => return Err(not_accepted(error).into()),
             }
         }
         Ok(())

@@ -1,5 +1,6 @@
 //! The error of an attachment at the stage follow.
 
+use millrace_client::ClientError;
 use millrace_model::Offset;
 use std::fmt;
 use thiserror::Error;
@@ -22,5 +23,11 @@ impl FollowError {
     pub fn at(self, position: Option<i32>, offsets: &[Offset]) -> Self {
         let position = position.and_then(|position| usize::try_from(position).ok());
         Self { record: position.and_then(|position| offsets.get(position)).copied(), ..self }
+    }
+}
+
+impl From<ClientError> for FollowError {
+    fn from(error: ClientError) -> Self {
+        Self::new(error)
     }
 }

@@ -1,21 +1,18 @@
 //! Appends records that arrive over HTTP. They are one batch with `acks=all`, so they pass the topic's plugins, and all are stored or none.
 
-use super::error::FollowError;
-use super::producer::{addressed, refusal};
-use super::{Parts, Processor};
+use super::Processor;
+use super::output::{Refusal, not_accepted};
 use bytes::Bytes;
+use millrace_client::{Acks, Client, ClientError, PartitionRef};
 use millrace_metadata::{Image, Topic};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
-use millrace_model::{Batch, Offset, PartitionId, TopicPartition, partition_of_key};
+use millrace_model::{Batch, Offset, PartitionId, partition_of_key};
 use millrace_partition::RecordRejection;
 use millrace_protocol::ErrorCode;
-use millrace_protocol::messages::ProduceRequest;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a broker waits for the in-sync replicas.
-const TIMEOUT_MS: i32 = 8_000;
 /// The most bytes of all copies of the key.
 const KEY_BYTES: usize = 8 << 20;
 /// The number of attempts, and the pause between two, while a partition gets another leader.
@@ -34,12 +31,6 @@ pub enum IngestError {
     NotNow(String),
     /// They were not acknowledged, but may be stored nevertheless.
     Unavailable(String),
-}
-
-impl From<FollowError> for IngestError {
-    fn from(error: FollowError) -> Self {
-        Self::Unavailable(error.to_string())
-    }
 }
 
 impl Processor {
@@ -79,7 +70,7 @@ impl Processor {
             .and_then(|()| batch.build())
             .map_err(|error| IngestError::Refused(error.to_string(), Vec::new()))?;
         for _ in 0..ATTEMPTS.0 {
-            if let Some(offset) = append(parts, &topic.name, at, &batch).await? {
+            if let Some(offset) = append(&parts.client, &PartitionRef::of(topic, at.partition), &batch).await? {
                 return Ok((at.partition, offset));
             }
             tokio::time::sleep(ATTEMPTS.1).await;
@@ -107,34 +98,36 @@ fn writable<'a>(image: &'a Image, name: &str) -> Result<&'a Arc<Topic>, IngestEr
 }
 
 /// Returns `None` if the partition has no leader, so that the batch is certainly not stored.
-async fn append(parts: &Parts, topic: &str, at: TopicPartition, batch: &Batch) -> Result<Option<Offset>, IngestError> {
-    let Ok((leader, data)) = addressed(&parts.cluster.image(), at, batch) else { return Ok(None) };
-    let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(TIMEOUT_MS).with_topic_data(vec![data]);
-    let answer =
-        parts.brokers.ask(leader, &request).await?.responses.into_iter().flat_map(|it| it.partition_responses).next();
-    let answer = answer.ok_or_else(|| FollowError::new("the response to Produce has no partition"))?;
-    let message = answer.error_message.as_deref();
-    match ErrorCode::from_code(answer.error_code) {
+async fn append(client: &Client, partition: &PartitionRef, batch: &Batch) -> Result<Option<Offset>, IngestError> {
+    let (topic, error) = match client.append(partition, batch, Acks::ALL).await {
+        Ok(offset) => return Ok(Some(offset)),
+        Err(ClientError::NoLeader { .. }) => return Ok(None),
+        Err(error) => (&partition.topic, error),
+    };
+    let Some(response) = error.response() else { return Err(IngestError::Unavailable(error.to_string())) };
+    Err(match response.code() {
         // The leader has not heard of the topic yet, or has deleted it.
         Some(ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition) => return Ok(None),
         // The topic is no mirror topic here, so its leader has not heard of the promotion yet.
         Some(ErrorCode::InvalidRequest) => {
-            return Err(IngestError::NotNow(format!("the leader of {topic} still takes it for a mirror topic")));
+            IngestError::NotNow(format!("the leader of {topic} still takes it for a mirror topic"))
         }
         // These are checked before the append. Plugins that cannot run have the same code, and a message.
         Some(ErrorCode::NotEnoughReplicas) => {
             let too_few = || format!("the partition of {topic} has fewer in-sync replicas than min.insync.replicas");
-            return Err(IngestError::NotNow(message.map_or_else(too_few, str::to_owned)));
+            IngestError::NotNow(response.message.clone().unwrap_or_else(too_few))
         }
         Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) => {
             let size = batch.bytes().len();
             let reason = format!(
                 "the topic {topic} refuses the records with MESSAGE_TOO_LARGE: they have {size} bytes together; post fewer at a time, or raise its max.message.bytes"
             );
-            return Err(IngestError::Refused(reason, Vec::new()));
+            IngestError::Refused(reason, Vec::new())
         }
-        _ => {}
-    }
-    let offset = Offset::new(answer.base_offset);
-    refusal(topic, answer)?.map_or(Ok(Some(offset)), |it| Err(IngestError::Refused(it.reason, it.records)))
+        _ if response.is_of_records() => {
+            let Refusal { reason, records } = Refusal::new(topic, response);
+            IngestError::Refused(reason, records)
+        }
+        _ => IngestError::Unavailable(not_accepted(error).to_string()),
+    })
 }

@@ -23,8 +23,8 @@
 //! - A task waits for its own plugin, outputs and coordinators only.
 
 mod backoff;
-mod brokers;
 mod changelog;
+mod claim;
 mod connect;
 mod dead_letters;
 mod error;
@@ -32,15 +32,14 @@ mod history;
 mod impact;
 mod ingest;
 mod lag;
-mod leaders;
 mod lineage;
 mod logs;
 mod marks;
 mod output;
 mod portion;
 mod positions;
-mod producer;
 mod progress;
+mod reader;
 mod redrive;
 mod retraction;
 mod source;
@@ -51,7 +50,6 @@ mod timekeeper;
 mod upstream;
 mod watermark;
 
-pub use brokers::{Brokers, LocalBroker};
 pub use changelog::{ENTRY_PREFIX, EXPIRES_HEADER};
 pub use connect::{Checked, ConnectError, ConnectorOffset, Connectors, Described, connector_subject};
 pub use dead_letters::{DEAD_LETTER_HEADERS, OMITTED_HEADER, TIMESTAMP_HEADER};
@@ -62,23 +60,20 @@ pub use logs::PluginLog;
 pub use marks::{BATCH_HEADER, is_without_transaction};
 pub use positions::Positions;
 pub use redrive::{RedriveReport, RedriveRequest, RedriveStop};
-pub use source::AbortedProducers;
 pub use state_file::StateFiles;
 
 use changelog::StateCopy;
+use claim::PositionKey;
 use dead_letters::ProduceStageWriter;
 use error::FollowError;
-use leaders::Boundary;
+use millrace_client::{Client, OffsetSpec};
 use millrace_cluster::ClusterHandle;
 use millrace_config::kafka_keys::BrokerKeys;
-use millrace_coordinator::groups::GroupCoordinator;
-use millrace_coordinator::transactions::TxnCoordinator;
 use millrace_metadata::{Change, Delta, FollowControl, Image, Partition, StartAt, Topic};
 use millrace_metrics::Metrics;
 use millrace_model::{Clock, LeaderEpoch, Offset, PartitionId, Random, TopicId, TopicPartition};
 use millrace_partition::Partitions;
 use millrace_plugins::{DeadLetterWriter, Plugins, StoredValue};
-use producer::PositionKey;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -97,10 +92,6 @@ pub struct Parts {
     pub cluster: ClusterHandle,
     /// The partitions of this node.
     pub partitions: Partitions,
-    /// The group coordinator, which finds the coordinators of groups.
-    pub groups: GroupCoordinator,
-    /// The transaction coordinator, which finds the coordinators of transactional ids.
-    pub transactions: TxnCoordinator,
     /// The plugins of this node.
     pub plugins: Plugins,
     /// The broker's configs, which are the defaults for topics.
@@ -112,7 +103,7 @@ pub struct Parts {
     /// The files of large states.
     pub state_files: Arc<StateFiles>,
     /// Sends requests to all brokers.
-    pub brokers: Brokers,
+    pub client: Client,
     /// Counts the records of connectors.
     pub metrics: Metrics,
 }
@@ -160,7 +151,7 @@ impl Processor {
     /// Returns the offset in each partition at which a plugin would begin now, or `None` if a leader does not answer.
     pub async fn start_offsets(&self, topic: &Topic, from: StartAt) -> Option<Vec<Offset>> {
         let partitions: Vec<_> = topic.numbered().map(|(partition, _)| partition).collect();
-        leaders::starts(&self.parts, topic, &partitions, from).await.ok()
+        reader::starts(&self.parts, topic, &partitions, from).await.ok()
     }
 
     /// Commits a position in the first partition of a topic, as the task of the leader with this epoch would.
@@ -317,7 +308,7 @@ impl Processor {
         most: usize,
     ) -> Result<Vec<(Arc<[u8]>, StoredValue)>, String> {
         let (_turn, mut copy) = (self.reading.lock().await, StateCopy::new(limit));
-        let read = copy.catch_up(&self.parts, changelog, partition, Boundary::LastStable, is_wanted).await;
+        let read = copy.catch_up(&self.parts, changelog, partition, OffsetSpec::LastStable, is_wanted).await;
         read.map_err(|error| error.to_string())?;
         let first = self.parts.compute(move || copy.state.first(most).map_err(FollowError::new)).await;
         first.flatten().map_err(|error| error.to_string())

@@ -6,13 +6,12 @@
 use super::Parts;
 use super::connect::CONNECTOR_SUBJECT;
 use super::error::FollowError;
-use super::producer::{addressed, check};
+use millrace_client::{Acks, PartitionRef};
 use millrace_metadata::{Command, Image, NewTopic, PLUGIN_LOGS, Placement};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{PartitionId, TopicId};
 use millrace_plugin_host::LogLine;
-use millrace_protocol::messages::ProduceRequest;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -75,15 +74,10 @@ async fn write(parts: &Parts, topic: &str, lines: &[LogLine]) -> Result<(), Foll
         create(parts).await?;
     }
     let image = parts.cluster.image();
-    let at =
-        image.locate(PLUGIN_LOGS, PartitionId::new(0)).ok_or_else(|| FollowError::new("the topic does not exist"))?;
-    let (leader, data) = addressed(&image, at, &batch.build().map_err(FollowError::new)?)?;
-    let answer = parts.brokers.ask(leader, &ProduceRequest::default().with_acks(1).with_topic_data(vec![data])).await?;
-    answer
-        .responses
-        .iter()
-        .flat_map(|topic| &topic.partition_responses)
-        .try_for_each(|it| check("Produce", it.error_code))
+    let logs = image.topic(PLUGIN_LOGS).ok_or_else(|| FollowError::new("the topic does not exist"))?;
+    let batch = batch.build().map_err(FollowError::new)?;
+    parts.client.append(&PartitionRef::of(logs, PartitionId::new(0)), &batch, Acks::Leader).await?;
+    Ok(())
 }
 
 async fn create(parts: &Parts) -> Result<(), FollowError> {

@@ -4,7 +4,9 @@
 //! one with the number of its source, modulo the number of partitions. So the records of a source partition stay in order in each partition of an
 //! output.
 
+use super::Parts;
 use super::error::FollowError;
+use millrace_client::{ClientError, ErrorResponse, PartitionRef, Producer, RefusedBatch};
 use millrace_config::kafka_keys::{BrokerKeys, TopicSettings};
 use millrace_metadata::Image;
 use millrace_model::builder::BatchBuilder;
@@ -15,7 +17,9 @@ use millrace_model::validate::DECOMPRESSED_LIMIT;
 use millrace_model::{Batch, BatchHeader, PartitionId, Timestamp, TopicId, TopicPartition, partition_of_key, rewrite};
 use millrace_partition::RecordRejection;
 use millrace_plugins::{Route, RoutePartition};
+use millrace_protocol::ErrorCode;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 /// The most bytes that a record has in addition to its key, value and headers.
 const RECORD_OVERHEAD: usize = 40;
@@ -201,10 +205,68 @@ pub(super) struct Refusal {
     pub records: Vec<RecordRejection>,
 }
 
+impl Refusal {
+    pub fn new(topic: &str, response: &ErrorResponse) -> Self {
+        let reason = |message: &Option<String>| match message {
+            Some(message) => format!("the topic {topic} refuses the record: {message}"),
+            None => {
+                format!("the topic {topic} refuses the record with {}", response.code().map_or("", ErrorCode::name))
+            }
+        };
+        let records = response.records.iter().map(|(index, it)| RecordRejection { index: *index, reason: reason(it) });
+        Self { records: records.collect(), reason: reason(&response.message) }
+    }
+}
+
+/// Returns the error of a produce that may succeed later.
+pub(super) fn not_accepted(error: ClientError) -> FollowError {
+    match error.response().and_then(|response| response.message.as_ref()) {
+        Some(message) => FollowError::new(format!("an output does not accept records now: {message}")),
+        None => error.into(),
+    }
+}
+
+/// Appends batches as part of the producer's transaction, those of a partition in order. Returns the records that the
+/// partitions refuse for good. All others are appended.
+pub(super) async fn produce(
+    parts: &Parts,
+    producer: &mut Producer,
+    mut batches: Vec<OutputBatch>,
+) -> Result<Vec<RecordRejection>, FollowError> {
+    let mut refused = Vec::new();
+    while !batches.is_empty() {
+        // A request has one batch for each partition.
+        let (image, mut first, mut later) = (parts.cluster.image(), BTreeMap::new(), Vec::new());
+        for batch in std::mem::take(&mut batches) {
+            match first.entry(batch.at) {
+                Entry::Vacant(entry) => drop(entry.insert(batch)),
+                Entry::Occupied(_) => later.push(batch),
+            }
+        }
+        let (mut sent, mut origins) = (Vec::new(), Vec::new());
+        for OutputBatch { at, batch, sources } in first.into_values() {
+            let topic = image.topic_by_id(at.topic);
+            let topic = topic.ok_or_else(|| FollowError::new("a partition of the output has no leader"))?;
+            sent.push((PartitionRef::of(topic, at.partition), batch));
+            origins.push((topic, at, sources));
+        }
+        let outcomes = producer.send(sent).await.map_err(not_accepted)?;
+        for ((topic, at, sources), outcome) in origins.into_iter().zip(outcomes) {
+            let Err(RefusedBatch { batch, response }) = outcome else { continue };
+            let (batch, refusal) = (OutputBatch { at, batch, sources }, Refusal::new(&topic.name, &response));
+            let (records, others) = parts.compute(move || batch.without_refused(refusal)).await??;
+            refused.extend(records);
+            batches.extend(others);
+        }
+        batches.append(&mut later);
+    }
+    Ok(refused)
+}
+
 impl OutputBatch {
     /// Returns the refused records, by their positions among the records that the plugin got, and batches with the others. If it is not known
     /// which records are refused, there are two smaller batches, of which at least one will be refused as well.
-    pub fn without_refused(&self, refusal: Refusal) -> Result<(Vec<RecordRejection>, Vec<Self>), FollowError> {
+    fn without_refused(&self, refusal: Refusal) -> Result<(Vec<RecordRejection>, Vec<Self>), FollowError> {
         let mut reasons = BTreeMap::new();
         for RecordRejection { index, reason } in refusal.records {
             if let Some(at) = usize::try_from(index).ok().filter(|at| *at < self.sources.len()) {

@@ -1,18 +1,14 @@
 //! Reads the committed records of a partition.
 
 use super::error::FollowError;
+use millrace_client::AbortedProducers;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::codec::Compression;
-use millrace_model::control::Marker;
 use millrace_model::record::{RecordView, Records};
 use millrace_model::validate::DECOMPRESSED_LIMIT;
-use millrace_model::{Batch, BatchHeader, Offset, ProducerId, Timestamp, rewrite};
-use millrace_protocol::messages::fetch_response::PartitionData;
+use millrace_model::{Batch, BatchHeader, Offset, Timestamp, rewrite};
 use millrace_storage::LogReader;
-use std::collections::BTreeSet;
-use std::iter::Peekable;
 use std::ops::Range;
-use std::vec::IntoIter;
 
 /// The most bytes that one read takes from the log, unless the first batch is larger.
 pub(super) const READ: u32 = 1 << 20;
@@ -134,39 +130,6 @@ fn timestamp(header: &BatchHeader, record: &RecordView<'_>) -> Timestamp {
         // Some old producers did not set it, and earlier releases stored their batches as they were.
         false if header.max_timestamp < header.base_timestamp => own,
         false => own.min(header.max_timestamp),
-    }
-}
-
-/// The producers whose transaction was aborted, at the current position in the log. Consumers find aborted records in the same way.
-#[derive(Debug)]
-pub struct AbortedProducers {
-    /// The aborted transactions that begin later, in the order of their first offsets.
-    later: Peekable<IntoIter<(Offset, ProducerId)>>,
-    open: BTreeSet<ProducerId>,
-}
-
-impl AbortedProducers {
-    /// Returns those of a fetch response, before its first batch.
-    pub fn of_response(partition: &PartitionData) -> Self {
-        let aborted = partition.aborted_transactions.iter().flatten();
-        Self::new(aborted.map(|it| (Offset::new(it.first_offset), ProducerId::new(it.producer_id.0))).collect())
-    }
-
-    fn new(mut aborted: Vec<(Offset, ProducerId)>) -> Self {
-        aborted.sort_unstable();
-        Self { later: aborted.into_iter().peekable(), open: BTreeSet::new() }
-    }
-
-    /// Returns false if the next batch of the log belongs to an aborted transaction.
-    pub fn admits(&mut self, batch: &Batch) -> bool {
-        let header = batch.header();
-        while let Some((_, producer)) = self.later.next_if(|(first, _)| *first <= header.last_offset()) {
-            self.open.insert(producer);
-        }
-        if let Some(Marker { committed: false, producer_id, .. }) = Marker::read(header, &batch.records_section()) {
-            self.open.remove(&producer_id);
-        }
-        !(header.attributes.is_transactional() && self.open.contains(&header.producer_id))
     }
 }
 

@@ -2,7 +2,8 @@
 
 use super::Parts;
 use super::error::FollowError;
-use super::leaders::{self, Boundary};
+use super::reader;
+use millrace_client::OffsetSpec;
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_metadata::{LookupTable, Topic};
 use millrace_model::{Offset, PartitionId, TopicId};
@@ -44,7 +45,7 @@ impl Table {
         let topic = image.topic(name).filter(|topic| topic.view_of.is_none());
         let topic = topic.ok_or_else(|| FollowError::new(format!("the table {name} does not exist")))?;
         let partitions: Vec<_> = topic.numbered().map(|(partition, _)| partition).collect();
-        let ends = leaders::offsets(parts, topic, &partitions, Boundary::LastStable).await?;
+        let ends = parts.client.offsets(topic, &partitions, OffsetSpec::LastStable).await?;
         let usable = known.take().filter(|copy| copy.topic == topic.id && copy.can_reach(&ends, parts, topic));
         let mut copy = usable.unwrap_or_else(|| TableCopy {
             topic: topic.id,
@@ -83,10 +84,10 @@ impl TableCopy {
     ) -> Result<(), FollowError> {
         let mut next = match self.positions.get(&partition) {
             Some(position) => *position,
-            None => leaders::offset(parts, topic, partition, Boundary::LogStart).await?,
+            None => parts.client.offset(topic, partition, OffsetSpec::LogStart).await?,
         };
         while next < end {
-            let chunk = leaders::read(parts, topic, partition, next..end).await?;
+            let chunk = reader::read(parts, topic, partition, next..end).await?;
             chunk.for_each(|record| {
                 if let Some(key) = record.key() {
                     let value = record.value().map(|value| StoredValue { bytes: value.into(), expires: None });

@@ -6,17 +6,18 @@ mod windows;
 use super::Parts;
 use super::backoff::{Attempt, Backoff};
 use super::changelog::{self, Changelog, StateCopy};
+use super::claim::{Claim, PositionKey};
 use super::dead_letters::{self, Origin};
 use super::error::FollowError;
-use super::leaders::{self, Boundary};
 use super::marks::AttachmentMark;
 use super::output::{self, Output, Outputs};
 use super::portion::Portion;
-use super::producer::{Claim, PositionKey, Producer};
+use super::reader;
 use super::retraction::Selection;
 use super::source::{self, Chunk};
 use super::table::Table;
 use super::timekeeper::{SharedTime, Timekeeper};
+use millrace_client::{OffsetSpec, Producer};
 use millrace_metadata::{Attachment, FaultPolicy, Follow, FollowControl, Grants, MetadataVersion, StartAt};
 use millrace_metrics::RecordBalance;
 use millrace_model::{Batch, Compression, LeaderEpoch, LogLimiter, Offset, TopicPartition};
@@ -147,7 +148,7 @@ impl Task {
             sleep(STANDBY_INTERVAL).await;
             let Some(topic) = self.parts.cluster.image().topic(&name).cloned() else { continue };
             if let Err(error) =
-                copy.catch_up(&self.parts, &topic, self.at.partition, Boundary::LastStable, &|_| true).await
+                copy.catch_up(&self.parts, &topic, self.at.partition, OffsetSpec::LastStable, &|_| true).await
             {
                 tracing::debug!(changelog = name, partition = %self.at.partition, %error, "a standby is behind");
             }
@@ -180,7 +181,9 @@ impl Task {
             return std::future::pending().await;
         }
         // After an error the whole state has to be restored, so it is better to wait for new leaders of the outputs and the coordinators.
-        claim.producer.is_patient = changelog.is_some();
+        if changelog.is_some() {
+            claim.producer.set_retry(Producer::DURING_FAILOVER);
+        }
         let (mut took, mut inbox) = (Duration::ZERO, InboxWatch::default());
         loop {
             attempt.has_advanced |= partition.last_stable_offset() <= position;
@@ -314,7 +317,7 @@ impl Task {
         };
         let image = self.parts.cluster.image();
         let topic = image.topic_by_id(self.at.topic).ok_or_else(|| FollowError::new("the topic was deleted"))?;
-        let start = leaders::starts(&self.parts, topic, &[self.at.partition], from).await?.pop();
+        let start = reader::starts(&self.parts, topic, &[self.at.partition], from).await?.pop();
         let start = start.ok_or_else(|| FollowError::new("the response to ListOffsets has no partition"))?;
         self.check_epoch(partition)?;
         self.record_version(partition, claim, start);
@@ -449,7 +452,7 @@ impl Task {
             }
         };
         let batches = self.parts.compute(distribute).await??;
-        let refused = producer.produce(batches).await?;
+        let refused = output::produce(&self.parts, producer, batches).await?;
         let context = self.context(RecordOffsets::Each(Arc::clone(&offsets)));
         let sources = BTreeSet::from_iter(refused.iter().map(|record| record.index)).len() as u64;
         let (results, is_letter) = (refused.len() as u64, self.follower.attachment.on_fault == FaultPolicy::DeadLetter);
@@ -517,7 +520,7 @@ impl Task {
         let (partition, output) = (self.at.partition, self.follower.outputs(&self.parts)?.dead_letters.clone());
         let output = output.ok_or_else(|| FollowError::new("there is no dead-letter topic"))?;
         let distribute = move || output::distribute(&letters()?, &[], partition, codec, &[output]);
-        producer.produce(self.parts.compute(distribute).await??).await
+        output::produce(&self.parts, producer, self.parts.compute(distribute).await??).await
     }
 
     fn origin(&self, offsets: Arc<[Offset]>) -> Origin {

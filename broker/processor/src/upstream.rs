@@ -5,10 +5,9 @@
 
 use super::Parts;
 use super::error::FollowError;
-use super::leaders::{self, Boundary};
 use super::lineage::{Feeder, Lineage};
-use super::producer::{Pending, group_offsets};
 use super::progress::Progress;
+use millrace_client::{OffsetSpec, PendingOffsets};
 use millrace_metadata::{Follow, Image};
 use millrace_model::{LeaderEpoch, PartitionId, TopicId};
 use millrace_problems::{Code, Slot};
@@ -204,13 +203,14 @@ async fn add(
     let Some(topic) = image.topic_by_id(feeder.topic) else { return Ok(()) };
     let (topic_name, name): (Arc<str>, Arc<str>) = (topic.name.as_str().into(), feeder.follow.name.as_str().into());
     let wanted: Vec<_> = topic.numbered().map(|(index, _)| (Arc::clone(&topic_name), index.get())).collect();
-    let positions = group_offsets(parts, &feeder.follow.group(&topic.name), Some(&wanted), Pending::Ignore).await?;
+    let positions =
+        parts.client.group_offsets(&feeder.follow.group(&topic.name), Some(&wanted), PendingOffsets::Ignore).await?;
     let since = topic.followed_since.get(&*name).copied();
     let positions = positions.into_iter().filter(|it| super::VersionHistory::parse(&it.metadata).0 == since);
     let positions: BTreeMap<_, _> = positions.map(|it| (PartitionId::new(it.partition), it)).collect();
     // The ends are read after the positions, so a partition that has caught up had no records left during the survey.
     let led: Vec<_> = topic.numbered().filter(|(_, it)| it.leader.get() >= 0).map(|(index, _)| index).collect();
-    let ends = leaders::offsets(parts, topic, &led, Boundary::HighWatermark).await.unwrap_or_default();
+    let ends = parts.client.offsets(topic, &led, OffsetSpec::HighWatermark).await.unwrap_or_default();
     let now = Instant::now();
     for (index, partition) in topic.numbered() {
         let found = positions.get(&index);

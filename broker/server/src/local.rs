@@ -5,18 +5,42 @@ use super::service::{Answer, Call, ConnectionInfo, Outcome, Region, Reply, Servi
 use bytes::{Buf, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use millrace_access::Caller;
-use millrace_processor::LocalBroker;
+use millrace_client::{CoordinatorKind, LocalBroker};
+use millrace_metadata::Image;
+use millrace_model::NodeId;
 use millrace_protocol::RequestHeader;
 use millrace_protocol::header::SIZE_LEN;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 impl LocalBroker for KafkaApi {
-    fn answer(&self, mut request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn node_id(&self) -> NodeId {
+        self.0.node
+    }
+
+    fn image(&self) -> Arc<Image> {
+        self.0.cluster.image()
+    }
+
+    fn address_of(&self, node: NodeId) -> Option<String> {
+        self.0.cluster.address_of(node)
+    }
+
+    fn coordinator<'a>(&'a self, kind: CoordinatorKind, key: &'a str) -> BoxFuture<'a, Result<NodeId, String>> {
+        Box::pin(async move {
+            match kind {
+                CoordinatorKind::Group => self.0.groups.coordinator_of(key).await.map_err(|it| it.to_string()),
+                CoordinatorKind::Transaction => {
+                    self.0.transactions.coordinator_of(key).await.map_err(|it| it.to_string())
+                }
+            }
+        })
+    }
+
+    fn answer(&self, caller: &Caller, mut request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let answer = RequestHeader::split_from(&mut request).map(|header| {
             let connection = Arc::new(ConnectionInfo::new(0, SocketAddr::from((Ipv4Addr::LOCALHOST, 0))));
-            let caller = Caller::Node(self.0.node);
-            self.call(Call { header, body: request, out: BytesMut::new(), caller, connection })
+            self.call(Call { header, body: request, out: BytesMut::new(), caller: caller.clone(), connection })
         });
         let offload = Arc::clone(&self.0.offload);
         Box::pin(async move {

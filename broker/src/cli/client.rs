@@ -1,11 +1,12 @@
 //! A client of a broker's HTTP port.
 
 use super::error::CliError;
-use super::kafka::{Kafka, KafkaError};
+use super::kafka::{Kafka, describe};
 use super::runtime::in_runtime;
 use clap::Args;
 use millrace_api::connect::ErrorBody;
 use millrace_api::{ErrorAnswer, ErrorKind, StatusAnswer};
+use millrace_client::{ClientError, TransportError};
 use millrace_config::HostPort;
 use millrace_config::node::DEFAULT_HTTP;
 use millrace_config::paths::read_token;
@@ -225,10 +226,13 @@ impl KafkaConnection {
         in_runtime(async {
             let kafka = Kafka::connect(&address).await.map_err(|error| {
                 let what = match error {
-                    KafkaError::Connection { source: PeerError::Size { size: HTTP }, .. } => {
+                    ClientError::NoResponse {
+                        source: TransportError::Handshake(PeerError::Size { size: HTTP }),
+                        ..
+                    } => {
                         format!("{address} is an HTTP port, not a Kafka port")
                     }
-                    error => format!("no Kafka broker answers at {error}"),
+                    error => format!("no Kafka broker answers at {}", describe(&error)),
                 };
                 CliError::new(what).next("name the broker's Kafka port with --kafka HOST:PORT")
             })?;

@@ -2,10 +2,11 @@
 
 use super::client::KafkaConnection;
 use super::error::CliError;
-use super::kafka::{EARLIEST, Kafka, KafkaError, LATEST, Record, Refused};
+use super::kafka::{EARLIEST, Kafka, LATEST, Record, describe};
 use super::output::{Output, Paint};
 use clap::Args;
 use millrace_api::as_json;
+use millrace_client::ClientError;
 use millrace_config::units;
 use millrace_model::{Clock, Offset, SystemClock};
 use millrace_protocol::ErrorCode;
@@ -98,7 +99,7 @@ pub fn run(options: &ConsumeOptions, output: &mut Output) -> Result<(), CliError
                 Err(error) if options.follow && error.is_of_restart() && consumer.refused < REFUSED => {
                     consumer.reconnect(error, output).await;
                 }
-                Err(error @ KafkaError::Refused(Refused { code: Some(ErrorCode::UnknownServerError), .. })) => {
+                Err(error) if error.code() == Some(ErrorCode::UnknownServerError) => {
                     let next =
                         format!("if it is a view, `millrace plugin refusals {}` names the record", options.topic);
                     return Err(CliError::from(error).next(next));
@@ -135,7 +136,7 @@ impl<'a> Consumer<'a> {
     }
 
     /// Prints records until the last one, or until stdout is closed.
-    async fn run(&mut self, output: &mut Output) -> Result<(), KafkaError> {
+    async fn run(&mut self, output: &mut Output) -> Result<(), ClientError> {
         // The first commit includes all partitions. A partition without a committed offset would not count in the
         // group's lag.
         self.commit().await?;
@@ -146,7 +147,7 @@ impl<'a> Consumer<'a> {
     }
 
     /// Fetches and prints records. Returns false if there are no more records to read, or if stdout is closed.
-    async fn show_next(&mut self, output: &mut Output) -> Result<bool, KafkaError> {
+    async fn show_next(&mut self, output: &mut Output) -> Result<bool, ClientError> {
         let (options, ends) = (self.options, &self.ends);
         let is_wanted = |partition: i32, offset: Offset| options.follow || ends.get(&partition) > Some(&offset);
         let mut reading = self.positions.clone();
@@ -174,7 +175,7 @@ impl<'a> Consumer<'a> {
         Ok(true)
     }
 
-    async fn commit(&mut self) -> Result<(), KafkaError> {
+    async fn commit(&mut self) -> Result<(), ClientError> {
         let Some(group) = &self.options.group else { return Ok(()) };
         let mut new = self.positions.clone();
         new.retain(|partition, position| self.committed.get(partition) != Some(position));
@@ -186,13 +187,14 @@ impl<'a> Consumer<'a> {
     }
 
     /// Waits until the broker answers again.
-    async fn reconnect(&mut self, error: KafkaError, output: &mut Output) {
+    async fn reconnect(&mut self, error: ClientError, output: &mut Output) {
         let (mut is_lost, mut outcome) = (false, Err(error));
         self.refused += 1;
         while let Err(error) = outcome {
             // A broker that shuts down can refuse a request before the connection is lost.
-            if !is_lost && matches!(error, KafkaError::Connection { .. }) {
+            if !is_lost && matches!(error, ClientError::NoResponse { .. }) {
                 (is_lost, self.refused) = (true, 0);
+                let error = describe(&error);
                 output.note(format!("note: the connection to the broker is lost ({error}); waiting for the broker"));
             }
             tokio::time::sleep(RECONNECT).await;
@@ -286,7 +288,7 @@ async fn last_offsets(
     partition: i32,
     range: std::ops::Range<Offset>,
     count: usize,
-) -> Result<VecDeque<Offset>, KafkaError> {
+) -> Result<VecDeque<Offset>, ClientError> {
     let mut offsets = VecDeque::new();
     let keep = |record: Record| {
         offsets.push_back(record.offset);

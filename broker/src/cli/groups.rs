@@ -2,9 +2,10 @@
 
 use super::client::KafkaConnection;
 use super::error::CliError;
-use super::kafka::{Kafka, KafkaError, LATEST, check, group_id};
+use super::kafka::{Kafka, LATEST, check};
 use super::output::{Output, Paint, printable};
 use clap::{Args, Subcommand};
+use millrace_client::{ClientError, group_id};
 use millrace_coordinator::group::consumer_protocol::Assignment;
 use millrace_protocol::messages::list_groups_response::ListedGroup;
 use millrace_protocol::messages::{
@@ -13,10 +14,6 @@ use millrace_protocol::messages::{
 };
 use serde::Serialize;
 use std::collections::BTreeMap;
-
-const LIST_GROUPS: i16 = 5;
-const DESCRIBE_GROUPS: i16 = 5;
-const CONSUMER_GROUP_DESCRIBE: i16 = 0;
 
 /// `millrace group …`
 #[derive(Debug, Subcommand)]
@@ -96,9 +93,9 @@ fn list(connection: &KafkaConnection, output: &mut Output) -> Result<(), CliErro
     })
 }
 
-async fn groups(kafka: &mut Kafka) -> Result<Vec<Group>, KafkaError> {
+async fn groups(kafka: &mut Kafka) -> Result<Vec<Group>, ClientError> {
     // Each broker lists the groups that it coordinates.
-    let answers = kafka.ask_all(LIST_GROUPS, &ListGroupsRequest::default()).await?;
+    let answers = kafka.ask_all(&ListGroupsRequest::default()).await?;
     answers.iter().try_for_each(|answer| check(answer.error_code, None))?;
     let group = |group: ListedGroup| Group {
         name: group.group_id.to_string(),
@@ -149,13 +146,13 @@ fn show(description: Description, output: &mut Output) {
     output.table(&["topic", "partition", "committed", "end", "lag", "client"], rows);
 }
 
-async fn classic_members(kafka: &mut Kafka, group: &str) -> Result<Vec<Member>, KafkaError> {
+async fn classic_members(kafka: &mut Kafka, group: &str) -> Result<Vec<Member>, ClientError> {
     let request = DescribeGroupsRequest::default().with_groups(vec![group_id(group)]);
     let mut members = Vec::new();
     let checked = |answer: &DescribeGroupsResponse| {
         answer.groups.iter().try_for_each(|it| check(it.error_code, it.error_message.as_ref()))
     };
-    for group in kafka.ask_coordinator(group, DESCRIBE_GROUPS, &request, checked).await?.groups {
+    for group in kafka.ask_coordinator(group, &request, checked).await?.groups {
         members.extend(group.members.into_iter().map(|member| {
             let assigned = Assignment::read(&member.member_assignment).unwrap_or_default().partitions;
             let each = |(topic, partitions): (String, Vec<i32>)| {
@@ -172,13 +169,13 @@ async fn classic_members(kafka: &mut Kafka, group: &str) -> Result<Vec<Member>, 
     Ok(members)
 }
 
-async fn consumer_members(kafka: &mut Kafka, group: &str) -> Result<Vec<Member>, KafkaError> {
+async fn consumer_members(kafka: &mut Kafka, group: &str) -> Result<Vec<Member>, ClientError> {
     let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![group_id(group)]);
     let mut members = Vec::new();
     let checked = |answer: &ConsumerGroupDescribeResponse| {
         answer.groups.iter().try_for_each(|it| check(it.error_code, it.error_message.as_ref()))
     };
-    for group in kafka.ask_coordinator(group, CONSUMER_GROUP_DESCRIBE, &request, checked).await?.groups {
+    for group in kafka.ask_coordinator(group, &request, checked).await?.groups {
         members.extend(group.members.into_iter().map(|member| {
             let assigned = member.assignment.topic_partitions.iter();
             let partitions = assigned
@@ -195,7 +192,7 @@ async fn consumer_members(kafka: &mut Kafka, group: &str) -> Result<Vec<Member>,
 }
 
 /// Returns a position for each partition with a committed offset or an assigned member.
-async fn positions(kafka: &mut Kafka, group: &str, members: &[Member]) -> Result<Vec<Position>, KafkaError> {
+async fn positions(kafka: &mut Kafka, group: &str, members: &[Member]) -> Result<Vec<Position>, ClientError> {
     let mut positions: BTreeMap<(String, i32), Position> = BTreeMap::new();
     for ((topic, partition), offset) in kafka.committed(group).await? {
         let position = positions.entry((topic, partition)).or_default();

@@ -2,10 +2,11 @@
 
 use super::client::KafkaConnection;
 use super::error::CliError;
-use super::kafka::{Kafka, KafkaError, Refused};
+use super::kafka::Kafka;
 use super::output::Output;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use millrace_client::ClientError;
 use millrace_config::{Place, Problem};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::codec::Compression;
@@ -228,23 +229,25 @@ pub fn batch<'a>(
 }
 
 /// Returns the error for a refused batch, with a problem for each invalid record and its line.
-fn refused(error: KafkaError, records: &[&NewRecord], sent: usize) -> CliError {
+fn refused(error: ClientError, records: &[&NewRecord], sent: usize) -> CliError {
     let is_unknown = |code| matches!(code, ErrorCode::RequestTimedOut | ErrorCode::NotEnoughReplicasAfterAppend);
-    let faulty = match &error {
-        KafkaError::Refused(Refused { code, records, .. }) if !code.is_some_and(is_unknown) => records,
+    let faulty = match error.response() {
+        Some(response) if !response.code().is_some_and(is_unknown) => &response.records,
         _ => {
             let next = format!("{}; the {} records of the last batch may be stored, too", stored(sent), records.len());
             return CliError::from(error).next(next);
         }
     };
-    let problem = |(index, reason): &(i32, String)| -> Problem {
+    let problem = |(index, reason): &(i32, Option<String>)| -> Problem {
         let record = usize::try_from(*index).ok().and_then(|at| records.get(at));
-        record.map_or_else(|| Place::file("record"), |record| record.place()).problem(reason)
+        record
+            .map_or_else(|| Place::file("record"), |record| record.place())
+            .problem(reason.as_deref().unwrap_or_default())
     };
     let problems = faulty.iter().map(problem).collect();
     let mut next = format!("{}; nothing of the refused batch is stored", stored(sent));
     // With a reason, it is the error of a plugin that cannot run.
-    if let KafkaError::Refused(Refused { code: Some(ErrorCode::NotEnoughReplicas), message: None, .. }) = error {
+    if error.response().is_some_and(|it| it.code() == Some(ErrorCode::NotEnoughReplicas) && it.message.is_none()) {
         next.push_str(
             "; fewer replicas than min.insync.replicas are in sync, and `millrace cluster status` shows which",
         );

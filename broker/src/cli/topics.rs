@@ -2,22 +2,19 @@
 
 use super::client::{Client, Connection, KafkaConnection};
 use super::error::CliError;
-use super::kafka::{EARLIEST, LATEST, TIMEOUT_MS, check, name};
+use super::kafka::{self, EARLIEST, LATEST, TIMEOUT_MS, check};
 use super::output::{Output, Paint, printable};
 use super::preview::DryRun;
 use super::produce::pair;
 use super::remote;
 use clap::{Args, Subcommand};
 use millrace_api::{PreviewRequest, TopicInfo, path_segment};
+use millrace_client::{text, topic_name};
+use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use millrace_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest};
-use millrace_protocol::{ErrorCode, StrBytes};
 use serde_json::json;
 use std::process::ExitCode;
-
-const CREATE_TOPICS: i16 = 5;
-/// The last version that can name topics without their ids.
-const DELETE_TOPICS: i16 = 5;
 
 /// The result of a deletion that was not committed in time.
 const NOT_KNOWN: &str = "the cluster has not committed this yet, and may still do so; look at `millrace topics` later";
@@ -117,18 +114,17 @@ pub fn run(command: &TopicCommand, output: &mut Output) -> Result<ExitCode, CliE
 }
 
 fn create(options: &CreateTopicOptions, output: &mut Output) -> Result<(), CliError> {
-    let text = |text: &str| StrBytes::from_string(text.to_owned());
     let config = |(key, value): &(String, String)| {
         CreatableTopicConfig::default().with_name(text(key)).with_value(Some(text(value)))
     };
     let topic = CreatableTopic::default()
-        .with_name(name(&options.name))
+        .with_name(topic_name(&options.name))
         .with_num_partitions(options.partitions.unwrap_or(-1))
         .with_replication_factor(options.replication_factor.unwrap_or(-1))
         .with_configs(options.config.iter().map(config).collect());
     let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS);
     options.connection.run(async |mut kafka| {
-        for topic in kafka.ask(CREATE_TOPICS, &request).await?.topics {
+        for topic in kafka.ask(&request).await?.topics {
             check(topic.error_code, topic.error_message.as_ref())?;
             let (partitions, replicas) = (topic.num_partitions, topic.replication_factor);
             if options.connection.http.json {
@@ -168,11 +164,11 @@ fn delete(options: &DeleteTopicOptions, output: &mut Output) -> Result<ExitCode,
     )? {
         return Ok(ExitCode::SUCCESS);
     }
-    let names = options.names.iter().map(|topic| name(topic)).collect();
+    let names = options.names.iter().map(|topic| topic_name(topic)).collect();
     let request = DeleteTopicsRequest::default().with_topic_names(names).with_timeout_ms(TIMEOUT_MS);
     let (mut deleted, mut failed) = (Vec::new(), Vec::new());
     options.connection.run(async |mut kafka| {
-        for topic in kafka.ask(DELETE_TOPICS, &request).await?.responses {
+        for topic in kafka.ask(&request).await?.responses {
             let name = topic.name.map(|name| name.to_string()).unwrap_or_default();
             match (check(topic.error_code, topic.error_message.as_ref()), ErrorCode::from_code(topic.error_code)) {
                 (Ok(()), _) => deleted.push(name),
@@ -180,7 +176,7 @@ fn delete(options: &DeleteTopicOptions, output: &mut Output) -> Result<ExitCode,
                     failed.push((name, "there is no such topic".to_owned()))
                 }
                 (_, Some(ErrorCode::RequestTimedOut)) => failed.push((name, NOT_KNOWN.to_owned())),
-                (Err(error), _) => failed.push((name, error.to_string())),
+                (Err(error), _) => failed.push((name, kafka::describe(&error))),
             }
         }
         Ok(())
@@ -218,7 +214,7 @@ fn describe(options: &TopicOptions, output: &mut Output) -> Result<(), CliError>
         let first = kafka.offsets_at(name, &led, EARLIEST).await;
         let ends = kafka.offsets_at(name, &led, LATEST).await;
         if let Some(error) = first.as_ref().err().or(ends.as_ref().err()) {
-            output.note(format!("the offsets are not known: {error}"));
+            output.note(format!("the offsets are not known: {}", kafka::describe(error)));
         }
         let (first, ends) = (first.unwrap_or_default(), ends.unwrap_or_default());
         let offset = |of: &std::collections::BTreeMap<i32, millrace_model::Offset>, index: i32| {

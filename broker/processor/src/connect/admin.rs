@@ -1,12 +1,13 @@
 //! What operators do with connectors. Any node can do it.
 
 use super::offsets::{self, Changes, ConnectorOffset, SavedOffsets};
-use super::worker::{OPERATOR, Patience, fence, producer};
+use super::worker::{OPERATOR, fence, producer, retried};
 use super::{Checked, Connectors};
 use crate::error::FollowError;
-use crate::leaders::{self, Boundary};
-use crate::output::OutputBatch;
-use crate::producer::{GroupOffset, Pending, check, group_offsets, text};
+use crate::output::{self, OutputBatch};
+use millrace_client::{
+    ClientError, CoordinatorKind, GroupOffset, OffsetSpec, PendingOffsets, check, group_id, topic_name,
+};
 use millrace_cluster::ProposeError;
 use millrace_config::connector::keep_hidden;
 use millrace_metadata::RunId;
@@ -16,8 +17,8 @@ use millrace_metadata::{
 };
 use millrace_model::{LeaderEpoch, PartitionId};
 use millrace_plugin_host::connector::{Failure, FieldProblem, SourceOffset};
+use millrace_protocol::messages::OffsetDeleteRequest;
 use millrace_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
-use millrace_protocol::messages::{GroupId, OffsetDeleteRequest, TopicName};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,6 +56,12 @@ pub enum ConnectError {
 impl From<Failure> for ConnectError {
     fn from(Failure { reason, retriable }: Failure) -> Self {
         if retriable { Self::Unavailable(reason) } else { Self::Request(reason) }
+    }
+}
+
+impl From<ClientError> for ConnectError {
+    fn from(error: ClientError) -> Self {
+        Self::Unavailable(error.to_string())
     }
 }
 
@@ -197,13 +204,7 @@ impl Connectors {
 
     /// Returns the committed offsets of a sink's group. Waits while a transaction with offsets is being completed.
     async fn positions(&self, group: &str) -> Result<Vec<GroupOffset>, ConnectError> {
-        let mut patience = Patience::new();
-        loop {
-            match group_offsets(&self.parts, group, None, Pending::Fail).await {
-                Ok(saved) => return Ok(saved),
-                Err(error) => patience.after(error).await?,
-            }
-        }
+        Ok(retried(|| self.parts.client.group_offsets(group, None, PendingOffsets::Fail)).await?)
     }
 
     /// Changes offsets of a stopped connector. Without `wanted`, deletes all.
@@ -236,7 +237,10 @@ impl Connectors {
         let (name, run) = (&connector.name, RunId { task: None, epoch: connector.run.epoch });
         let mut operator = producer(&self.parts, name, OPERATOR).await?;
         self.change(name, ConnectorChange::Confirm(run)).await.map_err(|_| ConnectError::NotStopped(name.clone()))?;
-        let committed = match operator.produce(batches).await.map(|refused| refused.into_iter().next()) {
+        let committed = match output::produce(&self.parts, &mut operator, batches)
+            .await
+            .map(|refused| refused.into_iter().next())
+        {
             Ok(None) => operator.commit_with(&connector.group(), positions).await.map_err(Into::into),
             Ok(Some(refused)) => Err(ConnectError::Request(refused.reason)),
             Err(error) => Err(error.into()),
@@ -266,8 +270,7 @@ impl Connectors {
         let (deleted, set): (Vec<_>, Vec<_>) = positions.into_iter().partition(|it| it.offset < 0);
         for GroupOffset { topic: name, partition, offset, .. } in &set {
             let Some(topic) = image.topic(name).map(|topic| image.source(topic)) else { continue };
-            let end =
-                leaders::offset(&self.parts, topic, PartitionId::new(*partition), Boundary::HighWatermark).await?;
+            let end = self.parts.client.offset(topic, PartitionId::new(*partition), OffsetSpec::HighWatermark).await?;
             if *offset > end.get() {
                 return Err(ConnectError::Request(format!(
                     "{name}-{partition} ends at {end}, before the offset {offset}"
@@ -281,12 +284,11 @@ impl Connectors {
             .filter(|it| deleted.iter().any(|other| (&other.topic, other.partition) == (&it.topic, it.partition)))
         {
             let partition = OffsetDeleteRequestPartition::default().with_partition_index(it.partition);
-            let topic = OffsetDeleteRequestTopic::default()
-                .with_name(TopicName(text(&it.topic)))
-                .with_partitions(vec![partition]);
-            let request = OffsetDeleteRequest::default().with_group_id(GroupId(text(&group))).with_topics(vec![topic]);
-            let coordinator = self.parts.groups.coordinator_of(&group).await.map_err(FollowError::new)?;
-            let answer = self.parts.brokers.ask(coordinator, &request).await?;
+            let topic =
+                OffsetDeleteRequestTopic::default().with_name(topic_name(&it.topic)).with_partitions(vec![partition]);
+            let request = OffsetDeleteRequest::default().with_group_id(group_id(&group)).with_topics(vec![topic]);
+            let coordinator = self.parts.client.coordinator(CoordinatorKind::Group, &group).await?;
+            let answer = self.parts.client.ask(coordinator, &request).await?;
             let codes = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
             codes.chain([answer.error_code]).try_for_each(|code| check("OffsetDelete", code))?;
         }

@@ -1,28 +1,26 @@
 //! The partitions of a sink's task, and the fetches that read them. One fetch at a time waits at each leader.
 
-use super::worker::{Patience, Worker};
+use super::worker::{Patience, Worker, retried};
+use crate::Parts;
 use crate::error::FollowError;
-use crate::leaders::{self, Boundary};
-use crate::producer::{GroupOffset, Pending, check, group_offsets};
 use crate::redrive::inbox;
-use crate::source::{self, AbortedProducers, Chunk};
-use crate::{Brokers, Parts};
+use crate::source::{self, Chunk};
+use millrace_client::{
+    ClientError, Destination, FetchOptions, FetchPosition, FetchedPartition, GroupOffset, OffsetSpec, PartitionRef,
+    PendingOffsets,
+};
 use millrace_config::connector::{ConnectorSettings, Topics};
 use millrace_metadata::Image;
-use millrace_model::{Batch, LeaderEpoch, NodeId, Offset, PartitionId, TopicId, TopicPartition, partition_of_key};
+use millrace_model::{LeaderEpoch, NodeId, Offset, PartitionId, TopicPartition, partition_of_key};
 use millrace_plugin_host::connector::{Failure, Position, TaskSetup};
 use millrace_protocol::ErrorCode;
-use millrace_protocol::messages::fetch_response::PartitionData;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// The time for which a fetch waits for records.
-const WAIT_MS: i32 = 2000;
-/// The most bytes of a fetch from one broker.
-const FETCH_BYTES: i32 = 4 << 20;
+const FETCH: FetchOptions = FetchOptions { max_wait_ms: 2000, max_bytes: 4 << 20, ..FetchOptions::COMMITTED };
 /// The pause after a fetch that failed.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -91,8 +89,6 @@ type Answers = BTreeMap<TopicPartition, Result<Option<Fetched>, FollowError>>;
 #[derive(Debug)]
 pub(super) struct Feed {
     parts: Arc<Parts>,
-    /// Connections of its own, because other requests would wait behind a fetch.
-    brokers: Brokers,
     topics: Topics,
     /// The consumer group with the positions.
     group: String,
@@ -139,10 +135,10 @@ fn share_of(image: &Image, topics: &Topics, group: &str, task: (u32, u32)) -> BT
 }
 
 /// Returns an offset of a partition of a topic or a view.
-async fn boundary(parts: &Parts, at: TopicPartition, boundary: Boundary) -> Result<Offset, FollowError> {
+async fn boundary(parts: &Parts, at: TopicPartition, spec: OffsetSpec) -> Result<Offset, FollowError> {
     let image = parts.cluster.image();
     let topic = image.topic_by_id(at.topic).ok_or_else(|| FollowError::new("a topic was deleted"))?;
-    leaders::offset(parts, image.source(topic), at.partition, boundary).await
+    Ok(parts.client.offset(image.source(topic), at.partition, spec).await?)
 }
 
 fn metadata(at: TopicPartition, is_tentative: bool) -> String {
@@ -159,7 +155,6 @@ impl Feed {
     pub async fn open(worker: &Worker, settings: &ConnectorSettings, setup: &TaskSetup) -> Result<Self, Failure> {
         let (parts, mut patience) = (Arc::clone(&worker.parts), Patience::new());
         let mut feed = Self {
-            brokers: parts.brokers.separate(),
             parts,
             topics: settings.topics.clone(),
             group: worker.connector.group(),
@@ -182,7 +177,7 @@ impl Feed {
         let image = self.parts.cluster.image();
         let share = share_of(&image, &self.topics, &self.group, self.share);
         let wanted: Vec<_> = share.iter().map(|(at, (topic, _))| (Arc::clone(topic), at.partition.get())).collect();
-        let saved = group_offsets(&self.parts, &self.group, Some(&wanted), Pending::Fail).await?;
+        let saved = self.parts.client.group_offsets(&self.group, Some(&wanted), PendingOffsets::Fail).await?;
         let saved: BTreeMap<_, _> = saved.into_iter().map(|it| ((Arc::clone(&it.topic), it.partition), it)).collect();
         (self.index, self.partitions, self.ids) = (image.index(), BTreeMap::new(), BTreeMap::new());
         for (at, (topic, inbox_of)) in share {
@@ -193,8 +188,10 @@ impl Feed {
             let found = found.filter(|it| it.offset >= 0);
             let next = match found {
                 Some(it) => Offset::new(it.offset),
-                None if begins_at_end && inbox_of.is_none() => boundary(&self.parts, at, Boundary::LastStable).await?,
-                None => boundary(&self.parts, at, Boundary::LogStart).await?,
+                None if begins_at_end && inbox_of.is_none() => {
+                    boundary(&self.parts, at, OffsetSpec::LastStable).await?
+                }
+                None => boundary(&self.parts, at, OffsetSpec::LogStart).await?,
             };
             let (saved, is_tentative) = found.map_or((-1, true), |it| (it.offset, it.metadata.starts_with(TENTATIVE)));
             let assigned =
@@ -207,7 +204,7 @@ impl Feed {
 
     /// Continues at the position that the target of a sink has stored.
     pub async fn continue_at(&mut self, stored: &Position) -> Result<(), Failure> {
-        let (parts, mut patience) = (Arc::clone(&self.parts), Patience::new());
+        let parts = Arc::clone(&self.parts);
         let Some((at, assigned)) = self.entry(stored) else { return Ok(()) };
         let Position { topic, partition, offset } = stored;
         if assigned.is_tentative && *offset > 0 {
@@ -221,12 +218,7 @@ impl Feed {
             return Ok(());
         }
         // A target learns nothing of transaction markers and of records that transforms drop. Their deletion is no loss.
-        let start = loop {
-            match boundary(&parts, at, Boundary::LogStart).await {
-                Ok(start) => break start,
-                Err(error) => patience.after(error).await?,
-            }
-        };
+        let start = retried(|| boundary(&parts, at, OffsetSpec::LogStart)).await?;
         if *offset < start.get() {
             tracing::warn!(topic, partition, position = offset, %start, "the position in the target of a sink is before the log");
         }
@@ -318,46 +310,34 @@ impl Feed {
         let busy: BTreeSet<_> = self.asked.values().flatten().collect();
         for (at, partition) in self.partitions.iter().filter(|(at, _)| !busy.contains(at) && !is_held(at)) {
             let leader =
-                image.topic_by_id(at.topic).and_then(|it| leaders::leader(image.source(it), at.partition).ok());
-            if let Some(leader) = leader.filter(|leader| !self.asked.contains_key(leader)) {
-                leaders.entry(leader).or_default().push((Arc::clone(&partition.topic), *at, partition.next));
+                image.topic_by_id(at.topic).and_then(|it| Some(image.source(it).partition(at.partition)?.leader));
+            if let Some(leader) = leader.filter(|leader| leader.get() >= 0 && !self.asked.contains_key(leader)) {
+                let (topic, offset) = (Arc::clone(&partition.topic), partition.next);
+                let partition = PartitionRef { topic, topic_id: at.topic, index: at.partition };
+                leaders.entry(leader).or_default().push(FetchPosition { partition, offset, last_epoch: None });
             }
         }
         for (leader, mut wanted) in leaders {
             self.turn += 1;
             let first = self.turn % wanted.len();
             wanted.rotate_left(first);
-            self.asked.insert(leader, wanted.iter().map(|(_, at, _)| *at).collect());
-            let (parts, brokers, most) = (Arc::clone(&self.parts), self.brokers.clone(), self.most);
-            self.fetches.spawn(async move { (leader, fetch(&parts, &brokers, leader, &wanted, most).await) });
+            self.asked.insert(leader, wanted.iter().map(|it| it.partition.id()).collect());
+            let (parts, most) = (Arc::clone(&self.parts), self.most);
+            self.fetches.spawn(async move { (leader, fetch(&parts, leader, &wanted, most).await) });
         }
     }
 }
 
 /// Returns the records that a leader has. If there are none because of errors, returns after a pause.
-async fn fetch(
-    parts: &Parts,
-    brokers: &Brokers,
-    leader: NodeId,
-    wanted: &[(Arc<str>, TopicPartition, Offset)],
-    most: usize,
-) -> Answers {
-    let request =
-        leaders::fetch_request(wanted).with_max_wait_ms(WAIT_MS).with_min_bytes(1).with_max_bytes(FETCH_BYTES);
-    let answer =
-        brokers.ask(leader, &request).await.and_then(|answer| check("Fetch", answer.error_code).map(|()| answer));
-    let positions: BTreeMap<_, _> = wanted.iter().map(|(_, at, from)| (*at, *from)).collect();
-    let mut answers: Answers =
-        positions.keys().map(|at| (*at, answer.as_ref().map(|_| None).map_err(Clone::clone))).collect();
-    for topic in answer.map(|answer| answer.responses).unwrap_or_default() {
-        for data in topic.partitions {
-            let at = TopicPartition {
-                topic: TopicId::new(topic.topic_id),
-                partition: PartitionId::new(data.partition_index),
-            };
-            let Some(from) = positions.get(&at) else { continue };
-            answers.insert(at, read(parts, at, *from, data, most).await);
+async fn fetch(parts: &Parts, leader: NodeId, wanted: &[FetchPosition], most: usize) -> Answers {
+    let mut answers = Answers::new();
+    match parts.client.fetch(Destination::Broker(leader), wanted, FETCH).await {
+        Ok(results) => {
+            for (FetchPosition { partition, offset, .. }, result) in wanted.iter().zip(results) {
+                answers.insert(partition.id(), read(parts, partition.id(), *offset, result, most).await);
+            }
         }
+        Err(error) => answers.extend(wanted.iter().map(|it| (it.partition.id(), Err(FollowError::new(&error))))),
     }
     if answers.values().any(Result::is_err) && !answers.values().any(|answer| matches!(answer, Ok(Some(_)))) {
         tokio::time::sleep(PAUSE).await;
@@ -369,20 +349,21 @@ async fn read(
     parts: &Parts,
     at: TopicPartition,
     from: Offset,
-    data: PartitionData,
+    result: Result<FetchedPartition, ClientError>,
     most: usize,
 ) -> Result<Option<Fetched>, FollowError> {
-    if ErrorCode::from_code(data.error_code) == Some(ErrorCode::OffsetOutOfRange) {
-        let start = boundary(parts, at, Boundary::LogStart).await?;
+    let code = result.as_ref().err().and_then(ClientError::code);
+    if code == Some(ErrorCode::OffsetOutOfRange) {
+        let start = boundary(parts, at, OffsetSpec::LogStart).await?;
         if from < start {
             return Ok(Some(Fetched { at, chunk: Chunk::empty(start), missing: Some(Missing::Deleted) }));
         }
-        let end = boundary(parts, at, Boundary::HighWatermark).await?;
+        let end = boundary(parts, at, OffsetSpec::HighWatermark).await?;
         if from > end {
             return Ok(Some(Fetched { at, chunk: Chunk::empty(from), missing: Some(Missing::AfterEnd(end)) }));
         }
     }
-    if data.error_code == ErrorCode::UnknownServerError.code()
+    if code == Some(ErrorCode::UnknownServerError)
         && let Some(view) = parts.cluster.image().topic_by_id(at.topic).filter(|topic| topic.view_of.is_some())
     {
         let view = &view.name;
@@ -390,13 +371,11 @@ async fn read(
             "the view {view} stands at offset {from}; `millrace plugin refusals {view}` shows why"
         )));
     }
-    check("Fetch", data.error_code)?;
-    // The last batch of a response may be incomplete.
-    let batches: Vec<_> = Batch::all(data.records.clone().unwrap_or_default()).map_while(Result::ok).collect();
+    let (batches, aborted) = result?.into_batches();
     if batches.is_empty() {
         return Ok(None);
     }
-    let merge = move || source::merge(batches, AbortedProducers::of_response(&data), from..Offset::new(i64::MAX), most);
+    let merge = move || source::merge(batches, aborted, from..Offset::new(i64::MAX), most);
     Ok(Some(match parts.compute(merge).await?? {
         Chunk { unreadable: Some((error, after)), next, .. } if next == from => {
             Fetched { at, chunk: Chunk::empty(after), missing: Some(Missing::Unreadable(error)) }

@@ -9,8 +9,9 @@ use super::topics;
 use super::worker::Patience;
 use crate::Parts;
 use crate::error::FollowError;
-use crate::leaders::{self, Boundary};
 use crate::output::{Batches, NewRecord, Output, OutputBatch};
+use crate::reader;
+use millrace_client::OffsetSpec;
 use millrace_config::connector::TopicCreation;
 use millrace_metadata::CONNECTOR_OFFSETS;
 use millrace_model::record::encode::HeaderSource;
@@ -93,12 +94,12 @@ impl SavedOffsets {
         let (next, end) = match range {
             Some(range) => range,
             None => {
-                let start = leaders::offset(parts, topic, self.partition, Boundary::LogStart).await?;
-                range.insert((start, leaders::offset(parts, topic, self.partition, Boundary::HighWatermark).await?))
+                let start = parts.client.offset(topic, self.partition, OffsetSpec::LogStart).await?;
+                range.insert((start, parts.client.offset(topic, self.partition, OffsetSpec::HighWatermark).await?))
             }
         };
         while next < end {
-            let chunk = leaders::read(parts, topic, self.partition, *next..*end).await?;
+            let chunk = reader::read(parts, topic, self.partition, *next..*end).await?;
             chunk.for_each(|record| {
                 let key = record.key().and_then(|key| key.strip_prefix(self.prefix.as_bytes())?.strip_suffix(b"]"));
                 let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

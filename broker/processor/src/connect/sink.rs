@@ -6,10 +6,10 @@ use super::topics::{self, DeadLetter, Refused};
 use super::transforms::{Effects, Rows, Transforms};
 use super::worker::{Attempt, FIRST_PAUSE, Patience, Worker};
 use crate::lag::SKIPPED_FOR;
-use crate::output::OutputBatch;
-use crate::producer::{GroupOffset, Producer};
+use crate::output::{self, OutputBatch};
 use crate::redrive::inbox;
 use crate::source::Chunk;
+use millrace_client::{GroupOffset, Producer};
 use millrace_config::connector::ConnectorSettings;
 use millrace_metadata::{ConnectorChange, RunState};
 use millrace_model::{Offset, TopicPartition};
@@ -342,13 +342,13 @@ impl SinkTask<'_> {
     async fn commit(&mut self, letters: Vec<OutputBatch>, positions: &[GroupOffset]) -> Result<(), Failure> {
         let (mut patience, group) = (Patience::new(), self.worker.connector.group());
         while !letters.is_empty() || !positions.is_empty() {
-            let committed = match self.producer.produce(letters.clone()).await.map(|refused| refused.into_iter().next())
-            {
+            let produced = output::produce(&self.worker.parts, &mut self.producer, letters.clone()).await;
+            let committed = match produced.map(|refused| refused.into_iter().next()) {
                 Ok(Some(refused)) => {
                     drop(self.worker.claim().await);
                     return Err(topics::letter_refused(&refused.reason));
                 }
-                Ok(None) => self.producer.commit_with(&group, positions).await,
+                Ok(None) => self.producer.commit_with(&group, positions).await.map_err(Into::into),
                 Err(error) => Err(error),
             };
             let Err(error) = committed else { break };

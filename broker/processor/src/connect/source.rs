@@ -6,8 +6,8 @@ use super::topics::{self, DeadLetter, Refused};
 use super::transforms::{Effects, Rows, Transforms};
 use super::worker::{Attempt, Patience, Worker};
 use crate::error::FollowError;
-use crate::output::{Batches, NewRecord, Output, OutputBatch};
-use crate::producer::Producer;
+use crate::output::{self, Batches, NewRecord, Output, OutputBatch};
+use millrace_client::Producer;
 use millrace_config::connector::{ConnectorSettings, Topics};
 use millrace_metadata::{ConnectorChange, MOST_CONNECTOR_TOPICS, check_topic_name};
 use millrace_metrics::RecordBalance;
@@ -276,7 +276,7 @@ impl SourceTask<'_> {
             written.is_open = true;
             written.results +=
                 batches.iter().map(|it| it.batch.header().records_count.unsigned_abs() as usize).sum::<usize>();
-            let by_output = self.producer.produce(batches).await?.into_iter();
+            let by_output = output::produce(&self.worker.parts, &mut self.producer, batches).await?.into_iter();
             let source = |index: i32| usize::try_from(index).unwrap_or_default();
             let mut by_output: Vec<_> = by_output
                 .map(|it| Refused { source: source(it.index), stage: "KAFKA_PRODUCE", reason: it.reason })
@@ -287,7 +287,7 @@ impl SourceTask<'_> {
         }
         // The offsets come last, because other sources that start wait for the end of this transaction from then on.
         letters.extend(self.saved.batches(&self.worker.parts, &round.offsets)?);
-        match self.producer.produce(letters).await?.first() {
+        match output::produce(&self.worker.parts, &mut self.producer, letters).await?.first() {
             Some(letter) => Err(topics::letter_refused(&letter.reason).into()),
             None => Ok(()),
         }

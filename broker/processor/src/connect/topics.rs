@@ -1,10 +1,10 @@
 //! The topics to which connectors write: their creation, and the records of dead-letter topics.
 
-use super::worker::{Patience, Worker};
+use super::worker::{Worker, retried};
 use crate::Parts;
 use crate::error::FollowError;
-use crate::leaders::{self, Boundary};
 use crate::output::{Batches, NewRecord, Output, OutputBatch};
+use millrace_client::OffsetSpec;
 use millrace_cluster::ProposeError;
 use millrace_config::connector::{ConnectorSettings, TopicCreation};
 use millrace_config::kafka_keys::BrokerSettings;
@@ -44,10 +44,7 @@ pub(super) async fn output(parts: &Parts, name: &str, creation: &TopicCreation) 
     match created {
         Ok(()) | Err(ProposeError::Refused(ApplyError::TopicExists { .. })) => {
             // Records for a partition that is not open yet would abort their transaction.
-            let mut patience = Patience::new();
-            while let Err(error) = check_open(parts, name).await {
-                patience.after(error).await?;
-            }
+            retried(|| check_open(parts, name)).await?;
             Ok(Output::find(name, &parts.cluster.image(), &keys)?)
         }
         Err(error) => Err(Failure::retriable(format!("the topic {name} cannot be created: {error}"))),
@@ -77,7 +74,8 @@ async fn check_open(parts: &Parts, name: &str) -> Result<(), FollowError> {
     let image = parts.cluster.image();
     let topic = image.topic(name).ok_or_else(|| FollowError::new(format!("the topic {name} is not known")))?;
     let partitions: Vec<_> = topic.numbered().map(|(partition, _)| partition).collect();
-    leaders::offsets(parts, topic, &partitions, Boundary::HighWatermark).await.map(drop)
+    parts.client.offsets(topic, &partitions, OffsetSpec::HighWatermark).await?;
+    Ok(())
 }
 
 /// A record that was refused.

@@ -5,7 +5,7 @@ use super::transforms::Transforms;
 use super::{Connectors, connector_subject, mirror, sink, source};
 use crate::Parts;
 use crate::error::FollowError;
-use crate::producer::Producer;
+use millrace_client::{Backoff, Producer, Retry};
 use millrace_cluster::ProposeError;
 use millrace_config::connector::{ConnectorSettings, Resolved, for_plugin};
 use millrace_config::secrets::without;
@@ -14,6 +14,7 @@ use millrace_metrics::ConnectorMetrics;
 use millrace_model::LogLimiter;
 use millrace_plugin_host::connector::{ConnectorInstance, ConnectorOptions, Failure, TaskSetup};
 use millrace_problems::{Code, Slot};
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -29,43 +30,46 @@ const LEAST_LONGEST_PAUSE: Duration = Duration::from_secs(1);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// The time after which a task that works begins with the first pause again.
 const STABLE: Duration = Duration::from_secs(3);
-/// The time for which requests to the brokers are repeated before the task is opened again and reports the error.
-const PATIENCE: Duration = Duration::from_secs(30);
 /// The most bytes of the settings of all tasks of a connector, which are part of the metadata.
 const TASK_SETTINGS: usize = 256 << 10;
 
-/// The pauses between the attempts of a request to the brokers. Such errors are usual while a leader or a coordinator changes.
-#[derive(Debug)]
-pub(super) struct Patience {
-    began: Instant,
-    pause: Duration,
+/// How requests to the brokers are repeated before the task is opened again and reports the error. Errors are usual while
+/// a leader or a coordinator changes.
+const fn retry<E>() -> Retry<E> {
+    let (first_pause, longest_pause) = (Duration::from_millis(5), Duration::from_millis(250));
+    Retry { first_pause, longest_pause, ..Retry::within(Duration::from_secs(30)) }
 }
+
+/// Repeats a request to the brokers.
+pub(super) async fn retried<T, E: Display, F: Future<Output = Result<T, E>>>(
+    request: impl Fn() -> F,
+) -> Result<T, Failure> {
+    retry().run(request).await.map_err(Failure::retriable)
+}
+
+/// The pauses of [`retried`], for attempts that change the state of their task.
+#[derive(Debug)]
+pub(super) struct Patience(Backoff);
 
 impl Patience {
     pub fn new() -> Self {
-        Self { began: Instant::now(), pause: Duration::from_millis(5) }
+        Self(retry::<()>().backoff())
     }
 
     /// Waits before the next attempt. Fails with the error if there have been enough.
     pub async fn after(&mut self, error: FollowError) -> Result<(), Failure> {
-        if self.began.elapsed() > PATIENCE {
+        if !self.0.has_time() {
             return Err(Failure::retriable(error));
         }
-        sleep(self.pause).await;
-        self.pause = (2 * self.pause).min(Duration::from_millis(250));
+        self.0.pause().await;
         Ok(())
     }
 }
 
 /// Returns the producer for a task of a connector, which fences the one before it.
-pub(super) async fn producer(parts: &Arc<Parts>, name: &str, task: &str) -> Result<Producer, Failure> {
-    let mut patience = Patience::new();
-    loop {
-        match Producer::begin(Arc::clone(parts), &format!("millrace-connect/{name}/{task}")).await {
-            Ok(producer) => return Ok(producer),
-            Err(error) => patience.after(error).await?,
-        }
-    }
+pub(super) async fn producer(parts: &Parts, name: &str, task: &str) -> Result<Producer, Failure> {
+    let id = format!("millrace-connect/{name}/{task}");
+    retried(|| Producer::transactional(&parts.client, &id)).await
 }
 
 /// The name of the producer that changes the offsets of a stopped connector, in place of the number of a task.

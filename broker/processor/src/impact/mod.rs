@@ -7,10 +7,10 @@ mod followers;
 pub use millrace_api::Impact;
 
 use super::error::FollowError;
-use super::leaders::{self, Boundary};
-use super::producer::{GroupOffset, Pending, group_offsets};
 use super::redrive::inbox;
 use super::{ConnectorOffset, Parts, Processor};
+use crate::reader;
+use millrace_client::{GroupOffset, OffsetSpec, PendingOffsets};
 use millrace_metadata::{CONSUMER_OFFSETS, Connector, Image, StartAt, Topic};
 use millrace_model::{Offset, PartitionId};
 use std::collections::BTreeMap;
@@ -90,7 +90,7 @@ impl Counter<'_> {
         if self.image.topic(CONSUMER_OFFSETS).is_none() {
             return Ok(Vec::new());
         }
-        let mut saved = group_offsets(self.parts, group, None, Pending::Ignore).await?;
+        let mut saved = self.parts.client.group_offsets(group, None, PendingOffsets::Ignore).await?;
         saved.retain(|it| *it.topic == *topic);
         Ok(saved)
     }
@@ -99,7 +99,7 @@ impl Counter<'_> {
     async fn starts(&self, topic: &Topic, from: StartAt) -> Result<Offsets, FollowError> {
         let source = self.image.source(topic);
         let partitions: Vec<_> = source.numbered().map(|(partition, _)| partition).collect();
-        let starts = leaders::starts(self.parts, source, &partitions, from).await?;
+        let starts = reader::starts(self.parts, source, &partitions, from).await?;
         Ok(partitions.into_iter().zip(starts).collect())
     }
 
@@ -108,14 +108,14 @@ impl Counter<'_> {
         let ranges = from.iter().filter_map(|(partition, from)| Some((*partition, *from..*to.get(partition)?)));
         let ranges: BTreeMap<_, Range<Offset>> = ranges.filter(|(_, range)| !range.is_empty()).collect();
         let (source, partitions) = (self.image.source(topic), Vec::from_iter(ranges.keys().copied()));
-        let starts = leaders::offsets(self.parts, source, &partitions, Boundary::LogStart).await?;
-        let ends = leaders::offsets(self.parts, source, &partitions, Boundary::LastStable).await?;
+        let starts = self.parts.client.offsets(source, &partitions, OffsetSpec::LogStart).await?;
+        let ends = self.parts.client.offsets(source, &partitions, OffsetSpec::LastStable).await?;
         // The plugins of a view may drop records.
         let mut count = Count { records: 0, is_bound: topic.view_of.is_some() && !ranges.is_empty() };
         for (((partition, range), start), end) in ranges.into_iter().zip(starts.into_values()).zip(ends.into_values()) {
             let mut rest = range.start.max(start)..range.end.min(end);
             while !rest.is_empty() && self.began.elapsed() < READING {
-                let Ok(chunk) = leaders::read(self.parts, source, partition, rest.clone()).await else { break };
+                let Ok(chunk) = reader::read(self.parts, source, partition, rest.clone()).await else { break };
                 (rest.start, count.records) = (chunk.next, count.records + chunk.offsets.len() as u64);
             }
             count =

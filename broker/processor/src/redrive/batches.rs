@@ -5,8 +5,8 @@
 
 use crate::Parts;
 use crate::error::FollowError;
-use crate::leaders::{self, Boundary};
 use crate::marks::BatchMark;
+use millrace_client::{OffsetSpec, PartitionRef};
 use millrace_metadata::Topic;
 use millrace_model::record::Records;
 use millrace_model::validate::DECOMPRESSED_LIMIT;
@@ -37,12 +37,12 @@ pub(super) async fn fate(
     partition: PartitionId,
     mark: BatchMark,
 ) -> Result<Fate, FollowError> {
-    if topic.id != mark.topic || leaders::offset(parts, topic, partition, Boundary::LogStart).await? > mark.log_end {
+    if topic.id != mark.topic || parts.client.offset(topic, partition, OffsetSpec::LogStart).await? > mark.log_end {
         return Ok(Fate::Unknown);
     }
-    let (end, mut next) = (leaders::offset(parts, topic, partition, Boundary::LogEnd).await?, mark.log_end);
+    let (end, mut next) = (parts.client.offset(topic, partition, OffsetSpec::LogEnd).await?, mark.log_end);
     while next < end {
-        let (batches, mut aborted) = leaders::batches(parts, topic, partition, next).await?;
+        let (batches, mut aborted) = parts.client.stable_batches(PartitionRef::of(topic, partition), next).await?;
         if batches.is_empty() {
             return Ok(Fate::Undecided);
         }

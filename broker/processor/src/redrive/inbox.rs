@@ -13,8 +13,8 @@ use super::letter::OwnedRecord;
 use super::patiently;
 use crate::Parts;
 use crate::error::FollowError;
-use crate::leaders::{self, Boundary};
 use crate::source::Chunk;
+use millrace_client::OffsetSpec;
 use millrace_metadata::{Command, INBOXES, NewPartitions, NewTopic, Placement, Topic};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::{ContentHash, Offset, Timestamp, TopicId};
@@ -61,7 +61,8 @@ pub(super) async fn prepare(parts: &Parts, name: &str, source: &Topic, letters: 
         let image = parts.cluster.image();
         let topic = image.topic(name).ok_or_else(|| FollowError::new(format!("{name} was deleted")))?;
         let partitions: Vec<_> = topic.numbered().map(|(partition, _)| partition).collect();
-        leaders::offsets(parts, topic, &partitions, Boundary::HighWatermark).await.map(drop)
+        parts.client.offsets(topic, &partitions, OffsetSpec::HighWatermark).await?;
+        Ok(())
     };
     patiently(is_open).await
 }

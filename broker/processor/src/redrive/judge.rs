@@ -6,10 +6,9 @@ use super::unmarked::IncompleteBatches;
 use super::{RedriveReport, RedriveRequest, inbox, patiently};
 use crate::connect::redrive::{self as connectors, SinkProgress};
 use crate::error::FollowError;
-use crate::leaders::{self, Boundary};
 use crate::marks::{AttachmentMark, BatchMark};
-use crate::producer::{GroupOffset, Pending, group_offsets};
 use crate::{Parts, VersionHistory};
+use millrace_client::{GroupOffset, OffsetSpec, PartitionRef, PendingOffsets};
 use millrace_metadata::{
     Attachment, ConnectorKind, Follow, Image, StartAt, TargetState, Topic, is_internal_topic, is_plugin_topic,
 };
@@ -392,7 +391,9 @@ impl<'a> Judge<'a> {
         Ok(match self.positions.entry((group.to_owned(), topic.at(letter.partition))) {
             Entry::Occupied(entry) => entry.get().clone(),
             Entry::Vacant(entry) => entry
-                .insert(patiently(|| group_offsets(parts, group, Some(&wanted), Pending::Fail)).await?.pop())
+                .insert(
+                    patiently(|| parts.client.group_offsets(group, Some(&wanted), PendingOffsets::Fail)).await?.pop(),
+                )
                 .clone(),
         })
     }
@@ -441,15 +442,15 @@ pub(super) async fn original(
     letter: &Letter,
 ) -> Result<Option<OwnedRecord>, FollowError> {
     let Letter { partition, offset, .. } = *letter;
-    let find = |boundary| leaders::offset(parts, topic, partition, boundary);
+    let find = |spec| parts.client.offset(topic, partition, spec);
     let is_other_topic = matches!(&letter.sender, Sender::Follow { mark: Some(mark), .. } if mark.topic != topic.id);
     if topic.view_of.is_some()
         || is_other_topic
-        || !(find(Boundary::LogStart).await?..find(Boundary::LastStable).await?).contains(&offset)
+        || !(find(OffsetSpec::LogStart).await?..find(OffsetSpec::LastStable).await?).contains(&offset)
     {
         return Ok(None);
     }
-    let (batches, aborted) = leaders::batches(parts, topic, partition, offset).await?;
+    let (batches, aborted) = parts.client.stable_batches(PartitionRef::of(topic, partition), offset).await?;
     let merge = move || crate::source::merge(batches, aborted, offset..offset.next(), 1);
     Ok(OwnedRecord::all(&parts.compute(merge).await??)?.pop().map(|(_, record)| record))
 }

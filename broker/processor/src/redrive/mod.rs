@@ -22,8 +22,8 @@ mod unmarked;
 pub use millrace_api::{RedriveReport, RedriveRequest, RedriveStop};
 
 use super::error::FollowError;
-use super::producer::Producer;
 use super::{Parts, Processor};
+use millrace_client::{Producer, Retry};
 use millrace_metadata::{Command, Topic, redrive_group};
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +55,7 @@ async fn redrive(parts: &Arc<Parts>, topic: &Topic, request: &RedriveRequest) ->
     let (id, mut report, mut deadline) = (redrive_group(&topic.name), RedriveReport::default(), None);
     let outcome = loop {
         let attempt = async {
-            let producer = Producer::begin(Arc::clone(parts), &id).await?;
+            let producer = Producer::transactional(&parts.client, &id).await?;
             let survey = Survey::take(parts, topic, request).await?;
             send::all(parts, topic, producer, &survey, &mut report).await
         };
@@ -67,7 +67,7 @@ async fn redrive(parts: &Arc<Parts>, topic: &Topic, request: &RedriveRequest) ->
         }
     };
     // A new epoch aborts an open transaction, and is granted only when the markers of the last one are written.
-    drop(patiently(|| Producer::begin(Arc::clone(parts), &id)).await);
+    drop(patiently(|| Producer::transactional(&parts.client, &id)).await);
     // New metadata makes tasks look into their inboxes at once.
     drop(parts.cluster.propose(Command::BARRIER).await);
     let sent = report.records;
@@ -77,16 +77,6 @@ async fn redrive(parts: &Arc<Parts>, topic: &Topic, request: &RedriveRequest) ->
 }
 
 /// Repeats a request until it succeeds or [`PATIENCE`] is over.
-pub(super) async fn patiently<T, F>(request: impl Fn() -> F) -> Result<T, FollowError>
-where
-    F: Future<Output = Result<T, FollowError>>,
-{
-    let deadline = Instant::now() + PATIENCE.0;
-    loop {
-        match request().await {
-            Err(_) if Instant::now() < deadline => {}
-            outcome => return outcome,
-        }
-        sleep(PATIENCE.1).await;
-    }
+pub(super) async fn patiently<T, E, F: Future<Output = Result<T, E>>>(request: impl Fn() -> F) -> Result<T, E> {
+    Retry::within(PATIENCE.0).run(request).await
 }

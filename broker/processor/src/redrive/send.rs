@@ -4,11 +4,12 @@ use super::judge::{self, Reader, Target, Verdict};
 use super::letter::{Letter, OwnedRecord};
 use super::survey::{Survey, Surveyed};
 use super::{RedriveReport, inbox};
+use crate::Parts;
 use crate::connect::redrive as connectors;
 use crate::error::FollowError;
-use crate::output::{Batches, Output};
-use crate::producer::{GroupOffset, Producer};
-use crate::{Parts, leaders};
+use crate::output::{self, Batches, Output};
+use crate::reader;
+use millrace_client::{GroupOffset, Producer};
 use millrace_metadata::{Topic, redrive_group};
 use millrace_model::{Compression, LeaderEpoch, Offset, PartitionId};
 use millrace_plugin_host::RoutePartition;
@@ -37,7 +38,7 @@ pub(super) async fn all(
         inbox::prepare(parts, &inbox, image.source(source), topic).await?;
     }
     // Consumers without `read_committed` would get the records of an aborted transaction twice.
-    producer.is_patient = true;
+    producer.set_retry(Producer::DURING_FAILOVER);
     let mut courier = Courier { parts, topic, producer, report };
     for (partition, surveyed) in &survey.partitions {
         let mut next = surveyed.range.start;
@@ -66,20 +67,20 @@ impl Courier<'_> {
     ) -> Result<Offset, FollowError> {
         let image = self.parts.cluster.image();
         let topic = image.topic_by_id(self.topic.id).ok_or_else(|| FollowError::new("the topic was deleted"))?;
-        let chunk = leaders::read(self.parts, topic, partition, from..surveyed.range.end).await?;
+        let chunk = reader::read(self.parts, topic, partition, from..surveyed.range.end).await?;
         let letters = OwnedRecord::all(&chunk)?;
         let (mut batches, mut refused) = (Batches::new(Compression::Lz4), BTreeMap::new());
         for (target, parcel) in self.parcels(&letters, surveyed).await? {
             self.pack(&target, parcel, &mut batches, &mut refused).await?;
         }
-        let by_topics = self.producer.produce(batches.close()?).await?.into_iter();
+        let by_topics = output::produce(self.parts, &mut self.producer, batches.close()?).await?.into_iter();
         refused.extend(by_topics.filter_map(|it| Some((usize::try_from(it.index).ok()?, it.reason))));
 
         let (output, mut again) = (self.output(&topic.name)?, Batches::new(Compression::Lz4));
         for (_, letter) in refused.keys().filter_map(|position| letters.get(*position)) {
             letter.lend(|letter| again.append(&output, (partition, RoutePartition::Same), letter, 0))?;
         }
-        if let Some(refused) = self.producer.produce(again.close()?).await?.first() {
+        if let Some(refused) = output::produce(self.parts, &mut self.producer, again.close()?).await?.first() {
             return Err(FollowError::new(format!(
                 "a record is refused again, and so is its letter: {}",
                 refused.reason

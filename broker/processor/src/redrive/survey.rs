@@ -5,8 +5,8 @@ use super::letter::{Letter, OwnedRecord};
 use super::{RedriveReport, RedriveRequest, RedriveStop};
 use crate::Parts;
 use crate::error::FollowError;
-use crate::leaders::{self, Boundary};
-use crate::producer::{Pending, group_offsets};
+use crate::reader;
+use millrace_client::{OffsetSpec, PendingOffsets};
 use millrace_metadata::{MetadataVersion, Topic, redrive_group};
 use millrace_model::{Offset, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,9 +39,9 @@ impl Survey {
         let image = parts.cluster.image();
         let topic = image.topic_by_id(topic.id).ok_or_else(|| FollowError::new("the topic was deleted"))?;
         let all: Vec<_> = topic.numbered().map(|(partition, _)| partition).collect();
-        let progress = group_offsets(parts, &redrive_group(&topic.name), None, Pending::Fail).await?;
-        let starts = leaders::offsets(parts, topic, &all, Boundary::LogStart).await?;
-        let ends = leaders::offsets(parts, topic, &all, Boundary::LastStable).await?;
+        let progress = parts.client.group_offsets(&redrive_group(&topic.name), None, PendingOffsets::Fail).await?;
+        let starts = parts.client.offsets(topic, &all, OffsetSpec::LogStart).await?;
+        let ends = parts.client.offsets(topic, &all, OffsetSpec::LastStable).await?;
         let outline = RedriveReport { topic: topic.name.clone(), ..RedriveReport::default() };
         let (mut survey, mut last) = (Self { partitions: BTreeMap::new(), outline }, LastLetters::new());
         let mut judge = Judge::new(parts, &topic.name, request);
@@ -54,7 +54,7 @@ impl Survey {
             survey.judge(&mut judge, &mut last, (topic, partition), start..end).await?;
         }
         // If a batch was found, the letters of its last attempt have been written by now, perhaps after those that were read.
-        for (partition, end) in leaders::offsets(parts, topic, &all, Boundary::LastStable).await? {
+        for (partition, end) in parts.client.offsets(topic, &all, OffsetSpec::LastStable).await? {
             let Some(from) = survey.partitions.get(&partition).map(|it| it.range.end) else { continue };
             survey.judge(&mut judge, &mut last, (topic, partition), from..end).await?;
         }
@@ -73,7 +73,7 @@ impl Survey {
         mut offsets: Range<Offset>,
     ) -> Result<(), FollowError> {
         while !offsets.is_empty() {
-            let chunk = leaders::read(judge.parts, topic, partition, offsets.clone()).await?;
+            let chunk = reader::read(judge.parts, topic, partition, offsets.clone()).await?;
             offsets.start = chunk.next;
             for (offset, record) in OwnedRecord::all(&chunk)? {
                 let verdict = judge.verdict(Letter::read(record)).await?;

@@ -6,7 +6,7 @@ use super::batches::Fate;
 use super::letter::Letter;
 use crate::Parts;
 use crate::error::FollowError;
-use crate::leaders::{self, Boundary};
+use millrace_client::{OffsetSpec, PartitionRef};
 use millrace_metadata::Topic;
 use millrace_model::{BatchHeader, Offset, PartitionId, Timestamp};
 use std::collections::BTreeSet;
@@ -48,13 +48,13 @@ impl IncompleteBatches {
     /// Reads a whole partition.
     pub async fn read(parts: &Parts, topic: &Topic, partition: PartitionId) -> Result<Self, FollowError> {
         const NEVER: Timestamp = Timestamp::new(i64::MAX);
-        let find = |boundary| leaders::offset(parts, topic, partition, boundary);
-        let (written, end) = (find(Boundary::HighWatermark).await?, find(Boundary::LastStable).await?);
-        let mut next = find(Boundary::LogStart).await?;
+        let find = |spec| parts.client.offset(topic, partition, spec);
+        let (written, end) = (find(OffsetSpec::HighWatermark).await?, find(OffsetSpec::LastStable).await?);
+        let mut next = find(OffsetSpec::LogStart).await?;
         let complete_from = (next > Offset::ZERO).then_some(NEVER);
         let mut found = Self { is_undecided: end < written, complete_from, ..Self::default() };
         while next < end {
-            let (batches, mut aborted) = leaders::batches(parts, topic, partition, next).await?;
+            let (batches, mut aborted) = parts.client.stable_batches(PartitionRef::of(topic, partition), next).await?;
             if batches.is_empty() {
                 return Err(FollowError::new(format!("offset {next} of {}-{partition} is not committed", topic.name)));
             }

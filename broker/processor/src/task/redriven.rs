@@ -5,12 +5,12 @@
 use super::{RECORDS_OF_AGGREGATE, Task};
 use crate::Parts;
 use crate::changelog::Changelog;
+use crate::claim::{Claim, PositionKey};
 use crate::error::FollowError;
 use crate::lag;
-use crate::leaders::{self, Boundary};
-use crate::producer::{Claim, GroupOffset, Pending, PositionKey, group_offsets};
 use crate::redrive::{inbox, judge};
 use crate::source::{self, Chunk};
+use millrace_client::{GroupOffset, OffsetSpec, PartitionRef, PendingOffsets};
 use millrace_metadata::{Image, Topic};
 use millrace_metrics::RecordBalance;
 use millrace_model::{LeaderEpoch, Offset, PartitionId};
@@ -66,16 +66,16 @@ async fn watch(parts: Arc<Parts>, key: PositionKey) -> Arrival {
 
 async fn look(parts: &Parts, inbox: &Arc<Topic>, key: &PositionKey) -> Result<Option<Arrival>, FollowError> {
     let (partition, wanted) = (PartitionId::new(key.partition), [(inbox.name.as_str().into(), key.partition)]);
-    let saved = group_offsets(parts, &key.group, Some(&wanted), Pending::Fail).await?.pop();
+    let saved = parts.client.group_offsets(&key.group, Some(&wanted), PendingOffsets::Fail).await?.pop();
     let saved = saved.filter(|saved| saved.metadata == inbox.id.get().to_string());
     let position = saved.map_or(Offset::ZERO, |saved| Offset::new(saved.offset));
-    let from = leaders::offset(parts, inbox, partition, Boundary::LogStart).await?.max(position);
-    let end = leaders::offset(parts, inbox, partition, Boundary::LastStable).await?;
+    let from = parts.client.offset(inbox, partition, OffsetSpec::LogStart).await?.max(position);
+    let end = parts.client.offset(inbox, partition, OffsetSpec::LastStable).await?;
     let arrival = |chunk| Arrival { inbox: Arc::clone(inbox), deleted: position..from, chunk };
     if from >= end {
         return Ok((from != position).then(|| arrival(Chunk::empty(from))));
     }
-    let (batches, aborted) = leaders::batches(parts, inbox, partition, from).await?;
+    let (batches, aborted) = parts.client.stable_batches(PartitionRef::of(inbox, partition), from).await?;
     let chunk = parts.compute(move || source::merge(batches, aborted, from..end, RECORDS_OF_AGGREGATE)).await??;
     Ok((chunk.next > from).then(|| arrival(chunk)))
 }

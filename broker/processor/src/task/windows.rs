@@ -3,9 +3,9 @@
 use super::{LONGEST_TRANSACTION, Task};
 use crate::error::FollowError;
 use crate::output;
-use crate::producer::Producer;
 use crate::source::Chunk;
 use crate::timekeeper::Timekeeper;
+use millrace_client::Producer;
 use millrace_metrics::RecordBalance;
 use millrace_model::{Compression, Offset};
 use millrace_partition::{PartitionHandle, RecordOffsets};
@@ -64,7 +64,7 @@ impl Task {
             let count = u64::from(results.header().records_count.unsigned_abs());
             let (outputs, partition) = (self.follower.outputs(&self.parts)?, self.at.partition);
             let distribute = move || output::distribute(&results, &[], partition, codec, &outputs.plugin);
-            let refused = producer.produce(self.parts.compute(distribute).await??).await?;
+            let refused = output::produce(&self.parts, producer, self.parts.compute(distribute).await??).await?;
             balance.results += count.saturating_sub(refused.len() as u64);
             let applied = stage.refused_by_output(refused, &self.context(RecordOffsets::None));
             applied.map_err(|halt| timekeeper.fail(self, halt.reason))?;

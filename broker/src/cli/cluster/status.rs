@@ -2,12 +2,13 @@
 
 use crate::cli::client::{Client, KafkaConnection};
 use crate::cli::error::CliError;
-use crate::cli::kafka::{Kafka, KafkaError, TIMEOUT_MS, check, name};
+use crate::cli::kafka::{Kafka, TIMEOUT_MS, check, client, named};
 use crate::cli::output::{MOST_LISTED, Output, Paint, joined};
 use crate::cli::problems;
 use crate::cli::remote::DIFFERS;
 use clap::Args;
 use millrace_api::{StatusAnswer, VersionInfo, VersionsAnswer};
+use millrace_client::{ClientError, Destination, OffsetSpec, PartitionRef, topic_name};
 use millrace_config::HostPort;
 use millrace_config::units::show_bytes;
 use millrace_model::NodeId;
@@ -15,25 +16,15 @@ use millrace_problems::Problem;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use millrace_protocol::messages::describe_quorum_response::ReplicaState;
-use millrace_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use millrace_protocol::messages::{
-    BrokerId, DescribeClusterRequest, DescribeLogDirsRequest, DescribeQuorumRequest, ListOffsetsRequest,
-    ListPartitionReassignmentsRequest, MetadataRequest,
+    BrokerId, DescribeClusterRequest, DescribeLogDirsRequest, DescribeQuorumRequest, ListPartitionReassignmentsRequest,
+    MetadataRequest,
 };
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-const METADATA: i16 = 9;
-const DESCRIBE_CLUSTER: i16 = 2;
-const DESCRIBE_QUORUM: i16 = 2;
-const LIST_PARTITION_REASSIGNMENTS: i16 = 0;
-const DESCRIBE_LOG_DIRS: i16 = 4;
-const LIST_OFFSETS: i16 = 6;
-/// The replica id with which followers answer, too.
-const DEBUGGING: BrokerId = BrokerId(-2);
-const LATEST: i64 = -1;
 const PATIENCE: Duration = Duration::from_secs(2);
 /// The topic of the metadata log.
 const METADATA_LOG: &str = "__cluster_metadata";
@@ -160,12 +151,8 @@ pub(super) fn run(options: &StatusOptions, output: &mut Output) -> Result<ExitCo
 }
 
 pub(super) async fn read_status(kafka: &mut Kafka) -> Result<Status, CliError> {
-    let cluster = kafka
-        .ask(
-            DESCRIBE_CLUSTER,
-            &DescribeClusterRequest::default().with_endpoint_type(1).with_include_fenced_brokers(true),
-        )
-        .await?;
+    let cluster =
+        kafka.ask(&DescribeClusterRequest::default().with_endpoint_type(1).with_include_fenced_brokers(true)).await?;
     check(cluster.error_code, cluster.error_message.as_ref())?;
     let (controller, members) = quorum(kafka).await?;
     let mut nodes: BTreeMap<i32, Node> = BTreeMap::new();
@@ -189,7 +176,7 @@ pub(super) async fn read_status(kafka: &mut Kafka) -> Result<Status, CliError> {
         node.rack = broker.rack.map(|rack| rack.to_string());
         node.state = if broker.is_fenced { "fenced" } else { "running" };
     }
-    let metadata = kafka.ask(METADATA, &MetadataRequest::default().with_topics(None)).await?;
+    let metadata = kafka.ask(&MetadataRequest::default().with_topics(None)).await?;
     let moving = moving(kafka).await?;
     let mut status = Status { cluster_id: cluster.cluster_id.to_string(), moving: moving.len(), ..Status::default() };
     for topic in metadata.topics {
@@ -230,18 +217,19 @@ pub(super) async fn read_status(kafka: &mut Kafka) -> Result<Status, CliError> {
 /// Returns the controller and the members of the metadata group, each with whether it votes.
 pub(super) async fn quorum(kafka: &mut Kafka) -> Result<(i32, Vec<(ReplicaState, bool)>), CliError> {
     let partition = PartitionData::default().with_partition_index(0);
-    let topic = TopicData::default().with_topic_name(name(METADATA_LOG)).with_partitions(vec![partition]);
+    let topic = TopicData::default().with_topic_name(topic_name(METADATA_LOG)).with_partitions(vec![partition]);
     let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
     let began = Instant::now();
     let partition = loop {
-        let answer = match kafka.ask(DESCRIBE_QUORUM, &request).await {
+        let answer = match kafka.ask(&request).await {
             // A node without a controller closes the connections of its clients now and then.
-            Err(KafkaError::Connection { .. }) => kafka.ask(DESCRIBE_QUORUM, &request).await?,
+            Err(ClientError::NoResponse { .. }) => kafka.ask(&request).await?,
             answer => answer?,
         };
         check(answer.error_code, answer.error_message.as_ref())?;
         let partition = answer.topics.into_iter().flat_map(|topic| topic.partitions).next();
-        let partition = partition.ok_or_else(|| KafkaError::Incomplete(METADATA_LOG.to_owned()))?;
+        let partition = partition
+            .ok_or_else(|| ClientError::Incomplete { request: "DescribeQuorum", missing: METADATA_LOG.to_owned() })?;
         if ErrorCode::from_code(partition.error_code) != Some(ErrorCode::NotLeaderOrFollower) {
             break partition;
         }
@@ -258,9 +246,9 @@ pub(super) async fn quorum(kafka: &mut Kafka) -> Result<(i32, Vec<(ReplicaState,
 }
 
 /// Returns the partitions that are moving, each with the number of replicas that its move adds.
-async fn moving(kafka: &mut Kafka) -> Result<BTreeMap<(String, i32), usize>, KafkaError> {
+async fn moving(kafka: &mut Kafka) -> Result<BTreeMap<(String, i32), usize>, ClientError> {
     let request = ListPartitionReassignmentsRequest::default().with_timeout_ms(TIMEOUT_MS).with_topics(None);
-    let answer = kafka.ask(LIST_PARTITION_REASSIGNMENTS, &request).await?;
+    let answer = kafka.ask(&request).await?;
     check(answer.error_code, answer.error_message.as_ref())?;
     let partitions = answer.topics.into_iter().flat_map(|topic| {
         let name = topic.name.to_string();
@@ -275,17 +263,10 @@ type Ends = BTreeMap<(String, i32), i64>;
 /// Adds the directories of the nodes, and the lag and the `min.insync.replicas` of degraded partitions.
 /// They are missing for a broker that does not answer.
 async fn add_details(kafka: &mut Kafka, status: &mut Status) {
-    let topics = status.degraded.chunk_by(|a, b| a.topic == b.topic).filter_map(|degraded| {
-        let latest = ListOffsetsPartition::default().with_timestamp(LATEST);
-        let partitions = degraded.iter().map(|one| latest.clone().with_partition_index(one.partition));
-        Some(
-            ListOffsetsTopic::default().with_name(name(&degraded.first()?.topic)).with_partitions(partitions.collect()),
-        )
-    });
-    let request = ListOffsetsRequest::default().with_replica_id(DEBUGGING).with_topics(topics.collect());
+    let degraded: Vec<_> = status.degraded.iter().map(|one| named(&one.topic, one.partition)).collect();
     let mut ends = BTreeMap::new();
     for node in &mut status.nodes {
-        ends.insert(node.id, tokio::time::timeout(PATIENCE, ask(kafka, node, &request)).await.ok().flatten());
+        ends.insert(node.id, tokio::time::timeout(PATIENCE, ask(node, &degraded)).await.ok().flatten());
     }
     let mut least = BTreeMap::new();
     for one in &mut status.degraded {
@@ -302,9 +283,9 @@ async fn add_details(kafka: &mut Kafka, status: &mut Status) {
     }
 }
 
-async fn ask(kafka: &mut Kafka, node: &mut Node, offsets: &ListOffsetsRequest) -> Option<Ends> {
-    let (address, request) = (node.address.as_ref()?, DescribeLogDirsRequest::default().with_topics(None));
-    for dir in kafka.ask_at(address, DESCRIBE_LOG_DIRS, &request).await.ok()?.results {
+async fn ask(node: &mut Node, partitions: &[PartitionRef]) -> Option<Ends> {
+    let (broker, request) = (client(node.address.as_ref()?), DescribeLogDirsRequest::default().with_topics(None));
+    for dir in broker.ask(Destination::Bootstrap, &request).await.ok()?.results {
         let logs = || dir.topics.iter().flat_map(|topic| &topic.partitions);
         node.directories.push(Directory {
             path: dir.log_dir.to_string(),
@@ -314,12 +295,9 @@ async fn ask(kafka: &mut Kafka, node: &mut Node, offsets: &ListOffsetsRequest) -
             free_bytes: dir.usable_bytes.try_into().ok(),
         });
     }
-    let mut ends = Ends::new();
-    for topic in kafka.ask_at(address, LIST_OFFSETS, offsets).await.ok()?.topics {
-        let found = topic.partitions.iter().filter(|it| it.error_code == 0);
-        ends.extend(found.map(|it| ((topic.name.to_string(), it.partition_index), it.offset)));
-    }
-    Some(ends)
+    let ends = broker.list_offsets(Destination::Bootstrap, partitions, OffsetSpec::LogEnd).await.ok()?;
+    let ends = partitions.iter().zip(ends);
+    Some(ends.filter_map(|(it, end)| Some(((it.topic.to_string(), it.index.get()), end.ok()?.get()))).collect())
 }
 
 fn show(status: &Status, output: &mut Output) -> Result<(), CliError> {

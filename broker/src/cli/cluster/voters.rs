@@ -8,10 +8,6 @@ use crate::cli::output::Output;
 use clap::Args;
 use millrace_protocol::messages::{AddRaftVoterRequest, BrokerId, RemoveRaftVoterRequest, UnregisterBrokerRequest};
 
-const ADD_RAFT_VOTER: i16 = 0;
-const REMOVE_RAFT_VOTER: i16 = 0;
-const UNREGISTER_BROKER: i16 = 0;
-
 /// `millrace cluster add-voter`, `remove-voter` and `unregister`
 #[derive(Clone, Debug, Args)]
 pub struct ClusterNodeOptions {
@@ -34,14 +30,14 @@ pub(super) fn change_voter(options: &ClusterNodeOptions, votes: bool, output: &m
         if votes {
             let request = AddRaftVoterRequest::default().with_cluster_id(None).with_timeout_ms(TIMEOUT_MS);
             let request = request.with_voter_id(node).with_voter_directory_id(directory);
-            let answer = kafka.ask(ADD_RAFT_VOTER, &request).await?;
+            let answer = kafka.ask(&request).await?;
             check(answer.error_code, answer.error_message.as_ref())?;
         } else {
             let request = RemoveRaftVoterRequest::default()
                 .with_cluster_id(None)
                 .with_voter_id(node)
                 .with_voter_directory_id(directory);
-            let answer = kafka.ask(REMOVE_RAFT_VOTER, &request).await?;
+            let answer = kafka.ask(&request).await?;
             check(answer.error_code, answer.error_message.as_ref())?;
         }
         if options.connection.http.json {
@@ -69,7 +65,7 @@ pub(super) fn unregister(options: &ClusterNodeOptions, output: &mut Output) -> R
                 .next(format!("take it with `millrace cluster remove-voter {node}`")));
         }
         let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(node));
-        let answer = kafka.ask(UNREGISTER_BROKER, &request).await?;
+        let answer = kafka.ask(&request).await?;
         check(answer.error_code, answer.error_message.as_ref())?;
         if options.connection.http.json {
             return output.json(&serde_json::json!({"node": node, "registered": false}));

@@ -2,9 +2,10 @@
 
 use super::nodes::Nodes;
 use crate::cli::error::CliError;
-use crate::cli::kafka::{Kafka, KafkaError, LATEST, TIMEOUT_MS, check, name};
+use crate::cli::kafka::{Kafka, LATEST, TIMEOUT_MS, check};
 use crate::cli::output::{Output, Paint};
 use crate::cli::produce::batch;
+use millrace_client::{ClientError, topic_name};
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Clock, Offset, SystemClock};
 use millrace_protocol::ErrorCode;
@@ -17,7 +18,6 @@ use std::time::{Duration, Instant};
 const TOPIC: &str = "orders";
 /// The only partition of the topic.
 const PARTITION: i32 = 0;
-const CREATE_TOPICS: i16 = 5;
 /// The number of orders sent before the leader is killed, and again after that.
 const ORDERS: u32 = 200;
 /// The time limit for the start of the cluster, and for a restarted node to catch up.
@@ -91,15 +91,16 @@ async fn connect(nodes: &mut Nodes) -> Result<Kafka, CliError> {
 }
 
 /// Creates the topic if it does not exist.
-async fn create(client: &mut Kafka) -> Result<(), KafkaError> {
-    let topic = CreatableTopic::default().with_name(name(TOPIC)).with_num_partitions(1).with_replication_factor(3);
+async fn create(client: &mut Kafka) -> Result<(), ClientError> {
+    let topic =
+        CreatableTopic::default().with_name(topic_name(TOPIC)).with_num_partitions(1).with_replication_factor(3);
     let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS);
-    let created = client.ask(CREATE_TOPICS, &request).await?.topics;
+    let created = client.ask(&request).await?.topics;
     let mut failed = created.iter().filter(|topic| topic.error_code != ErrorCode::TopicAlreadyExists.code());
     failed.try_for_each(|topic| check(topic.error_code, topic.error_message.as_ref()))
 }
 
-async fn end(client: &mut Kafka) -> Result<Offset, KafkaError> {
+async fn end(client: &mut Kafka) -> Result<Offset, ClientError> {
     let ends = client.offsets_at(TOPIC, &[PARTITION], LATEST).await?;
     Ok(ends.get(&PARTITION).copied().unwrap_or(Offset::ZERO))
 }

@@ -3,10 +3,11 @@
 
 use super::data::{self, TOPIC};
 use crate::cli::error::CliError;
-use crate::cli::kafka::{Kafka, KafkaError, LATEST, Record, Refused};
+use crate::cli::kafka::{Kafka, LATEST, Record};
 use crate::cli::output::{Output, Paint};
 use crate::cli::produce::batch;
 use indicatif::{ProgressBar, ProgressStyle};
+use millrace_client::{ClientError, ErrorResponse};
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Batch, Clock, Offset, SystemClock, Timestamp};
 use millrace_protocol::ErrorCode;
@@ -69,7 +70,7 @@ pub async fn run(kafka: SocketAddr, output: &mut Output) -> Result<Outcome, CliE
 }
 
 /// Returns the end offset of each partition.
-async fn ends(client: &mut Kafka) -> Result<BTreeMap<i32, Offset>, KafkaError> {
+async fn ends(client: &mut Kafka) -> Result<BTreeMap<i32, Offset>, ClientError> {
     client.offsets_at(TOPIC, &(0..PARTITIONS).collect::<Vec<_>>(), LATEST).await
 }
 
@@ -78,7 +79,7 @@ async fn refuse(client: &mut Kafka, lines: &[&str], now: Timestamp, output: &mut
     let mut records: Vec<&str> = lines.iter().take(2).copied().collect();
     records.push(BAD);
     match client.produce(TOPIC, 0, &keyed(&records, now)?).await {
-        Err(KafkaError::Refused(refused)) => {
+        Err(ClientError::Refused { response: refused, .. }) => {
             output.heading("A batch with an invalid record");
             output.line(format!("  sent     {BAD} as record {} (counted from 0)", records.len() - 1));
             show_refusal(&refused, output);
@@ -90,15 +91,15 @@ async fn refuse(client: &mut Kafka, lines: &[&str], now: Timestamp, output: &mut
     }
 }
 
-fn show_refusal(refused: &Refused, output: &mut Output) {
-    let name = output.paint(Paint::Red, refused.code.map_or("refused", ErrorCode::name));
+fn show_refusal(refused: &ErrorResponse, output: &mut Output) {
+    let name = output.paint(Paint::Red, refused.code().map_or("refused", ErrorCode::name));
     if refused.records.is_empty() {
         output.line(format!("  answer   {name}: {}", refused.message.as_deref().unwrap_or("the batch is refused")));
         return;
     }
     output.line(format!("  answer   {name}, nothing of the batch is stored"));
     for (index, reason) in &refused.records {
-        output.line(format!("           record {index}: {reason}"));
+        output.line(format!("           record {index}: {}", reason.as_deref().unwrap_or_default()));
     }
 }
 

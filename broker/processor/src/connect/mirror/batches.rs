@@ -2,12 +2,12 @@
 
 use crate::error::FollowError;
 use crate::output::NewRecord;
-use crate::source::{self, AbortedProducers};
+use crate::source;
 use bytes::Bytes;
+use millrace_client::FetchedPartition;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::Records;
 use millrace_model::{Batch, BatchError, Compression, Offset, rewrite};
-use millrace_protocol::messages::fetch_response::PartitionData;
 use std::collections::VecDeque;
 
 /// The largest batch for another cluster, before compression. It is below Kafka's default limit.
@@ -36,9 +36,9 @@ fn unreadable(offset: Offset, error: impl std::fmt::Display) -> FollowError {
 }
 
 /// Returns the intact batches of a response up to the first that is not. Fails if that is the first one.
-fn intact(data: &PartitionData, from: Offset) -> Result<Vec<Batch>, FollowError> {
+fn intact(data: &FetchedPartition, from: Offset) -> Result<Vec<Batch>, FollowError> {
     let mut batches = Vec::new();
-    for batch in Batch::all(data.records.clone().unwrap_or_default()) {
+    for batch in Batch::all(data.records.clone()) {
         match batch.and_then(|batch| batch.check_crc().map(|()| batch)) {
             Ok(batch) => batches.push(batch),
             // The last batch of a response may be incomplete.
@@ -58,9 +58,13 @@ fn epoch_before(batches: &[Batch], next: Offset) -> Option<i32> {
 /// Returns the batches from an offset on that a mirror topic with this end lacks, with their offsets and their codecs.
 ///
 /// Markers and aborted batches leave gaps. If one is at the end, a batch without records takes its last offset, so that both logs end alike.
-pub(super) fn with_offsets(data: &PartitionData, from: Offset, mut end: Offset) -> Result<Option<Parcel>, FollowError> {
-    let (batches, mut aborted) = (intact(data, from)?, AbortedProducers::of_response(data));
-    let (mut records, mut count, mut next) = (Vec::with_capacity(data.records.as_ref().map_or(0, Bytes::len)), 0, from);
+pub(super) fn with_offsets(
+    data: FetchedPartition,
+    from: Offset,
+    mut end: Offset,
+) -> Result<Option<Parcel>, FollowError> {
+    let (batches, mut aborted) = (intact(&data, from)?, data.aborted);
+    let (mut records, mut count, mut next) = (Vec::with_capacity(data.records.len()), 0, from);
     for batch in &batches {
         let header = batch.header();
         next = next.max(header.next_offset());
@@ -75,7 +79,7 @@ pub(super) fn with_offsets(data: &PartitionData, from: Offset, mut end: Offset) 
         (count, end) = (count + u64::from(header.records_count.unsigned_abs()), header.next_offset());
     }
     // Without a batch, the offset could be within one that follows, unless the log ends there.
-    if end < next && (next > from || next.get() == data.high_watermark) {
+    if end < next && (next > from || next == data.high_watermark) {
         records.extend_from_slice(rewrite::placeholder(next.plus(-1)).map_err(FollowError::new)?.bytes());
     }
     let (epoch, is_new) = (epoch_before(&batches, next), next > from || !records.is_empty());
@@ -84,13 +88,13 @@ pub(super) fn with_offsets(data: &PartitionData, from: Offset, mut end: Offset) 
 
 /// Returns the first records from an offset on as a producer sends them: in batches of a limited size, without gaps.
 pub(super) fn as_produced(
-    data: &PartitionData,
+    data: FetchedPartition,
     from: Offset,
     most_bytes: usize,
 ) -> Result<VecDeque<Parcel>, FollowError> {
-    let batches = intact(data, from)?;
+    let batches = intact(&data, from)?;
     let all = from..Offset::new(i64::MAX);
-    let chunk = source::merge(batches.clone(), AbortedProducers::of_response(data), all, usize::MAX)?;
+    let chunk = source::merge(batches.clone(), data.aborted, all, usize::MAX)?;
     if chunk.next == from {
         return chunk.unreadable.map_or(Ok(VecDeque::new()), |(error, _)| Err(unreadable(from, error)));
     }

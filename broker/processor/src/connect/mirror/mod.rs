@@ -16,9 +16,9 @@
 
 mod batches;
 mod copy;
-mod endpoint;
 mod groups;
 mod progress;
+mod remote;
 mod topics;
 pub(crate) mod uncopied;
 
@@ -26,8 +26,8 @@ use super::offsets::{Changes, SavedOffsets};
 use super::worker::{Patience, Worker};
 use crate::Parts;
 use crate::error::FollowError;
-use crate::producer::Producer;
-use endpoint::Endpoint;
+use crate::output;
+use millrace_client::{Client, Producer};
 use millrace_config::connector::MirrorSettings;
 use millrace_metadata::{ConnectorChange, MOST_CONNECTOR_TOPICS, RunState};
 use millrace_metrics::ConnectorMetrics;
@@ -65,8 +65,8 @@ struct MirrorTask {
     memory: usize,
     rate: Option<u32>,
     metrics: ConnectorMetrics,
-    source: Endpoint,
-    target: Endpoint,
+    source: Client,
+    target: Client,
     topics: watch::Sender<Arc<Topics>>,
     /// Asks for a look at the topics, because a leader may have changed.
     outdated: Notify,
@@ -87,8 +87,7 @@ pub(super) async fn run(worker: &mut Worker, index: u32) -> Result<(), Failure> 
         return Err(Failure::retriable(format!("{}: {}", problem.field, problem.reason)));
     }
     let (parts, memory) = (Arc::clone(&worker.parts), usize::try_from(common.limits.memory).unwrap_or(usize::MAX));
-    let here = Endpoint::here(&parts);
-    let other = Endpoint::other(settings.bootstrap.clone(), config.grants, memory);
+    let (here, other) = (parts.client.clone(), remote::client(&settings.bootstrap, config.grants, memory));
     let (source, target) = if settings.is_inbound { (other, here) } else { (here, other) };
     let producer = worker.claim().await?;
     let saved = SavedOffsets::read(&parts, &worker.connector.name).await?;
@@ -210,8 +209,9 @@ impl Saver {
         let mut patience = Patience::new();
         while !changes.is_empty() {
             let batches = self.saved.batches(&task.parts, &changes)?;
-            let committed = match self.producer.produce(batches).await.map(|refused| refused.into_iter().next()) {
-                Ok(None) => self.producer.commit_records().await,
+            let produced = output::produce(&task.parts, &mut self.producer, batches).await;
+            let committed = match produced.map(|refused| refused.into_iter().next()) {
+                Ok(None) => self.producer.commit_records().await.map_err(Into::into),
                 Ok(Some(refused)) => Err(FollowError::new(refused.reason)),
                 Err(error) => Err(error),
             };

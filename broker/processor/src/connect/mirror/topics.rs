@@ -1,16 +1,15 @@
 //! Finds the topics to copy, and gives the target a topic with the same partitions and configs for each.
 
-use super::endpoint::{Endpoint, LATEST, Layout, TopicLayout, check_with};
 use super::progress::{PartitionName, Progress, Runs};
 use super::{MirrorTask, Subject, lock, pause};
 use crate::connect::feed::is_of_task;
 use crate::connect::topics::new_topic;
 use crate::error::FollowError;
-use crate::producer::text;
+use millrace_client::{Client, ClusterMetadata, Destination, OffsetSpec, TopicMetadata, check_with, text, topic_name};
 use millrace_cluster::ProposeError;
 use millrace_config::connector::TopicCreation;
 use millrace_metadata::{ApplyError, Command, MOST_CONNECTOR_TOPICS, MirrorSource, Settings, check_topic_name};
-use millrace_model::{NodeId, PartitionId, TopicId};
+use millrace_model::{NodeId, Offset, PartitionId, TopicId};
 use millrace_plugin_host::connector::Failure;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -18,7 +17,7 @@ use millrace_protocol::messages::create_topics_request::CreatableTopic;
 use millrace_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use millrace_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use millrace_protocol::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest, TopicName,
+    CreatePartitionsRequest, CreateTopicsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,8 +35,8 @@ const LEAST_PAUSE: Duration = Duration::from_millis(100);
 /// A topic and its copy.
 #[derive(Debug)]
 pub(super) struct Pair {
-    pub source: Arc<TopicLayout>,
-    pub target: Arc<TopicLayout>,
+    pub source: Arc<TopicMetadata>,
+    pub target: Arc<TopicMetadata>,
     /// The `max.message.bytes` of the copy.
     pub most_bytes: usize,
 }
@@ -52,7 +51,7 @@ impl Pair {
 #[derive(Debug, Default)]
 pub(super) struct Topics {
     /// The source cluster.
-    pub source: Layout,
+    pub source: ClusterMetadata,
     /// The partitions of the task whose copies are ready for records.
     pub partitions: BTreeMap<PartitionName, Arc<Pair>>,
 }
@@ -95,8 +94,8 @@ impl<'a> Planner<'a> {
     /// Looks at the topics once. Fails if a cluster does not answer, but not because of a single topic.
     pub async fn refresh(&mut self) -> Result<(), Failure> {
         let task = self.task;
-        let (source, mut target) = (task.source.layout().await?, task.target.layout().await?);
-        if source.cluster == target.cluster {
+        let (source, mut target) = (metadata(&task.source).await?, metadata(&task.target).await?);
+        if source.cluster_id == target.cluster_id {
             return Err(Failure::fatal("the bootstrap servers belong to this cluster; name those of the other one"));
         }
         let wanted = source.topics.values().filter_map(|it| Some((it, task.settings.copy_of(&it.name)?)));
@@ -122,7 +121,7 @@ impl<'a> Planner<'a> {
             is_changed |= changed.map_err(|error| problems.push(not_copied(&topic.name, error))).is_ok();
         }
         if is_changed {
-            target = task.target.layout().await?;
+            target = metadata(&task.target).await?;
             // The target may not show all changes yet.
             task.outdated.notify_one();
         }
@@ -146,13 +145,13 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    fn partitions_of(&self, topic: &TopicLayout) -> impl Iterator<Item = PartitionId> {
+    fn partitions_of(&self, topic: &TopicMetadata) -> impl Iterator<Item = PartitionId> {
         let all = (0..).take(topic.leaders.len()).map(PartitionId::new);
         all.filter(|partition| is_of_task(&topic.name, *partition, self.task.share))
     }
 
     /// Returns the partitions of the task whose copies exist and have their configs.
-    fn partitions(&self, pairs: &[(&Arc<TopicLayout>, &Arc<TopicLayout>)]) -> BTreeMap<PartitionName, Arc<Pair>> {
+    fn partitions(&self, pairs: &[(&Arc<TopicMetadata>, &Arc<TopicMetadata>)]) -> BTreeMap<PartitionName, Arc<Pair>> {
         let mut partitions = BTreeMap::new();
         for &(source, target) in pairs {
             let Some(&(_, most_bytes)) = self.configured.get(&target.name) else { continue };
@@ -167,20 +166,20 @@ impl<'a> Planner<'a> {
     /// Returns false for a topic that was promoted, or that came from the target. Fails if something else has the name of its copy.
     fn admits(
         &self,
-        (source, target): (&Layout, &Layout),
-        topic: &TopicLayout,
+        (source, target): (&ClusterMetadata, &ClusterMetadata),
+        topic: &TopicMetadata,
         copy: &str,
     ) -> Result<bool, FollowError> {
         check_topic_name(&topic.name).and_then(|()| check_topic_name(copy)).map_err(FollowError::new)?;
         let image = self.task.parts.cluster.image();
         if !self.task.settings.is_inbound {
             let origin = image.topic(&topic.name).and_then(|topic| image.source(topic).mirror_of.as_ref());
-            return Ok(origin.is_none_or(|origin| origin.cluster != target.cluster));
+            return Ok(origin.is_none_or(|origin| origin.cluster != target.cluster_id));
         }
         let Some(existing) = image.topic(copy) else { return Ok(true) };
         let reason = match &existing.mirror_of {
             Some(origin) if origin.promoted => return Ok(false),
-            Some(origin) if origin.cluster != source.cluster || *origin.topic != *topic.name => {
+            Some(origin) if origin.cluster != source.cluster_id || *origin.topic != *topic.name => {
                 "is the mirror of another topic; delete or promote it"
             }
             Some(origin) if origin.id != topic.id => "mirrors an earlier topic of that name; delete or promote it",
@@ -192,7 +191,7 @@ impl<'a> Planner<'a> {
 
     /// Gives the partitions of a copy their first progress. Fails if one of another cluster has records that may not be this mirror's, because
     /// the topic would get other configs, and its groups other offsets.
-    async fn begin(&self, topic: &TopicLayout, copy: &TopicLayout) -> Result<(), FollowError> {
+    async fn begin(&self, topic: &TopicMetadata, copy: &TopicMetadata) -> Result<(), FollowError> {
         let (task, ids) = (self.task, Some([topic.id, copy.id]));
         let name = |partition| PartitionName { topic: Arc::clone(&topic.name), partition };
         let mut leaders = BTreeMap::<NodeId, Vec<PartitionId>>::new();
@@ -206,7 +205,11 @@ impl<'a> Planner<'a> {
         for (leader, partitions) in leaders {
             let ends = match task.settings.is_inbound {
                 true => vec![0; partitions.len()],
-                false => task.target.offsets(leader, copy, &partitions, LATEST).await??,
+                false => {
+                    let asked: Vec<_> = partitions.iter().map(|index| copy.partition(*index)).collect();
+                    let ends = task.target.list_offsets(Destination::Broker(leader), &asked, OffsetSpec::HighWatermark);
+                    ends.await?.into_iter().map(|end| end.map(Offset::get)).collect::<Result<_, _>>()?
+                }
             };
             let mut all = lock(&task.progress);
             for (partition, end) in partitions.into_iter().zip(ends) {
@@ -227,13 +230,13 @@ impl<'a> Planner<'a> {
     }
 
     /// Creates a copy. Other tasks may do the same.
-    async fn create(&self, source: &Layout, topic: &TopicLayout, copy: &str) -> Result<(), FollowError> {
+    async fn create(&self, source: &ClusterMetadata, topic: &TopicMetadata, copy: &str) -> Result<(), FollowError> {
         let (task, partitions) = (self.task, i32::try_from(topic.leaders.len()).unwrap_or(i32::MAX));
         if task.settings.is_inbound {
             let creation =
                 TopicCreation { partitions: Some(partitions), factor: task.settings.factor, ..Default::default() };
             let new = new_topic(&task.parts, copy, &creation)?;
-            let (cluster, name) = (source.cluster.clone(), topic.name.to_string());
+            let (cluster, name) = (source.cluster_id.clone(), topic.name.to_string());
             let source = MirrorSource { cluster, topic: name, id: topic.id, promoted: false };
             let mark = Command::SetMirror { topic: new.id, source };
             let both = Command::All(vec![Command::CreateTopics { topics: vec![new] }, mark]);
@@ -243,25 +246,28 @@ impl<'a> Planner<'a> {
             };
         }
         let new = CreatableTopic::default()
-            .with_name(TopicName(text(copy)))
+            .with_name(topic_name(copy))
             .with_num_partitions(partitions)
             .with_replication_factor(task.settings.factor.unwrap_or(-1));
         let request = CreateTopicsRequest::default().with_topics(vec![new]).with_timeout_ms(TIMEOUT_MS);
-        let results = task.target.ask_controller(&request).await?.topics;
+        let results = task.target.ask(Destination::Controller, &request).await?.topics;
         let mut new = results.iter().filter(|it| it.error_code != ErrorCode::TopicAlreadyExists.code());
-        new.try_for_each(|it| check_with("CreateTopics", it.error_code, it.error_message.as_ref()))
+        Ok(new.try_for_each(|it| check_with("CreateTopics", it.error_code, it.error_message.as_ref()))?)
     }
 
-    async fn enlarge(&self, topic: &TopicLayout, copy: &str) -> Result<(), FollowError> {
+    async fn enlarge(&self, topic: &TopicMetadata, copy: &str) -> Result<(), FollowError> {
         let count = i32::try_from(topic.leaders.len()).unwrap_or(i32::MAX);
-        let more = CreatePartitionsTopic::default().with_name(TopicName(text(copy))).with_count(count);
+        let more = CreatePartitionsTopic::default().with_name(topic_name(copy)).with_count(count);
         let request = CreatePartitionsRequest::default().with_topics(vec![more.with_assignments(None)]);
-        let results = self.task.target.ask_controller(&request.with_timeout_ms(TIMEOUT_MS)).await?.results;
-        results.iter().try_for_each(|it| check_with("CreatePartitions", it.error_code, it.error_message.as_ref()))
+        let results =
+            self.task.target.ask(Destination::Controller, &request.with_timeout_ms(TIMEOUT_MS)).await?.results;
+        Ok(results
+            .iter()
+            .try_for_each(|it| check_with("CreatePartitions", it.error_code, it.error_message.as_ref()))?)
     }
 
     /// Gives new copies the configs of their originals, and all copies if that is due. Retention could otherwise delete their first records.
-    async fn configure(&mut self, pairs: &[(&Arc<TopicLayout>, &Arc<TopicLayout>)]) -> Result<(), FollowError> {
+    async fn configure(&mut self, pairs: &[(&Arc<TopicMetadata>, &Arc<TopicMetadata>)]) -> Result<(), FollowError> {
         let (task, is_due) = (self.task, Instant::now() >= self.due);
         let ids: BTreeMap<_, _> = pairs.iter().map(|(_, copy)| (&copy.name, copy.id)).collect();
         self.configured.retain(|name, (id, _)| ids.get(name) == Some(&*id));
@@ -309,7 +315,7 @@ impl<'a> Planner<'a> {
             let resource = AlterConfigsResource::default().with_resource_type(TOPIC).with_resource_name(text(copy));
             let request = IncrementalAlterConfigsRequest::default()
                 .with_resources(vec![resource.with_configs(wanted.iter().map(set).collect())]);
-            for it in self.task.target.ask_controller(&request).await?.responses {
+            for it in self.task.target.ask(Destination::Controller, &request).await?.responses {
                 let altered = check_with("IncrementalAlterConfigs", it.error_code, it.error_message.as_ref());
                 altered.map_err(|error| FollowError::new(format!("{error}; see config.properties.exclude")))?;
             }
@@ -319,18 +325,25 @@ impl<'a> Planner<'a> {
     }
 }
 
+async fn metadata(cluster: &Client) -> Result<ClusterMetadata, Failure> {
+    cluster.cluster_metadata().await.map_err(Failure::retriable)
+}
+
 /// Returns the configs in force for each topic.
 async fn describe(
-    cluster: &Endpoint,
+    cluster: &Client,
     topics: Vec<&str>,
 ) -> Result<BTreeMap<String, Result<Settings, FollowError>>, FollowError> {
     let all = DescribeConfigsResource::default().with_resource_type(TOPIC).with_configuration_keys(None);
     let resources = topics.into_iter().map(|topic| all.clone().with_resource_name(text(topic))).collect();
-    let results = cluster.ask_controller(&DescribeConfigsRequest::default().with_resources(resources)).await?.results;
+    let results = cluster
+        .ask(Destination::Controller, &DescribeConfigsRequest::default().with_resources(resources))
+        .await?
+        .results;
     let each = results.into_iter().map(|it| {
         let checked = check_with("DescribeConfigs", it.error_code, it.error_message.as_ref());
         let configs = it.configs.into_iter().filter_map(|it| Some((it.name.to_string(), it.value?.to_string())));
-        (it.resource_name.to_string(), checked.map(|()| configs.collect()))
+        (it.resource_name.to_string(), checked.map(|()| configs.collect()).map_err(Into::into))
     });
     Ok(each.collect())
 }

@@ -1,9 +1,9 @@
 //! What a mirror topic lacks of its original.
 
-use super::endpoint::{EARLIEST, Endpoint, LATEST};
+use super::remote;
 use crate::Parts;
 use crate::error::FollowError;
-use crate::leaders::{self, Boundary};
+use millrace_client::{Destination, OffsetSpec};
 use millrace_config::connector::{ConnectorSettings, MirrorSettings};
 use millrace_metadata::{Connector, MirrorSource, Topic};
 use millrace_model::PartitionId;
@@ -31,15 +31,15 @@ async fn through(
     let (common, _) = ConnectorSettings::read(connector.spec.kind, &config.settings);
     let (settings, _) = MirrorSettings::read(&connector.spec.settings, &common);
     let other =
-        Endpoint::other(settings.bootstrap, config.grants, usize::try_from(common.limits.memory).unwrap_or(usize::MAX));
-    let layout = other.layout().await?;
-    let topic = layout.topics.get(original.topic.as_str()).filter(|_| layout.cluster == original.cluster);
+        remote::client(&settings.bootstrap, config.grants, usize::try_from(common.limits.memory).unwrap_or(usize::MAX));
+    let layout = other.cluster_metadata().await?;
+    let topic = layout.topics.get(original.topic.as_str()).filter(|_| layout.cluster_id == original.cluster);
     let topic = topic.ok_or_else(|| FollowError::new("the other cluster does not have the original"))?;
     let partitions: Vec<_> = copy.numbered().map(|(partition, _)| partition).collect();
-    let (copied, mut count) = (leaders::offsets(parts, copy, &partitions, Boundary::HighWatermark).await?, 0);
+    let (copied, mut count) = (parts.client.offsets(copy, &partitions, OffsetSpec::HighWatermark).await?, 0);
     for (partition, leader) in (0..).map(PartitionId::new).zip(&topic.leaders) {
-        let start = other.offsets(*leader, topic, &[partition], EARLIEST).await??.pop().unwrap_or_default();
-        let end = other.offsets(*leader, topic, &[partition], LATEST).await??.pop().unwrap_or_default();
+        let find = |spec| other.list_offset(Destination::Broker(*leader), topic.partition(partition), spec);
+        let (start, end) = (find(OffsetSpec::LogStart).await??.get(), find(OffsetSpec::HighWatermark).await??.get());
         count += (end - copied.get(&partition).map_or(start, |next| next.get().max(start))).max(0).unsigned_abs();
     }
     Ok(count)

@@ -1,0 +1,194 @@
+//! Sends requests to a cluster that is known by the addresses of some brokers, and remembers its metadata.
+
+use crate::{ClientError, Destination, TopicMetadata, TransportError};
+use millrace_model::{NodeId, TopicId};
+use millrace_peer::{AnyRequest, Dial, Peer, PeerStream, RawResponse};
+use millrace_protocol::ApiKey;
+use millrace_protocol::messages::MetadataResponse;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// The time for which an idle connection is used again. Brokers and firewalls close them, and a request on such a one
+/// has an unknown outcome.
+const KEPT: Duration = Duration::from_secs(60);
+
+type Connection = Peer<Box<dyn PeerStream>>;
+
+/// How a client connects to the brokers of a cluster.
+#[derive(Debug)]
+pub struct BootstrapOptions {
+    /// Opens the connections, and may refuse addresses.
+    pub dial: Arc<dyn Dial>,
+    /// The client id of the requests.
+    pub client_id: &'static str,
+    /// The most bytes of a response.
+    pub largest_response: usize,
+    /// The time limit for opening a connection.
+    pub connect_timeout: Duration,
+    /// The time limit for a response.
+    pub request_timeout: Duration,
+    /// The newest version of those requests that must not be sent in the newest common one.
+    pub newest_versions: &'static [(ApiKey, i16)],
+    /// Whether the only broker of a cluster is reached at the bootstrap address instead of its advertised one.
+    pub reaches_single_broker_directly: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct BootstrapTransport {
+    options: BootstrapOptions,
+    known: Mutex<KnownCluster>,
+    idle: Mutex<Vec<(String, Connection, Instant)>>,
+}
+
+/// What the responses have said about the cluster.
+#[derive(Debug, Default)]
+pub(crate) struct KnownCluster {
+    /// The bootstrap servers. The broker that has last answered a request for any broker is the first.
+    servers: Vec<String>,
+    /// Whether all requests go to the first server. This ends when the cluster has had several brokers.
+    pub is_direct: bool,
+    pub brokers: BTreeMap<NodeId, String>,
+    controller: Option<NodeId>,
+    pub topics: BTreeMap<Arc<str>, TopicMetadata>,
+    pub names: BTreeMap<TopicId, Arc<str>>,
+}
+
+impl KnownCluster {
+    pub fn update(&mut self, metadata: &MetadataResponse, has_all_topics: bool) {
+        self.brokers.clear();
+        metadata.brokers.iter().for_each(|it| self.add_broker(NodeId::new(it.node_id.0), &it.host, it.port));
+        self.is_direct &= self.brokers.len() <= 1;
+        let ids = || metadata.brokers.iter().map(|broker| broker.node_id);
+        self.controller = ids().find(|id| *id == metadata.controller_id).or(ids().next()).map(|id| NodeId::new(id.0));
+        if has_all_topics {
+            (self.topics, self.names) = Default::default();
+        }
+        for topic in metadata.topics.iter().filter(|it| it.error_code == 0).filter_map(TopicMetadata::new) {
+            self.names.insert(topic.id, Arc::clone(&topic.name));
+            self.topics.insert(Arc::clone(&topic.name), topic);
+        }
+    }
+
+    pub fn add_broker(&mut self, id: NodeId, host: &str, port: i32) {
+        let host = host.trim_matches(['[', ']']);
+        self.brokers.insert(id, if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") });
+    }
+
+    /// Returns the addresses to try, in their order.
+    fn addresses(&self, to: Destination) -> Result<Vec<String>, ClientError> {
+        let address = |id| self.brokers.get(&id).ok_or(ClientError::NotRunning(id));
+        Ok(match to {
+            Destination::Broker(id) if !self.is_direct => vec![address(id)?.clone()],
+            Destination::Controller if !self.is_direct => {
+                vec![address(self.controller.ok_or(ClientError::NoDestination("controller"))?)?.clone()]
+            }
+            Destination::Any if !self.is_direct => {
+                let others = self.brokers.values().filter(|address| !self.servers.contains(address));
+                self.servers.iter().chain(others).cloned().collect()
+            }
+            _ => self.servers.iter().take(1).cloned().collect(),
+        })
+    }
+}
+
+impl BootstrapTransport {
+    pub fn new(servers: Vec<String>, options: BootstrapOptions) -> Self {
+        let known = KnownCluster { servers, is_direct: options.reaches_single_broker_directly, ..Default::default() };
+        Self { options, known: Mutex::new(known), idle: Mutex::default() }
+    }
+
+    pub fn known(&self) -> MutexGuard<'_, KnownCluster> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn idle(&self) -> MutexGuard<'_, Vec<(String, Connection, Instant)>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the first response with its address, or else the first error.
+    pub async fn exchange(
+        &self,
+        to: Destination,
+        request: &dyn AnyRequest,
+    ) -> Result<(String, RawResponse), ClientError> {
+        let (addresses, mut first_error) = (self.known().addresses(to)?, None);
+        for address in addresses {
+            match self.exchange_at(&address, request).await {
+                Ok(response) => {
+                    if to == Destination::Any {
+                        let servers = &mut self.known().servers;
+                        servers.retain(|other| *other != address);
+                        servers.insert(0, address.clone());
+                    }
+                    return Ok((address, response));
+                }
+                Err(source) => {
+                    // The other connections to a broker that has restarted would fail, too.
+                    self.idle().retain(|(other, ..)| *other != address);
+                    first_error.get_or_insert(ClientError::NoResponse { broker: address, source });
+                }
+            }
+        }
+        Err(first_error.unwrap_or(ClientError::NoDestination("bootstrap server")))
+    }
+
+    async fn exchange_at(&self, address: &str, request: &dyn AnyRequest) -> Result<RawResponse, TransportError> {
+        let mut connection = match self.reuse(address) {
+            Some(connection) => connection,
+            None => timeout(self.options.connect_timeout, self.connect(address))
+                .await
+                .map_err(|_| TransportError::ConnectTimeout)??,
+        };
+        let response = timeout(self.options.request_timeout, connection.exchange(request)).await;
+        let response = response.map_err(|_| TransportError::Timeout)??;
+        self.idle().push((address.to_owned(), connection, Instant::now()));
+        Ok(response)
+    }
+
+    fn reuse(&self, address: &str) -> Option<Connection> {
+        let mut idle = self.idle();
+        idle.retain(|(.., since)| since.elapsed() < KEPT);
+        let at = idle.iter().rposition(|(other, ..)| other == address)?;
+        Some(idle.remove(at).1)
+    }
+
+    async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
+        let BootstrapOptions { dial, client_id, largest_response, newest_versions, .. } = &self.options;
+        let stream = dial.dial(address).await.map_err(TransportError::Connect)?;
+        let connection = Peer::with_limit(stream, client_id, *largest_response).await;
+        let mut connection = connection.map_err(TransportError::Handshake)?;
+        newest_versions.iter().for_each(|(key, newest)| connection.limit_version(*key, *newest));
+        Ok(connection)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millrace_protocol::messages::metadata_response::MetadataResponseBroker;
+
+    fn after(known: &mut KnownCluster, hosts: &[&str], to: Destination) -> Vec<String> {
+        let broker = |(id, host): (i32, &&str)| {
+            MetadataResponseBroker::default().with_node_id(id.into()).with_host(crate::text(host)).with_port(1)
+        };
+        known.update(&MetadataResponse::default().with_brokers((1..).zip(hosts).map(broker).collect()), false);
+        known.addresses(to).unwrap()
+    }
+
+    #[test]
+    fn every_broker_is_tried_once_also_if_it_has_the_bootstrap_address() {
+        let mut known = KnownCluster { servers: vec!["b:1".to_owned()], ..Default::default() };
+        assert_eq!(after(&mut known, &["a", "b", "::1"], Destination::Any), ["b:1", "a:1", "[::1]:1"]);
+    }
+
+    #[test]
+    fn a_single_broker_is_reached_directly_until_the_cluster_has_had_several() {
+        let mut known = KnownCluster { servers: vec!["tunnel:1".to_owned()], is_direct: true, ..Default::default() };
+        let first = Destination::Broker(NodeId::new(1));
+        assert_eq!(after(&mut known, &["a"], first), ["tunnel:1"]);
+        assert_eq!(after(&mut known, &["a", "b"], first), ["a:1"]);
+        assert_eq!(after(&mut known, &["a"], first), ["a:1"]);
+    }
+}

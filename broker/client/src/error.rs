@@ -1,0 +1,178 @@
+//! The errors of the client.
+
+use millrace_model::{NodeId, PartitionId};
+use millrace_peer::PeerError;
+use millrace_protocol::{DecodeError, ErrorCode, StrBytes};
+use std::sync::Arc;
+use std::{fmt, io};
+use thiserror::Error;
+
+/// The reason why a request, or one of its partitions, has failed.
+#[derive(Debug, Error)]
+pub enum ClientError {
+    /// There is no response, so the request may have taken effect.
+    #[error("{broker} did not answer: {source}")]
+    NoResponse {
+        /// The id or the address of the broker.
+        broker: String,
+        /// The reason.
+        source: TransportError,
+    },
+    /// The broker has answered with an error. Its message is cut, because it may come from another cluster.
+    #[error("{request} failed with {:.350}", response.to_string())]
+    Refused {
+        /// The name of the request.
+        request: &'static str,
+        /// The error.
+        response: ErrorResponse,
+    },
+    /// The response lacks something that was asked for.
+    #[error("the response to {request} lacks {missing}")]
+    Incomplete {
+        /// The name of the request.
+        request: &'static str,
+        /// What it lacks.
+        missing: String,
+    },
+    /// A fetched batch is invalid.
+    #[error("a batch of partition {partition} cannot be read: {reason}")]
+    Unreadable {
+        /// The partition.
+        partition: PartitionId,
+        /// The reason.
+        reason: String,
+    },
+    /// The metadata of this node has no leader for a partition, so nothing was sent.
+    #[error("partition {partition} of {topic} has no leader")]
+    NoLeader {
+        /// The topic.
+        topic: Arc<str>,
+        /// The partition.
+        partition: PartitionId,
+    },
+    /// This node finds no coordinator, for this reason.
+    #[error("{0}")]
+    NoCoordinator(String),
+    /// The last metadata has no address for this broker.
+    #[error("broker {0} is not running")]
+    NotRunning(NodeId),
+    /// No broker has this role.
+    #[error("there is no {0}")]
+    NoDestination(&'static str),
+}
+
+/// The reason why a broker did not answer.
+#[derive(Debug, Error)]
+pub enum TransportError {
+    /// The connection failed, or the request or the response cannot be converted.
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+    /// No connection can be opened.
+    #[error(transparent)]
+    Connect(io::Error),
+    /// The first request of a connection has failed.
+    #[error("{0}; it must be a Kafka listener with the protocol PLAINTEXT")]
+    Handshake(PeerError),
+    /// The connection was not open in time.
+    #[error("no connection in time")]
+    ConnectTimeout,
+    /// The response did not arrive in time.
+    #[error("the request timed out")]
+    Timeout,
+    /// The node cannot be reached by other nodes.
+    #[error("it has not registered an address for other nodes")]
+    NoAddress,
+    /// The handlers of this node have no response, for this reason.
+    #[error("{0}")]
+    Local(String),
+}
+
+impl From<DecodeError> for TransportError {
+    fn from(error: DecodeError) -> Self {
+        Self::Peer(error.into())
+    }
+}
+
+/// An error in the response of a broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ErrorResponse {
+    /// The number of the error code.
+    pub error_code: i16,
+    /// The message of the broker.
+    pub message: Option<String>,
+    /// The invalid records of a produced batch by their indexes, each with its message (KIP-467).
+    pub records: Vec<(i32, Option<String>)>,
+}
+
+impl ErrorResponse {
+    /// Returns the error code, if this build knows it.
+    pub const fn code(&self) -> Option<ErrorCode> {
+        ErrorCode::from_code(self.error_code)
+    }
+
+    /// Returns true if a partition refuses a batch for good, because of its records.
+    pub const fn is_of_records(&self) -> bool {
+        use ErrorCode::{InvalidRecord, InvalidTimestamp, MessageTooLarge, RecordListTooLarge};
+        matches!(self.code(), Some(MessageTooLarge | RecordListTooLarge | InvalidRecord | InvalidTimestamp))
+    }
+}
+
+impl fmt::Display for ErrorResponse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.code() {
+            Some(code) => write!(f, "{code}")?,
+            None => write!(f, "the error code {}", self.error_code)?,
+        }
+        self.message.as_ref().map_or(Ok(()), |message| write!(f, ": {message}"))
+    }
+}
+
+impl ClientError {
+    /// Returns the error with which the broker has answered.
+    pub const fn response(&self) -> Option<&ErrorResponse> {
+        match self {
+            Self::Refused { response, .. } => Some(response),
+            _ => None,
+        }
+    }
+
+    /// Returns the error code with which the broker has answered.
+    pub fn code(&self) -> Option<ErrorCode> {
+        self.response()?.code()
+    }
+
+    /// Returns true if the broker was stopped or is still starting.
+    pub fn is_of_restart(&self) -> bool {
+        use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
+        use TransportError::{Connect, Handshake, Peer};
+        match self {
+            Self::NoResponse { source, .. } => {
+                matches!(source, Connect(_) | Peer(PeerError::Io { .. }) | Handshake(PeerError::Io { .. }))
+            }
+            _ => matches!(self.code(), Some(CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator)),
+        }
+    }
+
+    /// Returns true if the request can succeed on another broker, which has taken over or will.
+    pub fn is_of_failover(&self) -> bool {
+        // A new leader has no offsets until it knows the high watermark (KIP-207).
+        use ErrorCode::{LeaderNotAvailable, NotLeaderOrFollower, OffsetNotAvailable};
+        self.is_of_restart()
+            || matches!(self, Self::NotRunning(_))
+            || matches!(self.code(), Some(NotLeaderOrFollower | LeaderNotAvailable | OffsetNotAvailable))
+    }
+}
+
+/// Fails with [`ClientError::Refused`] unless the error code in the response to a request is 0.
+pub fn check(request: &'static str, error_code: i16) -> Result<(), ClientError> {
+    check_with(request, error_code, None)
+}
+
+/// Like [`check`], with the message of the broker.
+pub fn check_with(request: &'static str, error_code: i16, message: Option<&StrBytes>) -> Result<(), ClientError> {
+    if error_code == 0 {
+        return Ok(());
+    }
+    let response = ErrorResponse { error_code, message: message.map(ToString::to_string), records: Vec::new() };
+    Err(ClientError::Refused { request, response })
+}

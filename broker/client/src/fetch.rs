@@ -1,0 +1,160 @@
+//! The Fetch request, and the filter of aborted transactions.
+
+use crate::routing::{PartitionResults, only};
+use crate::{Client, ClientError, Destination, PartitionRef, check, topic_name};
+use bytes::Bytes;
+use millrace_model::control::Marker;
+use millrace_model::{Batch, Offset, ProducerId, TopicId};
+use millrace_protocol::messages::FetchRequest;
+use millrace_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use millrace_protocol::messages::fetch_response::PartitionData;
+use std::collections::BTreeSet;
+
+/// The isolation level of a consumer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Isolation {
+    /// It reads up to the high watermark.
+    ReadUncommitted = 0,
+    /// It reads up to the last stable offset, and learns which transactions were aborted.
+    ReadCommitted = 1,
+}
+
+/// The limits of a fetch.
+#[derive(Clone, Copy, Debug)]
+pub struct FetchOptions {
+    /// The isolation level.
+    pub isolation: Isolation,
+    /// How long the leader waits while there are no records.
+    pub max_wait_ms: i32,
+    /// The most bytes of all partitions, unless the first batch is larger.
+    pub max_bytes: i32,
+    /// The most bytes of one partition, unless the first batch is larger.
+    pub partition_max_bytes: i32,
+}
+
+impl FetchOptions {
+    /// Up to a mebibyte of committed records of each partition, without waiting.
+    pub const COMMITTED: Self =
+        Self { isolation: Isolation::ReadCommitted, max_wait_ms: 0, max_bytes: i32::MAX, partition_max_bytes: 1 << 20 };
+}
+
+/// The place at which a fetch reads a partition.
+#[derive(Clone, Debug)]
+pub struct FetchPosition {
+    /// The partition.
+    pub partition: PartitionRef,
+    /// The first offset.
+    pub offset: Offset,
+    /// The leader epoch of the batch before it. With it, the leader notices if it has lost that batch (KIP-320).
+    pub last_epoch: Option<i32>,
+}
+
+/// What a leader has returned for a partition.
+#[derive(Debug)]
+pub struct FetchedPartition {
+    /// The batches from the one with the offset on. The last one may be incomplete.
+    pub records: Bytes,
+    /// The aborted transactions among them.
+    pub aborted: AbortedProducers,
+    /// The log start offset.
+    pub log_start: Offset,
+    /// The high watermark.
+    pub high_watermark: Offset,
+    /// The offset from which the log differs from what was fetched before, if it does.
+    pub diverges_at: Option<Offset>,
+}
+
+impl FetchedPartition {
+    fn new(data: PartitionData) -> Result<Self, ClientError> {
+        check("Fetch", data.error_code)?;
+        let aborted = data.aborted_transactions.iter().flatten();
+        let aborted = aborted.map(|it| (Offset::new(it.first_offset), ProducerId::new(it.producer_id.0)));
+        Ok(Self {
+            aborted: AbortedProducers::new(aborted.collect()),
+            records: data.records.unwrap_or_default(),
+            log_start: Offset::new(data.log_start_offset),
+            high_watermark: Offset::new(data.high_watermark),
+            diverges_at: Some(Offset::new(data.diverging_epoch.end_offset)).filter(|end| *end >= Offset::ZERO),
+        })
+    }
+
+    /// Returns the complete batches, and the filter for them.
+    pub fn into_batches(self) -> (Vec<Batch>, AbortedProducers) {
+        (Batch::all(self.records).map_while(Result::ok).collect(), self.aborted)
+    }
+}
+
+impl Client {
+    /// Fetches partitions of one leader, without a session. Only the first one is sure to get records.
+    pub async fn fetch(
+        &self,
+        leader: Destination,
+        positions: &[FetchPosition],
+        options: FetchOptions,
+    ) -> Result<Vec<Result<FetchedPartition, ClientError>>, ClientError> {
+        let partition = |it: &FetchPosition| {
+            FetchPartition::default()
+                .with_partition(it.partition.index.get())
+                .with_fetch_offset(it.offset.get())
+                .with_last_fetched_epoch(it.last_epoch.unwrap_or(-1))
+                .with_partition_max_bytes(options.partition_max_bytes)
+        };
+        let topics = positions.chunk_by(|a, b| a.partition.topic == b.partition.topic).filter_map(|same| {
+            let PartitionRef { topic, topic_id, .. } = &same.first()?.partition;
+            let topic = FetchTopic::default().with_topic(topic_name(topic)).with_topic_id(topic_id.get());
+            Some(topic.with_partitions(same.iter().map(partition).collect()))
+        });
+        let request = FetchRequest::default()
+            .with_isolation_level(options.isolation as i8)
+            .with_max_wait_ms(options.max_wait_ms)
+            .with_min_bytes(i32::from(options.max_wait_ms > 0))
+            .with_max_bytes(options.max_bytes)
+            .with_session_epoch(-1)
+            .with_topics(topics.collect());
+        let (answer, mut results) = (self.ask(leader, &request).await?, PartitionResults::new("Fetch"));
+        check("Fetch", answer.error_code)?;
+        for topic in answer.responses {
+            results.add(&topic.topic, TopicId::new(topic.topic_id), topic.partitions, |it| it.partition_index);
+        }
+        Ok(positions.iter().map(|it| results.take(&it.partition).and_then(FetchedPartition::new)).collect())
+    }
+
+    /// Returns the first stable batches of a partition from the one with an offset on, and the filter for them.
+    pub async fn stable_batches(
+        &self,
+        partition: PartitionRef,
+        offset: Offset,
+    ) -> Result<(Vec<Batch>, AbortedProducers), ClientError> {
+        let (leader, position) =
+            (self.leader(&partition).await?, FetchPosition { partition, offset, last_epoch: None });
+        only(self.fetch(leader, &[position], FetchOptions::COMMITTED).await?).map(FetchedPartition::into_batches)
+    }
+}
+
+/// The producers whose transaction was aborted, at the current position in the log.
+#[derive(Debug)]
+pub struct AbortedProducers {
+    /// The aborted transactions that begin later, the next one last.
+    later: Vec<(Offset, ProducerId)>,
+    open: BTreeSet<ProducerId>,
+}
+
+impl AbortedProducers {
+    /// Returns the filter for these aborted transactions, each with its first offset, before the first batch.
+    pub fn new(mut aborted: Vec<(Offset, ProducerId)>) -> Self {
+        aborted.sort_unstable_by(|a, b| b.cmp(a));
+        Self { later: aborted, open: BTreeSet::new() }
+    }
+
+    /// Returns false if the next batch of the log belongs to an aborted transaction.
+    pub fn admits(&mut self, batch: &Batch) -> bool {
+        let header = batch.header();
+        while let Some((_, producer)) = self.later.pop_if(|(first, _)| *first <= header.last_offset()) {
+            self.open.insert(producer);
+        }
+        if let Some(Marker { committed: false, producer_id, .. }) = Marker::read(header, &batch.records_section()) {
+            self.open.remove(&producer_id);
+        }
+        !(header.attributes.is_transactional() && self.open.contains(&header.producer_id))
+    }
+}

@@ -1,0 +1,101 @@
+//! The Kafka client of plugins, connectors, mirrors and commands.
+//!
+//! ```text
+//!                     ┌─ of a node ─┬─▶ its own handlers, in process ─┐ leaders and coordinators
+//! Producer ─▶ Client ─┤             └─▶ another node, through `Peers` ┘ are those of the node's metadata
+//!                     └─ bootstrapped ─▶ any Kafka cluster, which is asked for its leaders and coordinators
+//! ```
+//!
+//! Invariants:
+//! - Each request has a connection for itself, so none waits behind a slow produce or a waiting fetch.
+//! - A request is repeated only under a [`Retry`] that its caller has chosen.
+//! - A call for several partitions of one broker has two errors: the outer one is that of the request, and the inner
+//!   ones are those of the partitions, in the order in which they were given.
+
+mod bootstrap;
+mod error;
+mod fetch;
+mod groups;
+mod list_offsets;
+mod node;
+mod produce;
+mod producer;
+mod retry;
+mod routing;
+
+pub use bootstrap::BootstrapOptions;
+pub use error::{ClientError, ErrorResponse, TransportError, check, check_with};
+pub use fetch::{AbortedProducers, FetchOptions, FetchPosition, FetchedPartition, Isolation};
+pub use groups::{GroupOffset, PendingOffsets};
+pub use list_offsets::OffsetSpec;
+pub use node::LocalBroker;
+pub use produce::{Acks, PartitionRecords};
+pub use producer::{Producer, RefusedBatch};
+pub use retry::{Backoff, Retry};
+pub use routing::{ClusterMetadata, CoordinatorKind, Destination, PartitionRef, TopicMetadata};
+
+use bootstrap::BootstrapTransport;
+use futures::future::BoxFuture;
+use millrace_access::Caller;
+use millrace_metadata::NO_LEADER;
+use millrace_peer::{AnyRequest, Peers, RawResponse};
+use millrace_protocol::messages::{GroupId, TopicName};
+use millrace_protocol::{Request, StrBytes};
+use node::NodeTransport;
+use std::sync::Arc;
+
+/// A client of one cluster. Clones share their connections.
+#[derive(Clone, Debug)]
+pub struct Client(Transport);
+
+#[derive(Clone, Debug)]
+enum Transport {
+    Node(Arc<NodeTransport>),
+    Bootstrap(Arc<BootstrapTransport>),
+}
+
+impl Client {
+    /// Returns a client of the cluster of this node. The handlers of this node get its requests as those of `caller`.
+    pub fn of_node(local: Arc<dyn LocalBroker>, peers: Peers, caller: Caller) -> Self {
+        Self(Transport::Node(Arc::new(NodeTransport { local, peers, caller })))
+    }
+
+    /// Returns a client of the cluster that has brokers at these addresses. It connects with its first request.
+    pub fn bootstrap(servers: Vec<String>, options: BootstrapOptions) -> Self {
+        Self(Transport::Bootstrap(Arc::new(BootstrapTransport::new(servers, options))))
+    }
+
+    /// Sends a request in the newest common version, and returns the response without looking at its error codes.
+    pub async fn ask<R: Request + Sync>(&self, to: Destination, request: &R) -> Result<R::Response, ClientError> {
+        let (broker, response) = self.exchange(to, request).await?;
+        response.decode::<R>().map_err(|error| ClientError::NoResponse { broker, source: error.into() })
+    }
+
+    /// Returns the response, and the name of its broker for errors.
+    fn exchange<'a>(
+        &'a self,
+        to: Destination,
+        request: &'a dyn AnyRequest,
+    ) -> BoxFuture<'a, Result<(String, RawResponse), ClientError>> {
+        match &self.0 {
+            _ if to == Destination::Broker(NO_LEADER) => Box::pin(async { Err(ClientError::NoDestination("leader")) }),
+            Transport::Node(node) => Box::pin(node.exchange(to, request)),
+            Transport::Bootstrap(cluster) => Box::pin(cluster.exchange(to, request)),
+        }
+    }
+}
+
+/// Converts a text for a request.
+pub fn text(text: &str) -> StrBytes {
+    StrBytes::from_string(text.to_owned())
+}
+
+/// Converts the name of a topic for a request.
+pub fn topic_name(topic: &str) -> TopicName {
+    TopicName(text(topic))
+}
+
+/// Converts the name of a group for a request.
+pub fn group_id(group: &str) -> GroupId {
+    GroupId(text(group))
+}

@@ -1,0 +1,73 @@
+//! Sends requests within the cluster of this node. The node answers its own without a connection.
+
+use crate::{ClientError, CoordinatorKind, Destination, TransportError};
+use bytes::{Buf, Bytes};
+use futures::future::BoxFuture;
+use millrace_access::Caller;
+use millrace_metadata::Image;
+use millrace_model::NodeId;
+use millrace_peer::{AnyRequest, PeerError, Peers, RawResponse};
+use millrace_protocol::header::SIZE_LEN;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The timeout of a request. Its outcome is unknown after that.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The node in whose process a client runs.
+pub trait LocalBroker: Send + Sync + fmt::Debug {
+    /// Returns its id.
+    fn node_id(&self) -> NodeId;
+
+    /// Returns its present metadata.
+    fn image(&self) -> Arc<Image>;
+
+    /// Returns the address at which another node serves nodes.
+    fn address_of(&self, node: NodeId) -> Option<String>;
+
+    /// Returns the coordinator of a group or a transactional id, or why there is none.
+    fn coordinator<'a>(&'a self, kind: CoordinatorKind, key: &'a str) -> BoxFuture<'a, Result<NodeId, String>>;
+
+    /// Handles a request and returns the response, both without their size fields, or why there is no response.
+    fn answer(&self, caller: &Caller, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
+}
+
+#[derive(Debug)]
+pub(crate) struct NodeTransport {
+    pub local: Arc<dyn LocalBroker>,
+    pub peers: Peers,
+    pub caller: Caller,
+}
+
+impl NodeTransport {
+    pub async fn exchange(
+        &self,
+        to: Destination,
+        request: &dyn AnyRequest,
+    ) -> Result<(String, RawResponse), ClientError> {
+        let (node, response) = match to {
+            Destination::Broker(node) if node != self.local.node_id() => (node, self.to_node(node, request).await),
+            _ => (self.local.node_id(), self.in_process(request).await),
+        };
+        let broker = format!("broker {node}");
+        match response {
+            Ok(response) => Ok((broker, response)),
+            Err(source) => Err(ClientError::NoResponse { broker, source }),
+        }
+    }
+
+    async fn to_node(&self, node: NodeId, request: &dyn AnyRequest) -> Result<RawResponse, TransportError> {
+        let address = self.local.address_of(node).ok_or(TransportError::NoAddress)?;
+        Ok(self.peers.exchange((node, &address), request, TIMEOUT).await?)
+    }
+
+    async fn in_process(&self, request: &dyn AnyRequest) -> Result<RawResponse, TransportError> {
+        let version = request.versions().ok_or(PeerError::Version { key: request.key() })?.max;
+        let mut frame = request.frame(version, 0, "millrace").map_err(PeerError::from)?;
+        frame.advance(SIZE_LEN);
+        let answer = tokio::time::timeout(TIMEOUT, self.local.answer(&self.caller, frame.freeze())).await;
+        let frame = answer.map_err(|_| TransportError::Timeout)?.map_err(TransportError::Local)?;
+        Ok(RawResponse { frame, version, correlation: 0 })
+    }
+}

@@ -1,0 +1,285 @@
+//! Finds the broker for a request, and the result for each partition in its response.
+
+use crate::{Client, ClientError, Retry, Transport, check, check_with, text, topic_name};
+use millrace_metadata::{NO_LEADER, Topic};
+use millrace_model::{NodeId, PartitionId, TopicId, TopicPartition};
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::metadata_request::MetadataRequestTopic;
+use millrace_protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
+use millrace_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse, TopicName};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The broker that gets a request. For the client of a node, all but the first are that node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Destination {
+    /// The broker with this id.
+    Broker(NodeId),
+    /// The broker that the metadata names as the controller. In a cluster with ZooKeeper, only it changes topics.
+    Controller,
+    /// The bootstrap servers and then the other brokers, until one answers. The request must be safe to repeat.
+    Any,
+    /// The first bootstrap server, or the broker that has last answered as [`Destination::Any`].
+    Bootstrap,
+}
+
+/// What a coordinator coordinates. The numbers are the key types of FindCoordinator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CoordinatorKind {
+    /// A consumer group.
+    Group = 0,
+    /// A transactional id.
+    Transaction = 1,
+}
+
+/// A partition in a request. Newer versions of requests have the id of its topic, older ones the name.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PartitionRef {
+    /// The name of the topic.
+    pub topic: Arc<str>,
+    /// The id of the topic. It may be nil if the client sends only versions with names.
+    pub topic_id: TopicId,
+    /// The number of the partition.
+    pub index: PartitionId,
+}
+
+impl PartitionRef {
+    /// Returns a partition of a topic of this node's cluster.
+    pub fn of(topic: &Topic, index: PartitionId) -> Self {
+        Self { topic: topic.name.as_str().into(), topic_id: topic.id, index }
+    }
+
+    /// Returns it without the name.
+    pub const fn id(&self) -> TopicPartition {
+        TopicPartition { topic: self.topic_id, partition: self.index }
+    }
+
+    fn no_leader(&self) -> ClientError {
+        ClientError::NoLeader { topic: Arc::clone(&self.topic), partition: self.index }
+    }
+}
+
+/// The brokers and topics of a cluster.
+#[derive(Debug, Default)]
+pub struct ClusterMetadata {
+    /// The id of the cluster.
+    pub cluster_id: String,
+    /// The running brokers.
+    pub brokers: Vec<NodeId>,
+    /// The topics by their names.
+    pub topics: BTreeMap<Arc<str>, Arc<TopicMetadata>>,
+}
+
+/// A topic in a response to Metadata.
+#[derive(Debug)]
+pub struct TopicMetadata {
+    /// Its name.
+    pub name: Arc<str>,
+    /// Its id.
+    pub id: TopicId,
+    /// The leader of each partition, or [`NO_LEADER`].
+    pub leaders: Vec<NodeId>,
+}
+
+impl TopicMetadata {
+    pub(crate) fn new(topic: &MetadataResponseTopic) -> Option<Self> {
+        let mut leaders = vec![NO_LEADER; topic.partitions.len()];
+        for partition in &topic.partitions {
+            let place = usize::try_from(partition.partition_index).ok().and_then(|at| leaders.get_mut(at));
+            place.into_iter().for_each(|leader| *leader = NodeId::new(partition.leader_id.0));
+        }
+        Some(Self { name: topic.name.as_ref()?.as_str().into(), id: TopicId::new(topic.topic_id), leaders })
+    }
+
+    /// Returns the leader of a partition, or [`NO_LEADER`].
+    pub fn leader(&self, index: PartitionId) -> NodeId {
+        usize::try_from(index.get()).ok().and_then(|at| self.leaders.get(at)).copied().unwrap_or(NO_LEADER)
+    }
+
+    /// Returns one of its partitions.
+    pub fn partition(&self, index: PartitionId) -> PartitionRef {
+        PartitionRef { topic: Arc::clone(&self.name), topic_id: self.id, index }
+    }
+}
+
+impl Client {
+    /// Asks for the brokers and these topics, or all topics. None is created. Later requests are routed by the result.
+    pub async fn metadata(&self, topics: Option<&[&str]>) -> Result<MetadataResponse, ClientError> {
+        let named = |topic: &&str| MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
+        let request = MetadataRequest::default().with_topics(topics.map(|topics| topics.iter().map(named).collect()));
+        let metadata = self.ask(Destination::Any, &request.with_allow_auto_topic_creation(false)).await?;
+        check("Metadata", metadata.error_code)?;
+        if let Transport::Bootstrap(cluster) = &self.0 {
+            cluster.known().update(&metadata, topics.is_none());
+        }
+        Ok(metadata)
+    }
+
+    /// Returns the brokers and all topics.
+    pub async fn cluster_metadata(&self) -> Result<ClusterMetadata, ClientError> {
+        let metadata = self.metadata(None).await?;
+        let topics = metadata.topics.iter().filter_map(TopicMetadata::new);
+        Ok(ClusterMetadata {
+            cluster_id: format!("{:.100}", metadata.cluster_id.as_deref().unwrap_or_default()),
+            brokers: metadata.brokers.iter().map(|broker| NodeId::new(broker.node_id.0)).collect(),
+            topics: topics.map(|topic| (Arc::clone(&topic.name), Arc::new(topic))).collect(),
+        })
+    }
+
+    /// Returns the partitions of a topic. Fails with UNKNOWN_TOPIC_OR_PARTITION if it does not exist.
+    pub async fn partitions(&self, topic: &str) -> Result<Vec<MetadataResponsePartition>, ClientError> {
+        let found = self.metadata(Some(&[topic])).await?.topics.into_iter().next();
+        let found = found.ok_or_else(|| ClientError::Incomplete { request: "Metadata", missing: topic.to_owned() })?;
+        check_with("Metadata", found.error_code, Some(&text(&format!("there is no topic {topic}"))))?;
+        Ok(found.partitions)
+    }
+
+    /// Returns the running brokers as of the last metadata.
+    pub fn brokers(&self) -> Vec<Destination> {
+        match &self.0 {
+            Transport::Node(node) => {
+                node.local.image().brokers().filter(|it| !it.fenced).map(|it| Destination::Broker(it.id())).collect()
+            }
+            _ if self.is_direct() => vec![Destination::Bootstrap],
+            Transport::Bootstrap(cluster) => cluster.known().brokers.keys().copied().map(Destination::Broker).collect(),
+        }
+    }
+
+    /// Returns true if all requests go to the bootstrap address, so that no other broker can take over.
+    pub fn is_direct(&self) -> bool {
+        matches!(&self.0, Transport::Bootstrap(cluster) if cluster.known().is_direct)
+    }
+
+    /// Closes the idle connections of a bootstrapped client, and forgets its leaders.
+    pub fn disconnect(&self) {
+        if let Transport::Bootstrap(cluster) = &self.0 {
+            cluster.idle().clear();
+        }
+        self.forget_leaders();
+    }
+
+    fn forget_leaders(&self) {
+        if let Transport::Bootstrap(cluster) = &self.0 {
+            cluster.known().topics.clear();
+        }
+    }
+
+    /// Like [`Retry::run`]. After an error, the leaders are looked up again.
+    pub async fn retry<T, F>(
+        &self,
+        retry: &Retry<ClientError>,
+        mut attempt: impl FnMut() -> F,
+    ) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<T, ClientError>>,
+    {
+        retry.run(|| futures::TryFutureExt::inspect_err(attempt(), |_| self.forget_leaders())).await
+    }
+
+    /// Returns the leader of a partition.
+    pub async fn leader(&self, partition: &PartitionRef) -> Result<Destination, ClientError> {
+        let cluster = match &self.0 {
+            Transport::Node(node) => {
+                let image = node.local.image();
+                let found = image.topic_by_id(partition.topic_id).and_then(|topic| topic.partition(partition.index));
+                let leader = found.map(|found| found.leader).filter(|leader| leader.get() >= 0);
+                return leader.map(Destination::Broker).ok_or_else(|| partition.no_leader());
+            }
+            _ if self.is_direct() => return Ok(Destination::Bootstrap),
+            Transport::Bootstrap(cluster) => cluster,
+        };
+        if !cluster.known().topics.contains_key(&partition.topic) {
+            self.partitions(&partition.topic).await?;
+        }
+        let known = cluster.known();
+        let leaders = known.topics.get(&partition.topic).map_or(&[][..], |topic| &topic.leaders);
+        let error = match usize::try_from(partition.index.get()).ok().and_then(|at| leaders.get(at)) {
+            Some(leader) if known.brokers.contains_key(leader) => return Ok(Destination::Broker(*leader)),
+            Some(_) => ErrorCode::LeaderNotAvailable,
+            None => ErrorCode::UnknownTopicOrPartition,
+        };
+        check("Metadata", error.code()).and(Err(partition.no_leader()))
+    }
+
+    /// Groups items by the leaders of their partitions. Fails if one has no leader.
+    pub async fn by_leader<T>(
+        &self,
+        items: Vec<T>,
+        partition: fn(&T) -> &PartitionRef,
+    ) -> Result<BTreeMap<Destination, Vec<T>>, ClientError> {
+        let mut leaders = BTreeMap::<_, Vec<T>>::new();
+        for item in items {
+            let leader = self.leader(partition(&item)).await?;
+            leaders.entry(leader).or_default().push(item);
+        }
+        Ok(leaders)
+    }
+
+    /// Returns the coordinator of a group or a transactional id.
+    pub async fn coordinator(&self, kind: CoordinatorKind, key: &str) -> Result<Destination, ClientError> {
+        if let Transport::Node(node) = &self.0 {
+            let found = node.local.coordinator(kind, key).await;
+            return found.map(Destination::Broker).map_err(ClientError::NoCoordinator);
+        }
+        let found = self.find_coordinators(kind, &[key]).await?.pop();
+        found.ok_or_else(|| ClientError::Incomplete { request: "FindCoordinator", missing: key.to_owned() })?.1
+    }
+
+    /// Asks for the coordinators of several keys at once, and returns each with its key.
+    pub async fn find_coordinators(
+        &self,
+        kind: CoordinatorKind,
+        keys: &[&str],
+    ) -> Result<Vec<(String, Result<Destination, ClientError>)>, ClientError> {
+        let keys = keys.iter().map(|key| text(key)).collect();
+        let request = FindCoordinatorRequest::default().with_key_type(kind as i8).with_coordinator_keys(keys);
+        let each = self.ask(Destination::Any, &request).await?.coordinators.into_iter().map(|found| {
+            let id = NodeId::new(found.node_id.0);
+            let checked = check_with("FindCoordinator", found.error_code, found.error_message.as_ref());
+            if let (Ok(()), Transport::Bootstrap(cluster)) = (&checked, &self.0) {
+                cluster.known().add_broker(id, &found.host, found.port);
+            }
+            (found.key.to_string(), checked.map(|()| Destination::Broker(id)))
+        });
+        Ok(each.collect())
+    }
+
+    /// Returns the name of a topic in a response that has either its name or its id.
+    pub(crate) fn name_of(&self, name: &str, id: TopicId) -> Arc<str> {
+        let by_id = match &self.0 {
+            _ if !name.is_empty() => None,
+            Transport::Node(node) => node.local.image().topic_by_id(id).map(|topic| topic.name.as_str().into()),
+            Transport::Bootstrap(cluster) => cluster.known().names.get(&id).cloned(),
+        };
+        by_id.unwrap_or_else(|| name.into())
+    }
+}
+
+/// The results in a response by topic and partition. A topic has either its name or its id, depending on the version.
+pub(crate) struct PartitionResults<T> {
+    request: &'static str,
+    results: BTreeMap<(TopicName, TopicId, i32), T>,
+}
+
+impl<T> PartitionResults<T> {
+    pub const fn new(request: &'static str) -> Self {
+        Self { request, results: BTreeMap::new() }
+    }
+
+    pub fn add(&mut self, name: &TopicName, id: TopicId, results: Vec<T>, index: fn(&T) -> i32) {
+        self.results.extend(results.into_iter().map(|result| ((name.clone(), id, index(&result)), result)));
+    }
+
+    pub fn take(&mut self, partition: &PartitionRef) -> Result<T, ClientError> {
+        let PartitionRef { topic, topic_id, index } = partition;
+        let by_id = self.results.remove(&(TopicName::default(), *topic_id, index.get()));
+        by_id.or_else(|| self.results.remove(&(topic_name(topic), TopicId::NIL, index.get()))).ok_or_else(|| {
+            ClientError::Incomplete { request: self.request, missing: format!("partition {index} of {topic}") }
+        })
+    }
+}
+
+/// Returns the result of a request for one partition.
+pub(crate) fn only<T>(mut results: Vec<Result<T, ClientError>>) -> Result<T, ClientError> {
+    results.pop().unwrap_or(Err(ClientError::NoDestination("partition")))
+}
