@@ -269,7 +269,7 @@ async fn a_shard_of_another_leadership_writes_nothing() {
     let partition = node.groups.partition_for("g").await.unwrap();
     let (epoch, end) = (partition.leader_epoch().get(), partition.high_watermark());
     for other in [epoch - 1, epoch + 1] {
-        let log = PartitionLog::new(partition.clone(), LeaderEpoch::new(other), Arc::new(InPlace));
+        let log = PartitionLog::new(partition.clone(), LeaderEpoch::new(other));
         let batch = Envelope::Plain.seal(Timestamp::new(0), [&(Bytes::from_static(b"key"), None)]).unwrap();
         assert_eq!(log.append(batch, AppendCondition::default()).await, Err(LogFailure::NotLeader));
         assert_eq!(log.committed(end).await, Err(LogFailure::NotLeader));

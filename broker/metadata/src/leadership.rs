@@ -34,6 +34,8 @@ pub struct Leadership {
     followers: BTreeMap<NodeId, Follower>,
     /// The first offset that this leadership can have assigned.
     start: Offset,
+    /// When this node was assigned the leadership.
+    began: Duration,
     /// The in-sync set that the controller was asked for.
     proposed: Option<Vec<NodeId>>,
     /// The replicas of earlier proposals for this version of the partition whose outcome is unknown.
@@ -118,6 +120,7 @@ impl Leadership {
             isr: Vec::new(),
             followers: BTreeMap::new(),
             start: end,
+            began: now,
             proposed: None,
             unsettled: BTreeSet::new(),
         };
@@ -147,6 +150,11 @@ impl Leadership {
     /// former leader, which clients have seen.
     pub const fn start(&self) -> Offset {
         self.start
+    }
+
+    /// Returns the time since this node was assigned the leadership.
+    pub const fn age(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.began)
     }
 
     /// Records a fetch. `end` is the end of the leader's log, `committed` the high watermark.

@@ -84,7 +84,8 @@ impl PartitionHandle {
         self.0.id.partition
     }
 
-    /// Returns a reader of the log, which takes no lock.
+    /// Returns the synchronous reader of the log, for this crate and for tests. Other code uses [`Self::read`].
+    #[doc(hidden)]
     pub fn reader(&self) -> &LogReader {
         self.0.reader()
     }
@@ -159,6 +160,21 @@ impl PartitionHandle {
     /// Returns the log start offset.
     pub fn log_start(&self) -> Offset {
         self.0.log_start()
+    }
+
+    /// Returns the log end offset.
+    pub fn log_end(&self) -> Offset {
+        self.reader().end_offset()
+    }
+
+    /// Returns the size of the log in bytes.
+    pub fn log_size(&self) -> u64 {
+        self.reader().size()
+    }
+
+    /// Returns true if the log has failed and rejects writes.
+    pub fn is_failed(&self) -> bool {
+        self.reader().is_failed()
     }
 
     /// Returns the newest leader epoch that this node knows.

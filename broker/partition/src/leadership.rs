@@ -1,7 +1,8 @@
 //! The leadership of this node for a partition.
 
 use millrace_metadata::{Assignment, Leadership};
-use millrace_model::{LeaderEpoch, Offset};
+use millrace_model::Offset;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -13,15 +14,14 @@ pub(super) struct CurrentLeadership {
     /// The moment from which a [`Leadership`] counts its times.
     created: Instant,
     state: Mutex<Option<Leadership>>,
-    /// The last leader epoch, and when it was assigned.
-    began: Mutex<(LeaderEpoch, Instant)>,
+    /// A copy of [`Leadership::start`], or 0 on a follower. Fetches of consumers read it without the lock.
+    start: AtomicI64,
 }
 
 impl CurrentLeadership {
     /// `end` is the end of the log.
     pub(super) fn new(assignment: &Assignment, end: Offset) -> Self {
-        let began = Mutex::new((assignment.leader_epoch, Instant::now()));
-        let current = Self { created: Instant::now(), state: Mutex::default(), began };
+        let current = Self { created: Instant::now(), state: Mutex::default(), start: AtomicI64::new(0) };
         current.assign(assignment, end);
         current
     }
@@ -31,15 +31,12 @@ impl CurrentLeadership {
         let now = self.created.elapsed();
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         *state = Leadership::assigned(state.take(), assignment, end, now);
-        let mut began = self.began.lock().unwrap_or_else(PoisonError::into_inner);
-        if began.0 != assignment.leader_epoch {
-            *began = (assignment.leader_epoch, Instant::now());
-        }
+        self.start.store(state.as_ref().map_or(0, |leadership| leadership.start().get()), Ordering::SeqCst);
     }
 
-    /// Returns the time since the leader epoch was assigned.
-    pub(super) fn age(&self) -> Duration {
-        self.began.lock().unwrap_or_else(PoisonError::into_inner).1.elapsed()
+    /// Returns the first offset that the leadership can have assigned, or 0 if this node does not lead the partition.
+    pub(super) fn start(&self) -> Offset {
+        Offset::new(self.start.load(Ordering::SeqCst))
     }
 
     /// Calls `act` with the leadership and the current time. Returns `None` if this node does not lead the partition.

@@ -1,4 +1,4 @@
-//! The partitions of this node: appends, replication, retention and cleaning.
+//! The partitions of this node: appends, reads, replication, retention and cleaning.
 //!
 //! The order of a producer's batches is that of the calls of [`PartitionHandle::append`]. Readers take no lock. This module does not
 //! know requests, sockets or plugins: the produce stage is a trait, and the fetcher of followers is in `replication`.
@@ -20,6 +20,7 @@ mod mirror;
 mod opening;
 mod options;
 mod parallel;
+mod read;
 mod registry;
 mod replica;
 pub mod stage;
@@ -42,6 +43,7 @@ pub use handle::{Append, PartitionHandle, Waiting};
 pub use heavy::HeavyWork;
 pub use housekeeping::Intervals;
 pub use options::{Counts, Incident, NoCounts, Options, Phase};
+pub use read::{Batches, FoundOffset, OffsetQuery, PendingRead, Prefetcher, Read, ReadRequest};
 pub use registry::{Partitions, StageProvider, TopicPartitions};
 pub use replica::{JoinRequests, LeaderState, NextFetch, ReplicaError};
 pub use stage::{BatchStage, Generation, RecordOffsets, RecordRejection, StageContext, StageOutcome, View};

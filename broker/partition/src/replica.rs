@@ -135,22 +135,31 @@ impl PartitionHandle {
 
     /// Returns true if the high watermark may be smaller than that of the former leader, which clients have seen (KIP-207).
     pub fn is_behind_former_leader(&self) -> bool {
-        let start = self.inner().leadership.with(|leadership, _| leadership.start());
         // With full disks this can last, and would keep consumers from reading.
-        start.is_some_and(|start| self.high_watermark() < start) && !self.inner().is_on_full_disk()
+        self.high_watermark() < self.inner().leadership.start() && !self.inner().is_on_full_disk()
     }
 
     /// Like [`Self::is_behind_former_leader`], but only during the first second of a leadership, in which the followers usually report.
     pub fn awaits_first_commit(&self) -> bool {
-        self.high_watermark() < self.reader().end_offset()
-            && self.inner().leadership.age() < Duration::from_secs(1)
-            && self.is_behind_former_leader()
+        self.is_behind_former_leader()
+            && self.inner().leadership.with(|leadership, now| leadership.age(now) < Duration::from_secs(1))
+                == Some(true)
     }
 
     /// Returns the largest leader epoch in the leader's log that is not larger than `epoch`, and its end offset. Returns (−1, −1) if that is
     /// unknown (KIP-101, KIP-320).
     pub fn epoch_end(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
         self.reader().epoch_end(epoch, self.leader_epoch())
+    }
+
+    /// Like [`Self::epoch_end`], but only for epochs that have records in the log. A follower can ask this, too.
+    pub fn stored_epoch_end(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
+        self.reader().epoch_end(epoch, LeaderEpoch::NONE)
+    }
+
+    /// Returns the newest leader epoch in the log, or −1 if there is none.
+    pub fn latest_stored_epoch(&self) -> LeaderEpoch {
+        self.reader().latest_epoch()
     }
 
     /// Records that a follower fetches, so that it has everything before the offset of its request.

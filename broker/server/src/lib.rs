@@ -19,7 +19,6 @@ mod input;
 mod limits;
 mod listener;
 mod local;
-mod log_read;
 pub mod net;
 mod node_api;
 mod output;

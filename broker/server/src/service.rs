@@ -2,12 +2,12 @@
 //! later.
 
 use super::fetch_session::Session;
-use super::log_read::Warming;
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use millrace_access::Caller;
 use millrace_cluster::NodeConnection;
 use millrace_model::{NodeId, Offset, TopicPartition};
+use millrace_partition::Prefetcher;
 use millrace_protocol::{ApiKey, RequestHeader};
 use millrace_storage::FileSlice;
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ pub struct ConnectionInfo {
     /// Notified while a request of another node waits behind an earlier one. This ends the wait of a follower's fetch.
     pub(super) next_request: Notify,
     /// Reads from the disk for a follower's fetches, which do not wait for that.
-    pub(super) warming: Arc<Warming>,
+    pub(super) prefetcher: Arc<Prefetcher>,
     /// The offsets at which the client was last sent to a follower.
     pub(super) redirects: Mutex<BTreeMap<TopicPartition, Offset>>,
     /// The requests of the other node, on a connection to the node listener. Its drop tells the cluster that the connection is closed.
@@ -47,7 +47,7 @@ impl ConnectionInfo {
             node: OnceLock::new(),
             session: Mutex::default(),
             next_request: Notify::new(),
-            warming: Arc::default(),
+            prefetcher: Arc::default(),
             redirects: Mutex::default(),
             other_node: OnceLock::new(),
         }

@@ -98,6 +98,9 @@ pub enum ReadError {
     /// The read would block on the disk, and the reader must not block.
     #[error("the data is not in the page cache")]
     Cold,
+    /// The thread that waits for the disk has panicked, or the node stops.
+    #[error("the read was abandoned")]
+    Abandoned,
     /// The disk has failed, or a file is corrupt.
     #[error(transparent)]
     Storage(StorageError),

@@ -153,11 +153,25 @@ pub struct LogReader {
 }
 
 impl LogReader {
-    /// Returns a reader that never waits for the disk: it fails with [`ReadError::Cold`] instead. [`FileSlice::is_hot`] returns whether the
-    /// bytes of a slice are in memory.
+    /// Returns a reader that never waits for the disk: it fails with [`ReadError::Cold`] instead.
     #[must_use]
     pub fn without_waiting(&self) -> Self {
         Self { shared: Arc::clone(&self.shared), waits: false }
+    }
+
+    /// Makes sure that the bytes of a slice are in the page cache.
+    ///
+    /// # Errors
+    /// Fails with [`ReadError::Cold`] if they are not, and this reader must not wait.
+    pub fn load(&self, slice: &FileSlice) -> Result<(), ReadError> {
+        if !self.waits {
+            return if slice.is_hot() { Ok(()) } else { Err(ReadError::Cold) };
+        }
+        // The error occurs again when the bytes are sent or copied.
+        if let Err(error) = slice.warm() {
+            tracing::warn!(%error, "records could not be read");
+        }
+        Ok(())
     }
 
     /// Returns the log start offset.

@@ -18,7 +18,8 @@ pub enum StoredBatch {
 }
 
 impl StoredBatch {
-    /// Returns the batches of a slice that is in the page cache. They end early if the log has been truncated, or if the disk fails.
+    /// Returns the batches of a slice that a partition has read. They end early if the log has been truncated, or if
+    /// the disk fails.
     pub fn all(slice: FileSlice) -> impl Iterator<Item = Self> {
         let (mut at, mut window) = (0, Bytes::new());
         std::iter::from_fn(move || {

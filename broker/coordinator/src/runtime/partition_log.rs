@@ -5,11 +5,10 @@ use super::machine::CoordinatorError;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use millrace_model::{Batch, LeaderEpoch, Offload, Offset};
-use millrace_partition::{AppendCondition, AppendError, Origin, PartitionHandle};
+use millrace_model::{Batch, LeaderEpoch, Offset};
+use millrace_partition::{AppendCondition, AppendError, Origin, PartitionHandle, ReadRequest};
 use millrace_storage::ProducerError;
 use std::ops::Range;
-use std::sync::Arc;
 
 /// The most bytes to read at once during a replay.
 const READ: u32 = 1024 * 1024;
@@ -19,13 +18,12 @@ const READ: u32 = 1024 * 1024;
 pub struct PartitionLog {
     partition: PartitionHandle,
     epoch: LeaderEpoch,
-    offload: Arc<dyn Offload>,
 }
 
 impl PartitionLog {
-    /// Creates the log of a partition that this node leads at this epoch. `offload` reads its files.
-    pub fn new(partition: PartitionHandle, epoch: LeaderEpoch, offload: Arc<dyn Offload>) -> Self {
-        Self { partition, epoch, offload }
+    /// Creates the log of a partition that this node leads at this epoch.
+    pub fn new(partition: PartitionHandle, epoch: LeaderEpoch) -> Self {
+        Self { partition, epoch }
     }
 }
 
@@ -62,16 +60,15 @@ impl ShardLog for PartitionLog {
     }
 
     fn end(&self) -> Offset {
-        self.partition.reader().end_offset()
+        self.partition.log_end()
     }
 
     fn read(&self, from: Offset, upto: Offset) -> BoxFuture<'static, Result<Bytes, String>> {
-        let reader = self.partition.reader().clone();
-        let read = self.offload.call(move || {
-            let read = reader.read(from, upto, READ, true).map_err(|error| error.to_string());
-            read.and_then(|slice| slice.to_bytes().map_err(|error| error.to_string()))
-        });
-        Box::pin(async move { read.await.unwrap_or_else(|| Err("the read was abandoned".to_owned())) })
+        let read = self.partition.read(ReadRequest::new(from, upto, READ));
+        Box::pin(async move {
+            let batches = read.batches().await.map_err(|error| error.to_string())?;
+            batches.slice.to_bytes().map_err(|error| error.to_string())
+        })
     }
 }
 

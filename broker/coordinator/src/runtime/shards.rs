@@ -222,7 +222,7 @@ impl<M: Machine> Shards<M> {
         }
         let (shard, task) = Shard::new(ShardContext {
             name: format!("{}-{}", self.topic.name, partition.index()).into(),
-            log: Arc::new(PartitionLog::new(partition.clone(), epoch, Arc::clone(&node.offload))),
+            log: Arc::new(PartitionLog::new(partition.clone(), epoch)),
             options: self.setup.options.clone(),
             append_timeout: self.setup.append_timeout,
             work: self.setup.work.clone(),
@@ -263,7 +263,7 @@ impl<M: Machine> Shards<M> {
         let Some(topic) = image.topic(self.topic.name) else { return };
         for (index, _) in topic.numbered() {
             if let Some((partition, epoch)) = self.node_context.led_partition(image, topic.at(index)).await
-                && partition.log_start() < partition.reader().end_offset()
+                && partition.log_start() < partition.log_end()
             {
                 // It fails if the leadership is over again.
                 let _ = self.open(&partition, epoch);

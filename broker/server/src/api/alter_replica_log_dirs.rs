@@ -40,7 +40,7 @@ fn begin(cx: &RequestContext, topic: &str, index: PartitionId, to: Option<&Direc
     let to = to.index.filter(|_| to.is_writable()).ok_or(ErrorCode::KafkaStorageError)?;
     let known = image.topic(topic).filter(|topic| topic.partition(index).is_some());
     match partitions.replica(known.ok_or(ErrorCode::UnknownTopicOrPartition)?.at(index)) {
-        Some(replica) if !replica.reader().is_failed() => partitions.move_to(&replica, to),
+        Some(replica) if !replica.is_failed() => partitions.move_to(&replica, to),
         None if !partitions.has_failed(topic, index) => return Err(ErrorCode::ReplicaNotAvailable),
         _ => return Err(ErrorCode::KafkaStorageError),
     }

@@ -60,7 +60,7 @@ fn describe_one(
     let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     let mut topics = BTreeMap::<&str, Vec<_>>::new();
     for (location, replica) in replicas {
-        let (size, partition) = (replica.reader().size(), DescribeLogDirsPartition::default());
+        let (size, partition) = (replica.log_size(), DescribeLogDirsPartition::default());
         let partition = if directory.index == Some(location.dir) {
             partition.with_partition_size(signed(size))
         } else if location.future.is_some() && directory.index == location.future {

@@ -63,8 +63,8 @@ pub(super) fn storage(error: &StorageError) -> ErrorCode {
 pub(super) fn read(error: &ReadError) -> ErrorCode {
     match error {
         ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
-        // Only reads that must not wait for the disk fail with it, and those are repeated before the response.
-        ReadError::Cold => ErrorCode::UnknownServerError,
+        // A partition never returns `Cold`.
+        ReadError::Cold | ReadError::Abandoned => ErrorCode::UnknownServerError,
         ReadError::Storage(error) => storage(error),
     }
 }

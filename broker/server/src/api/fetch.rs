@@ -5,10 +5,11 @@
 //! * Records are sent from their files with sendfile(2). Only a few kilobytes are copied into the response, because that costs
 //!   less than a system call.
 //! * A request that finds less than `min_bytes` registers one waiter with all of its partitions. It reads again whenever one
-//!   of them changes, until `max_wait_ms` has passed. For consumers, batches without records do not count (`log_read.rs`).
+//!   of them changes, until `max_wait_ms` has passed. For consumers, batches without records do not count.
 //! * Followers copy the log with the same request, on the connections between nodes. They also get records that are not
 //!   committed, and the offset of their request shows what they have. Partitions without news cost them nothing (`fetch_session/idle.rs`),
 //!   and those that have to be read from the disk do not delay the others.
+//! * A consumer awaits one partition after the other, so its request takes at most one thread that waits for the disk.
 //! * From version 11 on, a consumer can be sent to a follower in its rack (`replicas`).
 //! * `max_bytes` limits the whole response, but the first batch is always returned as a whole (KIP-74).
 //! * The records of a view are read from its source, and then pass the view's plugins (`view`). Everything else in the response is that of the
@@ -21,14 +22,16 @@ use super::leaders::CurrentLeaders;
 use super::list_offsets::check_epoch;
 use super::{Context, errors, refuse};
 use crate::fetch_session::{Entry, Session};
-use crate::log_read::{Batches, LogRead};
 use crate::service::{Answer, Call, ConnectionInfo, Outcome, Region, Reply};
 use bytes::{Bytes, BytesMut};
+use futures::FutureExt;
 use futures::future::OptionFuture;
 use millrace_access::Caller;
 use millrace_metadata::{BrokerEpoch, FollowerFetch};
 use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId, TopicPartition};
-use millrace_partition::{PartitionHandle, Partitions, TopicPartitions, Waiter};
+use millrace_partition::{
+    Batches, PartitionHandle, Partitions, PendingRead, Read, ReadRequest, TopicPartitions, Waiter,
+};
 use millrace_protocol::fetch_response::{AbortedTransaction, FetchResponse, FetchedRecords, PartitionHead};
 use millrace_protocol::messages::TopicName;
 use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest};
@@ -120,8 +123,8 @@ struct FetchResults {
     urgent: bool,
     /// A new leader does not know yet what its predecessor has committed. A consumer would take the result for the end of the partition.
     is_early: bool,
-    /// Reads that would have had to wait for the disk. If there are any, the results are incomplete and must not be sent.
-    cold: Vec<LogRead>,
+    /// Reads that were not awaited. Their partitions have no records in the results.
+    deferred: Vec<PendingRead>,
     /// Partitions whose records have to pass the plugins of a view, by their places. If there are any, the results must not be sent yet.
     views: Vec<(usize, ViewPartition)>,
 }
@@ -129,14 +132,12 @@ struct FetchResults {
 /// How one partition is read.
 #[derive(Clone, Copy)]
 struct ReadLimits {
-    committed: bool,
-    follower: Option<BrokerEpoch>,
     /// The number of bytes that the response has room for.
     left: u32,
     /// No other partition has returned records yet.
     is_first: bool,
-    /// The read may wait for the disk.
-    may_block: bool,
+    /// A read that is not complete at once may be awaited.
+    may_wait: bool,
 }
 
 pub(super) fn handle(context: &Arc<Context>, call: Call) -> Answer {
@@ -171,13 +172,12 @@ pub(super) fn handle(context: &Arc<Context>, call: Call) -> Answer {
         session,
         incremental,
     };
-    let results = fetch.read(false);
-    if results.cold.is_empty() && results.views.is_empty() && (wait.is_zero() || fetch.is_complete(&results)) {
-        return if results.are_hot() {
-            Answer::Now(fetch.respond(results))
-        } else {
-            Answer::Later(Box::pin(fetch.respond_without_blocking(results)))
-        };
+    if let Some(results) = fetch.read(false).now_or_never()
+        && results.deferred.is_empty()
+        && results.views.is_empty()
+        && (wait.is_zero() || fetch.is_complete(&results))
+    {
+        return Answer::Now(fetch.respond(results));
     }
     // Without memory to wait, the request is answered with what there is.
     let memory = fetch.session.reserve(&context.sessions);
@@ -294,13 +294,6 @@ fn forgotten(by_id: bool, request: &FetchRequest) -> Vec<(TopicId, TopicName, Pa
     topics.flatten().collect()
 }
 
-impl FetchResults {
-    /// Returns true if all records are in the page cache.
-    fn are_hot(&self) -> bool {
-        self.partitions.iter().all(|it| it.slice.is_empty() || it.slice.is_hot())
-    }
-}
-
 impl FetchOperation {
     fn is_complete(&self, results: &FetchResults) -> bool {
         let is_empty = self.session.entries.is_empty() && self.session.idle.is_none();
@@ -315,16 +308,15 @@ impl FetchOperation {
         found.or_else(|| ViewPartition::find(partitions, &topic, entry.partition).map(|partition| partition.source))
     }
 
-    /// Reads all partitions once. A read that would have to wait for the disk does so if it may block, and otherwise is
-    /// returned in `cold`.
-    fn read(&self, may_block: bool) -> FetchResults {
+    /// Reads all partitions once. Without `may_wait`, the future is ready at its first poll.
+    async fn read(&self, may_wait: bool) -> FetchResults {
         let mut results = FetchResults {
             partitions: Vec::with_capacity(self.session.entries.len()),
             bytes: 0,
             useful_bytes: 0,
             urgent: false,
             is_early: false,
-            cold: Vec::new(),
+            deferred: Vec::new(),
             views: Vec::new(),
         };
         let mut topic: Option<Arc<TopicPartitions>> = None;
@@ -337,28 +329,23 @@ impl FetchOperation {
             if !topic.as_ref().is_some_and(is_same) {
                 topic = topic_of(partitions, by_id, entry);
             }
-            let (committed, follower, is_first) = (self.committed, self.follower, results.bytes == 0);
-            let limits = ReadLimits { committed, follower, left, is_first, may_block };
-            let mut or_cold = |read: Result<PartitionResult, LogRead>| {
-                read.unwrap_or_else(|cold| {
-                    results.cold.push(cold);
-                    PartitionResult::empty(PartitionHead::error(entry.partition, ErrorCode::None))
-                })
-            };
+            let (follower, deferred) = (self.follower, &mut results.deferred);
+            let limits = ReadLimits { left, is_first: results.bytes == 0, may_wait };
             let is_early = |handle: &PartitionHandle| {
                 follower.is_none() && entry.offset >= handle.last_stable_offset() && handle.awaits_first_commit()
             };
             let result = match topic.as_ref().and_then(|topic| self.replica(topic, entry.partition)) {
                 Some(handle) => {
                     results.is_early |= is_early(handle);
-                    or_cold(self.read_replica(handle, entry, limits))
+                    let result = self.read_partition(handle, entry, limits, deferred).await;
+                    self.throttle_or_redirect(handle, entry, result)
                 }
                 None if matches!(self.served_by, ServedBy::Others) => missing_partition(&self.context, by_id, entry),
                 None => match topic.as_ref().and_then(|it| ViewPartition::find(partitions, it, entry.partition)) {
                     Some(found) => {
                         results.is_early |= is_early(&found.source);
                         let limits = ReadLimits { left: left.min(MAX_VIEW_BYTES), ..limits };
-                        let result = or_cold(read_partition(&found.source, entry, limits));
+                        let result = self.read_partition(&found.source, entry, limits, deferred).await;
                         if !result.slice.is_empty() {
                             results.views.push((results.partitions.len(), found));
                         }
@@ -380,16 +367,103 @@ impl FetchOperation {
         results
     }
 
-    /// Reads all partitions once. If that has to wait for the disk, another thread does. A follower gets the other partitions meanwhile.
-    async fn read_without_blocking(&self) -> FetchResults {
-        let mut results = self.read(false);
-        if self.follower.is_some() {
-            self.connection.warming.begin(std::mem::take(&mut results.cold), &*self.context.offload);
-        } else if !results.cold.is_empty() {
-            let cold = results.cold;
-            self.context.offload.call(move || cold.iter().for_each(LogRead::warm)).await;
-            results = self.read(true);
+    /// Reads a replica on this node. A read that is not complete at once is awaited or added to `deferred`.
+    async fn read_partition(
+        &self,
+        handle: &PartitionHandle,
+        entry: &Entry,
+        limits: ReadLimits,
+        deferred: &mut Vec<PendingRead>,
+    ) -> PartitionResult {
+        let failed = |error: ErrorCode| PartitionResult::empty(PartitionHead::error(entry.partition, error));
+        if let Err(error) = check_epoch(handle, entry.leader_epoch) {
+            return failed(error);
         }
+        let high_watermark = handle.high_watermark();
+        let last_stable = handle.last_stable_offset();
+        let mut head = PartitionHead {
+            high_watermark,
+            last_stable,
+            log_start: handle.log_start(),
+            ..PartitionHead::error(entry.partition, ErrorCode::None)
+        };
+        if entry.last_epoch.get() >= 0 {
+            let (epoch, end) = handle.epoch_end(entry.last_epoch);
+            if end.get() < 0 {
+                return failed(ErrorCode::OffsetOutOfRange);
+            }
+            if epoch < entry.last_epoch || end < entry.offset {
+                // If the leadership has ended since the first check, this log may have been truncated.
+                if let Err(error) = check_epoch(handle, entry.leader_epoch) {
+                    return failed(error);
+                }
+                head.diverging = Some((epoch, end));
+                return PartitionResult::empty(head);
+            }
+        }
+        let upto = match self.follower {
+            Some(follower) => {
+                let leader_epoch = LeaderEpoch::new(entry.leader_epoch);
+                handle.follower_fetched(FollowerFetch {
+                    follower,
+                    leader_epoch,
+                    offset: entry.offset,
+                    log_start: entry.log_start,
+                });
+                handle.log_end()
+            }
+            None if self.committed => last_stable,
+            None => high_watermark,
+        };
+        if entry.offset == upto {
+            return PartitionResult::empty(head);
+        }
+        let request = ReadRequest {
+            from: entry.offset,
+            upto,
+            max_bytes: entry.max_bytes.min(limits.left).min(MAX_PARTITION_BYTES),
+            at_least_one_batch: limits.is_first,
+            lists_aborted: self.committed,
+            // A follower needs every batch at once.
+            skips_emptied: self.follower.is_none(),
+        };
+        let read = match handle.read(request) {
+            Read::Done(read) => read,
+            // A follower gets its other partitions while this one is loaded.
+            Read::Pending(read)
+                if !limits.may_wait || (self.follower.is_some() && !self.connection.prefetcher.has_loaded(&read)) =>
+            {
+                deferred.push(read);
+                return PartitionResult::empty(head);
+            }
+            Read::Pending(read) => {
+                let epoch = handle.leader_epoch();
+                let read = read.batches().await;
+                // Under another leader, this log may have been truncated.
+                if handle.leader_epoch() != epoch {
+                    return failed(ErrorCode::NotLeaderOrFollower);
+                }
+                read
+            }
+        };
+        match read {
+            Ok(Batches { slice, aborted, emptied }) => {
+                let aborted = aborted.iter().map(to_wire).collect();
+                PartitionResult { head, slice, shown: Vec::new(), aborted, emptied, rate: None }
+            }
+            Err(error) => {
+                if !matches!(error, ReadError::OutOfRange { .. }) {
+                    tracing::warn!(topic = %handle.topic(), partition = %handle.index(), %error, "a read failed");
+                }
+                failed(errors::read(&error))
+            }
+        }
+    }
+
+    /// Reads all partitions once, and runs the plugins of views.
+    async fn read_and_show(&self) -> FetchResults {
+        let mut results = self.read(true).await;
+        self.connection.prefetcher.begin(std::mem::take(&mut results.deferred));
         if !results.views.is_empty() {
             self.show(&mut results).await;
         }
@@ -407,7 +481,7 @@ impl FetchOperation {
                 };
                 let added = self.session.entries.iter().skip(waiting.len());
                 waiting.extend(added.map(|entry| self.handle_of(entry).map(wait)));
-                let results = self.read_without_blocking().await;
+                let results = self.read_and_show().await;
                 if self.is_complete(&results) {
                     break results;
                 }
@@ -416,10 +490,10 @@ impl FetchOperation {
                     biased;
                     () = waiter.woken() => {}
                     () = self.connection.next_request.notified(), if self.follower.is_some() => break results,
-                    () = self.connection.warming.ended(), if self.follower.is_some() => {}
+                    () = self.connection.prefetcher.ended(), if self.follower.is_some() => {}
                     Some(()) = OptionFuture::from(self.session.idle.as_ref().map(|idle| idle.changes.woken())) => {}
                     () = tokio::time::sleep_until(until) => {
-                        let results = self.read_without_blocking().await;
+                        let results = self.read_and_show().await;
                         if !results.is_early {
                             break results;
                         }
@@ -431,7 +505,7 @@ impl FetchOperation {
                 }
             }
         };
-        if results.are_hot() { self.respond(results) } else { self.respond_without_blocking(results).await }
+        self.respond(results)
     }
 
     /// Lets the next read begin with the last of the batches without records, so that it does not read all of them again. The
@@ -443,17 +517,6 @@ impl FetchOperation {
                 (entry.offset, entry.last_epoch) = (last, LeaderEpoch::NONE);
             }
         }
-    }
-
-    /// Lets another thread bring the records into the page cache, then responds.
-    async fn respond_without_blocking(self, results: FetchResults) -> Outcome {
-        let slices = results.partitions.iter().map(|it| &it.slice);
-        let cold: Vec<FileSlice> = slices.filter(|it| !it.is_empty() && !it.is_hot()).cloned().collect();
-        let warm = move || cold.iter().try_for_each(FileSlice::warm);
-        if let Some(Err(error)) = self.context.offload.call(warm).await {
-            tracing::warn!(%error, "records could not be read");
-        }
-        self.respond(results)
     }
 
     fn respond(mut self, results: FetchResults) -> Outcome {
@@ -559,76 +622,6 @@ fn records<'a>(slice: &FileSlice, scratch: &'a mut Vec<u8>) -> FetchedRecords<'a
         Err(error) => {
             tracing::warn!(%error, "records could not be read");
             FetchedRecords::None
-        }
-    }
-}
-
-/// Reads a replica on this node. Returns the read as an error if it would have to wait for the disk and must not.
-fn read_partition(handle: &PartitionHandle, entry: &Entry, limits: ReadLimits) -> Result<PartitionResult, LogRead> {
-    let failed = |error: ErrorCode| Ok(PartitionResult::empty(PartitionHead::error(entry.partition, error)));
-    if let Err(error) = check_epoch(handle, entry.leader_epoch) {
-        return failed(error);
-    }
-    let reader = handle.reader();
-    let high_watermark = handle.high_watermark();
-    let last_stable = handle.last_stable_offset();
-    let mut head = PartitionHead {
-        high_watermark,
-        last_stable,
-        log_start: handle.log_start(),
-        ..PartitionHead::error(entry.partition, ErrorCode::None)
-    };
-    if entry.last_epoch.get() >= 0 {
-        let (epoch, end) = handle.epoch_end(entry.last_epoch);
-        if end.get() < 0 {
-            return failed(ErrorCode::OffsetOutOfRange);
-        }
-        if epoch < entry.last_epoch || end < entry.offset {
-            // If the leadership has ended since the first check, this log may have been truncated.
-            if let Err(error) = check_epoch(handle, entry.leader_epoch) {
-                return failed(error);
-            }
-            head.diverging = Some((epoch, end));
-            return Ok(PartitionResult::empty(head));
-        }
-    }
-    let ReadLimits { committed, follower, left, is_first, may_block } = limits;
-    let upto = match follower {
-        Some(follower) => {
-            let leader_epoch = LeaderEpoch::new(entry.leader_epoch);
-            handle.follower_fetched(FollowerFetch {
-                follower,
-                leader_epoch,
-                offset: entry.offset,
-                log_start: entry.log_start,
-            });
-            reader.end_offset()
-        }
-        None if committed => last_stable,
-        None => high_watermark,
-    };
-    if entry.offset == upto {
-        return Ok(PartitionResult::empty(head));
-    }
-    let most = entry.max_bytes.min(left).min(MAX_PARTITION_BYTES);
-    // A follower needs every batch at once.
-    let (from, skips_emptied) = (entry.offset, follower.is_none());
-    let log_read = LogRead { at: handle.id(), reader: reader.clone(), from, upto, most, committed, skips_emptied };
-    let read = if may_block { log_read.read(reader) } else { log_read.read(&reader.without_waiting()) };
-    match read {
-        Ok(Batches { slice, .. }) if follower.is_some() && !may_block && !slice.is_hot() => Err(log_read),
-        // Only the first batch of the response may exceed the limit.
-        Ok(Batches { slice, .. }) if slice.len() > most && !is_first => Ok(PartitionResult::empty(head)),
-        Ok(Batches { slice, aborted, emptied }) => {
-            let aborted = aborted.iter().map(to_wire).collect();
-            Ok(PartitionResult { head, slice, shown: Vec::new(), aborted, emptied, rate: None })
-        }
-        Err(ReadError::Cold) => Err(log_read),
-        Err(error) => {
-            if !matches!(error, ReadError::OutOfRange { .. }) {
-                tracing::warn!(topic = %handle.topic(), partition = %handle.index(), %error, "a read failed");
-            }
-            failed(errors::read(&error))
         }
     }
 }

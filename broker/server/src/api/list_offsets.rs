@@ -3,7 +3,7 @@
 //! Negative timestamps have meanings of their own: −1 is the latest offset, −2 the earliest, −3 that of the record with the
 //! largest timestamp (version 7), −4 the earliest on local disk (8), −5 the latest in tiered storage (9), and −6 the earliest
 //! that is not in tiered storage yet (11). There is no tiered storage, so −4 is the earliest offset, and −5 and −6 find
-//! nothing. Searches by timestamp read the log on a thread that may wait for the disk.
+//! nothing.
 //!
 //! In a view, a search by timestamp continues from the record in the source to the first one that the plugins show.
 //!
@@ -12,15 +12,15 @@
 use super::{RequestContext, errors};
 use futures::future::join_all;
 use millrace_model::batch::HEADER_LEN;
-use millrace_model::{Batch, BatchHeader, LeaderEpoch, Offset, PartitionId, Timestamp};
-use millrace_partition::{PartitionHandle, View};
+use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp};
+use millrace_partition::{FoundOffset, OffsetQuery, PartitionHandle, ReadRequest, View};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use millrace_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
 use millrace_protocol::messages::{ListOffsetsRequest, TopicName};
-use millrace_storage::{ReadError, scan_records};
+use millrace_storage::scan_records;
 use millrace_view::StoredBatch;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -39,15 +39,9 @@ const EARLIEST_PENDING_UPLOAD: i64 = -6;
 /// The longest search through the plugins of a view.
 const VIEW_SEARCH: Duration = Duration::from_secs(1);
 
-/// An offset with the timestamp and the leader epoch of its record; each is −1 if there is none.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Found {
-    offset: Offset,
-    timestamp: Timestamp,
-    epoch: LeaderEpoch,
-}
-
-const NOT_FOUND: Found = Found { offset: Offset::new(-1), timestamp: Timestamp::NONE, epoch: LeaderEpoch::NONE };
+/// The response if no record matches.
+const NOT_FOUND: FoundOffset =
+    FoundOffset { offset: Offset::new(-1), timestamp: Timestamp::NONE, epoch: LeaderEpoch::NONE };
 
 pub(super) async fn handle(cx: RequestContext, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let topics = each_once(&request.topics);
@@ -114,7 +108,7 @@ pub(super) fn check_epoch(handle: &PartitionHandle, known: i32) -> Result<(), Er
     }
 }
 
-fn response(version: i16, index: i32, found: Result<Found, ErrorCode>) -> ListOffsetsPartitionResponse {
+fn response(version: i16, index: i32, found: Result<FoundOffset, ErrorCode>) -> ListOffsetsPartitionResponse {
     let (found, error) = match found {
         Ok(found) => (found, ErrorCode::None),
         Err(error) => (NOT_FOUND, error),
@@ -133,7 +127,7 @@ async fn lookup(
     view: Option<&View>,
     wanted: &ListOffsetsPartition,
     request: &ListOffsetsRequest,
-) -> Result<Found, ErrorCode> {
+) -> Result<FoundOffset, ErrorCode> {
     check_epoch(&handle, wanted.current_leader_epoch)?;
     let leads = handle.is_leader() && !cx.server.sends_away(&cx.caller);
     if !leads && request.replica_id.0 != DEBUGGING {
@@ -152,7 +146,7 @@ async fn lookup(
         return Err(ErrorCode::UnsupportedVersion);
     }
     let end = match (request.replica_id.0, request.isolation_level) {
-        (DEBUGGING, _) => handle.reader().end_offset(),
+        (DEBUGGING, _) => handle.log_end(),
         (_, 1) => handle.last_stable_offset(),
         _ => handle.high_watermark(),
     };
@@ -161,21 +155,19 @@ async fn lookup(
     let not_available = if cx.version < 5 { ErrorCode::LeaderNotAvailable } else { ErrorCode::OffsetNotAvailable };
     match wanted.timestamp {
         LATEST if is_behind => Err(not_available),
-        LATEST => Ok(Found { offset: end, timestamp: Timestamp::NONE, epoch: handle.leader_epoch() }),
+        LATEST => Ok(FoundOffset { offset: end, timestamp: Timestamp::NONE, epoch: handle.leader_epoch() }),
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(NOT_FOUND),
         time => {
-            let source = handle.clone();
-            let job = move || search(&source, time, end);
-            let found = match time {
-                EARLIEST | EARLIEST_LOCAL => cx.server.offload.call(job).await,
-                // The search decompresses batches.
-                _ => cx.server.partitions.heavy().call(job).await,
+            let query = match time {
+                EARLIEST | EARLIEST_LOCAL => OffsetQuery::Earliest,
+                MAX_TIMESTAMP => OffsetQuery::MaxTimestamp,
+                time => OffsetQuery::Since(Timestamp::new(time)),
             };
-            let mut found = found.ok_or(ErrorCode::UnknownServerError)?;
+            let mut found = handle.find_offset(query, end).await.map(|found| found.unwrap_or(NOT_FOUND));
             if let (Ok(found), Some(view), 0..) = (&mut found, view, time)
                 && *found != NOT_FOUND
             {
-                let from = Found { timestamp: Timestamp::new(time), ..*found };
+                let from = FoundOffset { timestamp: Timestamp::new(time), ..*found };
                 *found = first_shown(cx, view, &handle, from, end).await;
             }
             match found {
@@ -196,15 +188,15 @@ async fn first_shown(
     cx: &RequestContext,
     view: &View,
     source: &PartitionHandle,
-    mut from: Found,
+    mut from: FoundOffset,
     end: Offset,
-) -> Found {
+) -> FoundOffset {
     let search = async {
         while from.offset < end {
-            let (reader, start, time) = (source.reader().clone(), from.offset, from.timestamp);
-            let read = move || Batch::split_from(&mut reader.read(start, end, 1, true).ok()?.to_bytes().ok()?).ok();
-            let stored = cx.server.offload.call(read).await??;
-            let shown = cx.server.views.outcome(view, (source.index(), start), StoredBatch::Read(stored)).await.ok()?;
+            let (start, time) = (from.offset, from.timestamp);
+            let read = source.read(ReadRequest::new(start, end, 1)).batches().await.ok()?;
+            let stored = StoredBatch::all(read.slice).next()?;
+            let shown = cx.server.views.outcome(view, (source.index(), start), stored).await.ok()?;
             let (epoch, next) = (shown.header().leader_epoch, shown.header().next_offset());
             let find = move || match shown.header() {
                 header if header.attributes.is_control() || header.records_count == 0 => Ok(None),
@@ -214,41 +206,11 @@ async fn first_shown(
                 }
             };
             if let Some((offset, timestamp)) = cx.server.partitions.heavy().call(find).await?.ok()? {
-                return Some(Found { offset, timestamp, epoch });
+                return Some(FoundOffset { offset, timestamp, epoch });
             }
             (from.offset, from.epoch) = (next, epoch);
         }
         Some(NOT_FOUND)
     };
     timeout(VIEW_SEARCH, search).await.ok().flatten().unwrap_or(from)
-}
-
-fn search(handle: &PartitionHandle, time: i64, end: Offset) -> Result<Found, ReadError> {
-    let reader = handle.reader();
-    let found = match time {
-        EARLIEST | EARLIEST_LOCAL => Some((reader.start_offset(), Timestamp::NONE)),
-        MAX_TIMESTAMP => reader.max_timestamp()?,
-        time => reader.offset_for_timestamp(Timestamp::new(time))?,
-    };
-    let is_earliest = matches!(time, EARLIEST | EARLIEST_LOCAL);
-    match found {
-        Some((offset, timestamp)) if is_earliest || offset < end => {
-            // The record at the end of the log will have the current leader epoch.
-            // The record with the largest timestamp may be deleted by now; Kafka names it until its segment goes.
-            let epoch = epoch_at(handle, offset.max(reader.start_offset()))?.unwrap_or_else(|| handle.leader_epoch());
-            Ok(Found { offset, timestamp, epoch })
-        }
-        _ => Ok(NOT_FOUND),
-    }
-}
-
-/// The epoch of the batch at an offset, if there is one.
-fn epoch_at(handle: &PartitionHandle, offset: Offset) -> Result<Option<LeaderEpoch>, ReadError> {
-    let reader = handle.reader();
-    let slice = reader.read(offset, reader.end_offset(), 1, true)?;
-    let Some(file) = slice.file() else { return Ok(None) };
-    let mut header = [0; HEADER_LEN];
-    let read = file.read_at(slice.position(), &mut header).unwrap_or(0);
-    let parsed = BatchHeader::parse(header.get(..read).unwrap_or_default());
-    Ok(parsed.ok().map(|header| header.leader_epoch))
 }

@@ -38,11 +38,11 @@ impl Idle {
             let Some((_, start)) = entry.last_sent.filter(|(committed, _)| *committed == entry.offset) else {
                 return true;
             };
-            let Some(handle) = partitions.get(entry.at()).filter(|it| it.reader().end_offset() == entry.offset) else {
+            let Some(handle) = partitions.get(entry.at()).filter(|it| it.log_end() == entry.offset) else {
                 return true;
             };
             let waiting = handle.wait_as_follower(&self.changes.waiter(entry.at()));
-            let is_idle = (handle.log_start(), handle.reader().end_offset()) == (start, entry.offset)
+            let is_idle = (handle.log_start(), handle.log_end()) == (start, entry.offset)
                 && handle.assignment().leader_epoch.get() == entry.leader_epoch
                 && handle.assignment().isr.contains(&follower);
             if is_idle {

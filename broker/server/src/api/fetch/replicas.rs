@@ -4,10 +4,9 @@
 //! - Only the leader tells a consumer that its position is wrong. A follower that cannot serve the position sends the consumer back.
 //! - A consumer always advances. If it returns to the leader with the offset at which it was sent away, the leader serves it.
 
-use super::{Context, FetchOperation, FetchResults, PartitionResult, ReadLimits, read_partition, topic_of};
+use super::{Context, FetchOperation, FetchResults, PartitionResult, topic_of};
 use crate::api::list_offsets::DEBUGGING;
 use crate::fetch_session::Entry;
-use crate::log_read::LogRead;
 use millrace_access::Caller;
 use millrace_model::{NodeId, PartitionId, TopicPartition};
 use millrace_partition::{PartitionHandle, TopicPartitions};
@@ -68,29 +67,22 @@ impl FetchOperation {
         })
     }
 
-    /// Reads a replica that [`Self::replica`] has returned, or sends the consumer to another one.
-    pub(super) fn read_replica(
+    /// Takes the records out of a result if the follower is throttled, or if the consumer is sent to another replica.
+    pub(super) fn throttle_or_redirect(
         &self,
         handle: &PartitionHandle,
         entry: &Entry,
-        limits: ReadLimits,
-    ) -> Result<PartitionResult, LogRead> {
-        let result = match read_partition(handle, entry, limits) {
-            // A follower must also advance on a file system that never reports a page as cached.
-            Err(cold) if self.connection.warming.has_warmed(&cold) => {
-                read_partition(handle, entry, ReadLimits { may_block: true, ..limits })?
-            }
-            read => read?,
-        };
+        result: PartitionResult,
+    ) -> PartitionResult {
         if let Some(rate) = self.follower.and_then(|follower| handle.leader_rate(self.context.node, follower.id)) {
             let is_held_back = self.context.throttle.exceeds(0, rate);
-            return Ok(if is_held_back {
+            return if is_held_back {
                 PartitionResult::empty(result.head)
             } else {
                 PartitionResult { rate: Some(rate), ..result }
-            });
+            };
         }
-        let ServedBy::Rack(brokers) = &self.served_by else { return Ok(result) };
+        let ServedBy::Rack(brokers) = &self.served_by else { return result };
         let is_served = result.head.error.is_none() && result.head.diverging.is_none();
         let head = match (handle.is_leader(), is_served) {
             (false, false) => Some(PartitionHead::error(entry.partition, ErrorCode::NotLeaderOrFollower)),
@@ -100,7 +92,7 @@ impl FetchOperation {
             }
             _ => None,
         };
-        Ok(head.map_or(result, PartitionResult::empty))
+        head.map_or(result, PartitionResult::empty)
     }
 
     /// Returns the follower to which the leader sends a consumer in the rack of these brokers.

@@ -2,10 +2,9 @@
 //! the view.
 
 use super::{FetchOperation, FetchResults, PartitionResult, to_wire};
-use crate::log_read::{Batches, LogRead};
 use futures::future::join_all;
 use millrace_model::{Offset, PartitionId};
-use millrace_partition::{PartitionHandle, Partitions, TopicPartitions, View};
+use millrace_partition::{Batches, PartitionHandle, Partitions, ReadRequest, TopicPartitions, View};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::fetch_response::PartitionHead;
 use millrace_storage::FileSlice;
@@ -78,11 +77,6 @@ impl FetchOperation {
         // The batches before the slice. They have no records.
         let mut skipped = None;
         loop {
-            if !slice.is_hot() {
-                let cold = slice.clone();
-                // An error occurs again when the batches are read.
-                self.context.offload.call(move || drop(cold.warm())).await;
-            }
             let shown =
                 self.context.views.show(view, (head.partition, from), StoredBatch::all(slice), most, until).await;
             let ShownBatches { parts, end, emptied } = match shown {
@@ -111,10 +105,9 @@ impl FetchOperation {
 
     /// Reads the next batches of a partition, if there are any.
     async fn read_on(&self, source: &PartitionHandle, from: Offset, upto: Offset) -> Option<Batches> {
-        let (reader, committed) = (source.reader().clone(), self.committed);
-        let read =
-            LogRead { at: source.id(), reader, from, upto, most: MAX_VIEW_BYTES, committed, skips_emptied: true };
-        let batches = self.context.offload.call(move || read.read(&read.reader)).await?.ok()?;
+        let request = ReadRequest::new(from, upto, MAX_VIEW_BYTES);
+        let request = ReadRequest { lists_aborted: self.committed, skips_emptied: true, ..request };
+        let batches = source.read(request).batches().await.ok()?;
         (!batches.slice.is_empty()).then_some(batches)
     }
 }

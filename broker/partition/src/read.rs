@@ -1,0 +1,138 @@
+//! Reads the log of a partition. This is the only code that knows whether data is in the page cache, and which thread waits
+//! for the disk.
+//!
+//! A read of data in the page cache is complete when [`PartitionHandle::read`] returns. Any other read takes one blocking
+//! thread while it is awaited. In both cases the caller can send or copy the result without waiting for the disk.
+
+mod emptied;
+mod offsets;
+mod prefetch;
+
+pub use offsets::{FoundOffset, OffsetQuery};
+pub use prefetch::Prefetcher;
+
+use crate::PartitionHandle;
+use emptied::EmptiedBatches;
+use millrace_model::Offset;
+use millrace_storage::{AbortedTransaction, FileSlice, LogReader, ReadError};
+
+/// The most bytes of batches without records that one read skips.
+const MOST_SKIPPED: u64 = 16 << 20;
+
+/// The batches to read.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadRequest {
+    /// The first batch is the one that contains this offset.
+    pub from: Offset,
+    /// The last batch ends at this offset or before it.
+    pub upto: Offset,
+    /// The most bytes of all batches.
+    pub max_bytes: u32,
+    /// The first batch is returned even if it has more than `max_bytes` (KIP-74).
+    pub at_least_one_batch: bool,
+    /// The result lists the aborted transactions, for a reader with `read_committed`.
+    pub lists_aborted: bool,
+    /// If no batch has records, the batches after them are returned instead. Such batches remain when a plugin drops all
+    /// records and when a log is compacted, and kafkajs does not advance past them.
+    pub skips_emptied: bool,
+}
+
+impl ReadRequest {
+    /// Asks for the batches as they are stored, and for at least one.
+    pub const fn new(from: Offset, upto: Offset, max_bytes: u32) -> Self {
+        Self { from, upto, max_bytes, at_least_one_batch: true, lists_aborted: false, skips_emptied: false }
+    }
+
+    /// Reads the batches, and brings them into the page cache if the reader may wait for the disk.
+    fn run(&self, reader: &LogReader) -> Result<Batches, ReadError> {
+        let Self { mut from, upto, max_bytes, at_least_one_batch, .. } = *self;
+        let mut skipped = 0;
+        loop {
+            let (slice, aborted) = if self.lists_aborted {
+                reader.read_committed(from, upto, max_bytes, at_least_one_batch)?
+            } else {
+                (reader.read(from, upto, max_bytes, at_least_one_batch)?, Vec::new())
+            };
+            reader.load(&slice)?;
+            let emptied = if self.skips_emptied { EmptiedBatches::all_of(&slice) } else { None };
+            match emptied {
+                Some(emptied) if emptied.end < upto && skipped < MOST_SKIPPED => {
+                    skipped += u64::from(slice.len());
+                    from = emptied.end;
+                }
+                emptied => {
+                    let emptied = emptied.filter(|emptied| emptied.end >= upto).map(|emptied| emptied.last);
+                    return Ok(Batches { slice, aborted, emptied });
+                }
+            }
+        }
+    }
+}
+
+/// Consecutive batches of one segment.
+#[derive(Debug)]
+pub struct Batches {
+    /// Their bytes.
+    pub slice: FileSlice,
+    /// The aborted transactions that overlap them, and possibly later ones. See [`ReadRequest::lists_aborted`].
+    pub aborted: Vec<AbortedTransaction>,
+    /// The offset of the last batch, if no batch has records and none follows. See [`ReadRequest::skips_emptied`].
+    pub emptied: Option<Offset>,
+}
+
+/// A read that is complete or has to wait.
+#[derive(Debug)]
+#[must_use]
+pub enum Read {
+    /// The result.
+    Done(Result<Batches, ReadError>),
+    /// The data has to be loaded first.
+    Pending(PendingRead),
+}
+
+impl Read {
+    /// Returns the batches.
+    ///
+    /// # Errors
+    /// Fails if the offset is outside of the log, if the disk fails, or if the node stops.
+    pub async fn batches(self) -> Result<Batches, ReadError> {
+        match self {
+            Self::Done(result) => result,
+            Self::Pending(read) => read.batches().await,
+        }
+    }
+}
+
+/// A read that has to wait for its data. Nothing is loaded until it is awaited or given to a [`Prefetcher`].
+#[derive(Debug)]
+pub struct PendingRead {
+    partition: PartitionHandle,
+    request: ReadRequest,
+}
+
+impl PendingRead {
+    /// Loads the batches.
+    ///
+    /// # Errors
+    /// Fails like [`Read::batches`].
+    pub async fn batches(self) -> Result<Batches, ReadError> {
+        let partition = self.partition.clone();
+        let job = partition.inner().options.offload.call(move || self.run());
+        job.await.unwrap_or(Err(ReadError::Abandoned))
+    }
+
+    /// Blocks.
+    fn run(&self) -> Result<Batches, ReadError> {
+        self.request.run(self.partition.reader())
+    }
+}
+
+impl PartitionHandle {
+    /// Begins a read. Never waits for the disk or for the writer.
+    pub fn read(&self, request: ReadRequest) -> Read {
+        match request.run(&self.reader().without_waiting()) {
+            Err(ReadError::Cold) => Read::Pending(PendingRead { partition: self.clone(), request }),
+            result => Read::Done(result),
+        }
+    }
+}
