@@ -6,6 +6,7 @@ pub mod groups;
 mod markers;
 mod nodes;
 pub mod producer_ids;
+mod record_error;
 pub mod runtime;
 pub mod transactions;
 pub mod txn;

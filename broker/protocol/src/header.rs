@@ -50,18 +50,11 @@ impl RequestHeader {
         let key = ApiKey::from_code(code).ok_or(HeaderError::Key(code))?;
         let version = reader.i16()?;
         let correlation_id = reader.i32()?;
-        let client_id = match reader.length16()? {
-            None => None,
-            Some(length) => {
-                let at = reader.at();
-                let text = reader.take(length)?;
-                std::str::from_utf8(text).map_err(|_| WireError::Text { at })?;
-                Some(frame.slice(at..at + length))
-            }
-        };
+        let client_id = reader.nullable_string()?.map(|text| frame.slice_ref(text.as_bytes()));
         // The version of the header is unknown if that of the request is. ApiVersions is answered nevertheless.
         if key.is_flexible(version) && key.versions().contains(version) {
-            skip_tags(&mut reader)?;
+            reader = reader.flexible(true);
+            reader.skip_tagged_fields()?;
         }
         let body = reader.at();
         let _header = frame.split_to(body);
@@ -72,15 +65,6 @@ impl RequestHeader {
     pub fn client_id(&self) -> Option<&str> {
         self.client_id.as_deref().and_then(|text| std::str::from_utf8(text).ok())
     }
-}
-
-fn skip_tags(reader: &mut Reader<'_>) -> Result<(), WireError> {
-    for _ in 0..reader.varint()? {
-        reader.varint()?;
-        let length = reader.varint()? as usize;
-        reader.take(length)?;
-    }
-    Ok(())
 }
 
 /// Begins a response: reserves its size field and encodes its header. Returns the argument `start` for [`end_response`].

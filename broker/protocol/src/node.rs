@@ -51,7 +51,7 @@ pub fn encode_request(correlation_id: i32, text: &[u8], data: &[u8]) -> Result<B
 /// Fails with [`WireError`] if the length of the text is negative or larger than the body.
 pub fn split_request(mut body: Bytes) -> Result<(Bytes, Bytes), WireError> {
     let mut reader = Reader::new(&body);
-    let length = reader.length32()?.ok_or(WireError::Null { at: 0 })?;
+    let length = reader.length()?;
     reader.take(length)?;
     body.advance(4);
     let data = body.split_off(length);

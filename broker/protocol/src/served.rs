@@ -16,7 +16,6 @@ use crate::messages::*;
 use crate::wire::{Reader, WireError};
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Request, StrBytes};
-use uuid::Uuid;
 
 /// A request that a broker serves.
 ///
@@ -203,20 +202,20 @@ impl Served for OffsetCommitRequest {
             .with_member_id(from.text()?)
             .with_group_instance_id(from.nullable_text()?)
             .with_topics(from.array(|from| {
-                let topic = OffsetCommitRequestTopic::default().with_topic_id(from.uuid()?);
+                let topic = OffsetCommitRequestTopic::default().with_topic_id(from.reader.uuid()?);
                 let topic = topic.with_partitions(from.array(|from| {
                     let partition = OffsetCommitRequestPartition::default()
                         .with_partition_index(from.reader.i32()?)
-                        .with_committed_offset(i64::from_be_bytes(from.reader.array()?))
+                        .with_committed_offset(from.reader.i64()?)
                         .with_committed_leader_epoch(from.reader.i32()?)
                         .with_committed_metadata(from.nullable_text()?);
-                    from.end_struct()?;
+                    from.reader.skip_tagged_fields()?;
                     Ok(partition)
                 })?);
-                from.end_struct()?;
+                from.reader.skip_tagged_fields()?;
                 Ok(topic)
             })?);
-        from.end_struct()?;
+        from.reader.skip_tagged_fields()?;
         Ok(request)
     }
 }
@@ -241,16 +240,16 @@ impl Served for OffsetFetchRequest {
                 .with_member_epoch(from.reader.i32()?)
                 .with_topics(from.nullable_array(|from| {
                     let topic = OffsetFetchRequestTopics::default()
-                        .with_topic_id(from.uuid()?)
+                        .with_topic_id(from.reader.uuid()?)
                         .with_partition_indexes(from.array(|from| Ok(from.reader.i32()?))?);
-                    from.end_struct()?;
+                    from.reader.skip_tagged_fields()?;
                     Ok(topic)
                 })?);
-            from.end_struct()?;
+            from.reader.skip_tagged_fields()?;
             Ok(group)
         })?;
         let request = Self::default().with_groups(groups).with_require_stable(from.reader.i8()? != 0);
-        from.end_struct()?;
+        from.reader.skip_tagged_fields()?;
         Ok(request)
     }
 }
@@ -272,21 +271,21 @@ impl Served for WriteTxnMarkersRequest {
         let mut from = Compact::new(&body);
         let markers = from.array(|from| {
             let marker = WritableTxnMarker::default()
-                .with_producer_id(ProducerId(i64::from_be_bytes(from.reader.array()?)))
-                .with_producer_epoch(i16::from_be_bytes(from.reader.array()?))
+                .with_producer_id(ProducerId(from.reader.i64()?))
+                .with_producer_epoch(from.reader.i16()?)
                 .with_transaction_result(from.reader.i8()? != 0)
                 .with_topics(from.array(|from| {
                     let topic = WritableTxnMarkerTopic::default().with_name(TopicName(from.text()?));
                     let topic = topic.with_partition_indexes(from.array(|from| Ok(from.reader.i32()?))?);
-                    from.end_struct()?;
+                    from.reader.skip_tagged_fields()?;
                     Ok(topic)
                 })?)
                 .with_coordinator_epoch(from.reader.i32()?);
             let version = Bytes::copy_from_slice(&from.reader.array::<1>()?);
-            from.end_struct()?;
+            from.reader.skip_tagged_fields()?;
             Ok(marker.with_unknown_tagged_field(TRANSACTION_VERSION, version))
         })?;
-        from.end_struct()?;
+        from.reader.skip_tagged_fields()?;
         Ok(Self::default().with_markers(markers))
     }
 }
@@ -305,18 +304,18 @@ impl Served for AddRaftVoterRequest {
             .with_cluster_id(from.nullable_text()?)
             .with_timeout_ms(from.reader.i32()?)
             .with_voter_id(from.reader.i32()?)
-            .with_voter_directory_id(from.uuid()?)
+            .with_voter_directory_id(from.reader.uuid()?)
             .with_listeners(from.array(|from| {
                 let listener = Listener::default()
                     .with_name(from.text()?)
                     .with_host(from.text()?)
                     .with_port(u16::from_be_bytes(from.reader.array()?));
-                from.end_struct()?;
+                from.reader.skip_tagged_fields()?;
                 Ok(listener)
             })?);
         // Whether the response may come before the change is committed. It never does.
         from.reader.i8()?;
-        from.end_struct()?;
+        from.reader.skip_tagged_fields()?;
         Ok(request)
     }
 }
@@ -331,7 +330,7 @@ pub fn transaction_version(marker: &WritableTxnMarker) -> i8 {
     version.map_or(0, |byte| i8::from_be_bytes([*byte]))
 }
 
-/// Decodes the types of flexible versions. Text is a slice of the body.
+/// Adds the strings and arrays of kafka-protocol's structs to a reader. Text is a slice of the body.
 struct Compact<'a> {
     body: &'a Bytes,
     reader: Reader<'a>,
@@ -339,11 +338,11 @@ struct Compact<'a> {
 
 impl<'a> Compact<'a> {
     fn new(body: &'a Bytes) -> Self {
-        Self { body, reader: Reader::new(body) }
+        Self { body, reader: Reader::new(body).flexible(true) }
     }
 
     fn nullable_text(&mut self) -> Result<Option<StrBytes>, DecodeError> {
-        let Some(length) = self.reader.compact_length()? else { return Ok(None) };
+        let Some(length) = self.reader.string_length()? else { return Ok(None) };
         let at = self.reader.at();
         self.reader.take(length)?;
         let text = StrBytes::from_utf8(self.body.slice(at..at + length)).map_err(|_| WireError::Text { at })?;
@@ -355,31 +354,18 @@ impl<'a> Compact<'a> {
         Ok(self.nullable_text()?.ok_or(WireError::Null { at })?)
     }
 
-    fn uuid(&mut self) -> Result<Uuid, DecodeError> {
-        Ok(Uuid::from_bytes(self.reader.array()?))
-    }
-
     /// Returns the length of an array. The body was checked, so it has that many elements.
     fn nullable_array<T>(
         &mut self,
         mut element: impl FnMut(&mut Self) -> Result<T, DecodeError>,
     ) -> Result<Option<Vec<T>>, DecodeError> {
-        let Some(count) = self.reader.compact_length()? else { return Ok(None) };
+        let Some(count) = self.reader.nullable_length()? else { return Ok(None) };
         (0..count).map(|_| element(self)).collect::<Result<Vec<T>, _>>().map(Some)
     }
 
     fn array<T>(&mut self, element: impl FnMut(&mut Self) -> Result<T, DecodeError>) -> Result<Vec<T>, DecodeError> {
         let at = self.reader.at();
         Ok(self.nullable_array(element)?.ok_or(WireError::Null { at })?)
-    }
-
-    fn end_struct(&mut self) -> Result<(), DecodeError> {
-        for _ in 0..self.reader.varint()? {
-            self.reader.varint()?;
-            let length = self.reader.varint()? as usize;
-            self.reader.take(length)?;
-        }
-        Ok(())
     }
 }
 
@@ -396,7 +382,7 @@ mod tests {
         let request: OffsetCommitRequest = decode(body.into(), 10).unwrap();
         assert_eq!((request.group_id.as_str(), request.generation_id_or_member_epoch), ("g", 5));
         let topic = &request.topics[0];
-        assert_eq!(topic.topic_id, Uuid::from_bytes([7; 16]));
+        assert_eq!(topic.topic_id, uuid::Uuid::from_bytes([7; 16]));
         let partition = &topic.partitions[0];
         assert_eq!((partition.partition_index, partition.committed_offset), (3, 9));
         assert_eq!(partition.committed_metadata.as_deref(), Some("hi"));

@@ -108,7 +108,7 @@ impl Shape {
     pub fn check(&self, version: i16, body: &[u8]) -> Result<(), WireError> {
         let limit = decoded_limit(body.len());
         let flexible = version >= self.flexible_from;
-        let mut walk = Walk { reader: Reader::new(body), version, flexible, budget: limit, limit };
+        let mut walk = Walk { reader: Reader::new(body).flexible(flexible), version, flexible, budget: limit, limit };
         walk.fields(&self.body)
     }
 }
@@ -135,11 +135,11 @@ impl Walk<'_> {
         match kind {
             Kind::Fixed(length) => self.reader.take(*length).map(drop),
             Kind::Text => {
-                let length = if self.flexible { self.reader.compact_length() } else { self.reader.length16() };
-                self.reader.take(length?.unwrap_or(0)).map(drop)
+                let length = self.reader.string_length()?.unwrap_or(0);
+                self.reader.take(length).map(drop)
             }
             Kind::Blob => {
-                let length = self.count()?.unwrap_or(0);
+                let length = self.reader.nullable_length()?.unwrap_or(0);
                 self.reader.take(length).map(drop)
             }
             Kind::List(element) => self.list(element),
@@ -165,15 +165,10 @@ impl Walk<'_> {
         }
     }
 
-    /// Reads the length of an array or of bytes.
-    fn count(&mut self) -> Result<Option<usize>, WireError> {
-        if self.flexible { self.reader.compact_length() } else { self.reader.length32() }
-    }
-
     /// Reads the length of an array. `weight` is the memory of one decoded element. No element is encoded without bytes.
     fn announced(&mut self, weight: usize) -> Result<usize, WireError> {
         let at = self.reader.at();
-        let count = self.count()?.unwrap_or(0);
+        let count = self.reader.nullable_length()?.unwrap_or(0);
         let have = self.reader.left();
         if count > have {
             return Err(WireError::Count { at, count, have });

@@ -1,5 +1,5 @@
-//! Reads and writes Kafka's primitive types. kafka-protocol does not cover these uses: headers, checks of untrusted
-//! bytes before decoding, and responses that are written in parts.
+//! Reads and writes Kafka's primitive types wherever kafka-protocol does not: in headers, in the checks of untrusted
+//! bytes, in responses that are written in parts, and in the records of coordinators and of Kafka's metadata log.
 
 use bytes::{BufMut, BytesMut};
 use thiserror::Error;
@@ -70,17 +70,24 @@ pub enum WireError {
     },
 }
 
-/// Reads untrusted bytes from a position on.
+/// Reads untrusted bytes from a position on. Every method fails with [`WireError::Short`] if the bytes end too early.
 #[derive(Clone, Copy, Debug)]
 pub struct Reader<'a> {
     bytes: &'a [u8],
     at: usize,
+    flexible: bool,
 }
 
 impl<'a> Reader<'a> {
-    /// Creates a reader at the beginning of the bytes.
+    /// Creates a reader at the beginning of the bytes, for a version that is not flexible.
     pub const fn new(bytes: &'a [u8]) -> Self {
-        Self { bytes, at: 0 }
+        Self { bytes, at: 0, flexible: false }
+    }
+
+    /// Sets whether lengths are compact and structs end with tagged fields (KIP-482).
+    #[must_use]
+    pub const fn flexible(self, flexible: bool) -> Self {
+        Self { flexible, ..self }
     }
 
     /// Returns the number of bytes that have been read.
@@ -94,9 +101,6 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads `count` bytes.
-    ///
-    /// # Errors
-    /// Fails with [`WireError::Short`] if there are fewer. The position does not change then.
     pub fn take(&mut self, count: usize) -> Result<&'a [u8], WireError> {
         let have = self.left();
         let taken = self.at.checked_add(count).and_then(|end| self.bytes.get(self.at..end));
@@ -106,9 +110,6 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads `N` bytes as an array.
-    ///
-    /// # Errors
-    /// Fails like [`Self::take`].
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], WireError> {
         let at = self.at;
         let have = self.left();
@@ -116,33 +117,31 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads an INT8.
-    ///
-    /// # Errors
-    /// Fails like [`Self::take`].
     pub fn i8(&mut self) -> Result<i8, WireError> {
         Ok(i8::from_be_bytes(self.array()?))
     }
 
     /// Reads an INT16.
-    ///
-    /// # Errors
-    /// Fails like [`Self::take`].
     pub fn i16(&mut self) -> Result<i16, WireError> {
         Ok(i16::from_be_bytes(self.array()?))
     }
 
     /// Reads an INT32.
-    ///
-    /// # Errors
-    /// Fails like [`Self::take`].
     pub fn i32(&mut self) -> Result<i32, WireError> {
         Ok(i32::from_be_bytes(self.array()?))
     }
 
-    /// Reads an UNSIGNED_VARINT.
-    ///
-    /// # Errors
-    /// Fails with [`WireError::Varint`] if it has more than five bytes, or like [`Self::take`].
+    /// Reads an INT64.
+    pub fn i64(&mut self) -> Result<i64, WireError> {
+        Ok(i64::from_be_bytes(self.array()?))
+    }
+
+    /// Reads a UUID.
+    pub fn uuid(&mut self) -> Result<Uuid, WireError> {
+        Ok(Uuid::from_bytes(self.array()?))
+    }
+
+    /// Reads an UNSIGNED_VARINT of at most five bytes.
     pub fn varint(&mut self) -> Result<u32, WireError> {
         let at = self.at;
         let mut value = 0_u32;
@@ -156,37 +155,64 @@ impl<'a> Reader<'a> {
         Err(WireError::Varint { at })
     }
 
-    /// Reads a length of two bytes. Returns `None` for −1, which means null.
-    ///
-    /// # Errors
-    /// Fails with [`WireError::Negative`], or like [`Self::take`].
-    pub fn length16(&mut self) -> Result<Option<usize>, WireError> {
+    /// Reads the length of a string. Returns `None` for null.
+    pub fn string_length(&mut self) -> Result<Option<usize>, WireError> {
+        self.length_or(|reader| reader.i16().map(i64::from))
+    }
+
+    /// Reads the length of an array or of bytes. Returns `None` for null.
+    pub fn nullable_length(&mut self) -> Result<Option<usize>, WireError> {
+        self.length_or(|reader| reader.i32().map(i64::from))
+    }
+
+    /// Reads the length of an array or of bytes that are not null. It may exceed the remaining bytes, so the caller must
+    /// not reserve memory for it.
+    pub fn length(&mut self) -> Result<usize, WireError> {
         let at = self.at;
-        length(at, self.i16()?.into())
+        self.nullable_length()?.ok_or(WireError::Null { at })
     }
 
-    /// Reads a length of four bytes. Returns `None` for −1, which means null.
-    ///
-    /// # Errors
-    /// Fails with [`WireError::Negative`], or like [`Self::take`].
-    pub fn length32(&mut self) -> Result<Option<usize>, WireError> {
+    /// Reads a compact length, which is the length plus one, or else a fixed one. In both, −1 means null.
+    fn length_or(&mut self, fixed: fn(&mut Self) -> Result<i64, WireError>) -> Result<Option<usize>, WireError> {
         let at = self.at;
-        length(at, self.i32()?.into())
+        match if self.flexible { i64::from(self.varint()?) - 1 } else { fixed(self)? } {
+            -1 => Ok(None),
+            length => usize::try_from(length).map(Some).map_err(|_| WireError::Negative { at, length }),
+        }
     }
 
-    /// Reads a compact length, which is the length plus one. Returns `None` for 0, which means null.
-    ///
-    /// # Errors
-    /// Fails like [`Self::varint`].
-    pub fn compact_length(&mut self) -> Result<Option<usize>, WireError> {
-        Ok(self.varint()?.checked_sub(1).map(|length| length as usize))
+    /// Reads a string that may be null.
+    pub fn nullable_string(&mut self) -> Result<Option<&'a str>, WireError> {
+        let Some(length) = self.string_length()? else { return Ok(None) };
+        let at = self.at;
+        std::str::from_utf8(self.take(length)?).map(Some).map_err(|_| WireError::Text { at })
     }
-}
 
-fn length(at: usize, length: i64) -> Result<Option<usize>, WireError> {
-    match length {
-        -1 => Ok(None),
-        _ => usize::try_from(length).map(Some).map_err(|_| WireError::Negative { at, length }),
+    /// Reads a string that is not null.
+    pub fn string(&mut self) -> Result<&'a str, WireError> {
+        let at = self.at;
+        self.nullable_string()?.ok_or(WireError::Null { at })
+    }
+
+    /// Reads bytes that are not null.
+    pub fn bytes(&mut self) -> Result<&'a [u8], WireError> {
+        let length = self.length()?;
+        self.take(length)
+    }
+
+    /// Reads the tagged fields at the end of a struct, each when the iterator gets to it. There are none unless the
+    /// version is flexible. The caller must stop at the first error.
+    pub fn tagged_fields(&mut self) -> Result<impl Iterator<Item = Result<(u32, &'a [u8]), WireError>>, WireError> {
+        let count = if self.flexible { self.varint()? } else { 0 };
+        Ok((0..count).map(|_| {
+            let (tag, length) = (self.varint()?, self.varint()?);
+            Ok((tag, self.take(length as usize)?))
+        }))
+    }
+
+    /// Skips the tagged fields at the end of a struct.
+    pub fn skip_tagged_fields(&mut self) -> Result<(), WireError> {
+        self.tagged_fields()?.try_for_each(|field| field.map(drop))
     }
 }
 
@@ -255,7 +281,7 @@ mod tests {
 
     #[test]
     fn lengths_below_minus_one_are_refused() {
-        assert_eq!(Reader::new(&[0xff, 0xff]).length16(), Ok(None));
-        assert_eq!(Reader::new(&[0xff, 0xfe]).length16(), Err(WireError::Negative { at: 0, length: -2 }));
+        assert_eq!(Reader::new(&[0xff, 0xff]).string_length(), Ok(None));
+        assert_eq!(Reader::new(&[0xff, 0xfe]).string_length(), Err(WireError::Negative { at: 0, length: -2 }));
     }
 }

@@ -14,30 +14,12 @@
 //! belongs to two-phase commit (KIP-939).
 
 use super::types::{TxnPartition, TxnState, TxnVersion};
+use crate::record_error::{Field, RecordError};
 use bytes::{BufMut, Bytes, BytesMut};
 use millrace_model::{ProducerEpoch, ProducerId, Timestamp};
+use millrace_protocol::wire::{Reader, WireError, put_length, put_no_tags, put_text, put_varint};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use thiserror::Error;
-
-/// Why a record could not be decoded.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum TxnRecordError {
-    /// The record ends before the end of a field.
-    #[error("the record ends within the field \"{0}\"")]
-    Short(&'static str),
-    /// The field has an invalid value.
-    #[error("the field \"{field}\" has the invalid value {value}")]
-    Value {
-        /// The field.
-        field: &'static str,
-        /// The value.
-        value: i64,
-    },
-    /// A string is not UTF-8.
-    #[error("the field \"{0}\" is not UTF-8")]
-    Utf8(&'static str),
-}
 
 /// The stored state of a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,13 +79,13 @@ impl TxnRecord {
     /// Decodes a record. Returns `None` if the version of the key is unknown.
     ///
     /// # Errors
-    /// Fails with [`TxnRecordError`], which names the invalid field.
-    pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self>, TxnRecordError> {
-        let mut from = Reader { bytes: key, compact: false };
-        if from.i16("key version")? != KEY_VERSION {
+    /// Fails with [`RecordError`], which names the invalid field.
+    pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self>, RecordError> {
+        let mut from = Reader::new(key);
+        if from.i16().field("key version")? != KEY_VERSION {
             return Ok(None);
         }
-        let id = from.string("transactional id")?;
+        let id = from.string().field("transactional id")?.into();
         Ok(Some(Self { id, value: value.map(decode_value).transpose()? }))
     }
 }
@@ -127,19 +109,18 @@ fn encode_value(txn: &Txn) -> Bytes {
     to.put_i32(txn.timeout_ms);
     to.put_i8(number(txn.state));
     if txn.state == TxnState::Empty {
-        varint(&mut to, 0);
+        put_varint(&mut to, 0);
     } else {
         let mut topics = BTreeMap::<&Arc<str>, Vec<i32>>::new();
         for (topic, partition) in &txn.partitions {
             topics.entry(topic).or_default().push(*partition);
         }
-        varint(&mut to, topics.len() + 1);
+        put_length(&mut to, true, topics.len());
         for (topic, partitions) in topics {
-            varint(&mut to, topic.len() + 1);
-            to.put_slice(topic.as_bytes());
-            varint(&mut to, partitions.len() + 1);
+            put_text(&mut to, true, topic);
+            put_length(&mut to, true, partitions.len());
             partitions.into_iter().for_each(|partition| to.put_i32(partition));
-            varint(&mut to, 0);
+            put_no_tags(&mut to, true);
         }
     }
     to.put_i64(txn.updated.get());
@@ -154,35 +135,35 @@ fn put_tagged(to: &mut BytesMut, txn: &Txn) {
     let version = Some((2, txn.version.level())).filter(|_| txn.version != TxnVersion::V0);
     let epoch = Some((4, txn.last_epoch.get())).filter(|_| txn.last_epoch != ProducerEpoch::NONE);
     let numbers = version.into_iter().chain(epoch);
-    varint(to, ids.clone().count() + numbers.clone().count());
+    put_varint(to, (ids.clone().count() + numbers.clone().count()) as u32);
     for (tag, id) in ids {
-        varint(to, tag);
-        varint(to, 8);
+        put_varint(to, tag);
+        put_varint(to, 8);
         to.put_i64(id.get());
     }
     for (tag, number) in numbers {
-        varint(to, tag);
-        varint(to, 2);
+        put_varint(to, tag);
+        put_varint(to, 2);
         to.put_i16(number);
     }
 }
 
-fn decode_value(bytes: &[u8]) -> Result<Txn, TxnRecordError> {
-    let mut from = Reader { bytes, compact: false };
-    let version = from.i16("value version")?;
+fn decode_value(bytes: &[u8]) -> Result<Txn, RecordError> {
+    let mut from = Reader::new(bytes);
+    let version = from.i16().field("value version")?;
     if version < 0 {
-        return Err(TxnRecordError::Value { field: "value version", value: version.into() });
+        return Err(RecordError::Value { field: "value version", value: version.into() });
     }
     // Later versions only add tagged fields (KIP-915).
-    from.compact = version >= 1;
-    let producer_id = ProducerId::new(from.i64("producer id")?);
-    let producer_epoch = ProducerEpoch::new(from.i16("producer epoch")?);
-    let timeout_ms = from.i32("timeout")?;
-    let state = from.i8("state")?;
+    from = from.flexible(version >= 1);
+    let producer_id = ProducerId::new(from.i64().field("producer id")?);
+    let producer_epoch = ProducerEpoch::new(from.i16().field("producer epoch")?);
+    let timeout_ms = from.i32().field("timeout")?;
+    let state = from.i8().field("state")?;
     let state = TxnState::ALL
         .into_iter()
         .find(|known| number(*known) == state)
-        .ok_or(TxnRecordError::Value { field: "state", value: state.into() })?;
+        .ok_or(RecordError::Value { field: "state", value: state.into() })?;
     let mut txn = Txn {
         producer_id,
         producer_epoch,
@@ -191,115 +172,42 @@ fn decode_value(bytes: &[u8]) -> Result<Txn, TxnRecordError> {
         last_epoch: ProducerEpoch::NONE,
         timeout_ms,
         state,
-        partitions: from.partitions()?,
-        updated: Timestamp::new(from.i64("last update")?),
-        started: Timestamp::new(from.i64("start")?),
+        partitions: decode_partitions(&mut from)?,
+        updated: Timestamp::new(from.i64().field("last update")?),
+        started: Timestamp::new(from.i64().field("start")?),
         version: TxnVersion::V0,
     };
-    from.tagged(|tag, mut field| {
+    for field in from.tagged_fields().field("tagged fields")? {
+        let (tag, field) = field.field("tagged field")?;
+        let mut field = Reader::new(field);
         match tag {
-            0 => txn.previous_id = ProducerId::new(field.i64("previous producer id")?),
-            1 => txn.next_id = ProducerId::new(field.i64("next producer id")?),
-            2 => txn.version = TxnVersion::of_level(field.i16("client's transaction version")?),
-            4 => txn.last_epoch = ProducerEpoch::new(field.i16("previous producer epoch")?),
+            0 => txn.previous_id = ProducerId::new(field.i64().field("previous producer id")?),
+            1 => txn.next_id = ProducerId::new(field.i64().field("next producer id")?),
+            2 => txn.version = TxnVersion::of_level(field.i16().field("client's transaction version")?),
+            4 => txn.last_epoch = ProducerEpoch::new(field.i16().field("previous producer epoch")?),
             _ => {}
         }
-        Ok(())
-    })?;
+    }
     Ok(txn)
 }
 
-fn varint(to: &mut BytesMut, mut value: usize) {
-    while value >= 0x80 {
-        to.put_u8(u8::try_from(value & 0x7f).unwrap_or(0) | 0x80);
-        value >>= 7;
+fn decode_partitions(from: &mut Reader<'_>) -> Result<BTreeSet<TxnPartition>, RecordError> {
+    let mut partitions = BTreeSet::new();
+    for _ in 0..length_or_zero(from).field("partitions")? {
+        let topic: Arc<str> = from.string().field("topic")?.into();
+        for _ in 0..length_or_zero(from).field("partition numbers")? {
+            partitions.insert((Arc::clone(&topic), from.i32().field("partition number")?));
+        }
+        from.skip_tagged_fields().field("tagged fields")?;
     }
-    to.put_u8(u8::try_from(value).unwrap_or(0));
+    Ok(partitions)
 }
 
-struct Reader<'a> {
-    bytes: &'a [u8],
-    compact: bool,
-}
-
-impl<'a> Reader<'a> {
-    fn take(&mut self, len: usize, field: &'static str) -> Result<&'a [u8], TxnRecordError> {
-        let (taken, rest) = self.bytes.split_at_checked(len).ok_or(TxnRecordError::Short(field))?;
-        self.bytes = rest;
-        Ok(taken)
-    }
-
-    fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], TxnRecordError> {
-        let (taken, rest) = self.bytes.split_first_chunk().ok_or(TxnRecordError::Short(field))?;
-        self.bytes = rest;
-        Ok(*taken)
-    }
-
-    fn i8(&mut self, field: &'static str) -> Result<i8, TxnRecordError> {
-        self.array(field).map(i8::from_be_bytes)
-    }
-
-    fn i16(&mut self, field: &'static str) -> Result<i16, TxnRecordError> {
-        self.array(field).map(i16::from_be_bytes)
-    }
-
-    fn i32(&mut self, field: &'static str) -> Result<i32, TxnRecordError> {
-        self.array(field).map(i32::from_be_bytes)
-    }
-
-    fn i64(&mut self, field: &'static str) -> Result<i64, TxnRecordError> {
-        self.array(field).map(i64::from_be_bytes)
-    }
-
-    fn varint(&mut self, field: &'static str) -> Result<u32, TxnRecordError> {
-        let mut value = 0_u32;
-        for shift in (0..32).step_by(7) {
-            let [byte] = self.array(field)?;
-            value |= u32::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                return Ok(value);
-            }
-        }
-        Err(TxnRecordError::Value { field, value: value.into() })
-    }
-
-    /// Reads the length of an array; −1 means null.
-    fn count(&mut self, field: &'static str) -> Result<i64, TxnRecordError> {
-        if self.compact { Ok(i64::from(self.varint(field)?) - 1) } else { Ok(self.i32(field)?.into()) }
-    }
-
-    fn string(&mut self, field: &'static str) -> Result<Arc<str>, TxnRecordError> {
-        let length = if self.compact { i64::from(self.varint(field)?) - 1 } else { self.i16(field)?.into() };
-        let length = usize::try_from(length).map_err(|_| TxnRecordError::Value { field, value: length })?;
-        let text = std::str::from_utf8(self.take(length, field)?).map_err(|_| TxnRecordError::Utf8(field))?;
-        Ok(text.into())
-    }
-
-    fn partitions(&mut self) -> Result<BTreeSet<TxnPartition>, TxnRecordError> {
-        let mut partitions = BTreeSet::new();
-        for _ in 0..self.count("partitions")? {
-            let topic = self.string("topic")?;
-            for _ in 0..self.count("partition numbers")? {
-                partitions.insert((Arc::clone(&topic), self.i32("partition number")?));
-            }
-            self.tagged(|_, _| Ok(()))?;
-        }
-        Ok(partitions)
-    }
-
-    fn tagged(
-        &mut self,
-        mut each: impl FnMut(u32, Reader<'a>) -> Result<(), TxnRecordError>,
-    ) -> Result<(), TxnRecordError> {
-        if !self.compact {
-            return Ok(());
-        }
-        for _ in 0..self.varint("tagged fields")? {
-            let tag = self.varint("tag")?;
-            let length = self.varint("tagged field")? as usize;
-            each(tag, Reader { bytes: self.take(length, "tagged field")?, compact: true })?;
-        }
-        Ok(())
+/// Reads the length of an array. Every negative one means null, as in Kafka.
+fn length_or_zero(from: &mut Reader<'_>) -> Result<usize, WireError> {
+    match from.nullable_length() {
+        Err(WireError::Negative { .. }) => Ok(0),
+        length => Ok(length?.unwrap_or(0)),
     }
 }
 

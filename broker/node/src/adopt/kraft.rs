@@ -8,7 +8,7 @@
 //! Records of an unknown version are errors, because their fields may have another meaning.
 
 use millrace_model::TopicId;
-use uuid::Uuid;
+use millrace_protocol::wire::{Reader, WireError};
 
 /// The resource type of topic configs. The numbers are Kafka's.
 pub(super) const TOPIC: i8 = 2;
@@ -56,10 +56,10 @@ pub(super) enum MetadataRecord {
 
 /// Parses the value of a record.
 pub(super) fn read(value: &[u8]) -> Result<MetadataRecord, String> {
-    let mut fields = Fields(value);
-    let cut = || "a record ends before its fields do".to_owned();
-    let frame = fields.uvarint().ok_or_else(cut)?;
-    let (kind, version) = (fields.uvarint().ok_or_else(cut)?, fields.uvarint().ok_or_else(cut)?);
+    let mut from = Reader::new(value).flexible(true);
+    let cut = |_| "a record ends before its fields do".to_owned();
+    let frame = from.varint().map_err(cut)?;
+    let (kind, version) = (from.varint().map_err(cut)?, from.varint().map_err(cut)?);
     let known = match kind {
         3 | 5 => 2,
         _ => 0,
@@ -68,116 +68,65 @@ pub(super) fn read(value: &[u8]) -> Result<MetadataRecord, String> {
     if frame != 1 || matters && version > known {
         return Err(format!("a record of kind {kind} has version {version} in frame {frame}"));
     }
-    fields.record(kind).ok_or_else(cut)
+    record(&mut from, kind).map_err(cut)
 }
 
-struct Fields<'a>(&'a [u8]);
-
-impl<'a> Fields<'a> {
-    fn record(&mut self, kind: u32) -> Option<MetadataRecord> {
-        Some(match kind {
-            2 => MetadataRecord::Topic { name: self.text()??, id: self.id()? },
-            3 => self.partition()?,
-            4 => MetadataRecord::Config {
-                of: self.byte()?.cast_signed(),
-                name: self.text()??,
-                key: self.text()??,
-                value: self.text()?,
-            },
-            5 => self.change()?,
-            9 => MetadataRecord::RemovedTopic { id: self.id()? },
-            10 => MetadataRecord::NotAdopted("delegation tokens"),
-            11 => MetadataRecord::NotAdopted("SCRAM credentials"),
-            14 => MetadataRecord::NotAdopted("client quotas"),
-            15 => {
-                // The broker that requested the ids, and its epoch.
-                let _ = (self.int()?, self.long()?);
-                MetadataRecord::NextProducerId(self.long()?)
-            }
-            18 => MetadataRecord::NotAdopted("access control lists"),
-            23 => MetadataRecord::Begin,
-            24 => MetadataRecord::End,
-            25 => MetadataRecord::Abort,
-            _ => MetadataRecord::Ignored,
-        })
-    }
-
-    fn partition(&mut self) -> Option<MetadataRecord> {
-        let (partition, topic) = (self.int()?, self.id()?);
-        // The replicas, the in-sync replicas, and the replicas that are being added and removed.
-        for _ in 0..4 {
-            self.ints()?;
+fn record(from: &mut Reader<'_>, kind: u32) -> Result<MetadataRecord, WireError> {
+    Ok(match kind {
+        2 => MetadataRecord::Topic { name: from.string()?.to_owned(), id: TopicId::new(from.uuid()?) },
+        3 => partition(from)?,
+        4 => MetadataRecord::Config {
+            of: from.i8()?,
+            name: from.string()?.to_owned(),
+            key: from.string()?.to_owned(),
+            value: from.nullable_string()?.map(str::to_owned),
+        },
+        5 => change(from)?,
+        9 => MetadataRecord::RemovedTopic { id: TopicId::new(from.uuid()?) },
+        10 => MetadataRecord::NotAdopted("delegation tokens"),
+        11 => MetadataRecord::NotAdopted("SCRAM credentials"),
+        14 => MetadataRecord::NotAdopted("client quotas"),
+        15 => {
+            // The broker that requested the ids, and its epoch.
+            let _ = (from.i32()?, from.i64()?);
+            MetadataRecord::NextProducerId(from.i64()?)
         }
-        let _leader = self.int()?;
-        Some(MetadataRecord::Partition { topic, partition, leader_epoch: self.int()? })
-    }
+        18 => MetadataRecord::NotAdopted("access control lists"),
+        23 => MetadataRecord::Begin,
+        24 => MetadataRecord::End,
+        25 => MetadataRecord::Abort,
+        _ => MetadataRecord::Ignored,
+    })
+}
 
-    fn change(&mut self) -> Option<MetadataRecord> {
-        const LEADER: u32 = 1;
-        const SAME: i32 = -2;
-        let (partition, topic) = (self.int()?, self.id()?);
-        for _ in 0..self.uvarint()? {
-            let (tag, len) = (self.uvarint()?, self.uvarint()?);
-            let mut field = Fields(self.take(usize::try_from(len).ok()?)?);
-            if tag == LEADER && field.int()? != SAME {
-                return Some(MetadataRecord::NewLeader { topic, partition });
-            }
+fn partition(from: &mut Reader<'_>) -> Result<MetadataRecord, WireError> {
+    let (partition, topic) = (from.i32()?, TopicId::new(from.uuid()?));
+    // The replicas, the in-sync replicas, and the replicas that are being added and removed.
+    for _ in 0..4 {
+        let count = from.nullable_length()?.unwrap_or(0);
+        from.take(count.saturating_mul(4))?;
+    }
+    let _leader = from.i32()?;
+    Ok(MetadataRecord::Partition { topic, partition, leader_epoch: from.i32()? })
+}
+
+fn change(from: &mut Reader<'_>) -> Result<MetadataRecord, WireError> {
+    const LEADER: u32 = 1;
+    const SAME: i32 = -2;
+    let (partition, topic) = (from.i32()?, TopicId::new(from.uuid()?));
+    for field in from.tagged_fields()? {
+        let (tag, field) = field?;
+        if tag == LEADER && Reader::new(field).i32()? != SAME {
+            return Ok(MetadataRecord::NewLeader { topic, partition });
         }
-        Some(MetadataRecord::Ignored)
     }
-
-    fn take(&mut self, len: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.0.split_at_checked(len)?;
-        self.0 = rest;
-        Some(taken)
-    }
-
-    fn byte(&mut self) -> Option<u8> {
-        self.take(1)?.first().copied()
-    }
-
-    fn int(&mut self) -> Option<i32> {
-        Some(i32::from_be_bytes(self.take(4)?.try_into().ok()?))
-    }
-
-    fn long(&mut self) -> Option<i64> {
-        Some(i64::from_be_bytes(self.take(8)?.try_into().ok()?))
-    }
-
-    fn id(&mut self) -> Option<TopicId> {
-        Some(TopicId::new(Uuid::from_bytes(self.take(16)?.try_into().ok()?)))
-    }
-
-    fn uvarint(&mut self) -> Option<u32> {
-        let mut value = 0_u32;
-        for shift in [0, 7, 14, 21, 28] {
-            let byte = self.byte()?;
-            value |= u32::from(byte & 0x7f).checked_shl(shift)?;
-            if byte < 0x80 {
-                return Some(value);
-            }
-        }
-        None
-    }
-
-    /// Skips an array of integers. Returns `None` if the record ends before it does.
-    fn ints(&mut self) -> Option<()> {
-        let count = usize::try_from(self.uvarint()?.saturating_sub(1)).ok()?;
-        self.take(count.checked_mul(4)?).map(drop)
-    }
-
-    /// Reads a nullable string. The outer `None` means that the record ends before the string does.
-    #[expect(clippy::option_option, reason = "a text that is null is not a text that is cut off")]
-    fn text(&mut self) -> Option<Option<String>> {
-        let Some(len) = self.uvarint()?.checked_sub(1) else { return Some(None) };
-        let text = std::str::from_utf8(self.take(usize::try_from(len).ok()?)?).ok()?;
-        Some(Some(text.to_owned()))
-    }
+    Ok(MetadataRecord::Ignored)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use uuid::Uuid;
 
     fn bytes(hex: &str) -> Vec<u8> {
         (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()

@@ -1,8 +1,11 @@
 //! The records of classic groups.
 
-use super::wire::{Reader, RecordError, Writer};
+use super::versioned;
+use super::writer::Writer;
+use crate::record_error::{Field, RecordError};
 use bytes::Bytes;
 use millrace_model::Timestamp;
+use millrace_protocol::wire::Reader;
 
 /// The version that Kafka 4.3 writes.
 const GROUP_VALUE_VERSION: i16 = 3;
@@ -67,30 +70,30 @@ pub(super) fn encode_group(value: &GroupValue) -> Bytes {
 }
 
 pub(super) fn decode_group(bytes: &[u8]) -> Result<GroupValue, RecordError> {
-    let mut from = Reader::new(bytes);
-    let version = from.version("a group")?;
-    let protocol_type = from.string("protocol type")?;
-    let generation = from.i32("generation")?;
-    let protocol = from.nullable("protocol")?;
-    let leader = from.nullable("leader")?;
-    let state_since = Timestamp::new(if version >= 2 { from.i64("state timestamp")? } else { -1 });
-    let count = from.count("members")?;
+    let (version, mut from) = versioned(bytes, "a group")?;
+    let protocol_type = from.string().field("protocol type")?.to_owned();
+    let generation = from.i32().field("generation")?;
+    let protocol = from.nullable_string().field("protocol")?.map(str::to_owned);
+    let leader = from.nullable_string().field("leader")?.map(str::to_owned);
+    let state_since = Timestamp::new(if version >= 2 { from.i64().field("state timestamp")? } else { -1 });
+    let count = from.length().field("members")?;
     // The count may be damaged, so no memory is reserved for it.
     let mut members = Vec::new();
     for _ in 0..count {
         members.push(decode_member(&mut from, version)?);
     }
-    from.tagged(|_, _| ())?;
+    from.skip_tagged_fields().field("tagged fields")?;
     Ok(GroupValue { protocol_type, generation, protocol, leader, state_since, members })
 }
 
 fn decode_member(from: &mut Reader<'_>, version: i16) -> Result<MemberValue, RecordError> {
-    let member_id = from.string("member id")?;
-    let instance_id = if version >= 3 { from.nullable("group instance id")? } else { None };
-    let client_id = from.string("client id")?;
-    let client_host = from.string("client host")?;
-    let rebalance_timeout_ms = if version >= 1 { from.i32("rebalance timeout")? } else { -1 };
-    let session_timeout_ms = from.i32("session timeout")?;
+    let member_id = from.string().field("member id")?.to_owned();
+    let instance_id =
+        if version >= 3 { from.nullable_string().field("group instance id")?.map(str::to_owned) } else { None };
+    let client_id = from.string().field("client id")?.to_owned();
+    let client_host = from.string().field("client host")?.to_owned();
+    let rebalance_timeout_ms = if version >= 1 { from.i32().field("rebalance timeout")? } else { -1 };
+    let session_timeout_ms = from.i32().field("session timeout")?;
     let member = MemberValue {
         member_id,
         instance_id,
@@ -99,9 +102,9 @@ fn decode_member(from: &mut Reader<'_>, version: i16) -> Result<MemberValue, Rec
         // Before version 1 there was only the session timeout.
         rebalance_timeout_ms: if rebalance_timeout_ms == -1 { session_timeout_ms } else { rebalance_timeout_ms },
         session_timeout_ms,
-        subscription: from.blob("subscription")?,
-        assignment: from.blob("assignment")?,
+        subscription: Bytes::copy_from_slice(from.bytes().field("subscription")?),
+        assignment: Bytes::copy_from_slice(from.bytes().field("assignment")?),
     };
-    from.tagged(|_, _| ())?;
+    from.skip_tagged_fields().field("tagged fields")?;
     Ok(member)
 }

@@ -14,13 +14,14 @@
 //!
 //! Source: `ConsumerGroupMetadataValue.json` and related message definitions of Kafka.
 
-use super::wire::{Reader, RecordError, Writer};
+use super::writer::Writer;
 use crate::group::types::Protocol;
+use crate::record_error::{Field, RecordError};
 use bytes::Bytes;
 use millrace_model::{Timestamp, TopicId};
+use millrace_protocol::wire::Reader;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use uuid::Uuid;
 
 /// Partitions by topic.
 pub type Partitions = BTreeMap<TopicId, BTreeSet<i32>>;
@@ -186,18 +187,38 @@ impl ConsumerRecord {
 
     /// Decodes the rest of the key, after its type and group, and the value. Returns `None` for unknown types.
     pub(super) fn decode(kind: i16, key: &mut Reader<'_>, value: Option<&[u8]>) -> Result<Option<Self>, RecordError> {
-        let value = value.map(|bytes| Reader::new(bytes).flexible("a consumer group's record")).transpose()?;
+        let value = value.map(fields_of).transpose()?;
         Ok(Some(match kind {
             GROUP => Self::Group(value.map(decode_group).transpose()?),
             TOPICS => Self::Topics { kept: value.is_some() },
-            MEMBER => Self::Member(key.string("member")?.into(), value.map(decode_member).transpose()?),
+            MEMBER => Self::Member(key.string().field("member")?.into(), value.map(decode_member).transpose()?),
             TARGET_EPOCH => Self::TargetEpoch(value.map(decode_target_epoch).transpose()?),
-            TARGET => Self::Target(key.string("member")?.into(), value.map(decode_target).transpose()?),
-            CURRENT => Self::Current(key.string("member")?.into(), value.map(decode_current).transpose()?),
-            REGEX => Self::Regex(key.string("expression")?.into(), value.map(decode_regex).transpose()?),
+            TARGET => Self::Target(key.string().field("member")?.into(), value.map(decode_target).transpose()?),
+            CURRENT => Self::Current(key.string().field("member")?.into(), value.map(decode_current).transpose()?),
+            REGEX => Self::Regex(key.string().field("expression")?.into(), value.map(decode_regex).transpose()?),
             _ => return Ok(None),
         }))
     }
+}
+
+/// Reads the version of a value. Returns a reader of its fields.
+fn fields_of(value: &[u8]) -> Result<Reader<'_>, RecordError> {
+    let mut from = Reader::new(value).flexible(true);
+    match from.i16().field("version")? {
+        0 => Ok(from),
+        version => Err(RecordError::Version { record: "a consumer group's record", version }),
+    }
+}
+
+/// Reads the tagged fields at the end of a struct. Returns the last one with the tag 0.
+fn tag_zero<'a>(from: &mut Reader<'a>) -> Result<Option<Reader<'a>>, RecordError> {
+    let mut found = None;
+    for field in from.tagged_fields().field("tagged fields")? {
+        if let (0, field) = field.field("tagged field")? {
+            found = Some(Reader::new(field).flexible(true));
+        }
+    }
+    Ok(found)
 }
 
 fn encode_group(value: &ConsumerGroupValue) -> Bytes {
@@ -208,7 +229,7 @@ fn encode_group(value: &ConsumerGroupValue) -> Bytes {
 }
 
 fn decode_group(mut from: Reader<'_>) -> Result<ConsumerGroupValue, RecordError> {
-    Ok(ConsumerGroupValue { epoch: from.i32("epoch")?, metadata_hash: read_tagged_i64(&mut from)? })
+    Ok(ConsumerGroupValue { epoch: from.i32().field("epoch")?, metadata_hash: read_tagged_i64(&mut from)? })
 }
 
 fn encode_target_epoch(value: &TargetEpochValue) -> Bytes {
@@ -219,7 +240,10 @@ fn encode_target_epoch(value: &TargetEpochValue) -> Bytes {
 }
 
 fn decode_target_epoch(mut from: Reader<'_>) -> Result<TargetEpochValue, RecordError> {
-    Ok(TargetEpochValue { epoch: from.i32("assignment epoch")?, at: Timestamp::new(read_tagged_i64(&mut from)?) })
+    Ok(TargetEpochValue {
+        epoch: from.i32().field("assignment epoch")?,
+        at: Timestamp::new(read_tagged_i64(&mut from)?),
+    })
 }
 
 /// Writes the tagged fields of a value whose only tag is 0. A value of 0 is left out.
@@ -233,13 +257,13 @@ fn tagged_i64(to: &mut Writer, value: i64) {
 
 fn read_tagged_i64(from: &mut Reader<'_>) -> Result<i64, RecordError> {
     let mut value = 0;
-    from.tagged(|tag, field| {
-        if tag == 0
+    for field in from.tagged_fields().field("tagged fields")? {
+        if let (0, field) = field.field("tagged field")?
             && let Ok(bytes) = field.try_into()
         {
             value = i64::from_be_bytes(bytes);
         }
-    })?;
+    }
     Ok(value)
 }
 
@@ -272,39 +296,30 @@ fn encode_classic_side(classic: &ClassicSide) -> Bytes {
 }
 
 fn decode_member(mut from: Reader<'_>) -> Result<ConsumerMemberValue, RecordError> {
-    let mut value = ConsumerMemberValue {
-        instance_id: from.nullable("group instance id")?.filter(|id| !id.is_empty()),
-        rack: from.nullable("rack")?.filter(|rack| !rack.is_empty()),
-        client_id: from.string("client id")?,
-        client_host: from.string("client host")?,
+    Ok(ConsumerMemberValue {
+        instance_id: from.nullable_string().field("group instance id")?.filter(|id| !id.is_empty()).map(str::to_owned),
+        rack: from.nullable_string().field("rack")?.filter(|rack| !rack.is_empty()).map(str::to_owned),
+        client_id: from.string().field("client id")?.to_owned(),
+        client_host: from.string().field("client host")?.to_owned(),
         topics: texts(&mut from, "subscribed topics")?,
-        regex: from.nullable("subscribed expression")?.unwrap_or_default(),
-        rebalance_timeout_ms: from.i32("rebalance timeout")?,
-        assignor: from.nullable("assignor")?.filter(|name| !name.is_empty()),
-        classic: None,
-    };
-    let mut classic = Ok(None);
-    from.tagged(|tag, field| {
-        if tag == 0 {
-            classic = decode_classic_side(field);
-        }
-    })?;
-    value.classic = classic?;
-    Ok(value)
+        regex: from.nullable_string().field("subscribed expression")?.unwrap_or_default().to_owned(),
+        rebalance_timeout_ms: from.i32().field("rebalance timeout")?,
+        assignor: from.nullable_string().field("assignor")?.filter(|name| !name.is_empty()).map(str::to_owned),
+        classic: tag_zero(&mut from)?.map_or(Ok(None), decode_classic_side)?,
+    })
 }
 
 /// Null is 0 in a tagged field and -1 in every other place.
-fn decode_classic_side(bytes: &[u8]) -> Result<Option<ClassicSide>, RecordError> {
-    let mut from = Reader::compact(bytes);
-    if from.i8("classic side")? <= 0 {
+fn decode_classic_side(mut from: Reader<'_>) -> Result<Option<ClassicSide>, RecordError> {
+    if from.i8().field("classic side")? <= 0 {
         return Ok(None);
     }
-    let session_timeout_ms = from.i32("session timeout")?;
+    let session_timeout_ms = from.i32().field("session timeout")?;
     let mut protocols = Vec::new();
-    for _ in 0..from.count("protocols")? {
-        let name = from.string("protocol")?;
-        protocols.push(Protocol { name, metadata: from.blob("protocol's metadata")? });
-        from.tagged(|_, _| ())?;
+    for _ in 0..from.length().field("protocols")? {
+        let name = from.string().field("protocol")?.to_owned();
+        protocols.push(Protocol { name, metadata: Bytes::copy_from_slice(from.bytes().field("protocol's metadata")?) });
+        from.skip_tagged_fields().field("tagged fields")?;
     }
     Ok(Some(ClassicSide { session_timeout_ms, protocols }))
 }
@@ -325,13 +340,13 @@ fn encode_target(value: &Partitions) -> Bytes {
 
 fn decode_target(mut from: Reader<'_>) -> Result<Partitions, RecordError> {
     let mut all = Partitions::new();
-    for _ in 0..from.count("topics")? {
+    for _ in 0..from.length().field("topics")? {
         let topic = topic_id(&mut from)?;
         let partitions = numbers(&mut from)?;
-        from.tagged(|_, _| ())?;
+        from.skip_tagged_fields().field("tagged fields")?;
         all.insert(topic, partitions.into_iter().collect());
     }
-    from.tagged(|_, _| ())?;
+    from.skip_tagged_fields().field("tagged fields")?;
     Ok(all)
 }
 
@@ -368,9 +383,9 @@ fn encode_epochs(to: &mut Writer, value: &Epochs) {
 }
 
 fn decode_current(mut from: Reader<'_>) -> Result<CurrentValue, RecordError> {
-    let epoch = from.i32("member epoch")?;
-    let previous_epoch = from.i32("previous member epoch")?;
-    let state = match from.i8("state")? {
+    let epoch = from.i32().field("member epoch")?;
+    let previous_epoch = from.i32().field("previous member epoch")?;
+    let state = match from.i8().field("state")? {
         0 => MemberState::Stable,
         1 => MemberState::UnrevokedPartitions,
         2 => MemberState::UnreleasedPartitions,
@@ -378,23 +393,18 @@ fn decode_current(mut from: Reader<'_>) -> Result<CurrentValue, RecordError> {
     };
     let assigned = decode_epochs(&mut from, epoch)?;
     let revoking = decode_epochs(&mut from, epoch)?;
-    from.tagged(|_, _| ())?;
+    from.skip_tagged_fields().field("tagged fields")?;
     Ok(CurrentValue { epoch, previous_epoch, state, assigned, revoking })
 }
 
 /// Brokers before KIP-1251 stored no epochs for partitions. The member epoch replaces them.
 fn decode_epochs(from: &mut Reader<'_>, unknown: i32) -> Result<Epochs, RecordError> {
     let mut all = Epochs::new();
-    for _ in 0..from.count("topics")? {
+    for _ in 0..from.length().field("topics")? {
         let topic = topic_id(from)?;
         let partitions = numbers(from)?;
-        let mut epochs = Ok(Vec::new());
-        from.tagged(|tag, field| {
-            if tag == 0 {
-                epochs = numbers(&mut Reader::compact(field));
-            }
-        })?;
-        let epochs = epochs?.into_iter().chain(std::iter::repeat(unknown));
+        let epochs = tag_zero(from)?.map_or(Ok(Vec::new()), |mut field| numbers(&mut field))?;
+        let epochs = epochs.into_iter().chain(std::iter::repeat(unknown));
         all.insert(topic, partitions.into_iter().zip(epochs).collect());
     }
     Ok(all)
@@ -412,29 +422,31 @@ fn encode_regex(value: &RegexValue) -> Bytes {
 
 fn decode_regex(mut from: Reader<'_>) -> Result<RegexValue, RecordError> {
     let topics = texts(&mut from, "topics")?;
-    let value = RegexValue { topics, version: from.i64("version")?, at: Timestamp::new(from.i64("timestamp")?) };
-    from.tagged(|_, _| ())?;
+    let value = RegexValue {
+        topics,
+        version: from.i64().field("version")?,
+        at: Timestamp::new(from.i64().field("timestamp")?),
+    };
+    from.skip_tagged_fields().field("tagged fields")?;
     Ok(value)
 }
 
 fn topic_id(from: &mut Reader<'_>) -> Result<TopicId, RecordError> {
-    Ok(TopicId::new(Uuid::from_bytes(from.array("topic id")?)))
+    Ok(TopicId::new(from.uuid().field("topic id")?))
 }
-
-// The counts may be damaged, so no memory is reserved for them.
 
 fn numbers(from: &mut Reader<'_>) -> Result<Vec<i32>, RecordError> {
     let mut all = Vec::new();
-    for _ in 0..from.count("partitions")? {
-        all.push(from.i32("partition")?);
+    for _ in 0..from.length().field("partitions")? {
+        all.push(from.i32().field("partition")?);
     }
     Ok(all)
 }
 
 fn texts(from: &mut Reader<'_>, field: &'static str) -> Result<BTreeSet<String>, RecordError> {
     let mut all = BTreeSet::new();
-    for _ in 0..from.count(field)? {
-        all.insert(from.string(field)?);
+    for _ in 0..from.length().field(field)? {
+        all.insert(from.string().field(field)?.to_owned());
     }
     Ok(all)
 }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::group::records::GroupRecord;
 use crate::group::records::tests::hex;
+use uuid::Uuid;
 
 const TOPIC: u128 = 0x1122_3344_5566_7788_99aa_bbcc_ddee_ff00;
 

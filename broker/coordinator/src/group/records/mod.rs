@@ -19,21 +19,23 @@
 mod classic;
 mod consumer;
 mod offset;
-mod wire;
+mod writer;
 
+pub use crate::record_error::RecordError;
 pub use classic::{GroupValue, MemberValue};
 pub use consumer::{
     ClassicSide, ConsumerGroupValue, ConsumerMemberValue, ConsumerRecord, CurrentValue, Epochs, MemberState,
     Partitions, RegexValue, TargetEpochValue,
 };
 pub use offset::OffsetValue;
-pub use wire::RecordError;
 
+use crate::record_error::Field;
 use bytes::Bytes;
 use classic::{decode_group, encode_group};
+use millrace_protocol::wire::Reader;
 use offset::{decode_offset, encode_offset};
 use std::sync::Arc;
-use wire::{Reader, Writer};
+use writer::Writer;
 
 /// A record of the topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,23 +102,33 @@ impl GroupRecord {
     /// Fails with [`RecordError`], which names the invalid field.
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Self, RecordError> {
         let mut from = Reader::new(key);
-        match from.i16("key type")? {
+        match from.i16().field("key type")? {
             kind if OFFSET_KEYS.contains(&kind) => Ok(Self::Offset {
-                group: from.string("group")?.into(),
-                topic: from.string("topic")?.into(),
-                partition: from.i32("partition")?,
+                group: from.string().field("group")?.into(),
+                topic: from.string().field("topic")?.into(),
+                partition: from.i32().field("partition")?,
                 value: value.map(decode_offset).transpose()?,
             }),
-            GROUP_KEY => {
-                Ok(Self::Group { group: from.string("group")?.into(), value: value.map(decode_group).transpose()? })
-            }
+            GROUP_KEY => Ok(Self::Group {
+                group: from.string().field("group")?.into(),
+                value: value.map(decode_group).transpose()?,
+            }),
             kind if CONSUMER_KEYS.contains(&kind) => {
-                let group = from.string("group")?.into();
+                let group = from.string().field("group")?.into();
                 let record = ConsumerRecord::decode(kind, &mut from, value)?;
                 Ok(record.map_or(Self::Other { kind }, |record| Self::Consumer { group, record }))
             }
             kind => Ok(Self::Other { kind }),
         }
+    }
+}
+
+/// Reads the version of an offset or of a classic group. Returns it with a reader of the fields.
+fn versioned<'a>(value: &'a [u8], record: &'static str) -> Result<(i16, Reader<'a>), RecordError> {
+    let mut from = Reader::new(value);
+    match from.i16().field("version")? {
+        version @ 0..=4 => Ok((version, from.flexible(version >= 4))),
+        version => Err(RecordError::Version { record, version }),
     }
 }
 

@@ -1,6 +1,8 @@
 //! The records of committed offsets.
 
-use super::wire::{Reader, RecordError, Writer};
+use super::versioned;
+use super::writer::Writer;
+use crate::record_error::{Field, RecordError};
 use bytes::Bytes;
 use millrace_model::{LeaderEpoch, Offset, Timestamp, TopicId};
 use uuid::Uuid;
@@ -50,20 +52,19 @@ pub(super) fn encode_offset(value: &OffsetValue) -> Bytes {
 }
 
 pub(super) fn decode_offset(bytes: &[u8]) -> Result<OffsetValue, RecordError> {
-    let mut from = Reader::new(bytes);
-    let version = from.version("an offset")?;
-    let offset = Offset::new(from.i64("offset")?);
-    let leader_epoch = LeaderEpoch::new(if version >= 3 { from.i32("leader epoch")? } else { -1 });
-    let metadata = from.string("metadata")?;
-    let committed_at = Timestamp::new(from.i64("commit timestamp")?);
-    let expires_at = Timestamp::new(if version == 1 { from.i64("expire timestamp")? } else { -1 });
+    let (version, mut from) = versioned(bytes, "an offset")?;
+    let offset = Offset::new(from.i64().field("offset")?);
+    let leader_epoch = LeaderEpoch::new(if version >= 3 { from.i32().field("leader epoch")? } else { -1 });
+    let metadata = from.string().field("metadata")?.to_owned();
+    let committed_at = Timestamp::new(from.i64().field("commit timestamp")?);
+    let expires_at = Timestamp::new(if version == 1 { from.i64().field("expire timestamp")? } else { -1 });
     let mut topic_id = TopicId::NIL;
-    from.tagged(|tag, field| {
-        if tag == 0
+    for field in from.tagged_fields().field("tagged fields")? {
+        if let (0, field) = field.field("tagged field")?
             && let Ok(id) = Uuid::from_slice(field)
         {
             topic_id = TopicId::new(id);
         }
-    })?;
+    }
     Ok(OffsetValue { offset, leader_epoch, metadata, committed_at, expires_at, topic_id })
 }
