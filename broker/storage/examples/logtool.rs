@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! logtool append DIR BATCH_BYTES TOTAL_MB [PARTITIONS]   prints the ns of an append; `strace -c -f` shows its system calls
+//! logtool lookup DIR                                     prints the CPU ns of look-ups in a segment of 1 GiB
 //! logtool sample DIR                                     writes a log with all codecs, producers, epochs and many segments
 //! logtool create DIR PARTITIONS                          prints the ms to create partitions, and to append the first batches
 //! logtool open DATA_DIR [clean|boot|power]               prints the ms to open all logs, and their content
@@ -33,13 +34,14 @@ fn main() -> Result<(), Box<dyn Error>> {
     match arguments.as_slice() {
         ["append", dir, batch, total] => append(dir, batch.parse()?, total.parse()?, 1),
         ["append", dir, batch, total, partitions] => append(dir, batch.parse()?, total.parse()?, partitions.parse()?),
+        ["lookup", dir] => lookup(dir),
         ["sample", dir] => sample(dir),
         ["create", dir, partitions] => create(dir, partitions.parse()?),
         ["open", dir] => open(dir, "boot"),
         ["open", dir, how] => open(dir, how),
         ["read", dir] => read(dir),
         _ => {
-            Err("append DIR BATCH_BYTES TOTAL_MB [PARTITIONS] | create DIR PARTITIONS | open DIR [HOW] | read DIR"
+            Err("append DIR BATCH_BYTES TOTAL_MB [PARTITIONS] | lookup DIR | create DIR PARTITIONS | open DIR [HOW] | read DIR"
                 .into())
         }
     }
@@ -92,6 +94,39 @@ fn append(dir: &str, bytes: usize, total_mb: usize, partitions: usize) -> Result
     writeln!(out, "{appends} appends of {bytes} bytes: {ns} ns each")?;
     // The logs are not closed, so that `open` can measure a start after a crash.
     Ok(())
+}
+
+/// Measures reads at scattered offsets of a full segment. The best round finds it in the page cache.
+fn lookup(dir: &str) -> Result<(), Box<dyn Error>> {
+    const LOOKUPS: i64 = 20_000;
+    let path = PathBuf::from(dir).join("lookup-0");
+    std::fs::create_dir_all(dir)?;
+    std::fs::create_dir(&path)?;
+    let context = OpenContext { fresh: true, ..OpenContext::default() };
+    let mut log =
+        Log::open(Arc::new(OsDisk), Arc::<SystemClock>::default(), path.clone(), LogConfig::default(), context)?;
+    let (batch, reader) = (batch(1200, 0)?, log.reader());
+    while reader.size() < (1 << 30) + (1 << 20) {
+        log.append(std::slice::from_ref(&batch), EPOCH)?;
+    }
+    let end = reader.end_offset();
+    for (what, max_bytes) in [("one batch", 1), ("1 MiB", 1 << 20)] {
+        let mut rounds = Vec::new();
+        for _ in 0..8 {
+            let started = cpu_ns();
+            for i in 0..LOOKUPS {
+                reader.read(Offset::new(i * 1_000_003 % end.get()), end, max_bytes, true)?;
+            }
+            rounds.push((cpu_ns() - started) / LOOKUPS);
+        }
+        writeln!(std::io::stdout(), "find {what}: {} CPU ns in the best round", rounds.iter().min().unwrap_or(&0))?;
+    }
+    Ok(std::fs::remove_dir_all(path)?)
+}
+
+fn cpu_ns() -> i64 {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    time.tv_sec * 1_000_000_000 + time.tv_nsec
 }
 
 fn sample(dir: &str) -> Result<(), Box<dyn Error>> {

@@ -1,7 +1,7 @@
 //! A segment: its log file and its two sparse indexes.
 //!
-//! The module `index` describes the layout of the indexes. Kafka maps them into memory. Here they are searched with a few positioned reads,
-//! which cost about as much as the page faults of a fresh mapping, keep nothing resident, and cannot fault when a file is truncated.
+//! The module `index` describes the layout of the indexes. Those of sealed segments are mapped (`mapped`); the others
+//! are searched with a few positioned reads.
 //!
 //! Invariants:
 //! - Only the writer changes a segment, and only until it is sealed. `size` includes only complete batches.
@@ -9,19 +9,24 @@
 //! - Files are opened on demand and closed by [`FileCache`], so a segment that is not used holds no descriptor. A reader that holds an open
 //!   file can continue to read it.
 
+mod cache;
+mod mapped;
+
+pub use cache::FileCache;
+
 use crate::StorageError;
 use crate::index::{
     INDEX_ENTRY, IndexBuilder, MaxTimestamp, TIME_ENTRY, padded, parse_index, parse_time, partition_point,
 };
 use crate::io::{Disk, DiskFile, Open, Resident, with_suffix};
 use crate::walk::{HEADER_ONLY, LOOKUP, SCAN, Walk, WalkStep};
+use mapped::MappedIndex;
 use millrace_model::batch::crc;
 use millrace_model::{BatchHeader, Offset, Timestamp};
-use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 const NOT_COUNTED: u32 = u32::MAX;
 const NOT_READ: i64 = i64::MIN;
@@ -90,6 +95,8 @@ struct OpenFiles {
     index: Option<Arc<dyn DiskFile>>,
     time_index: Option<Arc<dyn DiskFile>>,
     aborted: Option<Arc<dyn DiskFile>>,
+    mapped_index: Option<Arc<MappedIndex>>,
+    mapped_time_index: Option<Arc<MappedIndex>>,
     /// Whether the segment is in the cache's queue.
     queued: bool,
     /// Whether a file was used since the cache last checked the segment.
@@ -130,6 +137,8 @@ pub(crate) struct Segment {
     cleaned: bool,
     first_timestamp: AtomicI64,
     rebuilding: Mutex<bool>,
+    /// False once the index files may be truncated. A search in a mapping holds the lock.
+    may_map: RwLock<bool>,
 }
 
 impl Segment {
@@ -149,6 +158,7 @@ impl Segment {
             cleaned: false,
             first_timestamp: AtomicI64::new(NOT_READ),
             rebuilding: Mutex::new(false),
+            may_map: RwLock::new(true),
         }
     }
 
@@ -539,6 +549,9 @@ impl Segment {
             return Ok(None);
         }
         let file = self.read_file(kind, access)?;
+        if let Some(found) = self.search_mapped(kind, entries, access, &holds) {
+            return Ok(found);
+        }
         let pages = entries.div_ceil(PAGE_ENTRIES);
         // Finds the last page whose first entry satisfies `holds`, then reads this page.
         let page = partition_point(pages, |page| Ok(holds(&self.entry(&*file, kind, page * PAGE_ENTRIES)?)))?;
@@ -585,11 +598,7 @@ impl Segment {
             let path = self.path(kind);
             self.dir.disk.replace(&path, bytes).map_err(StorageError::io("write", &path))?;
         }
-        {
-            let mut files = lock(&self.files);
-            files.index = None;
-            files.time_index = None;
-        }
+        self.close_files();
         self.set_max_timestamp(builder.max);
         self.set_indexed(builder.index_entries, builder.time_entries);
         Ok(())
@@ -609,66 +618,4 @@ pub(crate) struct Access {
 
 impl Access {
     pub(crate) const WAITS: Self = Self { waits: true };
-}
-
-/// Limits the number of segments with open files, and closes the files of unused segments.
-///
-/// The cache is locked only when files are opened or closed: a segment in use has its open files in itself. If there are too many, the
-/// cache closes the files of the first segment in its queue. If that was used since the last check, it is moved to the end of the queue
-/// instead.
-#[derive(Debug)]
-pub struct FileCache {
-    capacity: usize,
-    queue: Mutex<VecDeque<Weak<Segment>>>,
-}
-
-impl Default for FileCache {
-    fn default() -> Self {
-        Self::new(512)
-    }
-}
-
-impl FileCache {
-    /// The number of files that a segment can have open.
-    pub const FILES_PER_SEGMENT: usize = 4;
-    /// How many segments in use are skipped before the files of one are closed anyway.
-    const PASSED_OVER: usize = 64;
-
-    /// Creates a cache for the files of `capacity` segments.
-    pub fn new(capacity: usize) -> Self {
-        Self { capacity, queue: Mutex::default() }
-    }
-
-    /// Closes the files of all segments that were not used since the last call.
-    pub fn close_unused(&self) {
-        let mut closed = Vec::new();
-        lock(&self.queue).retain(|segment| {
-            let files = segment.upgrade().map(|segment| segment.take_unused_files(false));
-            let stays = matches!(files, Some(None));
-            closed.extend(files.flatten());
-            stays
-        });
-        // The files are closed here, without the lock.
-    }
-
-    /// Adds a segment that has an open file.
-    fn admit(&self, segment: &Arc<Segment>) {
-        let mut closed = Vec::new();
-        let mut queue = lock(&self.queue);
-        queue.push_back(Arc::downgrade(segment));
-        let mut passed_over = 0;
-        while queue.len() > self.capacity {
-            let Some(oldest) = queue.pop_front() else { break };
-            let Some(segment) = oldest.upgrade() else { continue };
-            match segment.take_unused_files(passed_over == Self::PASSED_OVER) {
-                Some(files) => closed.push(files),
-                None => {
-                    passed_over += 1;
-                    queue.push_back(oldest);
-                }
-            }
-        }
-        drop(queue);
-        drop(closed);
-    }
 }

@@ -5,11 +5,13 @@
 //! - After `sync_data` returns, the bytes of a file survive a power loss. After `sync_dir`, the names in a directory do.
 //! - A failed write may have written any prefix of its bytes.
 
+mod mapping;
 mod os;
 mod reserve;
 mod resident;
 pub mod sim;
 
+pub use mapping::Mapping;
 pub use os::OsDisk;
 pub use reserve::{Priority, ReservingDisk};
 pub(crate) use resident::Resident;
@@ -149,6 +151,9 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     fn sync_data(&self) -> io::Result<()>;
     /// Returns true if these bytes can be read without waiting for the disk, or if the file system does not support the question.
     fn is_resident(&self, position: u64, len: u64) -> bool;
+    /// Maps the first `len` bytes read-only, without waiting for the disk. Fails if the file is shorter. The caller must
+    /// make sure that nobody changes or truncates these bytes while it reads them.
+    fn map(&self, len: usize) -> io::Result<Box<dyn Mapping>>;
     /// Returns the file descriptor for sendfile, or `None` in the simulation.
     fn as_fd(&self) -> Option<BorrowedFd<'_>>;
 }

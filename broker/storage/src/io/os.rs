@@ -1,6 +1,7 @@
 //! The file system of the operating system.
 
-use super::{Disk, DiskFile, Lock, Open, Stat};
+use super::mapping::OsMapping;
+use super::{Disk, DiskFile, Lock, Mapping, Open, Stat};
 use rustix::fs::{FallocateFlags, FileType, FlockOperation, Mode, OFlags};
 use rustix::io::{Errno, ReadWriteFlags};
 use rustix::process::Resource;
@@ -218,6 +219,10 @@ impl DiskFile for OsFile {
             !matches!(rustix::io::preadv2(&self.0, &mut into, at, ReadWriteFlags::NOWAIT), Err(Errno::WOULDBLOCK))
         };
         len == 0 || (probe(position) && probe(position + len - 1))
+    }
+
+    fn map(&self, len: usize) -> io::Result<Box<dyn Mapping>> {
+        Ok(Box::new(OsMapping::new(&self.0, len)?))
     }
 
     fn as_fd(&self) -> Option<BorrowedFd<'_>> {

@@ -7,7 +7,7 @@
 //! - Records get nothing from the reserve. They are refused while a part of it is in use, so they do not take what other writes have left over.
 //! - A write leaves the share of all higher priorities.
 
-use super::{Disk, DiskFile, Lock, Open, Stat, is_full};
+use super::{Disk, DiskFile, Lock, Mapping, Open, Stat, is_full};
 use crate::segment::lock;
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
@@ -290,6 +290,10 @@ impl DiskFile for ReservingFile {
 
     fn is_resident(&self, position: u64, len: u64) -> bool {
         self.file.is_resident(position, len)
+    }
+
+    fn map(&self, len: usize) -> io::Result<Box<dyn Mapping>> {
+        self.file.map(len)
     }
 
     fn as_fd(&self) -> Option<BorrowedFd<'_>> {

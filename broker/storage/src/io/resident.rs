@@ -1,6 +1,6 @@
 //! A file that can only be read from the page cache.
 
-use super::DiskFile;
+use super::{DiskFile, Mapping};
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
@@ -46,6 +46,10 @@ impl DiskFile for Resident {
 
     fn is_resident(&self, position: u64, len: u64) -> bool {
         self.0.is_resident(position, len)
+    }
+
+    fn map(&self, len: usize) -> io::Result<Box<dyn Mapping>> {
+        self.0.map(len)
     }
 
     fn as_fd(&self) -> Option<BorrowedFd<'_>> {

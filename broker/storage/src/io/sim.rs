@@ -9,7 +9,7 @@
 //!
 //! The same seed and the same operations have the same result.
 
-use super::{Disk, DiskFile, Lock, Open, Stat};
+use super::{Disk, DiskFile, Lock, Mapping, Open, Stat};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -466,7 +466,25 @@ fn apply(tree: &mut Tree, change: &Change) {
     }
 }
 
+/// A copy of the mapped bytes. It is not given out once the file differs from it.
 #[derive(Debug)]
+struct SimMapping {
+    file: SimFile,
+    bytes: Vec<u8>,
+}
+
+impl Mapping for SimMapping {
+    fn resident(&self) -> Option<&[u8]> {
+        let is_current = self.file.disk.live().ok()?.inode(self.file.inode).ok()?.data.starts_with(&self.bytes);
+        (is_current && self.file.is_resident(0, self.bytes.len() as u64)).then_some(&self.bytes)
+    }
+
+    fn load(&self) -> io::Result<()> {
+        self.file.read_at(0, &mut []).map(drop)
+    }
+}
+
+#[derive(Clone, Debug)]
 struct SimFile {
     disk: SimDisk,
     inode: u64,
@@ -690,6 +708,11 @@ impl DiskFile for SimFile {
 
     fn is_resident(&self, _position: u64, _len: u64) -> bool {
         !self.disk.state().cold.contains(&self.inode)
+    }
+
+    fn map(&self, len: usize) -> io::Result<Box<dyn Mapping>> {
+        let bytes = self.disk.live()?.inode(self.inode)?.data.get(..len).ok_or(io::ErrorKind::UnexpectedEof)?.to_vec();
+        Ok(Box::new(SimMapping { file: self.clone(), bytes }))
     }
 
     fn as_fd(&self) -> Option<BorrowedFd<'_>> {

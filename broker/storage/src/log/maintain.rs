@@ -301,6 +301,7 @@ impl Log {
             self.sync_names()?;
         }
         let base = target.base;
+        target.stop_mapping();
         target.close_files();
         let fresh = Arc::new(Segment::new(Arc::clone(&self.shared.dir), base, cut_at, false));
         if cut_at < target.size() {
