@@ -72,7 +72,7 @@ fn problem(directory: &Directory, partitions: &Partitions) -> Option<(Code, Stri
     match &directory.condition {
         Condition::Full => {
             let mut sizes = BTreeMap::<_, u64>::new();
-            here().for_each(|it| *sizes.entry(Arc::clone(it.topic())).or_default() += it.reader().size());
+            here().for_each(|it| *sizes.entry(Arc::clone(it.topic())).or_default() += it.log_size());
             let largest = sizes.into_iter().max_by_key(|(_, bytes)| *bytes);
             let largest = largest.map(|(topic, bytes)| format!("; its largest topic is {topic} with {bytes} bytes"));
             let cause = format!("the disk is full, so it takes no records{}", largest.unwrap_or_default());
@@ -84,7 +84,7 @@ fn problem(directory: &Directory, partitions: &Partitions) -> Option<(Code, Stri
             "look for the error in the kernel's log; mount, repair or replace the disk, and restart the node",
         )),
         Condition::Writable => {
-            let failed = here().find(|it| it.reader().is_failed())?;
+            let failed = here().find(|it| it.is_failed())?;
             let cause = format!("a write or a sync of the log {}-{} has failed", failed.topic(), failed.index());
             Some((Code::DiskFailed, cause, "look for the error in the kernel's log, and restart the node"))
         }

@@ -164,9 +164,9 @@ impl Node {
         let counts = Arc::new(counters::Appends::new(&metrics));
         let partitions = open_partitions(&dirs, options, &seams, &cluster, &plugins, counts).await?;
         report_lost_records(&cluster, |topic, at| {
-            partitions.replica(at).is_some_and(|it| {
-                Some(it.reader().end_offset()) < dirs.get(it.location().dir).reached(topic, at.partition)
-            })
+            partitions
+                .replica(at)
+                .is_some_and(|it| Some(it.log_end()) < dirs.get(it.location().dir).reached(topic, at.partition))
         })
         .await?;
         directories::mark_recovered(&dirs, &partitions)?;

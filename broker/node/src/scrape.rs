@@ -100,7 +100,7 @@ fn sample(partition: &PartitionHandle) -> PartitionSample {
         partition: partition.index().get(),
         log_start: partition.log_start().get(),
         high_watermark: partition.high_watermark().get(),
-        bytes: partition.reader().size(),
+        bytes: partition.log_size(),
     }
 }
 

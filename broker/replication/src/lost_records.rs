@@ -89,11 +89,11 @@ pub(super) async fn report_log_ends(cluster: ClusterHandle, partitions: Partitio
 
 /// Returns true if a replica has more records than the log that ends at `other`, and none that differs from it.
 fn continues(replica: &PartitionHandle, other: LogEnd) -> bool {
-    let (epoch, end) = replica.reader().epoch_end(other.epoch, LeaderEpoch::NONE);
+    let (epoch, end) = replica.stored_epoch_end(other.epoch);
     let has_all = other.epoch == LeaderEpoch::NONE || epoch == other.epoch && end >= other.offset;
-    has_all && replica.reader().end_offset() > other.offset
+    has_all && replica.log_end() > other.offset
 }
 
 fn log_end(replica: &PartitionHandle) -> LogEnd {
-    LogEnd { epoch: replica.reader().latest_epoch(), offset: replica.reader().end_offset() }
+    LogEnd { epoch: replica.latest_stored_epoch(), offset: replica.log_end() }
 }
