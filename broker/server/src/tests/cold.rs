@@ -97,6 +97,38 @@ async fn cold_reads_do_not_stall_hot_ones() {
     }
 }
 
+#[tokio::test]
+async fn a_consumer_reads_its_cold_partitions_with_one_thread() {
+    let (disk, held) = (SimDisk::new(1), Arc::new(Held::default()));
+    let machine =
+        Machine { disk: Arc::new(disk.clone()), dir: "/".into(), offload: Arc::clone(&held) as Arc<dyn Offload> };
+    let node = Node::on(machine, &[], Options::default(), Stages::default()).await;
+    let mut client = node.client().await;
+    let (id, long) = (create(&mut client, "orders", 3).await, "x".repeat(40));
+    for partition in 0..3 {
+        for _ in 0..500 {
+            append(&mut client, "orders", id, partition, &[long.as_str(); 63]).await;
+        }
+        disk.drop_cached(Path::new(&format!("/data/orders-{partition}")));
+    }
+    held.let_go();
+    let mut request = fetch("orders", id, &[(0, 1000), (1, 1000), (2, 1000)]);
+    request.topics[0].partitions.iter_mut().for_each(|partition| partition.partition_max_bytes = 10_000);
+    let threads = async {
+        loop {
+            let waits = disk.waits();
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            assert_eq!(disk.waits(), waits, "the I/O worker has waited");
+            assert!(held.0.lock().unwrap().len() <= 1);
+            held.let_go();
+        }
+    };
+    let response =
+        tokio::select! { response = read(&mut client, 12, &request) => response, () = threads => unreachable!() };
+    assert!(disk.waits() >= 3);
+    assert!(response.responses[0].partitions.iter().all(|it| !it.records.as_ref().unwrap().is_empty()));
+}
+
 /// Treats all clients as the node 2.
 struct AsFollower(KafkaApi);
 

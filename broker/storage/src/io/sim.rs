@@ -198,7 +198,8 @@ impl SimDisk {
             Node::File(inode) if path.parent() == Some(dir) => Some(*inode),
             _ => None,
         };
-        state.cold = state.tree.iter().filter_map(inside).collect();
+        let files: Vec<_> = state.tree.iter().filter_map(inside).collect();
+        state.cold.extend(files);
     }
 
     /// Returns the number of reads that have waited for the disk.
