@@ -152,7 +152,7 @@ impl ProduceStageWriter {
         let (source, log) = source
             .and_then(|source| Some((source, parts.partitions.get(source)?)))
             .ok_or_else(|| FollowError::new("this node no longer leads the partition"))?;
-        let mark = BatchMark::new(source.topic, log.reader().end_offset(), letters.batch.header());
+        let mark = BatchMark::new(source.topic, log.log_end(), letters.batch.header());
         let batches = parts.compute(move || in_batches(&letters, mark, output.batch_bytes())).await?;
         for batch in batches.map_err(|error| DeadLetterError::Refused(error.to_string()))? {
             match parts.client.append(&partition, &batch, Acks::ALL).await {

@@ -46,7 +46,7 @@ pub(super) async fn read(
         let log = parts.partitions.get(topic.at(partition));
         let log =
             log.ok_or_else(|| FollowError::new(format!("partition {partition} of {} is not open", topic.name)))?;
-        parts.compute(move || source::read(log.reader(), range, log.last_stable_offset(), RECORDS)).await??
+        source::read(parts, &log, range, RECORDS).await?
     } else {
         let (batches, aborted) = parts.client.stable_batches(PartitionRef::of(topic, partition), from).await?;
         parts.compute(move || source::merge(batches, aborted, range, RECORDS)).await??

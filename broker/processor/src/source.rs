@@ -1,5 +1,6 @@
 //! Reads the committed records of a partition.
 
+use super::Parts;
 use super::error::FollowError;
 use millrace_client::AbortedProducers;
 use millrace_model::builder::BatchBuilder;
@@ -7,7 +8,7 @@ use millrace_model::codec::Compression;
 use millrace_model::record::{RecordView, Records};
 use millrace_model::validate::DECOMPRESSED_LIMIT;
 use millrace_model::{Batch, BatchHeader, Offset, Timestamp, rewrite};
-use millrace_storage::LogReader;
+use millrace_partition::{Batches, PartitionHandle, ReadRequest};
 use std::ops::Range;
 
 /// The most bytes that one read takes from the log, unless the first batch is larger.
@@ -47,17 +48,22 @@ impl Chunk {
     }
 }
 
-/// Reads at most `most` committed records with offsets in `range`, whose end may be within a batch. Blocks.
-pub(super) fn read(
-    reader: &LogReader,
+/// Reads at most `most` committed records with offsets in `range`, whose end may be within a batch.
+pub(super) async fn read(
+    parts: &Parts,
+    partition: &PartitionHandle,
     range: Range<Offset>,
-    last_stable: Offset,
     most: usize,
 ) -> Result<Chunk, FollowError> {
-    let (slice, aborted) = reader.read_committed(range.start, last_stable, READ, true).map_err(FollowError::new)?;
+    let request = ReadRequest::new(range.start, partition.last_stable_offset(), READ);
+    let read = partition.read(ReadRequest { lists_aborted: true, ..request });
+    let Batches { slice, aborted, .. } = read.batches().await.map_err(FollowError::new)?;
     let aborted = AbortedProducers::new(aborted.iter().map(|it| (it.first_offset, it.producer_id)).collect());
-    let batches: Result<_, _> = Batch::all(slice.to_bytes().map_err(FollowError::new)?).collect();
-    merge(batches.map_err(FollowError::new)?, aborted, range, most)
+    let decode = move || {
+        let batches: Result<_, _> = Batch::all(slice.to_bytes().map_err(FollowError::new)?).collect();
+        merge(batches.map_err(FollowError::new)?, aborted, range, most)
+    };
+    parts.compute(decode).await?
 }
 
 /// Returns at most `most` committed records with offsets in `range`, from consecutive batches of a log.

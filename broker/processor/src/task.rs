@@ -276,7 +276,7 @@ impl Task {
     ) -> Result<(Offset, Option<Changelog>), FollowError> {
         // After an unclean election or a power loss, new records can have offsets before the position (KIP-320).
         let (_, end) = partition.epoch_end(epoch);
-        let position = found.min(if end < Offset::ZERO { partition.reader().end_offset() } else { end });
+        let position = found.min(if end < Offset::ZERO { partition.log_end() } else { end });
         self.check_epoch(partition)?;
         self.record_version(partition, claim, position);
         if position < found {
@@ -404,13 +404,12 @@ impl Task {
     }
 
     async fn read(&self, partition: &PartitionHandle, range: Range<Offset>) -> Result<Chunk, FollowError> {
-        let (reader, last_stable) = (partition.reader().clone(), partition.last_stable_offset());
-        let (position, from) = (range.start, range.start.max(reader.start_offset()));
+        let (position, from) = (range.start, range.start.max(partition.log_start()));
         if from != position {
             super::lag::report_skipped(self, &self.position.topic, position..from);
         }
         let most = self.follower.follow.state_bytes.map_or(usize::MAX, |_| RECORDS_OF_AGGREGATE);
-        self.parts.compute(move || source::read(&reader, from..range.end, last_stable, most)).await?
+        source::read(&self.parts, partition, from..range.end, most).await
     }
 
     fn context(&self, offsets: RecordOffsets) -> StageContext {

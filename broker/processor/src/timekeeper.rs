@@ -197,17 +197,16 @@ impl Timekeeper {
             watcher.note_read(self.progress.read);
             let read = self.progress.read.max(self.last_record.map_or(0, |last| last.timestamp));
             let most = if self.lineage.may_change_times { read } else { i64::MAX };
-            self.watermark.update(survey, self.lineage.upstream_idle, [read, most], partition.reader().end_offset());
+            self.watermark.update(survey, self.lineage.upstream_idle, [read, most], partition.log_end());
         }
         loop {
-            let (reader, stable, range) =
-                (partition.reader().clone(), partition.last_stable_offset(), self.watermark.unscanned());
-            let range = range.start.max(reader.start_offset())..range.end.min(stable);
+            let (stable, range) = (partition.last_stable_offset(), self.watermark.unscanned());
+            let range = range.start.max(partition.log_start())..range.end.min(stable);
             if range.is_empty() {
                 return Ok(());
             }
             let from = range.start;
-            let chunk = task.parts.compute(move || source::read(&reader, range, stable, usize::MAX)).await??;
+            let chunk = source::read(&task.parts, partition, range, usize::MAX).await?;
             if chunk.next <= from && chunk.unreadable.is_none() {
                 return Ok(());
             }
@@ -218,7 +217,7 @@ impl Timekeeper {
     /// Returns the time up to which `idle-timeout` closes windows now.
     fn time_out(&self, task: &Task, partition: &PartitionHandle, position: Offset) -> Option<i64> {
         let timeout = Duration::from_millis(task.follower.follow.time.idle_timeout_ms?);
-        if self.last_read.elapsed() < timeout || position < partition.reader().end_offset() {
+        if self.last_read.elapsed() < timeout || position < partition.log_end() {
             return None;
         }
         let upstream = if self.lineage.feeders.is_empty() { None } else { self.survey.as_ref()?.slowest(timeout).0 };
