@@ -30,6 +30,7 @@ impl Image {
     }
 
     fn change(&mut self, command: &Command, depth: usize) -> Result<Response, ApplyError> {
+        self.require(command.version())?;
         match command {
             Command::FormCluster { cluster_id } => self.form(cluster_id),
             Command::Upgrade(version) => self.upgrade(*version),
@@ -60,9 +61,6 @@ impl Image {
             Command::RegisterBroker(registration) => self.register_broker(registration, false),
             Command::StartBroker(registration) => self.register_broker(registration, true),
             Command::UnregisterBroker { id } => self.unregister_broker(*id),
-            Command::RetireNode { .. } if self.version < MetadataVersion::V6 => {
-                Err(ApplyError::Request { reason: "the command needs metadata version 6".to_owned() })
-            }
             Command::RetireNode { id, directory } => {
                 Arc::make_mut(&mut self.retired).insert(*id, *directory);
                 Ok(Response::Done)
@@ -71,20 +69,6 @@ impl Image {
             Command::UnfenceBroker(broker) => self.unfence_broker(*broker),
             Command::AlterPartitions { broker, partitions } => self.alter_partitions(*broker, partitions),
             Command::ReassignPartitions { partitions } => Ok(self.reassign_partitions(partitions)),
-            Command::ControlFollower { .. }
-            | Command::MoveReplicas { .. }
-            | Command::UnpinPartitions
-            | Command::SetDrained { .. }
-                if self.version < MetadataVersion::V2 =>
-            {
-                Err(ApplyError::Request { reason: "the command needs metadata version 2".to_owned() })
-            }
-            Command::ReportLostRecords { .. } | Command::ReportLogEnds { .. } if self.version < MetadataVersion::V3 => {
-                Err(ApplyError::Request { reason: "the command needs metadata version 3".to_owned() })
-            }
-            Command::SetReplicasOffline { .. } if self.version < MetadataVersion::V4 => {
-                Err(ApplyError::Request { reason: "the command needs metadata version 4".to_owned() })
-            }
             Command::SetReplicasOffline { broker, partitions, offline } => {
                 self.set_replicas_offline(*broker, partitions, *offline)
             }

@@ -11,7 +11,6 @@ use crate::sorted::Order;
 use crate::{ApplyError, BrokerEpoch, CONNECTOR_OFFSETS, Image, MetadataVersion, PluginReference, Response, Topic};
 use millrace_model::NodeId;
 use serde::{Deserialize, Serialize};
-use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -181,10 +180,6 @@ pub(crate) struct ByConnectorName;
 
 impl Order<Arc<Connector>> for ByConnectorName {
     type Key = str;
-
-    fn compare(value: &Arc<Connector>, key: &str) -> Ordering {
-        value.name.as_str().cmp(key)
-    }
 
     fn key(value: &Arc<Connector>) -> &str {
         &value.name

@@ -54,9 +54,9 @@ impl Image {
             FollowAction::Pause => control.paused = true,
             FollowAction::Resume => control.paused = false,
             FollowAction::Reset(start) => (control.reset, *since) = (Some((start, topic.partitions.len())), self.index),
-            FollowAction::Continue(earlier) if self.version >= MetadataVersion::V9 => *since = earlier.min(*since),
-            FollowAction::Continue(_) => {
-                return Err(ApplyError::Request { reason: "the command needs metadata version 9".to_owned() });
+            FollowAction::Continue(earlier) => {
+                self.require(MetadataVersion::V9)?;
+                *since = earlier.min(*since);
             }
         }
         self.put_topic(Arc::new(topic));

@@ -10,12 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 impl Image {
-    /// Returns the topic that [`Command::CreateTopics`](crate::Command::CreateTopics) would create now, without creating it
-    /// (`validate_only`).
-    pub fn check_create(&self, topic: &NewTopic) -> Result<CreatedTopic, ApplyError> {
-        self.new_topic(topic).map(|topic| self.describe(&topic))
-    }
-
     /// Returns the topic as [`Command::CreatePartitions`](crate::Command::CreatePartitions) would leave it, without adding partitions.
     pub fn check_partitions(&self, wanted: &NewPartitions) -> Result<CreatedTopic, ApplyError> {
         self.more_partitions(wanted).map(|topic| self.describe(&topic))

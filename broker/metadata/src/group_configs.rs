@@ -1,7 +1,6 @@
 //! The configs of groups. Clients can set them for any number of groups, so a change must not copy all of them.
 
 use crate::{Order, Sorted};
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -13,10 +12,6 @@ struct ByName;
 impl Order<Entry> for ByName {
     type Key = str;
 
-    fn compare(value: &Entry, key: &str) -> Ordering {
-        value.0.as_str().cmp(key)
-    }
-
     fn key(value: &Entry) -> &str {
         &value.0
     }
@@ -24,9 +19,7 @@ impl Order<Entry> for ByName {
 
 /// The configs of all groups that have any. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct GroupConfigs(Sorted<Entry, ByName>);
-
-impl Eq for GroupConfigs {}
+pub(crate) struct GroupConfigs(Sorted<Entry, ByName>);
 
 impl GroupConfigs {
     pub(crate) fn get(&self, group: &str) -> Option<&BTreeMap<String, String>> {

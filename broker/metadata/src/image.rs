@@ -1,9 +1,10 @@
 //! The cluster's metadata at one index of the log.
 
 use crate::connector::ByConnectorName;
+use crate::group_configs::GroupConfigs;
 use crate::names::compare_loosely;
 use crate::sorted::{Order, Sorted};
-use crate::{Broker, Connector, GroupConfigs, MetadataVersion, Plugin, Topic};
+use crate::{Broker, Connector, MetadataVersion, Plugin, Topic};
 use millrace_model::{NodeId, PartitionId, ProducerId, TopicId, TopicPartition};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -35,10 +36,6 @@ pub(crate) struct ById;
 
 impl Order<Arc<Topic>> for ById {
     type Key = TopicId;
-
-    fn compare(value: &Arc<Topic>, key: &TopicId) -> Ordering {
-        value.id.cmp(key)
-    }
 
     fn key(value: &Arc<Topic>) -> &TopicId {
         &value.id

@@ -2,7 +2,7 @@
 //! and attachments, the leaders and in-sync sets of their partitions, brokers, plugins, connectors, producer ids.
 //!
 //! [`Image::apply`] applies a [`Command`] and returns the next [`Image`] and a
-//! [`Response`]. [`Delta::between`] returns the difference between two images. This crate
+//! [`Response`]. [`Delta::between`] returns the topics and connectors that differ. This crate
 //! uses no files, sockets, clocks or random numbers, and does not depend on Raft:
 //! the same commands in the same order result in the same image on every node.
 //!
@@ -69,7 +69,6 @@ pub use control::{FollowAction, FollowControl};
 pub use delta::{Change, Delta};
 pub use error::ApplyError;
 pub use goal::{Goal, MovePlan};
-pub use group_configs::GroupConfigs;
 pub use growth::InternalFactors;
 pub use image::Image;
 pub use leadership::{FollowerFetch, Leadership, Progress};

@@ -3,7 +3,7 @@
 //! The planner runs these checks to name the place of a mistake. The state machine runs them again as [`Precondition`]s, because another node
 //! can change the metadata in between.
 
-use crate::{ApplyError, Attachment, Follow, Image, MetadataVersion, Response, Stage, Topic};
+use crate::{ApplyError, Attachment, Follow, Image, Response, Stage, Topic};
 use millrace_model::TopicId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,7 +41,6 @@ impl Image {
     pub(crate) fn expect(&self, precondition: Precondition) -> Result<Response, ApplyError> {
         let find = |id| self.topic_by_id(id).ok_or(ApplyError::UnknownTopicId { id });
         let checked = match precondition {
-            _ if self.version < MetadataVersion::V9 => Err("the command needs metadata version 9".to_owned()),
             Precondition::Generation { topic, generation } => match find(topic)? {
                 topic if topic.generation == generation => Ok(()),
                 topic => Err(format!("the plugins of {} have been changed by another request; try again", topic.name)),

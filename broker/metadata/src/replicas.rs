@@ -1,10 +1,7 @@
 //! Changes leaders and in-sync sets of many partitions with one command.
 
 use crate::election::{ElectionRules, Restart};
-use crate::{
-    AlterPartition, ApplyError, BrokerEpoch, ElectionKind, Image, MetadataVersion, NO_LEADER, Partition, Response,
-    Topic,
-};
+use crate::{AlterPartition, ApplyError, BrokerEpoch, ElectionKind, Image, NO_LEADER, Partition, Response, Topic};
 use millrace_model::{NodeId, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -95,9 +92,6 @@ impl Image {
         broker: BrokerEpoch,
         partitions: &[TopicPartition],
     ) -> Result<Response, ApplyError> {
-        if self.version < MetadataVersion::V9 {
-            return Err(ApplyError::Request { reason: "the command needs metadata version 9".to_owned() });
-        }
         let spare: Vec<_> = partitions.iter().copied().filter(|at| self.commits_without(*at, broker.id)).collect();
         self.set_replicas_offline(broker, &spare, true)
     }

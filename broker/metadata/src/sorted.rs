@@ -14,10 +14,12 @@ const CHUNK: usize = 32;
 /// The order of the values. Each value contains its key.
 pub trait Order<V> {
     /// The type of the keys.
-    type Key: ?Sized;
+    type Key: Ord + ?Sized;
 
     /// Compares the key of `value` with `key`.
-    fn compare(value: &V, key: &Self::Key) -> Ordering;
+    fn compare(value: &V, key: &Self::Key) -> Ordering {
+        Self::key(value).cmp(key)
+    }
 
     /// Returns the key of `value`.
     fn key(value: &V) -> &Self::Key;

@@ -3,7 +3,7 @@
 //!
 //! A release that adds a command, or changes the effect of one, adds a version. It must not propose the command before the cluster has that version.
 
-use crate::{ApplyError, Image, Response};
+use crate::{ApplyError, Command, Image, Response};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -64,18 +64,9 @@ impl TryFrom<i16> for MetadataVersion {
     type Error = String;
 
     fn try_from(level: i16) -> Result<Self, String> {
-        match level {
-            1 => Ok(Self::V1),
-            2 => Ok(Self::V2),
-            3 => Ok(Self::V3),
-            4 => Ok(Self::V4),
-            5 => Ok(Self::V5),
-            6 => Ok(Self::V6),
-            7 => Ok(Self::V7),
-            8 => Ok(Self::V8),
-            9 => Ok(Self::V9),
-            _ => Err(format!("metadata version {level} is not among the known versions 1 to {}", Self::NEWEST)),
-        }
+        let known = [Self::V1, Self::V2, Self::V3, Self::V4, Self::V5, Self::V6, Self::V7, Self::V8, Self::V9];
+        let found = known.into_iter().find(|version| version.level() == level);
+        found.ok_or_else(|| format!("metadata version {level} is not among the known versions 1 to {}", Self::NEWEST))
     }
 }
 
@@ -85,10 +76,35 @@ impl fmt::Display for MetadataVersion {
     }
 }
 
+impl Command {
+    /// Returns the first version that has the command. Its arguments can need a later one.
+    pub(crate) const fn version(&self) -> MetadataVersion {
+        match self {
+            Self::ControlFollower { .. }
+            | Self::MoveReplicas { .. }
+            | Self::UnpinPartitions
+            | Self::SetDrained { .. } => MetadataVersion::V2,
+            Self::ReportLostRecords { .. } | Self::ReportLogEnds { .. } => MetadataVersion::V3,
+            Self::SetReplicasOffline { .. } => MetadataVersion::V4,
+            Self::RetireNode { .. } => MetadataVersion::V6,
+            Self::YieldReplicas { .. } | Self::Expect(_) => MetadataVersion::V9,
+            _ => MetadataVersion::V1,
+        }
+    }
+}
+
 impl Image {
     /// Returns the metadata version of the cluster.
     pub const fn version(&self) -> MetadataVersion {
         self.version
+    }
+
+    /// Refuses a command that needs a later version than the cluster has.
+    pub(crate) fn require(&self, needed: MetadataVersion) -> Result<(), ApplyError> {
+        if self.version < needed {
+            return Err(ApplyError::Request { reason: format!("the command needs metadata version {needed}") });
+        }
+        Ok(())
     }
 
     pub(crate) fn upgrade(&mut self, version: MetadataVersion) -> Result<Response, ApplyError> {

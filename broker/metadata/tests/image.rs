@@ -7,6 +7,9 @@
     reason = "tests and their helpers fail by panicking"
 )]
 
+#[path = "replication/delta.rs"]
+mod delta;
+
 use millrace_metadata::*;
 use millrace_model::{LeaderEpoch, NodeId, PartitionId, ProducerId, TopicId, TopicPartition};
 use proptest::prelude::*;
@@ -290,7 +293,7 @@ fn a_topic_that_is_created_again_under_its_name_is_removed_and_added() {
     assert!(
         matches!(&delta.topics[..], [Change::Removed(gone), Change::Added(fresh)] if gone.id == id(9) && fresh.id == id(1))
     );
-    assert_eq!(delta.applied_to(&old), new);
+    delta::assert_complete(&old, &new);
 }
 
 #[test]
@@ -395,7 +398,8 @@ fn topics_found_in_a_data_directory_keep_their_epochs_and_have_no_partition_limi
         placement: Placement::Found { broker: NodeId::new(2), leader_epochs: vec![LeaderEpoch::new(0)] },
         ..topic(3, "elsewhere", 0)
     };
-    assert!(after.check_create(&elsewhere).is_err(), "no such broker");
+    let (_, response) = after.apply(3, &create(vec![elsewhere]));
+    assert!(matches!(response, Ok(Response::Created(created)) if created[0].is_err()), "no such broker");
 }
 
 #[test]
@@ -498,15 +502,14 @@ proptest! {
             let (other, same_response) = restored.apply(index, &through_json);
             prop_assert_eq!(&response, &same_response);
             prop_assert_eq!(serde_json::from_slice::<Result<Response, ApplyError>>(&serde_json::to_vec(&response).unwrap()).unwrap(), response);
-            let delta = Delta::between(&whole, &next);
-            prop_assert_eq!(&delta.applied_to(&whole), &next);
+            delta::assert_complete(&whole, &next);
             (whole, restored) = (next, other);
         }
         prop_assert_eq!(&whole, &restored);
         // One delta covers many images.
-        prop_assert_eq!(&Delta::between(&at_cut, &whole).applied_to(&at_cut), &whole);
+        delta::assert_complete(&at_cut, &whole);
         prop_assert_eq!(whole.partition_count(), whole.topics().map(|topic| topic.partitions.len()).sum::<usize>());
-        prop_assert!(Delta::between(&whole, &restored).is_empty());
+        prop_assert_eq!(Delta::between(&whole, &restored), Delta::default());
     }
 }
 

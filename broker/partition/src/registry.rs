@@ -17,7 +17,6 @@ use millrace_metadata::{Assignment, Change, Delta, Image, Order, Partition, Sort
 use millrace_model::{NodeId, PartitionId, TopicId, TopicPartition};
 use millrace_storage::data_dir::DirIndex;
 use millrace_storage::{ClosedLog, DeletedDir, Log, StorageError};
-use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -95,10 +94,6 @@ struct ById;
 
 impl Order<Arc<TopicPartitions>> for ById {
     type Key = TopicId;
-
-    fn compare(value: &Arc<TopicPartitions>, key: &TopicId) -> Ordering {
-        value.id.cmp(key)
-    }
 
     fn key(value: &Arc<TopicPartitions>) -> &TopicId {
         &value.id

@@ -115,10 +115,9 @@ proptest! {
                 run.broker.filter(|_| id.task.is_some()).into_iter().for_each(|it| *loads.get_mut(&it).unwrap() += 1);
             }
             prop_assert!(image.connectors().flat_map(|it| &it.ending).all(|(_, broker)| loads.contains_key(broker)));
-            let delta = Delta::between(&before, image);
             let gap = loads.values().max().zip(loads.values().min()).map_or(0, |(most, least)| most - least);
-            prop_assert!(gap <= 1 || delta.brokers.is_empty(), "{loads:?}");
-            prop_assert_eq!(&delta.applied_to(&before), image);
+            prop_assert!(gap <= 1 || before.brokers().eq(image.brokers()), "{loads:?}");
+            crate::delta::assert_complete(&before, image);
             prop_assert_eq!(&serde_json::from_value::<Image>(serde_json::to_value(image).unwrap()).unwrap(), image);
         }
     }

@@ -155,7 +155,7 @@ proptest! {
             let read: Command = serde_json::from_slice(&serde_json::to_vec(&command).unwrap()).unwrap();
             prop_assert_eq!(&replayed.apply(&read), &response);
             prop_assert_eq!(&replayed.image, &cluster.image);
-            prop_assert_eq!(&Delta::between(&before, &cluster.image).applied_to(&before), &cluster.image);
+            crate::delta::assert_complete(&before, &cluster.image);
             let unclean = matches!(step, Event::Elect { kind: ElectionKind::Unclean, .. })
                 || cluster.image.cluster_config().get("unclean.leader.election.enable").is_some_and(|on| on == "true");
             let (old, new) = (before.topic_by_id(TOPIC).unwrap(), cluster.image.topic_by_id(TOPIC).unwrap());

@@ -9,6 +9,7 @@
 
 mod cluster;
 mod connectors;
+mod delta;
 mod goals;
 mod histories;
 mod moves;
