@@ -3,7 +3,7 @@
 //! The first request of a connection is an introduction. Kafka's requests are served once the node has started, those of [`ApiKey::Node`] before, because a
 //! node needs the others to start. Clients get neither: [`KafkaApi`] does not know [`ApiKey::Node`].
 
-use super::api::KafkaApi;
+use super::api::{KafkaApi, refuse};
 use super::service::{Answer, Call, ConnectionInfo, Outcome, Service};
 use bytes::{Bytes, BytesMut};
 use millrace_cluster::NodeRequests;
@@ -84,10 +84,6 @@ fn reply(out: &mut BytesMut, correlation: i32, text: &[u8]) -> Outcome {
     Outcome::Reply(std::mem::take(out).into())
 }
 
-fn refuse(reason: String) -> Answer {
-    Answer::Now(Outcome::Close(reason))
-}
-
 impl Service for NodeApi {
     fn call(&self, call: Call) -> Answer {
         if call.header.key == ApiKey::Node {
@@ -101,8 +97,6 @@ impl Service for NodeApi {
             (Some(_), Some(kafka)) => kafka.call_from_node(call),
         }
     }
-
-    fn connections(&self, _change: i64) {}
 
     fn answered(&self, key: ApiKey, time: Duration) {
         if let Some(kafka) = self.kafka.get() {

@@ -3,6 +3,7 @@
 //! Each topic succeeds or fails independently. The new partitions are open when the response is sent. With `validate_only`
 //! the command is only checked against the current metadata.
 
+use super::once::first_of_each;
 use super::{RequestContext, errors, text};
 use millrace_config::REPARTITION_PREFIX;
 use millrace_metadata::{ApplyError, Command, CreatedTopic, Image, NewPartitions, Response};
@@ -11,7 +12,6 @@ use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::CreatePartitionsRequest;
 use millrace_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use millrace_protocol::messages::create_partitions_response::{CreatePartitionsResponse, CreatePartitionsTopicResult};
-use std::collections::BTreeMap;
 
 type Refused = (ErrorCode, Option<String>);
 
@@ -24,19 +24,12 @@ pub(super) async fn handle(cx: RequestContext, request: CreatePartitionsRequest)
         return CreatePartitionsResponse::default().with_results(request.topics.iter().map(failed).collect());
     }
     let image = cx.server.cluster.image();
-    let mut times = BTreeMap::<&str, usize>::new();
-    for topic in &request.topics {
-        *times.entry(&topic.name).or_default() += 1;
-    }
     // A topic that the request names twice gets one error.
-    let mut decided = Vec::new();
-    for topic in &request.topics {
-        match times.get_mut(topic.name.as_str()).map_or(0, std::mem::take) {
-            0 => {}
-            1 => decided.push((topic, wanted(&image, topic, cx.server.random.u64()))),
-            _ => decided.push((topic, Err((ErrorCode::InvalidRequest, Some("Duplicate topic name.".to_owned()))))),
-        }
-    }
+    let decide = |(topic, is_repeated)| match is_repeated {
+        true => (topic, Err((ErrorCode::InvalidRequest, Some("Duplicate topic name.".to_owned())))),
+        false => (topic, wanted(&image, topic, cx.server.random.u64())),
+    };
+    let decided: Vec<_> = first_of_each(&request.topics, |&topic| Some(&topic.name)).into_iter().map(decide).collect();
     let topics = decided.iter().filter_map(|(_, wanted)| wanted.as_ref().ok().cloned()).collect();
     let mut outcomes = extend(&cx, &image, topics, request.validate_only).await.into_iter();
     let results = decided.into_iter().map(|(topic, wanted)| {

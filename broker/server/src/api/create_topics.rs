@@ -5,6 +5,7 @@
 //! partitions of a created topic are open when the response is sent. A timeout of zero or less fails at once, as in Kafka; a
 //! positive one is ignored, because the creation takes milliseconds.
 
+use super::once::first_of_each;
 use super::{Context, RequestContext, errors, text};
 use millrace_config::kafka_keys::{KeyError, describe_topic, validate_topic};
 use millrace_metadata::{ApplyError, Command, CreatedTopic, NewTopic, Placement, Response};
@@ -32,40 +33,19 @@ pub(super) async fn handle(cx: RequestContext, request: CreateTopicsRequest) -> 
         };
         return CreateTopicsResponse::default().with_topics(request.topics.iter().map(failed).collect());
     }
-    let mut outcomes: Vec<Option<Result<CreatedTopic, Refused>>> = Vec::new();
-    let mut topics = Vec::new();
-    let mut count = BTreeMap::<&str, usize>::new();
-    for topic in &request.topics {
-        *count.entry(&topic.name).or_default() += 1;
-    }
     // A topic that the request names twice gets one error.
-    let mut asked_for = Vec::new();
-    for topic in &request.topics {
-        let times = count.get_mut(topic.name.as_str()).map_or(0, std::mem::take);
-        let new = match times {
-            0 => continue,
-            1 => new_topic(context, topic),
-            _ => refuse("Duplicate topic name."),
-        };
-        asked_for.push(topic);
-        outcomes.push(match new {
-            Ok(new) => {
-                topics.push(new);
-                None
-            }
-            Err(refused) => Some(Err(refused)),
-        });
-    }
-    let configs: Vec<_> = topics.iter().map(|topic: &NewTopic| topic.config.clone()).collect();
-    let mut created = create(context, topics, request.validate_only).await.into_iter().zip(configs);
-    let results = asked_for.into_iter().zip(outcomes).map(|(topic, refused)| {
-        let (outcome, config) = match refused {
-            Some(refused) => (refused, BTreeMap::new()),
-            None => created.next().unwrap_or_else(|| (refuse("The topic was not created."), BTreeMap::new())),
-        };
+    let decide = |(topic, is_repeated)| {
+        (topic, if is_repeated { refuse("Duplicate topic name.") } else { new_topic(context, topic) })
+    };
+    let decided: Vec<_> = first_of_each(&request.topics, |&topic| Some(&topic.name)).into_iter().map(decide).collect();
+    let topics = decided.iter().filter_map(|(_, new)| new.as_ref().ok().cloned()).collect();
+    let mut outcomes = create(context, topics, request.validate_only).await.into_iter();
+    let results = decided.into_iter().map(|(topic, new)| {
+        let nothing = || refuse("The topic was not created.");
+        let outcome = new.and_then(|new| Ok((outcomes.next().unwrap_or_else(nothing)?, new.config)));
         let result = CreatableTopicResult::default().with_name(topic.name.clone());
         match outcome {
-            Ok(created) => succeeded(context, result, &created, &config, cx.version),
+            Ok((created, config)) => succeeded(context, result, &created, &config, cx.version),
             Err((code, reason)) => failed(result, code, &reason),
         }
     });

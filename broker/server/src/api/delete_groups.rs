@@ -2,15 +2,13 @@
 
 use super::RequestContext;
 use super::group_wire::{number, shared};
+use super::once::once;
 use millrace_protocol::messages::delete_groups_response::DeletableGroupResult;
 use millrace_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
-use std::collections::BTreeSet;
 
 pub(super) async fn handle(cx: RequestContext, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
     // A group that the request names twice is deleted once.
-    let mut seen = BTreeSet::new();
-    let names = request.groups_names.iter().map(|group| group.as_str()).filter(|name| seen.insert(*name));
-    let ids = names.map(Into::into).collect();
+    let ids = once(request.groups_names.iter().map(|group| group.as_str())).into_iter().map(Into::into).collect();
     let deleted = cx.server.groups.delete_groups(ids).await;
     let result = |(group, error)| {
         DeletableGroupResult::default().with_group_id(GroupId(shared(&group))).with_error_code(number(error))

@@ -2,6 +2,7 @@
 //!
 //! Up to version 5 the request names topics; from version 6 on it identifies each by name or by id, but not by both.
 
+use super::once::first_of_each;
 use super::{RequestContext, errors, text};
 use millrace_metadata::{Command, Image, MetadataVersion, Response};
 use millrace_model::TopicId;
@@ -9,7 +10,6 @@ use millrace_protocol::messages::TopicName;
 use millrace_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use millrace_protocol::messages::delete_topics_response::{DeletableTopicResult, DeleteTopicsResponse};
 use millrace_protocol::{ErrorCode, StrBytes};
-use std::collections::BTreeMap;
 use uuid::Uuid;
 
 /// A topic of the request.
@@ -81,21 +81,11 @@ fn refuse_used(image: &Image, mut given: Vec<Given>) -> Vec<Given> {
 
 /// Returns one error for a topic that the request names twice.
 fn refuse_doubles(given: Vec<Given>) -> Vec<Given> {
-    let mut times = BTreeMap::<StrBytes, usize>::new();
-    for name in given.iter().filter_map(|given| given.name.as_ref()) {
-        *times.entry(name.0.clone()).or_default() += 1;
-    }
-    let once = given.into_iter().filter_map(|given| {
-        let Some(name) = &given.name else { return Some(given) };
-        match times.get_mut(&name.0).map_or(0, std::mem::take) {
-            0 => None,
-            1 => Some(given),
-            _ => {
-                let refused = Err((ErrorCode::InvalidRequest, "Duplicate topic name.".to_owned()));
-                Some(Given { outcome: refused, ..given })
-            }
-        }
-    });
+    let once =
+        first_of_each(given, |given| given.name.clone()).into_iter().map(|(given, is_repeated)| match is_repeated {
+            true => Given { outcome: Err((ErrorCode::InvalidRequest, "Duplicate topic name.".to_owned())), ..given },
+            false => given,
+        });
     once.collect()
 }
 

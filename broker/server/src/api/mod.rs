@@ -157,7 +157,7 @@ impl Service for KafkaApi {
     }
 }
 
-fn refuse(reason: String) -> Answer {
+pub(super) fn refuse(reason: String) -> Answer {
     Answer::Now(Outcome::Close(reason))
 }
 

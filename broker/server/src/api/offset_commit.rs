@@ -7,24 +7,24 @@
 
 use super::RequestContext;
 use super::group_wire::{number, optional, shared};
+use super::once::merge_topics;
 use millrace_coordinator::group::{CommitPartition, CommitTopic, GroupError, OffsetCommit, TopicOutcome};
 use millrace_metadata::{Image, Topic};
 use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId};
 use millrace_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
 use millrace_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use millrace_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse, TopicName};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(super) async fn handle(cx: RequestContext, request: OffsetCommitRequest) -> OffsetCommitResponse {
     let version = cx.version;
     let image = cx.server.cluster.image();
-    let mut outcomes = Outcomes::default();
+    let mut outcomes = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         let (refused, known) = sort_out(&image, topic, version);
         if !refused.partitions.is_empty() {
-            outcomes.add(refused);
+            outcomes.push(refused);
         }
         topics.extend(known);
     }
@@ -38,28 +38,13 @@ pub(super) async fn handle(cx: RequestContext, request: OffsetCommitRequest) -> 
             knows_group_id_not_found: version >= 9,
             topics: topics.clone(),
         };
-        let stored = cx.server.groups.commit(commit).await.unwrap_or_else(|error| refuse_all(topics, error));
-        stored.into_iter().for_each(|topic| outcomes.add(topic));
+        outcomes.extend(cx.server.groups.commit(commit).await.unwrap_or_else(|error| refuse_all(topics, error)));
     }
-    OffsetCommitResponse::default().with_topics(outcomes.topics.into_iter().map(|topic| wire(topic, version)).collect())
-}
-
-/// Merges the results of a topic that the request names several times. Refused partitions come first.
-#[derive(Default)]
-struct Outcomes {
-    topics: Vec<TopicOutcome>,
-    places: BTreeMap<(Arc<str>, TopicId), usize>,
-}
-
-impl Outcomes {
-    fn add(&mut self, topic: TopicOutcome) {
-        let next = self.topics.len();
-        let place = *self.places.entry((Arc::clone(&topic.name), topic.id)).or_insert(next);
-        match self.topics.get_mut(place) {
-            Some(known) => known.partitions.extend(topic.partitions),
-            None => self.topics.push(topic),
-        }
-    }
+    // A topic that the request names several times gets one result, in which the refused partitions come first.
+    let merged = merge_topics(outcomes.into_iter().map(|topic| ((topic.name, topic.id), topic.partitions)));
+    let topics =
+        merged.into_iter().map(|((name, id), partitions)| wire(TopicOutcome { name, id, partitions }, version));
+    OffsetCommitResponse::default().with_topics(topics.collect())
 }
 
 /// Returns the refused partitions of a topic, and those to store.

@@ -6,6 +6,7 @@
 //!   asked whether the partition was added.
 
 use super::group_wire::{number, optional, shared};
+use super::once::merge_topics;
 use super::txn_wire::{Retries, admit, code, producer};
 use super::{RequestContext, group_wire};
 use millrace_coordinator::group::TxnOffsetCommit;
@@ -20,7 +21,6 @@ use millrace_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use millrace_protocol::messages::{TopicName, TxnOffsetCommitRequest, TxnOffsetCommitResponse};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// From this version on the request adds the offsets partition of the group to the transaction (KIP-890).
@@ -29,41 +29,24 @@ const ADDS_PARTITION: i16 = 5;
 /// The partitions of a topic with their error codes.
 type TopicCodes = (Arc<str>, Vec<(i32, i16)>);
 
-/// Merges the results of a topic that the request names several times. Missing partitions come first.
-#[derive(Default)]
-struct Codes {
-    topics: Vec<TopicCodes>,
-    places: BTreeMap<Arc<str>, usize>,
-}
-
-impl Codes {
-    fn add(&mut self, topic: &Arc<str>, partitions: impl IntoIterator<Item = (i32, i16)>) {
-        let next = self.topics.len();
-        let place = *self.places.entry(Arc::clone(topic)).or_insert(next);
-        match self.topics.get_mut(place) {
-            Some((_, known)) => known.extend(partitions),
-            None => self.topics.push((Arc::clone(topic), partitions.into_iter().collect())),
-        }
-    }
-}
-
 pub(super) async fn handle(cx: RequestContext, request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse {
     let image = cx.server.cluster.image();
-    let mut codes = Codes::default();
+    let mut codes = Vec::<TopicCodes>::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         let (refused, known) = sort_out(&image, topic);
         if !refused.is_empty() {
-            codes.add(&topic.name.as_str().into(), refused);
+            codes.push((topic.name.as_str().into(), refused));
         }
         topics.extend(known);
     }
     if !topics.is_empty() {
-        store(&cx, &request, topics, &mut codes).await;
+        codes.extend(store(&cx, &request, topics).await);
     }
     let partition =
         |(index, code)| TxnOffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(code);
-    let topics = codes.topics.into_iter().map(|(name, partitions)| {
+    // A topic that the request names several times gets one result, in which the missing partitions come first.
+    let topics = merge_topics(codes).into_iter().map(|(name, partitions)| {
         let response = TxnOffsetCommitResponseTopic::default().with_name(TopicName(shared(&name)));
         response.with_partitions(partitions.into_iter().map(partition).collect())
     });
@@ -93,15 +76,14 @@ fn sort_out(image: &Image, topic: &TxnOffsetCommitRequestTopic) -> (Vec<(i32, i1
     (refused, known)
 }
 
-async fn store(cx: &RequestContext, request: &TxnOffsetCommitRequest, topics: Vec<CommitTopic>, codes: &mut Codes) {
-    let refuse = |codes: &mut Codes, error: ErrorCode| {
-        for topic in &topics {
-            codes.add(&topic.name, topic.partitions.iter().map(|partition| (partition.partition, error.code())));
-        }
+async fn store(cx: &RequestContext, request: &TxnOffsetCommitRequest, topics: Vec<CommitTopic>) -> Vec<TopicCodes> {
+    let refuse = |error: ErrorCode| {
+        let codes = |topic: &CommitTopic| topic.partitions.iter().map(|it| (it.partition, error.code())).collect();
+        topics.iter().map(|topic| (Arc::clone(&topic.name), codes(topic))).collect()
     };
     let guard = match admission(cx, request).await {
         Ok(guard) => guard,
-        Err(error) => return refuse(codes, error),
+        Err(error) => return refuse(error),
     };
     let commit = OffsetCommit {
         group: request.group_id.as_str().into(),
@@ -116,16 +98,14 @@ async fn store(cx: &RequestContext, request: &TxnOffsetCommitRequest, topics: Ve
     let commit = TxnOffsetCommit { commit, producer_id: producer.id, producer_epoch: producer.epoch, guard };
     match cx.server.groups.commit_in_transaction(commit).await {
         Ok(stored) => {
-            for topic in stored {
-                let partitions = topic.partitions.into_iter().map(|(index, error)| (index, number(error)));
-                codes.add(&topic.name, partitions);
-            }
+            let code = |(index, error)| (index, number(error));
+            stored.into_iter().map(|topic| (topic.name, topic.partitions.into_iter().map(code).collect())).collect()
         }
         Err(error) => match group_wire::code(error) {
             ErrorCode::InvalidTxnState if is_former(cx, request, guard).await => {
-                refuse(codes, ErrorCode::CoordinatorLoadInProgress)
+                refuse(ErrorCode::CoordinatorLoadInProgress)
             }
-            code => refuse(codes, code),
+            code => refuse(code),
         },
     }
 }
