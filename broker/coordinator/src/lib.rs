@@ -11,4 +11,5 @@ pub mod runtime;
 pub mod transactions;
 pub mod txn;
 
+pub use markers::MarkerError;
 pub use runtime::shards::NodeContext;

@@ -26,21 +26,6 @@ use tokio::task::JoinSet;
 /// The timeout of a request to the coordinator on another node.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The result of one marker of a WriteTxnMarkers request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MarkerOutcome {
-    /// The marker is written.
-    Written,
-    /// The partition does not exist, or another node leads it.
-    NotHere,
-    /// The partition has a newer epoch of the producer.
-    ProducerFenced,
-    /// The partition has a newer epoch of the coordinator.
-    CoordinatorFenced,
-    /// The marker cannot be written at the moment.
-    NotAvailable,
-}
-
 /// A handle to the transaction coordinator. Clones refer to the same coordinator.
 #[derive(Clone, Debug)]
 pub struct TxnCoordinator(Arc<TxnRuntime>);
@@ -234,16 +219,16 @@ impl TxnCoordinator {
     }
 
     /// Writes one marker of a WriteTxnMarkers request to a partition that this node leads. Returns when the marker is committed.
-    pub async fn write_marker(&self, topic: &str, index: PartitionId, marker: Marker, strict: bool) -> MarkerOutcome {
+    pub async fn write_marker(
+        &self,
+        topic: &str,
+        index: PartitionId,
+        marker: Marker,
+        strict: bool,
+    ) -> Result<(), MarkerError> {
         let image = self.0.shards.node_context().cluster.image();
-        let Some(at) = image.locate(topic, index) else { return MarkerOutcome::NotHere };
-        match self.0.writer.write_here(at, EndOfTransaction { marker, strict }).await {
-            Ok(()) => MarkerOutcome::Written,
-            Err(MarkerError::Unknown | MarkerError::NotLeader) => MarkerOutcome::NotHere,
-            Err(MarkerError::ProducerFenced) => MarkerOutcome::ProducerFenced,
-            Err(MarkerError::CoordinatorFenced) => MarkerOutcome::CoordinatorFenced,
-            Err(MarkerError::NotAvailable) => MarkerOutcome::NotAvailable,
-        }
+        let at = image.locate(topic, index).ok_or(MarkerError::Unknown)?;
+        self.0.writer.write_here(at, EndOfTransaction { marker, strict }).await
     }
 
     async fn fresh(&self) -> Result<ProducerId, TxnError> {

@@ -349,13 +349,9 @@ impl GroupMachine {
         for id in ids {
             self.expect_consumers(&id, now);
             let Some(mut change) = self.change(&id, now) else { continue };
-            let members: Vec<(String, i32)> =
-                change.group.members().map(|(id, member)| (id.clone(), member.session_timeout_ms)).collect();
-            for (member, timeout_ms) in &members {
-                change.watch(member, *timeout_ms);
-            }
+            change.all_alive();
             // `group.max.size` may have been lowered, or the last coordinator did not complete the rebalance after a conversion.
-            if members.len() > change.options.max_size || change.group.may_owe_rebalance() {
+            if change.group.len() > change.options.max_size || change.group.may_owe_rebalance() {
                 change.prepare_rebalance();
                 steps.push(change.step);
             }
@@ -394,11 +390,7 @@ impl GroupMachine {
     /// Continues after a consumer group has become a classic group.
     fn downgrade(&mut self, id: &Arc<str>, rebalance: bool, now: Now) -> GroupStep {
         let Some(mut change) = self.change(id, now) else { return GroupStep::default() };
-        let members: Vec<(String, i32)> =
-            change.group.members().map(|(id, member)| (id.clone(), member.session_timeout_ms)).collect();
-        for (member, timeout_ms) in &members {
-            change.watch(member, *timeout_ms);
-        }
+        change.all_alive();
         if rebalance {
             change.prepare_rebalance();
         }
@@ -424,6 +416,14 @@ impl GroupMachine {
 impl GroupStep {
     pub(super) fn reply(token: Token, reply: Reply) -> Self {
         Self { replies: vec![(token, reply)], pending: None }
+    }
+
+    /// Stores and applies the records, and then sends the replies. Without records they are sent at once.
+    pub(super) fn store(records: Vec<GroupRecord>, replies: impl Into<Vec<(Token, Reply)>>) -> Self {
+        if records.is_empty() {
+            return Self { replies: replies.into(), pending: None };
+        }
+        Self { replies: Vec::new(), pending: Some(GroupAppend::new(records, replies.into(), Action::Apply)) }
     }
 }
 

@@ -19,5 +19,6 @@ mod scenarios;
 pub mod timers;
 mod transactions;
 pub mod types;
+mod vote;
 
 pub use types::*;

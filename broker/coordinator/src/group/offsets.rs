@@ -1,7 +1,7 @@
 //! Offset commits, fetches, deletion and expiry.
 
 use super::classic::{ClassicGroup, State, Token};
-use super::machine::{Action, Group, GroupAppend, GroupMachine, GroupStep, Kind, Now, Reply};
+use super::machine::{Group, GroupMachine, GroupStep, Kind, Now, Reply};
 use super::offset_store::OffsetStore;
 use super::records::{GroupRecord, OffsetValue};
 use super::timers::{Due, Key};
@@ -53,7 +53,7 @@ impl GroupMachine {
             }
             outcomes.push(TopicOutcome { name, id, partitions: outcome });
         }
-        answer_after(token, Reply::Commit(Ok(outcomes)), records)
+        GroupStep::store(records, [(token, Reply::Commit(Ok(outcomes)))])
     }
 
     fn validate_commit(&self, commit: &OffsetCommit) -> Result<(), GroupError> {
@@ -152,7 +152,7 @@ impl GroupMachine {
             let partitions = partitions.iter().map(|&partition| (partition, error)).collect();
             outcomes.push(TopicOutcome { name: Arc::clone(name), id: *id, partitions });
         }
-        answer_after(token, Reply::DeleteOffsets(Ok(outcomes)), records)
+        GroupStep::store(records, [(token, Reply::DeleteOffsets(Ok(outcomes)))])
     }
 
     pub(super) fn delete_groups(&mut self, token: Token, groups: Vec<Arc<str>>) -> GroupStep {
@@ -177,7 +177,7 @@ impl GroupMachine {
             };
             results.push((id, error));
         }
-        answer_after(token, Reply::DeleteGroups(results), records)
+        GroupStep::store(records, [(token, Reply::DeleteGroups(results))])
     }
 
     /// Removes the offsets of deleted topics. An offset that was committed for a newer topic with the same name stays.
@@ -185,7 +185,7 @@ impl GroupMachine {
         let records = self.offset_tombstones(|topic, of| {
             topics.iter().any(|(name, id)| **name == *topic && (of == TopicId::NIL || of == *id))
         });
-        answer_after(token, Reply::Done, records)
+        GroupStep::store(records, [(token, Reply::Done)])
     }
 
     /// Removes the offsets of topics that were deleted while the groups had no coordinator.
@@ -195,7 +195,7 @@ impl GroupMachine {
         let missing: BTreeSet<TopicId> =
             kept.map(|(_, _, stored)| stored.value.topic_id).filter(|id| image.topic_by_id(*id).is_none()).collect();
         let deleted: BTreeSet<TopicId> = missing.into_iter().filter(|id| image.was_deleted(*id)).collect();
-        unasked(self.offset_tombstones(|_, of| deleted.contains(&of)))
+        GroupStep::store(self.offset_tombstones(|_, of| deleted.contains(&of)), [])
     }
 
     /// Returns all offsets by group, with those in open transactions.
@@ -243,7 +243,7 @@ impl GroupMachine {
         if !records.is_empty() {
             tracing::info!(records = records.len(), "expired offsets and empty groups are removed");
         }
-        unasked(records)
+        GroupStep::store(records, [])
     }
 
     fn is_expired(&self, group: &Group, value: &OffsetValue, now: Timestamp) -> bool {
@@ -258,20 +258,6 @@ impl GroupMachine {
         }
         now.since(unused_since) >= self.options.offsets_retention_ms
     }
-}
-
-/// Stores records that no request has caused.
-fn unasked(records: Vec<GroupRecord>) -> GroupStep {
-    let pending = (!records.is_empty()).then(|| GroupAppend::new(records, Vec::new(), Action::Apply));
-    GroupStep { replies: Vec::new(), pending }
-}
-
-/// Replies after the records are stored, or at once if there are none.
-fn answer_after(token: Token, reply: Reply, records: Vec<GroupRecord>) -> GroupStep {
-    if records.is_empty() {
-        return GroupStep::reply(token, reply);
-    }
-    GroupStep { replies: Vec::new(), pending: Some(GroupAppend::new(records, vec![(token, reply)], Action::Apply)) }
 }
 
 fn offset_record(

@@ -43,7 +43,7 @@ pub(super) struct MarkerWriter {
 
 /// Why a marker was not written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum MarkerError {
+pub enum MarkerError {
     /// There is no such partition.
     Unknown,
     /// The node does not lead the partition.

@@ -52,7 +52,7 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// A request and the sender of its reply.
 #[derive(Debug)]
-pub struct Asked<M: Machine> {
+pub struct QueuedRequest<M: Machine> {
     /// The request.
     pub request: M::Request,
     /// Receives the reply.
@@ -79,7 +79,7 @@ pub struct ShardContext<M: Machine> {
 /// A handle to a shard. Clones refer to the same shard.
 #[derive(Debug)]
 pub struct Shard<M: Machine> {
-    queue: mpsc::Sender<Asked<M>>,
+    queue: mpsc::Sender<QueuedRequest<M>>,
 }
 
 impl<M: Machine> Clone for Shard<M> {
@@ -99,7 +99,7 @@ impl<M: Machine> Shard<M> {
     pub async fn ask(&self, request: M::Request) -> M::Reply {
         let gone = M::refused(&request, CoordinatorError::NotCoordinator);
         let (answer, answered) = oneshot::channel();
-        if self.queue.send(Asked { request, answer }).await.is_err() {
+        if self.queue.send(QueuedRequest { request, answer }).await.is_err() {
             return gone;
         }
         answered.await.unwrap_or(gone)
@@ -128,7 +128,7 @@ impl From<LogFailure> for End {
     }
 }
 
-async fn run<M: Machine>(context: ShardContext<M>, mut requests: mpsc::Receiver<Asked<M>>) {
+async fn run<M: Machine>(context: ShardContext<M>, mut requests: mpsc::Receiver<QueuedRequest<M>>) {
     let started = Instant::now();
     while let Some(loaded) = load(&context, &mut requests, started).await {
         // Everything that waits is refused when it is dropped with the state.
@@ -144,7 +144,7 @@ async fn run<M: Machine>(context: ShardContext<M>, mut requests: mpsc::Receiver<
 /// Replays the log and refuses requests meanwhile. Returns `None` if the shard has to end.
 async fn load<M: Machine>(
     context: &ShardContext<M>,
-    requests: &mut mpsc::Receiver<Asked<M>>,
+    requests: &mut mpsc::Receiver<QueuedRequest<M>>,
     started: Instant,
 ) -> Option<Loaded<M>> {
     loop {
@@ -170,7 +170,7 @@ async fn load<M: Machine>(
 /// Awaits a future and refuses requests meanwhile. Returns `None` if nobody has a handle to the shard.
 async fn refuse_until<T, M: Machine>(
     what: impl Future<Output = T>,
-    requests: &mut mpsc::Receiver<Asked<M>>,
+    requests: &mut mpsc::Receiver<QueuedRequest<M>>,
     why: CoordinatorError,
 ) -> Option<T> {
     let mut what = std::pin::pin!(what);
@@ -178,8 +178,8 @@ async fn refuse_until<T, M: Machine>(
         tokio::select! {
             biased;
             done = &mut what => return Some(done),
-            asked = requests.recv() => {
-                let Asked { request, answer } = asked?;
+            queued = requests.recv() => {
+                let QueuedRequest { request, answer } = queued?;
                 let _ = answer.send(M::refused(&request, why));
             }
         }
@@ -211,7 +211,7 @@ type StepOf<M> = MachineStep<<M as Machine>::Reply, <M as Machine>::PendingAppen
 
 struct Serving<'a, M: Machine> {
     context: &'a ShardContext<M>,
-    requests: &'a mut mpsc::Receiver<Asked<M>>,
+    requests: &'a mut mpsc::Receiver<QueuedRequest<M>>,
     machine: M,
     /// The requests to which the state machine has not replied.
     waiting: BTreeMap<Token, oneshot::Sender<M::Reply>>,
@@ -225,7 +225,7 @@ struct Serving<'a, M: Machine> {
 impl<'a, M: Machine> Serving<'a, M> {
     fn new(
         context: &'a ShardContext<M>,
-        requests: &'a mut mpsc::Receiver<Asked<M>>,
+        requests: &'a mut mpsc::Receiver<QueuedRequest<M>>,
         loaded: Loaded<M>,
         started: Instant,
     ) -> Self {
@@ -250,7 +250,7 @@ impl<'a, M: Machine> Serving<'a, M> {
                     sent?;
                     None
                 }
-                asked = self.requests.recv() => Some(asked.ok_or(End::Over)?),
+                queued = self.requests.recv() => Some(queued.ok_or(End::Over)?),
                 () = sleep_until(deadline) => None,
             };
             self.round(first).await?;
@@ -261,36 +261,36 @@ impl<'a, M: Machine> Serving<'a, M> {
     }
 
     /// Handles the requests in the queue.
-    async fn round(&mut self, first: Option<Asked<M>>) -> Result<(), End> {
+    async fn round(&mut self, first: Option<QueuedRequest<M>>) -> Result<(), End> {
         let mut next = first;
         for _ in 0..ROUND {
-            let Some(asked) = next.take().or_else(|| self.requests.try_recv().ok()) else { break };
-            if M::shares_append(&asked.request) {
-                next = self.commits(asked).await?;
+            let Some(queued) = next.take().or_else(|| self.requests.try_recv().ok()) else { break };
+            if M::shares_append(&queued.request) {
+                next = self.commits(queued).await?;
             } else {
-                let step = self.hand_in(asked);
+                let step = self.hand_in(queued);
                 self.settle(step).await?;
             }
         }
         // The last request of the round was taken from the queue and not handled yet.
-        if let Some(asked) = next {
-            let step = self.hand_in(asked);
+        if let Some(queued) = next {
+            let step = self.hand_in(queued);
             self.settle(step).await?;
         }
         Ok(())
     }
 
     /// Handles a request that can share an append, and those like it directly behind it. Returns the first other request.
-    async fn commits(&mut self, first: Asked<M>) -> Result<Option<Asked<M>>, End> {
+    async fn commits(&mut self, first: QueuedRequest<M>) -> Result<Option<QueuedRequest<M>>, End> {
         let mut shared: Vec<Encoded<M>> = Vec::new();
         let mut bytes = 0;
         let mut next = Some(first);
-        while let Some(asked) = next.take() {
-            if !M::shares_append(&asked.request) {
-                next = Some(asked);
+        while let Some(queued) = next.take() {
+            if !M::shares_append(&queued.request) {
+                next = Some(queued);
                 break;
             }
-            let step = self.hand_in(asked);
+            let step = self.hand_in(queued);
             if let Some(encoded) = self.output(step)?.map(Encoded::new) {
                 if bytes + encoded.bytes > SHARED_APPEND && !shared.is_empty() {
                     self.append(std::mem::take(&mut shared)).await?;
@@ -307,11 +307,11 @@ impl<'a, M: Machine> Serving<'a, M> {
         Ok(next)
     }
 
-    fn hand_in(&mut self, asked: Asked<M>) -> StepOf<M> {
+    fn hand_in(&mut self, queued: QueuedRequest<M>) -> StepOf<M> {
         self.tokens += 1;
         let token = Token(self.tokens);
-        self.waiting.insert(token, asked.answer);
-        self.machine.handle(token, asked.request, self.now())
+        self.waiting.insert(token, queued.answer);
+        self.machine.handle(token, queued.request, self.now())
     }
 
     async fn settle(&mut self, step: StepOf<M>) -> Result<(), End> {

@@ -9,7 +9,7 @@ use super::RequestContext;
 use super::once::each_topic_once;
 use super::txn_wire::producer;
 use futures::future::join_all;
-use millrace_coordinator::transactions::MarkerOutcome;
+use millrace_coordinator::MarkerError;
 use millrace_coordinator::txn::TxnVersion;
 use millrace_metadata::TRANSACTION_STATE;
 use millrace_model::control::Marker;
@@ -77,7 +77,7 @@ async fn write(cx: &RequestContext, wanted: &WritableTxnMarker, topic: &str, ind
         coordinator_epoch,
     };
     let strict = TxnVersion::of_level(version.into()).bumps_epoch();
-    code(cx.server.transactions.write_marker(topic, index, marker, strict).await)
+    cx.server.transactions.write_marker(topic, index, marker, strict).await.err().map_or(ErrorCode::None, code)
 }
 
 /// Returns the oldest epoch of all transaction coordinators: the leader epochs of their partitions. The request does not name the
@@ -94,12 +94,11 @@ fn last_coordinator_epoch(cx: &RequestContext, topic: &str, index: PartitionId, 
     partition.map_or(-1, |partition| partition.coordinator_epoch(producer))
 }
 
-fn code(outcome: MarkerOutcome) -> ErrorCode {
-    match outcome {
-        MarkerOutcome::Written => ErrorCode::None,
-        MarkerOutcome::NotHere => ErrorCode::UnknownTopicOrPartition,
-        MarkerOutcome::ProducerFenced => ErrorCode::InvalidProducerEpoch,
-        MarkerOutcome::CoordinatorFenced => ErrorCode::TransactionCoordinatorFenced,
-        MarkerOutcome::NotAvailable => ErrorCode::KafkaStorageError,
+fn code(error: MarkerError) -> ErrorCode {
+    match error {
+        MarkerError::Unknown | MarkerError::NotLeader => ErrorCode::UnknownTopicOrPartition,
+        MarkerError::ProducerFenced => ErrorCode::InvalidProducerEpoch,
+        MarkerError::CoordinatorFenced => ErrorCode::TransactionCoordinatorFenced,
+        MarkerError::NotAvailable => ErrorCode::KafkaStorageError,
     }
 }

@@ -17,6 +17,7 @@ use super::member::{Member, State, Token};
 use crate::group::consumer_protocol::{CONSUMER, Subscription};
 use crate::group::records::{GroupValue, MemberValue};
 use crate::group::types::{GroupError, Joined, JoinedMember, MemberDescription, Protocol};
+use crate::group::vote::most_voted;
 use bytes::Bytes;
 use millrace_model::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
@@ -314,21 +315,9 @@ impl ClassicGroup {
 
     /// Returns the protocol that most members prefer among those that all members offer.
     pub fn select_protocol(&self) -> Option<String> {
-        let mut votes = BTreeMap::<&str, usize>::new();
-        for member in self.members.values() {
-            let choice = member.protocols.iter().find(|offered| self.support(&offered.name) == self.members.len());
-            if let Some(choice) = choice {
-                *votes.entry(&choice.name).or_default() += 1;
-            }
-        }
-        // The first protocol wins a tie, so that the result only depends on the votes.
-        let mut best: Option<(&str, usize)> = None;
-        for (name, count) in votes {
-            if best.is_none_or(|(_, most)| count > most) {
-                best = Some((name, count));
-            }
-        }
-        best.map(|(name, _)| name.to_owned())
+        let is_common = |offered: &&Protocol| self.support(&offered.name) == self.members.len();
+        let choices = self.members.values().filter_map(|member| member.protocols.iter().find(is_common));
+        most_voted(choices.map(|choice| choice.name.as_str())).map(str::to_owned)
     }
 
     /// Begins the next generation. The group becomes Completing, or Empty if it has no members.

@@ -156,6 +156,12 @@ impl GroupChange<'_> {
         self.set(Key::Session(Arc::clone(self.id), member.to_owned()), timeout_ms, Due::Session);
     }
 
+    /// Restarts the sessions of all members.
+    pub fn all_alive(&mut self) {
+        let members: Vec<String> = self.group.members().map(|(id, _)| id.clone()).collect();
+        members.iter().for_each(|member| self.alive(member));
+    }
+
     /// Restarts the session of a member that sent a request.
     pub fn alive(&mut self, member: &str) {
         if let Some(timeout_ms) = self.group.member(member).map(|member| member.session_timeout_ms) {

@@ -84,10 +84,7 @@ impl GroupMachine {
         self.timers.set(session, now.after(join.session_timeout_ms), Due::Session);
         let sync = Key::MemberSync(Arc::clone(&join.group), id.to_owned());
         self.timers.set(sync, now.after(join.rebalance_timeout_ms), Due::Session);
-        if records.is_empty() {
-            return Ok(GroupStep { replies: held, pending: None });
-        }
-        Ok(GroupStep { replies: Vec::new(), pending: Some(GroupAppend::new(records, held, Action::Apply)) })
+        Ok(GroupStep::store(records, held))
     }
 
     /// Returns true if the group becomes a classic group when a member of the classic protocol replaces this one.

@@ -64,10 +64,7 @@ impl GroupMachine {
         let away = CurrentValue { epoch: AWAY, revoking: Epochs::new(), ..member.current.clone() };
         let record = ConsumerRecord::Current(id, Some(away));
         let records = vec![GroupRecord::Consumer { group: Arc::clone(&beat.group), record }];
-        Ok(GroupStep {
-            replies: Vec::new(),
-            pending: Some(GroupAppend::new(records, vec![(token, reply)], Action::Apply)),
-        })
+        Ok(GroupStep::store(records, [(token, reply)]))
     }
 
     /// Removes members. If only members of the classic protocol remain, the group becomes a classic group.
@@ -97,7 +94,7 @@ impl GroupMachine {
             draft.drop_unused_regex(regex);
         }
         draft.renew(true, true);
-        GroupStep { replies: Vec::new(), pending: Some(GroupAppend::new(draft.into_records(), held, Action::Apply)) }
+        GroupStep::store(draft.into_records(), held)
     }
 
     /// Called after the log was replayed. The deadlines of all members begin again.

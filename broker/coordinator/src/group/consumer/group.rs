@@ -5,6 +5,7 @@ use crate::group::records::{
     Partitions, RegexValue, TargetEpochValue,
 };
 use crate::group::types::{GroupError, OffsetCommit};
+use crate::group::vote::most_voted;
 use millrace_metadata::Image;
 use millrace_model::{Timestamp, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -198,17 +199,7 @@ impl ConsumerGroup {
 
     /// Returns the assignor that most members prefer, if any names one. The first by name wins a tie.
     pub fn preferred_assignor(&self) -> Option<&str> {
-        let mut votes = BTreeMap::<&str, usize>::new();
-        for name in self.members().filter_map(|member| member.metadata.assignor.as_deref()) {
-            *votes.entry(name).or_default() += 1;
-        }
-        let mut best: Option<(&str, usize)> = None;
-        for (name, count) in votes {
-            if best.is_none_or(|(_, most)| count > most) {
-                best = Some((name, count));
-            }
-        }
-        best.map(|(name, _)| name)
+        most_voted(self.members().filter_map(|member| member.metadata.assignor.as_deref()))
     }
 
     /// Returns true if all members except these use the classic protocol.

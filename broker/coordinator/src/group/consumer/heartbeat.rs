@@ -6,7 +6,7 @@ use super::group::{AWAY, ConsumerMember, LEFT};
 use super::reconcile::{self, Goal};
 use crate::group::classic::Token;
 use crate::group::describe::numbers;
-use crate::group::machine::{Action, GroupAppend, GroupMachine, GroupStep, Kind, Now, Reply};
+use crate::group::machine::{GroupMachine, GroupStep, Kind, Now, Reply};
 use crate::group::records::{ConsumerMemberValue, ConsumerRecord, CurrentValue, GroupRecord, MemberState, Partitions};
 use crate::group::timers::{Due, Key};
 use crate::group::types::{ConsumerHeartbeat, ConsumerHeartbeatError, ConsumerHeartbeatReply, GroupError};
@@ -119,9 +119,11 @@ impl GroupMachine {
             group.seen = image.index();
         }
         self.expect_signs_of_life(&beat.group, &member, &before.current, &current, now);
-        let replies = if is_upgrade { self.dismiss_parked(&beat.group, now) } else { Vec::new() };
+        let dismissed = if is_upgrade { self.dismiss_parked(&beat.group, now) } else { Vec::new() };
         let reply = Reply::ConsumerHeartbeat(Ok(self.beat_reply(beat, &before.current, current, &member)));
-        Ok(after(records, replies, token, reply))
+        let mut step = GroupStep::store(records, [(token, reply)]);
+        step.replies.splice(..0, dismissed);
+        Ok(step)
     }
 
     /// Returns the group of a member. A classic group is converted, and the records for that are returned with it.
@@ -204,20 +206,6 @@ pub(super) fn step_of(
     let target = group.target(&member.id).unwrap_or(&nothing);
     let goal = Goal { epoch: group.target_epoch, target, reported, has_new_subscription };
     reconcile::step(group, image, member, goal)
-}
-
-/// Returns a reply that is sent after the records are stored, or at once if there are none.
-pub(super) fn after(
-    records: Vec<GroupRecord>,
-    mut replies: Vec<(Token, Reply)>,
-    token: Token,
-    reply: Reply,
-) -> GroupStep {
-    if records.is_empty() {
-        replies.push((token, reply));
-        return GroupStep { replies, pending: None };
-    }
-    GroupStep { replies, pending: Some(GroupAppend::new(records, vec![(token, reply)], Action::Apply)) }
 }
 
 /// Returns the member that sent the heartbeat. A new member is created; a static member that comes back replaces its old id.

@@ -79,11 +79,7 @@ impl GroupMachine {
     pub(super) fn dismiss_parked(&mut self, id: &Arc<str>, now: Now) -> Vec<(Token, Reply)> {
         let mut replies = Vec::new();
         if let Some(mut change) = self.change(id, now) {
-            let sessions: Vec<(String, i32)> =
-                change.group.members().map(|(id, member)| (id.clone(), member.session_timeout_ms)).collect();
-            for (member, timeout_ms) in sessions {
-                change.watch(&member, timeout_ms);
-            }
+            change.all_alive();
         }
         let Some(classic) = self.groups.get_mut(id).and_then(|group| group.classic_mut()) else { return replies };
         let members: Vec<String> = classic.members().map(|(id, _)| id.clone()).collect();
