@@ -362,7 +362,8 @@ fn a_call_that_nobody_waits_for_is_interrupted() {
     let (records, waiting) = (records(&["loop"]), CancelOnDrop::default());
     let cancel = waiting.token();
     std::thread::scope(|scope| {
-        let call = scope.spawn(|| attachment.call_within(Duration::from_secs(60), &cancel, &records, 0..1));
+        let call =
+            scope.spawn(|| attachment.call_with(&Default::default(), Duration::from_secs(60), &cancel, &records, 0..1));
         drop(waiting);
         assert_eq!(call.join().unwrap(), Err(Fault::Cancelled));
     });

@@ -117,27 +117,14 @@ impl Attachment {
     /// Fails if the call has a fault. The instance is then discarded, and the next call gets another one. A single record exceeds the limit on
     /// time or memory only if it does so in a new instance.
     pub fn call(&self, records: &Records, range: Range<usize>) -> Result<Answer, Fault> {
-        self.call_within(self.options.limits.time, &CancelToken::default(), records, range)
+        self.call_with(&Stores::default(), self.options.limits.time, &CancelToken::default(), records, range)
     }
 
-    /// Like [`Self::call`], with another time limit and a token that cancels the call within a tick.
+    /// Like [`Self::call`], with state or a table, another time limit, and a token that cancels the call within a tick.
+    /// Changes of the state are undone unless the caller accepts them afterwards.
     ///
     /// # Errors
     /// Like [`Self::call`]. Fails with [`Fault::Cancelled`] if the call is cancelled.
-    pub fn call_within(
-        &self,
-        time: Duration,
-        cancel: &CancelToken,
-        records: &Records,
-        range: Range<usize>,
-    ) -> Result<Answer, Fault> {
-        self.call_with(&Stores::default(), time, cancel, records, range)
-    }
-
-    /// Like [`Self::call_within`], with state or a table. Changes of the state are undone unless the caller accepts them afterwards.
-    ///
-    /// # Errors
-    /// Like [`Self::call_within`].
     pub fn call_with(
         &self,
         stores: &Stores,

@@ -6,6 +6,7 @@ use crate::compiler::Compiler;
 use crate::connector::host::ConnectorHost;
 use crate::layout::Layout;
 use crate::logs::WaitingLines;
+use crate::runtime::Interruption;
 use crate::shortage::RunningCalls;
 use crate::ticker::{RunningGuard, Ticker};
 use millrace_model::{Clock, Random};
@@ -20,7 +21,7 @@ pub(crate) struct Host {
     pub clock: Arc<dyn Clock>,
     pub random: Arc<dyn Random>,
     pub budget: Arc<Budget>,
-    pub interrupt: Interrupt,
+    pub interrupt: Interruption,
     pub start_time: Duration,
     /// The name and version of the host, which guests get with their config.
     pub host: String,
@@ -34,13 +35,6 @@ pub(crate) struct Host {
     pub connector_memory: u64,
     /// `None` until a connector is loaded.
     pub connectors: Mutex<Option<Arc<ConnectorHost>>>,
-}
-
-/// How guests that run too long are stopped.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Interrupt {
-    Epochs,
-    Fuel { per_millisecond: u64 },
 }
 
 impl fmt::Debug for Host {

@@ -86,7 +86,7 @@ pub(crate) fn define_ours<T: AsMut<State> + 'static>(name: &str, instance: &mut 
     }
 }
 
-fn define_function<T: AsMut<State> + 'static, P, R>(
+pub(crate) fn define_function<T: AsMut<State> + 'static, P, R>(
     instance: &mut LinkerInstance<'_, T>,
     name: &str,
     function: impl Fn(&mut State, P) -> Result<R> + Send + Sync + 'static,

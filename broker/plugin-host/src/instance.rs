@@ -5,11 +5,12 @@ use crate::cancel::CancelToken;
 use crate::connector::granted::Granted;
 use crate::connector::store::ConnectorState;
 use crate::error::AttachError;
-use crate::host::{Host, Interrupt};
+use crate::host::Host;
 use crate::keyed::Stores;
 use crate::limits::AttachmentOptions;
 use crate::logs::LogRate;
 use crate::plugin::{Kind, Linked, Plugin};
+use crate::runtime::Interruption;
 use crate::state::{Mode, State};
 use std::fmt;
 use std::sync::Arc;
@@ -49,7 +50,7 @@ pub(crate) struct Instance {
     baseline: u64,
     /// Whether it has been called with records.
     pub(crate) is_used: bool,
-    interrupt: Interrupt,
+    interrupt: Interruption,
 }
 
 impl fmt::Debug for Instance {
@@ -163,7 +164,7 @@ fn start<T: Mode>(
     store.limiter(|state| &mut state.as_mut().memory);
     // The values that a guest passes to the host are in its memory, so they need not be larger than its memory limit.
     store.set_hostcall_fuel(usize::try_from(options.limits.memory).unwrap_or(usize::MAX));
-    if interrupt == Interrupt::Epochs {
+    if let Interruption::Epochs { .. } = interrupt {
         store.epoch_deadline_callback(|mut store: StoreContextMut<'_, T>| {
             store.data_mut().as_mut().tick()?;
             Ok(UpdateDeadline::Continue(1))
@@ -209,7 +210,7 @@ fn start<T: Mode>(
 #[inline]
 fn call<T: Mode>(
     store: &mut Store<T>,
-    (kind, func, interrupt): (Kind, Func, Interrupt),
+    (kind, func, interrupt): (Kind, Func, Interruption),
     batch: BatchArgument<'_>,
     setting: (Duration, CancelToken, Stores),
 ) -> Result<Answer, Fault> {
@@ -243,13 +244,13 @@ fn call<T: Mode>(
 }
 
 /// Sets the time limit of the next call.
-fn arm<T: Mode>(store: &mut Store<T>, interrupt: Interrupt) {
+fn arm<T: Mode>(store: &mut Store<T>, interrupt: Interruption) {
     let state = store.data_mut().as_mut();
     (state.began, state.last_error) = (None, None);
     let microseconds = u64::try_from(state.time.as_micros()).unwrap_or(u64::MAX);
     match interrupt {
-        Interrupt::Epochs => store.set_epoch_deadline(1),
-        Interrupt::Fuel { per_millisecond } => {
+        Interruption::Epochs { .. } => store.set_epoch_deadline(1),
+        Interruption::Fuel { per_millisecond } => {
             if let Err(error) = store.set_fuel(microseconds.saturating_mul(per_millisecond) / 1000) {
                 tracing::error!(%error, "the fuel of a plugin's call cannot be set");
             }

@@ -9,7 +9,7 @@ use crate::compiler::{self, Compiler, too_many_parts};
 use crate::connector::granted::Granted;
 use crate::connector::{ConnectorInstance, ConnectorOptions, Failure, Grants};
 use crate::error::{AttachError, LoadError, RuntimeError};
-use crate::host::{Host, Interrupt};
+use crate::host::Host;
 use crate::interfaces::Interfaces;
 use crate::layout::Layout;
 use crate::limits::{AttachmentOptions, MOST_CORE_INSTANCES, MOST_MEMORIES, MOST_TABLES};
@@ -101,11 +101,11 @@ impl Runtime {
                 Some(opened.map_err(|error| RuntimeError::Cache { dir: dir.clone(), error })?)
             }
         };
-        let (interrupt, ticker) = match options.interruption {
+        let ticker = match options.interruption {
             Interruption::Epochs { tick } => {
-                (Interrupt::Epochs, Some(Ticker::start(&engine, [tick, tick / 4]).map_err(RuntimeError::Ticker)?))
+                Some(Ticker::start(&engine, [tick, tick / 4]).map_err(RuntimeError::Ticker)?)
             }
-            Interruption::Fuel { per_millisecond } => (Interrupt::Fuel { per_millisecond }, None),
+            Interruption::Fuel { .. } => None,
         };
         Ok(Self(Arc::new(Host {
             engine,
@@ -113,7 +113,7 @@ impl Runtime {
             clock,
             random,
             budget: Arc::new(Budget::new(options.memory)),
-            interrupt,
+            interrupt: options.interruption,
             start_time: options.start_time,
             host: concat!("millrace ", env!("CARGO_PKG_VERSION")).to_owned(),
             component_bytes: options.component_bytes,

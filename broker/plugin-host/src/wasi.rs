@@ -5,6 +5,7 @@
 //! All resources have the host type `()`, and the representation of an output stream is its number. So resources that several interfaces
 //! share need no definition.
 
+use crate::imports::define_function;
 use crate::state::{Output, State};
 use wasmtime::component::{ComponentType, Lift, LinkerInstance, Lower, Resource};
 use wasmtime::{Result, StoreContextMut, bail};
@@ -53,33 +54,26 @@ pub(crate) fn define(interface: &str, instance: &mut LinkerInstance<'_, State>) 
     match interface {
         "wasi:random/random" | "wasi:random/insecure" => {
             let prefix = if interface.ends_with("insecure") { "insecure-" } else { "" };
-            instance.func_wrap(&format!("get-{prefix}random-u64"), |store: StoreContextMut<'_, State>, ()| {
-                Ok((store.data().random()?.u64(),))
-            })?;
-            instance.func_wrap(
-                &format!("get-{prefix}random-bytes"),
-                |store: StoreContextMut<'_, State>, (len,): (u64,)| {
-                    let mut bytes = vec![0; usize::try_from(len.min(RANDOM))?];
-                    store.data().random()?.fill(&mut bytes);
-                    Ok((bytes,))
-                },
-            )
+            define_function(instance, &format!("get-{prefix}random-u64"), |host, ()| Ok((host.random()?.u64(),)))?;
+            define_function(instance, &format!("get-{prefix}random-bytes"), |host, (len,): (u64,)| {
+                let mut bytes = vec![0; usize::try_from(len.min(RANDOM))?];
+                host.random()?.fill(&mut bytes);
+                Ok((bytes,))
+            })
         }
-        "wasi:random/insecure-seed" => instance.func_wrap("insecure-seed", |store: StoreContextMut<'_, State>, ()| {
+        "wasi:random/insecure-seed" => define_function(instance, "insecure-seed", |host, ()| {
             // Hash tables ask for it. WASI allows a fixed value here, and forbids its use for cryptography.
-            Ok((store.data().random().map_or((0, 0), |random| (random.u64(), random.u64())),))
+            Ok((host.random().map_or((0, 0), |random| (random.u64(), random.u64())),))
         }),
         "wasi:clocks/wall-clock" => {
-            instance.func_wrap("now", |store: StoreContextMut<'_, State>, ()| {
-                let now = u64::try_from(store.data().clock()?.now().get()).unwrap_or(0);
+            define_function(instance, "now", |host, ()| {
+                let now = u64::try_from(host.clock()?.now().get()).unwrap_or(0);
                 Ok((DateTime { seconds: now / 1000, nanoseconds: (now % 1000) as u32 * 1_000_000 },))
             })?;
             instance.func_wrap("resolution", |_, ()| Ok((DateTime { seconds: 0, nanoseconds: 1_000_000 },)))
         }
         "wasi:clocks/monotonic-clock" => {
-            instance.func_wrap("now", |store: StoreContextMut<'_, State>, ()| {
-                Ok((store.data().clock()?.monotonic_ns(),))
-            })?;
+            define_function(instance, "now", |host, ()| Ok((host.clock()?.monotonic_ns(),)))?;
             instance.func_wrap("resolution", |_, ()| Ok((1_u64,)))
         }
         "wasi:cli/environment" => {
