@@ -177,11 +177,6 @@ impl ApiKey {
         version >= self.flexible_from()
     }
 
-    /// Returns the version of the request header: 2 has tagged fields, 1 has none.
-    pub const fn request_header_version(self, version: i16) -> i16 {
-        if self.is_flexible(version) { 2 } else { 1 }
-    }
-
     /// Returns the version of the response header. ApiVersions always has the old one, because a client reads its response
     /// before it knows which versions the broker supports (KIP-511).
     pub const fn response_header_version(self, version: i16) -> i16 {
@@ -219,7 +214,7 @@ mod tests {
             let Ok(theirs) = Theirs::try_from(key.code()) else { continue };
             for version in key.understood().min..=key.understood().max {
                 let why = format!("{key} v{version}");
-                assert_eq!(key.request_header_version(version), theirs.request_header_version(version), "{why}");
+                assert_eq!(key.is_flexible(version), theirs.request_header_version(version) == 2, "{why}");
                 assert_eq!(key.response_header_version(version), theirs.response_header_version(version), "{why}");
             }
         }

@@ -198,11 +198,6 @@ impl<F> FetchResponse<F> {
         put_no_tags(&mut self.out, self.flexible);
     }
 
-    /// Returns the number of bytes in file regions so far.
-    pub const fn elsewhere(&self) -> u64 {
-        self.elsewhere
-    }
-
     /// Ends the response. `endpoints` are the addresses of the current leaders in it.
     pub fn finish(mut self, endpoints: &[Endpoint<'_>]) -> Pieces<F> {
         if self.version >= 16 && !endpoints.is_empty() {

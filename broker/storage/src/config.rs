@@ -45,12 +45,6 @@ pub struct LogConfig {
     pub retention_ms: Option<i64>,
     /// `retention.bytes`; `None` means no limit.
     pub retention_bytes: Option<u64>,
-    /// `flush.messages`: the largest number of unsynced records. The partition enforces it.
-    pub flush_messages: i64,
-    /// `flush.ms`: how long records can be unsynced. The partition enforces it.
-    pub flush_ms: i64,
-    /// `max.message.bytes`: the largest batch that a producer can send. The partition enforces it.
-    pub max_message_bytes: u32,
     /// `cleanup.policy`.
     pub cleanup: Cleanup,
     /// The configs of log compaction, if it is enabled.
@@ -74,9 +68,6 @@ impl Default for LogConfig {
             index_interval_bytes: 4096,
             retention_ms: Some(604_800_000),
             retention_bytes: None,
-            flush_messages: i64::MAX,
-            flush_ms: i64::MAX,
-            max_message_bytes: 1_048_588,
             cleanup: Cleanup { delete: true, compact: false },
             compaction: Compaction::default(),
             preallocate: false,

@@ -50,6 +50,10 @@ impl Shared {
     pub(crate) fn failed(&self) -> StorageError {
         StorageError::Failed { path: self.dir.path() }
     }
+
+    pub(crate) fn check_not_failed(&self) -> Result<(), StorageError> {
+        if self.failed.load(Ordering::Acquire) { Err(self.failed()) } else { Ok(()) }
+    }
 }
 
 /// A range of a segment's log file, ready for sendfile. The slice keeps the file open.

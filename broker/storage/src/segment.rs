@@ -57,6 +57,17 @@ impl Dir {
     pub(crate) fn file(&self, base: Offset, extension: &str) -> PathBuf {
         lock(&self.path).join(format!("{:020}.{extension}", base.get()))
     }
+
+    /// Syncs the names of the files.
+    pub(crate) fn sync(&self) -> Result<(), StorageError> {
+        let path = self.path();
+        self.disk.sync_dir(&path).map_err(StorageError::io("sync", path))
+    }
+
+    /// Removes a file if it exists.
+    pub(crate) fn remove(&self, path: PathBuf) -> Result<(), StorageError> {
+        self.disk.remove_file(&path).or_else(crate::io::ignore_missing).map_err(StorageError::io("remove", path))
+    }
 }
 
 /// Locks a mutex. Ignores poisoning, because its data is always consistent.

@@ -16,7 +16,6 @@ use millrace_model::record::Records;
 use millrace_model::{Offset, Timestamp};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 /// A round of log compaction on one log.
 #[derive(Debug)]
@@ -105,9 +104,7 @@ impl Round {
     pub fn step(&mut self, bytes: u64) -> Result<CleanerStep, StorageError> {
         let until = self.stats.bytes_read.saturating_add(bytes.max(1));
         loop {
-            if self.shared.failed.load(Ordering::Acquire) {
-                return Err(self.shared.failed());
-            }
+            self.shared.check_not_failed()?;
             let event = match std::mem::replace(&mut self.phase, Phase::Over) {
                 Phase::Index { next: usize::MAX, .. } => self.begin()?,
                 Phase::Index { next, batches, transactions } => self.index(next, batches, transactions, until)?,
@@ -247,8 +244,7 @@ impl Round {
                 Some(sources) => self.begin_group(sources)?,
                 None => {
                     // The renamed files must be durable before the caller writes the offset to the checkpoint.
-                    let dir = &self.shared.dir;
-                    dir.disk.sync_dir(&dir.path()).map_err(StorageError::io("sync", dir.path()))?;
+                    self.shared.dir.sync()?;
                     return Ok(Some(CleanerStep::Done(self.map.latest().next())));
                 }
             },

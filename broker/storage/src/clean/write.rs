@@ -11,10 +11,10 @@
 
 use crate::StorageError;
 use crate::index::IndexBuilder;
-use crate::io::{DiskFile, Open, with_suffix};
+use crate::io::{DiskFile, Open, ignore_missing, with_suffix};
 use crate::segment::{Dir, Segment};
 use millrace_model::{BatchHeader, Offset};
-use std::io::{self, IoSlice};
+use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -124,8 +124,7 @@ impl Output {
             disk.rename(&from, &self.path(extension, SWAP)).map_err(StorageError::io("rename", from))?;
         }
         // From here on the swap will be completed, even after a crash.
-        let dir = &self.dir.path();
-        disk.sync_dir(dir).map_err(StorageError::io("sync", dir))
+        self.dir.sync()
     }
 
     fn has_transactions(&self, source: &Segment) -> bool {
@@ -150,11 +149,8 @@ impl Output {
 pub(crate) fn remove(dir: &Dir, base: Offset, suffix: &str) {
     for extension in EXTENSIONS.iter().rev() {
         let path = with_suffix(&dir.file(base, extension), suffix);
-        match dir.disk.remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(path = %path.display(), %error, "a temporary file cannot be removed");
-            }
-            _ => {}
+        if let Err(error) = dir.disk.remove_file(&path).or_else(ignore_missing) {
+            tracing::warn!(path = %path.display(), %error, "a temporary file cannot be removed");
         }
     }
 }

@@ -100,6 +100,7 @@ struct Inode {
 
 type Tree = BTreeMap<PathBuf, Node>;
 
+#[derive(Default)]
 struct State {
     random: u64,
     tree: Tree,
@@ -125,25 +126,7 @@ impl SimDisk {
     /// Creates a file system with an empty root directory.
     pub fn new(seed: u64) -> Self {
         let root = Tree::from([(PathBuf::from("/"), Node::Dir)]);
-        let state = State {
-            random: seed,
-            tree: root.clone(),
-            synced_tree: root,
-            journal: Vec::new(),
-            inodes: BTreeMap::new(),
-            next_inode: 0,
-            operations: 0,
-            hook: None,
-            crashed: false,
-            capacity: None,
-            locks: BTreeSet::new(),
-            boot: 0,
-            generation: 0,
-            now_ms: 0,
-            cold: BTreeSet::new(),
-            waits: 0,
-            damage: Damage::default(),
-        };
+        let state = State { random: seed, tree: root.clone(), synced_tree: root, ..State::default() };
         Self { state: Arc::new(Mutex::new(state)), generation: 0 }
     }
 

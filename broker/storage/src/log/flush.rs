@@ -34,11 +34,6 @@ pub struct FlushTask {
 }
 
 impl FlushTask {
-    /// Returns the offset up to which the log will be synced.
-    pub const fn upto(&self) -> Offset {
-        self.upto
-    }
-
     /// Syncs. Pass the returned offset to [`Log::flushed`]. After a failed sync the log rejects writes, because the
     /// kernel drops pages that it could not write, and a second sync would succeed without them. If the disk was only full, or the process
     /// had no free file descriptor, nothing is lost: call [`Log::not_flushed`], and flush again later.
@@ -75,8 +70,7 @@ impl FlushTask {
             CHECKPOINTS.iter().try_for_each(|name| sync_file(disk, &self.shared.dir.path().join(name)))?;
         }
         if self.dir {
-            let path = &self.shared.dir.path();
-            disk.sync_dir(path).map_err(StorageError::io("sync", path))?;
+            self.shared.dir.sync()?;
         }
         Ok(())
     }
@@ -117,10 +111,10 @@ impl ClosedLog {
     /// # Errors
     /// If the disk fails.
     pub fn sync(self) -> Result<Offset, StorageError> {
-        let (disk, dir) = (&*self.shared.dir.disk, &self.shared.dir.path());
-        self.unsynced.iter().try_for_each(|path| sync_file(disk, path))?;
+        let dir = &self.shared.dir;
+        self.unsynced.iter().try_for_each(|path| sync_file(&*dir.disk, path))?;
         if self.dir_unsynced {
-            disk.sync_dir(dir).map_err(StorageError::io("sync", dir))?;
+            dir.sync()?;
         }
         Ok(self.end)
     }
@@ -183,11 +177,6 @@ impl Log {
         self.recovery_point
     }
 
-    /// Returns the number of records that are not synced.
-    pub fn unflushed(&self) -> i64 {
-        self.end.since(self.recovery_point)
-    }
-
     /// Closes and syncs the log. Returns the recovery point.
     ///
     /// # Errors
@@ -203,9 +192,7 @@ impl Log {
     /// # Errors
     /// If the disk fails.
     pub fn close_without_sync(mut self) -> Result<ClosedLog, StorageError> {
-        if self.shared.failed.load(Ordering::Acquire) {
-            return Err(self.shared.failed());
-        }
+        self.shared.check_not_failed()?;
         self.write_index()?;
         let cut = self.give_back()?;
         if self.end > self.start_offset() || self.checkpoints_changed {
@@ -293,12 +280,8 @@ impl Log {
         let dir = Arc::clone(&self.shared.dir);
         while let Some(at) = self.snapshots.iter().position(|offset| stale(*offset)) {
             let path = self.snapshots.get(at).map(|offset| dir.file(*offset, "snapshot")).unwrap_or_default();
-            match dir.disk.remove_file(&path) {
-                Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                    return Err(StorageError::io("remove", path)(error));
-                }
-                _ => self.snapshots.remove(at),
-            };
+            dir.remove(path)?;
+            self.snapshots.remove(at);
         }
         Ok(())
     }

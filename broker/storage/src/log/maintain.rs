@@ -3,12 +3,11 @@
 use super::{Active, Log};
 use crate::StorageError;
 use crate::generations::Generations;
-use crate::io::Disk;
+use crate::io::{Disk, ignore_missing};
 use crate::retention::{Candidate, choose};
 use crate::segment::{Access, Dir, Kind, Segment};
 use crate::tail::Border;
 use millrace_model::{LeaderEpoch, Offset, Timestamp};
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -39,20 +38,14 @@ impl Retained {
     /// If the disk fails. The next start then finds the files that are left, and retention removes them again.
     pub fn rename_files(&self) -> Result<Vec<PathBuf>, StorageError> {
         if self.sync_first {
-            self.dir.disk.sync_dir(&self.dir.path()).map_err(StorageError::io("sync", self.dir.path()))?;
+            self.dir.sync()?;
         }
         let mut renamed = Vec::new();
         for segment in &self.expired {
             renamed.extend(segment.retire()?);
         }
         for offset in &self.snapshots {
-            let path = self.dir.file(*offset, "snapshot");
-            match self.dir.disk.remove_file(&path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(StorageError::io("remove", path)(error));
-                }
-                _ => {}
-            }
+            self.dir.remove(self.dir.file(*offset, "snapshot"))?;
         }
         Ok(renamed)
     }
@@ -102,11 +95,8 @@ impl DeletedFiles {
     /// Removes the files. The next start removes those for which it fails.
     pub fn remove(self) {
         for path in self.paths {
-            match self.disk.remove_file(&path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    tracing::warn!(path = %path.display(), %error, "a deleted file cannot be removed; the next start tries again");
-                }
-                _ => {}
+            if let Err(error) = self.disk.remove_file(&path).or_else(ignore_missing) {
+                tracing::warn!(path = %path.display(), %error, "a deleted file cannot be removed; the next start tries again");
             }
         }
     }
@@ -202,11 +192,6 @@ impl Log {
         self.unsynced.retain(|segment| segment.base >= first);
     }
 
-    pub(super) fn sync_names(&self) -> Result<(), StorageError> {
-        let path = &self.shared.dir.path();
-        self.shared.dir.disk.sync_dir(path).map_err(StorageError::io("sync", path))
-    }
-
     /// Renames the files of segments to `.deleted`. [`Log::sweep`] returns them later.
     pub(super) fn remove_segments(&mut self, going: &[Arc<Segment>], now: Timestamp) -> Result<(), StorageError> {
         let due = now.plus_ms(self.config.file_delete_delay_ms);
@@ -298,7 +283,7 @@ impl Log {
         }
         if keep < segments.len() {
             // A power loss must not restore them.
-            self.sync_names()?;
+            self.shared.dir.sync()?;
         }
         let base = target.base;
         target.stop_mapping();

@@ -292,9 +292,7 @@ impl Log {
         if batches.is_empty() {
             return Err(BatchError::Short { have: 0, need: millrace_model::batch::HEADER_LEN }.into());
         }
-        if self.shared.failed.load(Ordering::Acquire) {
-            return Err(self.shared.failed());
-        }
+        self.shared.check_not_failed()?;
         let segment_bytes = self.config.segment_bytes.into();
         if batches.len() > 1 && (bytes > segment_bytes || last_offset.since(base_offset) > i32::MAX.into()) {
             return Err(StorageError::TooLarge { bytes, segment_bytes });

@@ -311,16 +311,11 @@ impl Log {
                     let path = later.path(Kind::Log);
                     tracing::warn!(path = %path.display(), "a segment does not continue the one before it and is removed");
                     for kind in Kind::ALL.into_iter().chain([Kind::Aborted]) {
-                        match disk.remove_file(&later.path(kind)) {
-                            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                                return Err(StorageError::io("remove", later.path(kind))(error));
-                            }
-                            _ => {}
-                        }
+                        self.shared.dir.remove(later.path(kind))?;
                     }
                 }
                 if next.is_some() {
-                    self.sync_names()?;
+                    self.shared.dir.sync()?;
                 }
                 let unsealed = Segment::new(Arc::clone(&self.shared.dir), segment.base, scanned.size, false);
                 if let Some(last) = segments.last_mut() {

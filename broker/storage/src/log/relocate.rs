@@ -125,9 +125,7 @@ impl Log {
         to: PathBuf,
         commit: impl FnOnce() -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        if self.shared.failed.load(Ordering::Acquire) {
-            return Err(self.shared.failed());
-        }
+        self.shared.check_not_failed()?;
         self.give_back()?;
         copy.complete()?;
         let (disk, parent) = (&self.shared.dir.disk, to.parent().unwrap_or(&to));

@@ -6,12 +6,11 @@
 use super::Log;
 use crate::StorageError;
 use crate::clean::{CleanOptions, Cleanable, Cleaned, EXTENSIONS, Round, SWAP, remove};
-use crate::io::{Open, with_suffix};
+use crate::io::{Open, ignore_missing, with_suffix};
 use crate::segment::Dir;
 use crate::tail::Border;
 use crate::walk::{SCAN, Walk, WalkStep};
 use millrace_model::{Offset, Timestamp};
-use std::io;
 use std::sync::Arc;
 
 impl Log {
@@ -56,12 +55,7 @@ fn put_in_place(dir: &Dir, base: Offset) -> Result<(), StorageError> {
     for extension in EXTENSIONS {
         let path = dir.file(base, extension);
         let swap = with_suffix(&path, SWAP);
-        match dir.disk.rename(&swap, &path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(StorageError::io("rename", swap)(error));
-            }
-            _ => {}
-        }
+        dir.disk.rename(&swap, &path).or_else(ignore_missing).map_err(StorageError::io("rename", swap))?;
     }
     Ok(())
 }
@@ -74,20 +68,14 @@ pub(super) fn finish(dir: &Dir, swaps: &[Offset], segments: &[Offset]) -> Result
         tracing::info!(path = %dir.path().display(), %base, %end, "a rewritten segment replaces the old ones");
         for &covered in segments.iter().filter(|other| **other > base && **other < end) {
             for extension in EXTENSIONS {
-                let path = dir.file(covered, extension);
-                match dir.disk.remove_file(&path) {
-                    Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                        return Err(StorageError::io("remove", path)(error));
-                    }
-                    _ => {}
-                }
+                dir.remove(dir.file(covered, extension))?;
             }
         }
         // A power loss must not restore the replaced segments.
-        dir.disk.sync_dir(&dir.path()).map_err(StorageError::io("sync", dir.path()))?;
+        dir.sync()?;
         put_in_place(dir, base)?;
     }
-    dir.disk.sync_dir(&dir.path()).map_err(StorageError::io("sync", dir.path()))
+    dir.sync()
 }
 
 /// Returns the end offset of a cleaned segment, which is that of its last batch.
