@@ -12,6 +12,7 @@ pub mod control;
 mod ids;
 pub mod legacy;
 mod log_limiter;
+mod mutex;
 mod partitioner;
 pub mod record;
 pub mod rewrite;
@@ -26,5 +27,6 @@ pub use ids::{
     LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicId, TopicPartition,
 };
 pub use log_limiter::LogLimiter;
+pub use mutex::lock;
 pub use partitioner::partition_of_key;
 pub use seams::{Clock, Offload, Random, SystemClock, SystemRandom};

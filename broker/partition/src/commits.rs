@@ -1,9 +1,9 @@
 //! Appends that wait until the high watermark has passed them, ordered by offset.
 
-use millrace_model::Offset;
+use millrace_model::{Offset, lock};
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
 /// The number of waits after which those of disconnected clients are removed.
@@ -33,10 +33,6 @@ impl Default for Commits {
 }
 
 impl Commits {
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn publish(&self, waiting: &Waiting) {
         let least = waiting.by_offset.keys().next().map_or(i64::MAX, |(upto, _)| upto.get());
         self.least.store(least, Ordering::SeqCst);
@@ -46,7 +42,7 @@ impl Commits {
     /// The caller must check the high watermark and the leadership once more after this.
     pub(super) fn wait(&self, upto: Offset) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
-        let mut waiting = self.lock();
+        let mut waiting = lock(&self.waiting);
         if waiting.is_closed {
             return receiver;
         }
@@ -65,7 +61,7 @@ impl Commits {
         if self.least.load(Ordering::SeqCst) > high_watermark.get() {
             return;
         }
-        let mut waiting = self.lock();
+        let mut waiting = lock(&self.waiting);
         let later = waiting.by_offset.split_off(&(high_watermark.next(), 0));
         let reached = std::mem::replace(&mut waiting.by_offset, later);
         self.publish(&waiting);
@@ -78,14 +74,14 @@ impl Commits {
 
     /// Ends all waits, because the leadership has ended.
     pub(super) fn abandon(&self) {
-        let mut waiting = self.lock();
+        let mut waiting = lock(&self.waiting);
         waiting.by_offset.clear();
         self.publish(&waiting);
     }
 
     /// Ends all waits. Later ones end immediately.
     pub(super) fn close(&self) {
-        self.lock().is_closed = true;
+        lock(&self.waiting).is_closed = true;
         self.abandon();
     }
 }
@@ -122,6 +118,6 @@ mod tests {
         for _ in 0..2 * CLEAN_EVERY + 1 {
             drop(commits.wait(Offset::new(7)));
         }
-        assert!(commits.lock().by_offset.len() <= 2);
+        assert!(lock(&commits.waiting).by_offset.len() <= 2);
     }
 }

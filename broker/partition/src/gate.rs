@@ -11,11 +11,11 @@
 //! node leads the partition: a producer may know of a new leader before that node does. A truncated batch counts as
 //! refused. A batch is awaited for [`AWAITED_MS`]; its entry is removed after `producer.id.expiration.ms`.
 
-use millrace_model::{ProducerEpoch, ProducerId, Timestamp};
+use millrace_model::{ProducerEpoch, ProducerId, Timestamp, lock};
 use millrace_storage::ProducerFacts;
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Identifies a request for verification. Kafka calls it a verification guard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,13 +60,9 @@ pub(super) struct Gate {
 }
 
 impl Gate {
-    fn entries(&self) -> MutexGuard<'_, Entries> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Replaces the transactions by the open ones in the log, when a leadership begins.
     pub(super) fn begin(&self, producers: impl Iterator<Item = ProducerFacts>) {
-        let mut entries = self.entries();
+        let mut entries = lock(&self.entries);
         let (mut open, mut postponed) = (BTreeMap::new(), std::mem::take(&mut entries.postponed));
         for ProducerFacts { id, epoch, last_sequence, transaction_start, .. } in producers {
             if transaction_start.is_some() {
@@ -84,7 +80,7 @@ impl Gate {
 
     /// Removes the producers that have been inactive for `after_ms`.
     pub(super) fn expire(&self, now: Timestamp, after_ms: i64) {
-        let mut entries = self.entries();
+        let mut entries = lock(&self.entries);
         entries.asked.retain(|_, (.., asked)| now.since(*asked) < after_ms);
         entries.postponed.retain(|_, (.., refused)| now.since(*refused) < after_ms);
         self.has_postponed.store(!entries.postponed.is_empty(), Ordering::Release);
@@ -92,7 +88,7 @@ impl Gate {
 
     /// Returns whether a batch of this producer has to be verified, and with which guard.
     pub(super) fn admission(&self, id: ProducerId, epoch: ProducerEpoch, now: Timestamp) -> Admission {
-        let mut entries = self.entries();
+        let mut entries = lock(&self.entries);
         if entries.open.get(&id) == Some(&epoch) {
             return Admission::Open;
         }
@@ -110,7 +106,7 @@ impl Gate {
 
     /// Invalidates a guard, because the transaction was not verified.
     pub(super) fn abandon(&self, id: ProducerId, guard: Guard) {
-        let mut entries = self.entries();
+        let mut entries = lock(&self.entries);
         if entries.asked.get(&id).is_some_and(|(_, known, _)| *known == guard) {
             entries.asked.remove(&id);
         }
@@ -118,7 +114,7 @@ impl Gate {
 
     /// Records that the producer will send the batch with this sequence again.
     pub(super) fn expect_again(&self, id: ProducerId, epoch: ProducerEpoch, sequence: i32, now: Timestamp) {
-        let mut entries = self.entries();
+        let mut entries = lock(&self.entries);
         self.has_postponed.store(true, Ordering::Release);
         let (known, lowest, refused) = entries.postponed.entry(id).or_insert((epoch, sequence, now));
         if *known < epoch || *known == epoch && sequence < *lowest || now.since(*refused) >= AWAITED_MS {
@@ -135,13 +131,13 @@ impl Gate {
         if !self.has_postponed() {
             return None;
         }
-        let (known, lowest, refused) = *self.entries().postponed.get(&id)?;
+        let (known, lowest, refused) = *lock(&self.entries).postponed.get(&id)?;
         (known == epoch && now.since(refused) < AWAITED_MS).then_some(lowest)
     }
 
     /// Awaits no batch any more, because the log has skipped records that may contain them.
     pub(super) fn forget_postponed(&self) {
-        self.entries().postponed.clear();
+        lock(&self.entries).postponed.clear();
     }
 
     /// Returns true if any producer may have to send a batch again.
@@ -152,7 +148,7 @@ impl Gate {
     /// Records that a batch of the producer was appended. From now on the log knows the next sequence.
     pub(super) fn appended(&self, id: ProducerId) {
         if self.has_postponed() {
-            let mut entries = self.entries();
+            let mut entries = lock(&self.entries);
             entries.postponed.remove(&id);
             self.has_postponed.store(!entries.postponed.is_empty(), Ordering::Release);
         }
@@ -160,7 +156,7 @@ impl Gate {
 
     /// Returns true if a batch may be appended: its transaction is open, or was verified with this guard.
     pub(super) fn admits(&self, id: ProducerId, epoch: ProducerEpoch, guard: Option<Guard>) -> bool {
-        let entries = self.entries();
+        let entries = lock(&self.entries);
         let agreed =
             || entries.asked.get(&id).is_some_and(|(asked, known, _)| *asked == epoch && Some(*known) == guard);
         entries.open.get(&id) == Some(&epoch) || agreed()
@@ -168,12 +164,12 @@ impl Gate {
 
     /// Returns true if a new leadership has begun since the guard was taken.
     pub(super) fn is_former(&self, guard: Guard) -> bool {
-        guard.0 <= self.entries().former_guards
+        guard.0 <= lock(&self.entries).former_guards
     }
 
     /// Records that the transaction is open.
     pub(super) fn opened(&self, id: ProducerId, epoch: ProducerEpoch) {
-        let mut entries = self.entries();
+        let mut entries = lock(&self.entries);
         if entries.open.insert(id, epoch) != Some(epoch) {
             entries.asked.remove(&id);
             entries.postponed.remove(&id);
@@ -183,7 +179,7 @@ impl Gate {
     /// Records that the transaction has ended, and invalidates its guard. The epoch of a `strict` marker is that of the
     /// producer's next transaction, so a guard with this epoch stays valid.
     pub(super) fn ended(&self, id: ProducerId, epoch: ProducerEpoch, strict: bool) {
-        let mut entries = self.entries();
+        let mut entries = lock(&self.entries);
         entries.open.remove(&id);
         entries.postponed.remove(&id);
         if entries.asked.get(&id).is_some_and(|(asked, ..)| *asked < epoch || !strict) {
@@ -241,7 +237,7 @@ mod tests {
         for id in 0..20_000 {
             gate.expect_again(ProducerId::new(id), EPOCH, 0, NOW);
         }
-        assert!(gate.entries().postponed.len() <= MOST_POSTPONED);
+        assert!(lock(&gate.entries).postponed.len() <= MOST_POSTPONED);
     }
 
     #[test]
@@ -270,7 +266,7 @@ mod tests {
         gate.expect_again(ID, EPOCH, 5, NOW.plus_ms(50));
         gate.expire(NOW.plus_ms(100), 100);
         assert_eq!([early, ID].map(|id| gate.postponed(id, EPOCH, NOW)), [None, Some(3)]);
-        assert!(gate.entries().asked.is_empty());
+        assert!(lock(&gate.entries).asked.is_empty());
         gate.expire(NOW.plus_ms(150), 100);
         assert!(!gate.has_postponed());
     }
@@ -290,7 +286,7 @@ mod tests {
         let Admission::Verify(guard) = gate.admission(ID, EPOCH, NOW) else { panic!() };
         assert_eq!(gate.admission(ID, EPOCH, NOW), Admission::Verify(guard), "a second batch shares the question");
         gate.abandon(ID, guard);
-        assert!(gate.entries().asked.is_empty());
+        assert!(lock(&gate.entries).asked.is_empty());
         gate.opened(ID, EPOCH);
         gate.abandon(ID, guard);
         assert!(gate.admits(ID, EPOCH, None));

@@ -1,9 +1,9 @@
 //! The leadership of this node for a partition.
 
 use millrace_metadata::{Assignment, Leadership};
-use millrace_model::Offset;
+use millrace_model::{Offset, lock};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -29,7 +29,7 @@ impl CurrentLeadership {
     /// Applies an assignment. `end` is the end of the log.
     pub(super) fn assign(&self, assignment: &Assignment, end: Offset) {
         let now = self.created.elapsed();
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = lock(&self.state);
         *state = Leadership::assigned(state.take(), assignment, end, now);
         self.start.store(state.as_ref().map_or(0, |leadership| leadership.start().get()), Ordering::SeqCst);
     }
@@ -42,7 +42,7 @@ impl CurrentLeadership {
     /// Calls `act` with the leadership and the current time. Returns `None` if this node does not lead the partition.
     pub(super) fn with<T>(&self, act: impl FnOnce(&mut Leadership, Duration) -> T) -> Option<T> {
         let now = self.created.elapsed();
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = lock(&self.state);
         state.as_mut().map(|leadership| act(leadership, now))
     }
 }

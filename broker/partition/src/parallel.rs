@@ -1,8 +1,8 @@
 //! Runs blocking jobs on several threads.
 
-use millrace_model::Offload;
+use millrace_model::{Offload, lock};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// Calls `work` with each item, on up to `jobs` threads that may block. The results have no particular order. If a call
 /// panics, its result is missing.
@@ -16,7 +16,7 @@ pub(super) async fn in_parallel<T: Send + 'static, R: Send + 'static>(
     let (items, work) = (Arc::new(Mutex::new(items.into_iter())), Arc::new(work));
     let job = || {
         let (items, work) = (Arc::clone(&items), Arc::clone(&work));
-        let next = move || items.lock().unwrap_or_else(PoisonError::into_inner).next();
+        let next = move || lock(&items).next();
         let one = move |item| catch_unwind(AssertUnwindSafe(|| work(item))).ok();
         offload.call(move || std::iter::from_fn(next).filter_map(one).collect::<Vec<_>>())
     };

@@ -13,11 +13,11 @@ use super::waiters::Waiter;
 use super::writer::must_flush;
 use bytes::Bytes;
 use millrace_metadata::{AlterPartition, BrokerEpoch, FollowerFetch, Image, Role};
-use millrace_model::{Batch, LeaderEpoch, NodeId, Offset, TopicPartition};
+use millrace_model::{Batch, LeaderEpoch, NodeId, Offset, TopicPartition, lock};
 use millrace_storage::data_dir::Checkpoint;
 use millrace_storage::{Log, StorageError};
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::Notify;
@@ -31,7 +31,7 @@ pub struct JoinRequests {
 
 impl JoinRequests {
     fn add(&self, partition: TopicPartition) {
-        self.partitions.lock().unwrap_or_else(PoisonError::into_inner).insert(partition);
+        lock(&self.partitions).insert(partition);
         self.added.notify_one();
     }
 
@@ -39,7 +39,7 @@ impl JoinRequests {
     pub async fn take(&self) -> BTreeSet<TopicPartition> {
         loop {
             let added = self.added.notified();
-            let partitions = std::mem::take(&mut *self.partitions.lock().unwrap_or_else(PoisonError::into_inner));
+            let partitions = std::mem::take(&mut *lock(&self.partitions));
             if !partitions.is_empty() {
                 return partitions;
             }

@@ -13,13 +13,13 @@ use super::waiters::Waiters;
 use arc_swap::ArcSwap;
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_metadata::Assignment;
-use millrace_model::{LeaderEpoch, LogLimiter, Offset, Timestamp, TopicPartition};
+use millrace_model::{LeaderEpoch, LogLimiter, Offset, Timestamp, TopicPartition, lock};
 use millrace_storage::data_dir::DirIndex;
 use millrace_storage::{Log, LogReader};
 use std::fmt;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The sender of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -240,7 +240,7 @@ impl PartitionState {
     }
 
     pub(super) fn location(&self) -> MutexGuard<'_, Location> {
-        self.location.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.location)
     }
 
     /// Lets the data directory of the log be examined.
@@ -298,7 +298,7 @@ impl PartitionState {
 
     /// Locks the tail. Until the guard is dropped, only the caller changes the high watermark and the last stable offset.
     pub(super) fn tail(&self) -> MutexGuard<'_, LogTail> {
-        self.tail.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.tail)
     }
 
     /// Locks the tail after a change of the log.

@@ -3,8 +3,8 @@
 //! Replicas that are in sync copy new records only. They are never limited, because that would hold back producers.
 
 use super::PartitionHandle;
-use millrace_model::NodeId;
-use std::sync::{Mutex, PoisonError};
+use millrace_model::{NodeId, lock};
+use std::sync::Mutex;
 use tokio::time::Instant;
 
 /// The rate of all copies in one direction.
@@ -19,7 +19,7 @@ impl Throttle {
     /// Counts bytes. Returns true if the copies exceed the rate. A change of the rate applies at once to the bytes that were copied before.
     pub fn exceeds(&self, bytes: usize, bytes_per_second: u64) -> bool {
         let now = Instant::now();
-        let mut excess = self.excess.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut excess = lock(&self.excess);
         let (before, at) = excess.unwrap_or((0.0, now));
         // Without a rate of at least one byte per second the partition would never be copied.
         #[expect(clippy::cast_precision_loss, reason = "the number of bytes need not be exact")]

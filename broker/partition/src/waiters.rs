@@ -4,10 +4,10 @@
 //! atomic load. A waiter stays woken after the first change, because the fetch reads all of its partitions again
 //! anyway.
 
-use millrace_model::TopicPartition;
+use millrace_model::{TopicPartition, lock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
 /// A waiting request, registered with one or more partitions.
@@ -37,7 +37,7 @@ impl Changes {
 
     /// Returns the partitions that have changed since the last call.
     pub fn take(&self) -> BTreeSet<TopicPartition> {
-        std::mem::take(&mut self.partitions.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut lock(&self.partitions))
     }
 }
 
@@ -72,7 +72,7 @@ impl Waiters {
     /// Registers a waiter and returns its number. The caller must read the partition once more after this, because
     /// earlier changes do not wake the waiter.
     pub(super) fn add(&self, waiter: &Arc<Waiter>) -> u64 {
-        let mut list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut list = lock(&self.list);
         let number = list.next;
         list.next += 1;
         list.waiters.insert(number, Arc::clone(waiter));
@@ -82,7 +82,7 @@ impl Waiters {
 
     /// Removes the waiter with this number.
     pub(super) fn remove(&self, number: u64) {
-        let mut list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut list = lock(&self.list);
         list.waiters.remove(&number);
         self.count.store(list.waiters.len(), Ordering::SeqCst);
     }
@@ -94,10 +94,10 @@ impl Waiters {
         if self.count.load(Ordering::SeqCst) == 0 {
             return;
         }
-        for waiter in self.list.lock().unwrap_or_else(PoisonError::into_inner).waiters.values() {
+        for waiter in lock(&self.list).waiters.values() {
             waiter.notify.notify_one();
             if let Some((changes, at)) = &waiter.reports_to {
-                changes.partitions.lock().unwrap_or_else(PoisonError::into_inner).insert(*at);
+                lock(&changes.partitions).insert(*at);
                 changes.notify.notify_one();
             }
         }

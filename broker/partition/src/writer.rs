@@ -19,9 +19,9 @@ use super::validate;
 use futures::future::BoxFuture;
 use millrace_config::kafka_keys::{TimestampType, TopicSettings};
 use millrace_model::batch::add_sequence;
-use millrace_model::{Batch, BatchHeader, LeaderEpoch, Offset, Timestamp};
+use millrace_model::{Batch, BatchHeader, LeaderEpoch, Offset, Timestamp, lock};
 use millrace_storage::{Log, ProducerError, SequenceCheck, StorageError};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The most batches that are appended with one write. Each is compared with those before it.
 const MOST_TOGETHER: usize = 64;
@@ -224,7 +224,7 @@ impl LogLock {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Writer> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     pub(super) fn is_locked(&self) -> bool {

@@ -1,8 +1,9 @@
 //! The memory that all instances share, and the idle instances that give it back when others need it.
 
+use millrace_model::lock;
 use std::cmp::Reverse;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 /// A share may have this many times the memory that remains free. So it gets three quarters of what the other shares leave.
 const SHARE_TO_FREE: u64 = 3;
@@ -69,20 +70,16 @@ impl Budget {
 
     /// Lets the budget drop these idle instances, as long as they exist.
     pub(crate) fn reclaim_from(&self, instances: Weak<dyn Reclaim>) {
-        let mut idle = self.idle();
+        let mut idle = lock(&self.idle);
         idle.retain(|other| other.strong_count() > 0);
         idle.push(instances);
     }
 
     /// Drops an idle instance of the attachment whose idle instances use most memory. Returns false if there is none.
     pub(crate) fn drop_idle(&self) -> bool {
-        let mut all: Vec<_> = self.idle().iter().filter_map(Weak::upgrade).collect();
+        let mut all: Vec<_> = lock(&self.idle).iter().filter_map(Weak::upgrade).collect();
         all.sort_by_cached_key(|instances| Reverse(instances.memory()));
         all.iter().any(|instances| instances.drop_one())
-    }
-
-    fn idle(&self) -> MutexGuard<'_, Vec<Weak<dyn Reclaim>>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -18,6 +18,7 @@ use crate::limits::{
     COMPILER_CODE, COMPILER_CPU_SECONDS, COMPILER_MEMORY, COMPILER_TIME, MOST_CORE_INSTANCES, MOST_MEMORIES,
     MOST_TABLES,
 };
+use millrace_model::lock;
 use rustix::process::{Resource, Rlimit, getrlimit, setpriority_process, setrlimit};
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -206,7 +207,7 @@ struct Place;
 impl Place {
     fn take(cancel: &CancelToken) -> Result<Self, LoadError> {
         const CHECK: Duration = Duration::from_millis(50);
-        let mut running = RUNNING.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = lock(&RUNNING.0);
         while *running >= CHILDREN {
             if cancel.is_cancelled() {
                 return Err(cancelled());
@@ -220,7 +221,7 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        *RUNNING.0.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
+        *lock(&RUNNING.0) -= 1;
         RUNNING.1.notify_one();
     }
 }

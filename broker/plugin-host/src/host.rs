@@ -9,9 +9,9 @@ use crate::logs::WaitingLines;
 use crate::runtime::Interruption;
 use crate::shortage::RunningCalls;
 use crate::ticker::{RunningGuard, Ticker};
-use millrace_model::{Clock, Random};
+use millrace_model::{Clock, Random, lock};
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use wasmtime::Engine;
 
@@ -46,7 +46,7 @@ impl fmt::Debug for Host {
 impl Host {
     /// Returns the host of the connectors. The first call starts it.
     pub(crate) fn connectors(&self) -> Result<Arc<ConnectorHost>, String> {
-        let mut started = self.connectors.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut started = lock(&self.connectors);
         match &*started {
             Some(host) => Ok(Arc::clone(host)),
             None => Ok(Arc::clone(started.insert(Arc::new(ConnectorHost::start(self.connector_memory, self.layout)?)))),

@@ -2,8 +2,9 @@
 
 use crate::budget::Reclaim;
 use crate::instance::Instance;
+use millrace_model::lock;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The last instance that became idle is used first.
 #[derive(Debug, Default)]
@@ -22,20 +23,16 @@ pub(crate) struct IdleInstance {
 
 impl IdleInstances {
     pub(crate) fn pop(&self) -> Option<IdleInstance> {
-        let mut instances = self.lock();
+        let mut instances = lock(&self.instances);
         let idle = instances.pop()?;
         self.memory.store(self.memory() - idle.instance.memory(), Ordering::Relaxed);
         Some(idle)
     }
 
     pub(crate) fn push(&self, idle: IdleInstance) {
-        let mut instances = self.lock();
+        let mut instances = lock(&self.instances);
         self.memory.store(self.memory() + idle.instance.memory(), Ordering::Relaxed);
         instances.push(idle);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<IdleInstance>> {
-        self.instances.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -58,7 +55,7 @@ mod tests {
     #[test]
     fn the_memory_of_idle_instances_is_read_without_their_lock() {
         let (idle, (send, receive)) = (Arc::new(IdleInstances::default()), std::sync::mpsc::channel());
-        let (_locked, reader) = (idle.lock(), Arc::clone(&idle));
+        let (_locked, reader) = (lock(&idle.instances), Arc::clone(&idle));
         std::thread::spawn(move || send.send(reader.memory()));
         assert_eq!(receive.recv_timeout(Duration::from_secs(60)), Ok(0));
     }

@@ -11,10 +11,11 @@
 
 use crate::answer::Fault;
 use crate::values::{InMemory, StoredValue, Values};
+use millrace_model::lock;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The bytes that are counted for an entry in addition to its key and value: an estimate of allocations and tree nodes. Changelogs have the
 /// size of their state, so this must not change.
@@ -136,7 +137,7 @@ impl KeyedStore {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Entries> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

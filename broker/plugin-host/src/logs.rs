@@ -1,9 +1,9 @@
 //! The lines that plugins have logged, until the broker stores them.
 
-use millrace_model::Timestamp;
+use millrace_model::{Timestamp, lock};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// The most lines that wait for each topic. So one plugin does not displace the lines of others.
 const MOST: usize = 200;
@@ -22,8 +22,7 @@ pub(crate) struct LogRate {
 impl LogRate {
     /// Counts a line, and returns true if it may be logged.
     pub(crate) fn admit(&self, now: Timestamp) -> bool {
-        let (second, mut lines) =
-            (now.get().div_euclid(1000), self.lines.lock().unwrap_or_else(PoisonError::into_inner));
+        let (second, mut lines) = (now.get().div_euclid(1000), lock(&self.lines));
         *lines = (second, if lines.0 == second { lines.1.saturating_add(1) } else { 1 });
         lines.1 <= LINES && !self.is_muted.load(Ordering::Relaxed)
     }
@@ -54,7 +53,7 @@ pub(crate) struct WaitingLines(Mutex<LogLines>);
 
 impl WaitingLines {
     pub(crate) fn add(&self, topic: &Arc<str>, line: LogLine) {
-        let mut topics = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut topics = lock(&self.0);
         let lines = topics.entry(Arc::clone(topic)).or_default();
         if lines.len() < MOST {
             lines.push(line);
@@ -62,6 +61,6 @@ impl WaitingLines {
     }
 
     pub(crate) fn take(&self) -> LogLines {
-        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut lock(&self.0))
     }
 }

@@ -17,9 +17,9 @@ use crate::plugin::{Linked, Plugin, check_bytes, check_nesting};
 use crate::shortage::RunningCalls;
 use crate::threads::will_take_long;
 use crate::ticker::Ticker;
-use millrace_model::{Clock, ContentHash, Random};
+use millrace_model::{Clock, ContentHash, Random, lock};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use wasmtime::{Config, Enabled, Engine, InstanceAllocationStrategy, PoolingAllocationConfig};
 
@@ -222,7 +222,7 @@ impl Runtime {
 
     /// Returns the bytes of linear memory that all instances of connectors use.
     pub fn connector_memory(&self) -> u64 {
-        self.0.connectors.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map_or(0, |host| host.memory())
+        lock(&self.0.connectors).as_ref().map_or(0, |host| host.memory())
     }
 
     /// Returns the bytes of linear memory that all instances of other plugins use.

@@ -17,6 +17,7 @@
 //! for it.
 
 use crate::priority::{self, Priority};
+use millrace_model::lock;
 use std::cell::{Cell, OnceCell};
 use std::collections::VecDeque;
 use std::fmt;
@@ -200,7 +201,7 @@ impl Pool {
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.queue)
     }
 
     /// Starts a thread for a slot that is already counted.

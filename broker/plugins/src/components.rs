@@ -13,14 +13,14 @@ use futures::future::{BoxFuture, Shared, ready};
 use millrace_builtins::builtins;
 use millrace_cluster::ClusterHandle;
 use millrace_config::component::MAX_COMPONENT;
-use millrace_model::{Clock, ContentHash};
+use millrace_model::{Clock, ContentHash, lock};
 use millrace_plugin_host::{GuestThreads, Lane, LoadError, Plugin, Runtime};
 use millrace_storage::io::{Disk, Open};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use thiserror::Error;
 
 /// How long an unused component is kept, in nanoseconds. A request that uploads components and then uses them may take almost as long.
@@ -181,7 +181,7 @@ impl Components {
     /// Returns the compiled component. If loading failed before, it is tried again.
     pub(super) fn plugin(self: &Arc<Self>, hash: ContentHash) -> Compiled {
         self.touch(hash);
-        let mut compiled = self.compiled();
+        let mut compiled = lock(&self.compiled);
         if let Some(known) = compiled.get(&hash)
             && !matches!(known.peek(), Some(Err(_)))
         {
@@ -219,7 +219,7 @@ impl Components {
             components.touch(hash);
             let plugin = components.runtime.load_for(&component, cancel)?;
             components.keep(hash, &component)?;
-            components.compiled().insert(hash, ready(Ok(plugin)).boxed().shared());
+            lock(&components.compiled).insert(hash, ready(Ok(plugin)).boxed().shared());
             Ok(())
         };
         let stored = job::run(&*self.threads, &Lane::control(), store);
@@ -252,8 +252,8 @@ impl Components {
             }
         }
         let now = self.clock.monotonic_ns();
-        self.last_used().retain(|_, since| now.saturating_sub(*since) < KEPT_NS);
-        let is_kept = |hash| is_used(hash) || self.last_used().contains_key(&hash);
+        lock(&self.last_used).retain(|_, since| now.saturating_sub(*since) < KEPT_NS);
+        let is_kept = |hash| is_used(hash) || lock(&self.last_used).contains_key(&hash);
         if let Err(error) = self.runtime.retain_compiled(is_kept) {
             tracing::warn!(%error, "the compiled code of unused plugins cannot be removed");
         }
@@ -261,7 +261,7 @@ impl Components {
 
     fn remove_if_expired(&self, hash: ContentHash) -> io::Result<()> {
         // A request for the component waits for the lock, and then finds no file.
-        let mut last_used = self.last_used();
+        let mut last_used = lock(&self.last_used);
         let now = self.clock.monotonic_ns();
         // After a start the time of the last use is not known.
         let since = *last_used.entry(hash).or_insert(now);
@@ -269,22 +269,14 @@ impl Components {
             return Ok(());
         }
         self.disk.remove_file(&self.path(hash))?;
-        self.compiled().remove(&hash);
+        lock(&self.compiled).remove(&hash);
         tracing::info!(component = %hash, "the component of a plugin was removed, because neither the registry nor a topic uses it");
         Ok(())
     }
 
     /// Notes that a component is needed, even if the metadata does not use it yet.
     fn touch(&self, hash: ContentHash) {
-        self.last_used().insert(hash, self.clock.monotonic_ns());
-    }
-
-    fn last_used(&self) -> MutexGuard<'_, BTreeMap<ContentHash, u64>> {
-        self.last_used.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn compiled(&self) -> MutexGuard<'_, BTreeMap<ContentHash, Compiled>> {
-        self.compiled.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.last_used).insert(hash, self.clock.monotonic_ns());
     }
 
     fn path(&self, hash: ContentHash) -> PathBuf {

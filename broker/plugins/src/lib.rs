@@ -51,7 +51,7 @@ use millrace_metadata::{
     Attachment, Command, ContentHash, FaultPolicy, Grants, HostGrants, Image, Plugin as Registration, Stage, Topic,
 };
 use millrace_metrics::{Metrics, PluginUsage};
-use millrace_model::{Clock, TopicId};
+use millrace_model::{Clock, TopicId, lock};
 use millrace_partition::{BatchStage, StageProvider};
 use millrace_plugin_host::connector::{ConnectorInstance, ConnectorOptions, Failure};
 use millrace_plugin_host::{
@@ -63,7 +63,7 @@ use refusals::RecentRefusals;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 
@@ -256,7 +256,7 @@ impl Plugins {
     /// # Errors
     /// Fails if the plugins do not start. The topic then accepts no batch.
     pub fn ready(&self, topic: TopicId) -> BoxFuture<'static, Result<(), AttachmentError>> {
-        let stages = self.0.stages.lock().unwrap_or_else(PoisonError::into_inner);
+        let stages = lock(&self.0.stages);
         match stages.get(&topic).and_then(Weak::upgrade) {
             Some(stage) => stage.ready(),
             None => ready(Ok(())).boxed(),
@@ -456,7 +456,7 @@ impl StageProvider for Plugins {
         let stage = if topic.view_of.is_some() { Stage::Fetch } else { Stage::Produce };
         let attachments: Vec<_> =
             topic.attachments.iter().filter(|attachment| attachment.stage == stage).cloned().collect();
-        let mut stages = self.0.stages.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stages = lock(&self.0.stages);
         stages.retain(|_, stage| stage.strong_count() > 0);
         if attachments.is_empty() {
             stages.remove(&topic.id);

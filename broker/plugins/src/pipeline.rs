@@ -19,11 +19,11 @@ use millrace_model::batch::HEADER_LEN;
 use millrace_model::builder::Section;
 use millrace_model::codec::{CodecError, Compression};
 use millrace_model::validate::DECOMPRESSED_LIMIT;
-use millrace_model::{Batch, LogLimiter, record, rewrite};
+use millrace_model::{Batch, LogLimiter, lock, record, rewrite};
 use millrace_partition::{RecordRejection, StageContext, StageOutcome};
 use millrace_plugin_host::{Applied, Attachment as Attached, CancelToken, Records, Route, Stores};
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// The number of index buffers that are kept for the next batches.
 const BUFFERS: usize = 4;
@@ -291,10 +291,10 @@ impl Pipeline {
         stores: &Stores,
         cancel: &CancelToken,
     ) -> Result<Processed, StageOutcome> {
-        let mut records = self.buffers().pop().unwrap_or_default();
+        let mut records = lock(&self.buffers).pop().unwrap_or_default();
         let outcome = self.transform(batch, context, stores, cancel, &mut records);
         records.clear();
-        let mut buffers = self.buffers();
+        let mut buffers = lock(&self.buffers);
         if buffers.len() < BUFFERS {
             buffers.push(records);
         }
@@ -375,9 +375,5 @@ impl Pipeline {
         let codec = if self.is_shadow { Compression::None } else { codec };
         let batch = rewrite::replace_records(&rewrite::widened(&header, added), section, codec, None);
         Ok(Processed { batch: Some(batch.map_err(unencodable)?), ..processed })
-    }
-
-    fn buffers(&self) -> std::sync::MutexGuard<'_, Vec<Records>> {
-        self.buffers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

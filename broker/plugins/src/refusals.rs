@@ -2,9 +2,9 @@
 //! operators, because many producers show only an error code.
 
 use millrace_api::{Effect, RefusalInfo};
-use millrace_model::{Offset, PartitionId, Timestamp};
+use millrace_model::{Offset, PartitionId, Timestamp, lock};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// The most refusals that are kept for a topic.
 pub(super) const KEPT: usize = 50;
@@ -51,7 +51,7 @@ pub(super) struct RecentRefusals(Mutex<BTreeMap<Arc<str>, VecDeque<Refusal>>>);
 impl RecentRefusals {
     /// Adds refusals of a topic and removes the oldest ones beyond the limit.
     pub(super) fn keep(&self, topic: &Arc<str>, refusals: Vec<Refusal>) {
-        let mut topics = self.topics();
+        let mut topics = lock(&self.0);
         if !topics.contains_key(topic) && topics.len() >= TOPICS {
             let last = |refusals: &VecDeque<Refusal>| refusals.back().map(|refusal| refusal.time);
             let oldest = topics.iter().min_by_key(|(_, refusals)| last(refusals)).map(|(topic, _)| Arc::clone(topic));
@@ -71,11 +71,7 @@ impl RecentRefusals {
 
     /// Returns the refusals of a topic, oldest first.
     pub(super) fn of(&self, topic: &str) -> Vec<Refusal> {
-        self.topics().get(topic).map(|refusals| refusals.iter().cloned().collect()).unwrap_or_default()
-    }
-
-    fn topics(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, VecDeque<Refusal>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0).get(topic).map(|refusals| refusals.iter().cloned().collect()).unwrap_or_default()
     }
 }
 

@@ -19,11 +19,11 @@ use millrace_cluster::PluginError;
 use millrace_metadata::{Attachment, Limits, Topic};
 use millrace_metrics::{Metrics, PluginUsage};
 use millrace_model::record::{RecordView, Records};
-use millrace_model::{Batch, rewrite};
+use millrace_model::{Batch, lock, rewrite};
 use millrace_partition::{RecordRejection, StageContext, StageOutcome};
 use millrace_plugin_host::{CancelToken, Lane, Stores};
 use serde_json::{Map, Value};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -51,10 +51,6 @@ struct Tap {
     bytes: usize,
     /// The records of these batches and of those that were skipped.
     offered: u64,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Taps {

@@ -17,13 +17,13 @@ use millrace_metadata::{Attachment, FaultPolicy, Stage};
 use millrace_metrics::{PartitionLag, PipelineMetrics, PluginMetrics, RecordBalance};
 use millrace_model::builder::Section;
 use millrace_model::codec::Compression;
-use millrace_model::{Batch, BatchHeader, LogLimiter, rewrite};
+use millrace_model::{Batch, BatchHeader, LogLimiter, lock, rewrite};
 use millrace_partition::{BatchStage, RecordRejection, StageContext, StageOutcome};
 use millrace_plugin_host::{CancelOnDrop, Lane, Stores};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 /// The time after which a failed start of a pipeline may be repeated, in nanoseconds.
 const AGAIN: u64 = 1_000_000_000;
@@ -116,7 +116,7 @@ impl TopicStage {
 
     /// Returns the pipeline, which is started once. A start that failed is repeated after [`AGAIN`].
     fn started(&self) -> Started {
-        let mut last = self.started.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = lock(&self.started);
         let now = self.plugins.clock.monotonic_ns();
         if let Some((began, started)) = &*last
             && (!matches!(started.peek(), Some(Err(_))) || now.saturating_sub(*began) < AGAIN)

@@ -1,10 +1,11 @@
 //! Limits on the number of connections and on the memory of their requests.
 
 use arc_swap::ArcSwap;
+use millrace_model::lock;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
@@ -154,7 +155,7 @@ impl Shared {
     /// Fails with the config and the limit that the connection would exceed.
     pub(super) fn admit(&self, peer: IpAddr) -> Result<(), (&'static str, usize)> {
         let (key, most) = self.options.limits.of(peer);
-        let mut by_address = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_address = lock(&self.by_address);
         let count = by_address.get(&peer).copied().unwrap_or(0);
         if count >= most {
             return Err((key, most));
@@ -166,7 +167,7 @@ impl Shared {
 
     pub(super) fn dismiss(&self, peer: IpAddr) {
         self.open.fetch_sub(1, Ordering::Relaxed);
-        let mut by_address = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_address = lock(&self.by_address);
         match by_address.get_mut(&peer) {
             Some(count) if *count > 1 => *count -= 1,
             _ => drop(by_address.remove(&peer)),

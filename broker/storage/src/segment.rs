@@ -22,11 +22,11 @@ use crate::io::{Disk, DiskFile, Open, Resident, with_suffix};
 use crate::walk::{HEADER_ONLY, LOOKUP, SCAN, Walk, WalkStep};
 use mapped::MappedIndex;
 use millrace_model::batch::crc;
-use millrace_model::{BatchHeader, Offset, Timestamp};
+use millrace_model::{BatchHeader, Offset, Timestamp, lock};
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 
 const NOT_COUNTED: u32 = u32::MAX;
 const NOT_READ: i64 = i64::MIN;
@@ -68,11 +68,6 @@ impl Dir {
     pub(crate) fn remove(&self, path: PathBuf) -> Result<(), StorageError> {
         self.disk.remove_file(&path).or_else(crate::io::ignore_missing).map_err(StorageError::io("remove", path))
     }
-}
-
-/// Locks a mutex. Ignores poisoning, because its data is always consistent.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The files of a segment.

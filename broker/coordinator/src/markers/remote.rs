@@ -10,14 +10,14 @@ use crate::txn::{TxnPartition, TxnVersion};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use millrace_cluster::ClusterHandle;
-use millrace_model::NodeId;
+use millrace_model::{NodeId, lock};
 use millrace_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use millrace_protocol::messages::{ProducerId, TopicName, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use millrace_protocol::txn_markers::{VersionedTxnMarkers, with_transaction_version};
 use millrace_protocol::{ErrorCode, StrBytes};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -120,10 +120,6 @@ impl RemoteMarkers {
             let _ = outcome.send(code.map_or(Err(MarkerError::NotAvailable), |code| outcome_of(*code)));
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns the request with one marker for each transaction.

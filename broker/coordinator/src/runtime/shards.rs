@@ -12,11 +12,11 @@ use super::shard::{Shard, ShardContext};
 use arc_swap::ArcSwap;
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::{ApplyError, Change, Command, Delta, Image, NewTopic, Placement, Response, Topic};
-use millrace_model::{Clock, LeaderEpoch, NodeId, Offload, PartitionId, Random, TopicId, TopicPartition};
+use millrace_model::{Clock, LeaderEpoch, NodeId, Offload, PartitionId, Random, TopicId, TopicPartition, lock};
 use millrace_partition::{PartitionHandle, Partitions};
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
@@ -125,7 +125,7 @@ impl<M: Machine> Shards<M> {
 
     /// Spawns a task that is dropped when the coordinator stops.
     pub fn run(&self, task: impl Future<Output = ()> + Send + 'static) {
-        if let Some(tasks) = &mut *self.tasks() {
+        if let Some(tasks) = &mut *lock(&self.tasks) {
             spawn(tasks, task);
         }
     }
@@ -133,7 +133,7 @@ impl<M: Machine> Shards<M> {
     /// Ends all shards and tasks. Waiting requests are refused.
     pub async fn shutdown(&self) {
         let tasks = {
-            let mut tasks = self.tasks();
+            let mut tasks = lock(&self.tasks);
             self.open.store(Arc::default());
             tasks.take()
         };
@@ -210,7 +210,7 @@ impl<M: Machine> Shards<M> {
     /// Returns the shard of a leadership of this node, and starts it if it is not running. Ends that of an earlier leadership.
     fn open(&self, partition: &PartitionHandle, epoch: LeaderEpoch) -> Result<Shard<M>, CoordinatorError> {
         let (at, node) = (partition.id(), &self.node_context);
-        let mut tasks = self.tasks();
+        let mut tasks = lock(&self.tasks);
         let tasks = tasks.as_mut().ok_or(CoordinatorError::NotAvailable)?;
         // The metadata may have changed since the caller has read them.
         if node.leads(&node.cluster.image(), at) != Some(epoch) {
@@ -272,7 +272,7 @@ impl<M: Machine> Shards<M> {
     }
 
     fn end_former(&self) {
-        let _tasks = self.tasks();
+        let _tasks = lock(&self.tasks);
         let (image, mut open) = (self.node_context.cluster.image(), Leaderships::clone(&self.open.load()));
         let former = open.extract_if(.., |at, open| self.node_context.leads(&image, *at) != Some(open.epoch));
         let former: Vec<_> = former.collect();
@@ -351,10 +351,6 @@ impl<M: Machine> Shards<M> {
                 Err(CoordinatorError::NotAvailable)
             }
         }
-    }
-
-    fn tasks(&self) -> MutexGuard<'_, Option<JoinSet<()>>> {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,12 +1,13 @@
 //! What a connector may reach, and the checks of its network addresses.
 
 use super::descriptors::has_spare_descriptors;
+use millrace_model::lock;
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::str::FromStr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use tokio::net::TcpStream;
 use wasmtime_wasi::sockets::SocketAddrUse;
 
@@ -123,13 +124,13 @@ impl Gate {
     }
 
     pub(super) fn take_denied(&self) -> Option<String> {
-        self.denied.lock().unwrap_or_else(PoisonError::into_inner).take()
+        lock(&self.denied).take()
     }
 
     fn decide(&self, is_allowed: bool, key: &str, subject: &dyn fmt::Display) -> bool {
         if !is_allowed {
             let denied = format!("grants.{key} does not have {:.300}", subject.to_string());
-            *self.denied.lock().unwrap_or_else(PoisonError::into_inner) = Some(denied);
+            *lock(&self.denied) = Some(denied);
         }
         is_allowed
     }

@@ -4,8 +4,9 @@ use crate::budget::Budget;
 use crate::layout::Layout;
 use crate::priority::{self, Priority};
 use crate::ticker::Ticker;
+use millrace_model::lock;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use wasmtime::Engine;
@@ -49,7 +50,7 @@ impl ConnectorHost {
 
     /// Returns the share of the budget for all instances of a connector.
     pub(super) fn share(&self, subject: &Arc<str>) -> Arc<Budget> {
-        let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shares = lock(&self.shares);
         shares.get(subject).and_then(Weak::upgrade).unwrap_or_else(|| {
             let share = Arc::new(self.budget.share());
             shares.retain(|_, other| other.strong_count() > 0);

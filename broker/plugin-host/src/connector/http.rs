@@ -6,8 +6,9 @@ use http_body_util::BodyExt;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::{Request, Response, Uri};
 use hyper_util::rt::TokioIo;
+use millrace_model::lock;
 use std::collections::BTreeMap;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -89,12 +90,12 @@ impl Client {
         let response = timeout(options.first_byte_timeout.unwrap_or(Duration::MAX), connection.send_request(request));
         let response =
             response.await.map_err(|_| Error::ConnectionReadTimeout)?.map_err(|_| Error::ConnectionTerminated)?;
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner).insert(origin, (connection, Instant::now()));
+        lock(&self.idle).insert(origin, (connection, Instant::now()));
         Ok(response.map(|body| body.map_err(|_| Error::HttpResponseIncomplete).boxed_unsync()))
     }
 
     async fn reuse(&self, origin: &Origin) -> Option<SendRequest<WasiBody>> {
-        let (mut connection, used) = self.idle.lock().unwrap_or_else(PoisonError::into_inner).remove(origin)?;
+        let (mut connection, used) = lock(&self.idle).remove(origin)?;
         let is_ready = used.elapsed() < KEPT && matches!(timeout(BUSY, connection.ready()).await, Ok(Ok(())));
         is_ready.then_some(connection)
     }

@@ -5,10 +5,11 @@ use super::grants::{Gate, Grants};
 use super::host::ConnectorHost;
 use super::http::Client;
 use crate::state::{Output, State};
+use millrace_model::lock;
 use std::io;
 use std::os::fd::AsRawFd as _;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use tokio::io::AsyncWrite;
 use tokio::runtime::Handle;
@@ -74,7 +75,7 @@ impl ConnectorState {
     /// Logs what the guest has written to its standard streams.
     pub(super) fn log_printed(&mut self) {
         for (output, printed) in &self.printed {
-            self.base.write(*output, &std::mem::take(&mut *printed.0.lock().unwrap_or_else(PoisonError::into_inner)));
+            self.base.write(*output, &std::mem::take(&mut *lock(&printed.0)));
         }
         self.base.end_lines();
     }
@@ -116,7 +117,7 @@ impl StdoutStream for Printed {
 
 impl AsyncWrite for Printed {
     fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let mut printed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut printed = lock(&self.0);
         let room = PRINTED.saturating_sub(printed.len());
         printed.extend(bytes.iter().take(room));
         Poll::Ready(Ok(bytes.len()))

@@ -28,7 +28,7 @@ use futures::FutureExt;
 use futures::future::OptionFuture;
 use millrace_access::Caller;
 use millrace_metadata::{BrokerEpoch, FollowerFetch};
-use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId, TopicPartition};
+use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId, TopicPartition, lock};
 use millrace_partition::{
     Batches, PartitionHandle, Partitions, PendingRead, Read, ReadRequest, TopicPartitions, Waiter,
 };
@@ -38,7 +38,7 @@ use millrace_protocol::messages::fetch_request::{FetchPartition, FetchRequest};
 use millrace_protocol::{ErrorCode, StrBytes, decode};
 use millrace_storage::{FileSlice, ReadError};
 use replicas::ServedBy;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use views::{MAX_VIEW_BYTES, ViewPartition};
@@ -206,7 +206,7 @@ fn session(
 ) -> Result<(Session, bool), ErrorCode> {
     let by_id = version >= 13;
     let entries = requested(by_id, request);
-    let mut kept = connection.session.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut kept = lock(&connection.session);
     match request.session_epoch {
         _ if version < 7 => Ok((Session::once(by_id, entries), false)),
         INITIAL | FINAL => {
@@ -606,7 +606,7 @@ impl FetchOperation {
         if let Some(follower) = follower {
             session.idle.get_or_insert_default().take_from(&mut session.entries, &context.partitions, follower.id);
         }
-        *connection.session.lock().unwrap_or_else(PoisonError::into_inner) = Some(session);
+        *lock(&connection.session) = Some(session);
     }
 }
 

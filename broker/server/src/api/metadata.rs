@@ -15,14 +15,14 @@ use millrace_metadata::{
     ApplyError, CONSUMER_OFFSETS, Command, Image, Response, TRANSACTION_STATE, Topic, check_topic_name,
     is_internal_topic,
 };
-use millrace_model::{NodeId, TopicId};
+use millrace_model::{NodeId, TopicId, lock};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::metadata_response::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use millrace_protocol::messages::{BrokerId, MetadataRequest, TopicName};
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -175,7 +175,7 @@ fn create_missing<'a>(context: &Arc<Context>, image: &Image, names: impl Iterato
     let (guarded, missing): (Vec<&str>, Vec<&str>) = missing.partition(|name| image.is_guarded(name));
     report_guarded(context, &guarded);
     let names: Vec<String> = {
-        let mut creating = context.creating.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut creating = lock(&context.creating);
         missing.into_iter().filter(|name| creating.insert((*name).to_owned())).map(str::to_owned).collect()
     };
     if names.is_empty() {
@@ -188,7 +188,7 @@ fn create_missing<'a>(context: &Arc<Context>, image: &Image, names: impl Iterato
             create(&context, part).await;
             let names: Vec<_> = part.iter().map(String::as_str).collect();
             context.partitions.opened(context.cluster.image().index(), &names).await;
-            let mut creating = context.creating.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut creating = lock(&context.creating);
             for name in part {
                 creating.remove(name);
             }
@@ -199,7 +199,7 @@ fn create_missing<'a>(context: &Arc<Context>, image: &Image, names: impl Iterato
 /// Logs why topics are not created, at most once in [`REPORT_EVERY`], because clients repeat their requests.
 fn report_guarded(context: &Context, names: &[&str]) {
     let Some(topic) = names.first() else { return };
-    let mut last = context.guarded_reported.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut last = lock(&context.guarded_reported);
     if last.is_none_or(|last| last.elapsed() >= REPORT_EVERY) {
         *last = Some(Instant::now());
         tracing::warn!(

@@ -3,8 +3,7 @@
 use crate::StorageError;
 use crate::checkpoint_text;
 use crate::io::{Disk, Open, is_full};
-use crate::segment::lock;
-use millrace_model::{Offset, PartitionId};
+use millrace_model::{Offset, PartitionId, lock};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::io::{self, IoSlice};

@@ -11,9 +11,8 @@
 use super::checkpoints::{LIMIT, read_text};
 use super::{DELETED, DataDir, STRAY, decode_uuid, encode_uuid, free_name, set_aside};
 use crate::io::Disk;
-use crate::segment::lock;
 use crate::{DeletedDir, StorageError, checkpoint_text};
-use millrace_model::{PartitionId, TopicId, TopicPartition};
+use millrace_model::{PartitionId, TopicId, TopicPartition, lock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};

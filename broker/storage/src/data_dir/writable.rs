@@ -2,7 +2,7 @@
 
 use super::{DataDir, META};
 use crate::io::{Open, is_full};
-use crate::segment::lock;
+use millrace_model::lock;
 use std::io::{self, IoSlice};
 use std::sync::atomic::Ordering;
 

@@ -8,7 +8,7 @@
 //! - A write leaves the share of all higher priorities.
 
 use super::{Disk, DiskFile, Lock, Mapping, Open, Stat, is_full};
-use crate::segment::lock;
+use millrace_model::lock;
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};

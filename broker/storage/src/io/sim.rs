@@ -10,13 +10,14 @@
 //! The same seed and the same operations have the same result.
 
 use super::{Disk, DiskFile, Lock, Mapping, Open, Stat};
+use millrace_model::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 const SECTOR: usize = 512;
 
@@ -131,7 +132,7 @@ impl SimDisk {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// Sets a hook, which determines the outcome of every operation that changes the disk.

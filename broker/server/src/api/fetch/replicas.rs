@@ -8,12 +8,11 @@ use super::{Context, FetchOperation, FetchResults, PartitionResult, topic_of};
 use crate::api::list_offsets::DEBUGGING;
 use crate::fetch_session::Entry;
 use millrace_access::Caller;
-use millrace_model::{NodeId, PartitionId, TopicPartition};
+use millrace_model::{NodeId, PartitionId, TopicPartition, lock};
 use millrace_partition::{PartitionHandle, TopicPartitions};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::fetch_response::PartitionHead;
 use millrace_protocol::messages::FetchRequest;
-use std::sync::PoisonError;
 
 /// The most redirects that a connection remembers. Those of deleted topics would otherwise add up.
 const MAX_REDIRECTS: usize = 10_000;
@@ -97,7 +96,7 @@ impl FetchOperation {
 
     /// Returns the follower to which the leader sends a consumer in the rack of these brokers.
     fn closer_follower(&self, handle: &PartitionHandle, entry: &Entry, brokers: &[NodeId]) -> Option<NodeId> {
-        let redirects = self.connection.redirects.lock().unwrap_or_else(PoisonError::into_inner);
+        let redirects = lock(&self.connection.redirects);
         if brokers.contains(&self.context.node) || redirects.get(&handle.id()) == Some(&entry.offset) {
             return None;
         }
@@ -109,7 +108,7 @@ impl FetchOperation {
         let entries = self.session.entries.iter().zip(&results.partitions);
         for (entry, _) in entries.filter(|(_, result)| result.head.preferred_replica.is_some()) {
             let Some(topic) = topic_of(&self.context.partitions, self.session.by_id, entry) else { continue };
-            let mut redirects = self.connection.redirects.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut redirects = lock(&self.connection.redirects);
             if redirects.len() >= MAX_REDIRECTS {
                 redirects.pop_first();
             }
