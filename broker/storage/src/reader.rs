@@ -10,7 +10,7 @@ use crate::generations::GenerationStart;
 use crate::io::DiskFile;
 use crate::segment::{Access, Dir, Kind, Segment};
 use crate::tail::{Border, Tail};
-use crate::walk::{LOOKUP, Walk, WalkStep};
+use crate::walk::{LOOKUP, Walk};
 use crate::{ReadError, StorageError};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -429,13 +429,7 @@ impl LogReader {
         let Some((position, _)) = segment.find(from, size, access)? else { return Ok(None) };
         let (file, path) = (segment.read_file(Kind::Log, access)?, segment.path(Kind::Log));
         let mut walk = Walk::new(&*file, &path, position, size, segment.base, LOOKUP, false);
-        loop {
-            let position = walk.position();
-            let header = match walk.step()? {
-                WalkStep::Batch(header) => header,
-                WalkStep::End => return Ok(None),
-                WalkStep::Torn(reason) => return Err(StorageError::Corrupt { path, position, reason }),
-            };
+        while let Some((position, header)) = walk.next_batch()? {
             if !may_hold(&header) {
                 continue;
             }
@@ -450,6 +444,7 @@ impl LogReader {
                 }
             }
         }
+        Ok(None)
     }
 
     /// Returns the end of a leader epoch. See [`Epochs::end_of`].

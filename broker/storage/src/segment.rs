@@ -276,6 +276,14 @@ impl Segment {
         Ok(file)
     }
 
+    /// Returns one of the files, or `None` if it does not exist.
+    pub(crate) fn open_if_exists(self: &Arc<Self>, kind: Kind) -> Result<Option<Arc<dyn DiskFile>>, StorageError> {
+        match self.open(kind, Open::Write) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            opened => opened.map(Some).map_err(self.failed("open", kind)),
+        }
+    }
+
     /// Returns one of the files for reading. Without permission to block, fails if the file is not open.
     pub(crate) fn read_file(self: &Arc<Self>, kind: Kind, access: Access) -> Result<Arc<dyn DiskFile>, StorageError> {
         if !access.waits {
@@ -343,15 +351,12 @@ impl Segment {
     ) -> Result<Option<(u64, BatchHeader)>, StorageError> {
         let (file, path) = (self.read_file(Kind::Log, access)?, self.path(Kind::Log));
         let mut walk = Walk::new(&*file, &path, from, upto, self.base, LOOKUP, false);
-        loop {
-            let position = walk.position();
-            match walk.step()? {
-                WalkStep::Batch(header) if header.last_offset() >= target => return Ok(Some((position, header))),
-                WalkStep::Batch(_) => {}
-                WalkStep::End => return Ok(None),
-                WalkStep::Torn(reason) => return Err(StorageError::Corrupt { path, position, reason }),
+        while let Some((position, header)) = walk.next_batch()? {
+            if header.last_offset() >= target {
+                return Ok(Some((position, header)));
             }
         }
+        Ok(None)
     }
 
     /// Returns the position of a batch at or before the one that contains `target`.
@@ -440,16 +445,10 @@ impl Segment {
             return Ok(Some(Timestamp::new(known)));
         }
         let (file, path) = (self.read_file(Kind::Log, access)?, self.path(Kind::Log));
-        let position = 0;
-        let mut walk = Walk::new(&*file, &path, position, self.size(), self.base, HEADER_ONLY, false);
-        match walk.step()? {
-            WalkStep::Batch(header) => {
-                self.first_timestamp.store(header.max_timestamp.get(), Ordering::Relaxed);
-                Ok(Some(header.max_timestamp))
-            }
-            WalkStep::End => Ok(None),
-            WalkStep::Torn(reason) => Err(StorageError::Corrupt { path, position, reason }),
-        }
+        let mut walk = Walk::new(&*file, &path, 0, self.size(), self.base, HEADER_ONLY, false);
+        let Some((_, header)) = walk.next_batch()? else { return Ok(None) };
+        self.first_timestamp.store(header.max_timestamp.get(), Ordering::Relaxed);
+        Ok(Some(header.max_timestamp))
     }
 
     /// Returns the modification time of the log file.
@@ -486,20 +485,25 @@ impl Segment {
         access: Access,
         holds: impl Fn(&[u8; 12]) -> bool,
     ) -> Result<Option<(u32, [u8; 12])>, StorageError> {
-        let path = self.path(kind);
-        let file = match self.open(kind, Open::Write) {
-            Ok(file) => file,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(StorageError::io("open", path)(error)),
-        };
-        let len = file.len().map_err(StorageError::io("stat", &path))?;
+        let Some(entries) = self.count_where(kind, holds)? else { return Ok(None) };
+        Ok(self.last_entry(kind, entries, access)?.map(|entry| (entries, entry)))
+    }
+
+    /// Returns the length of the prefix of an index file for which `holds` is true, or `None` if the file is missing.
+    fn count_where(
+        self: &Arc<Self>,
+        kind: Kind,
+        holds: impl Fn(&[u8; 12]) -> bool,
+    ) -> Result<Option<u32>, StorageError> {
+        let Some(file) = self.open_if_exists(kind)? else { return Ok(None) };
+        let len = file.len().map_err(self.failed("stat", kind))?;
         let slots = u32::try_from(len / entry_len(kind)).unwrap_or(NOT_COUNTED - 1);
         // Kafka extends the index files of the active segment with zeros, which remain after a crash. No valid entry is all zeros.
         let entries = partition_point(slots, |at| {
             let entry = self.entry(&*file, kind, at)?;
             Ok(entry.iter().any(|byte| *byte != 0) && holds(&entry))
-        })?;
-        Ok(self.last_entry(kind, entries, access)?.map(|entry| (entries, entry)))
+        });
+        entries.map(Some)
     }
 
     fn entries(self: &Arc<Self>, kind: Kind, access: Access) -> Result<u32, StorageError> {
@@ -525,16 +529,7 @@ impl Segment {
 
     /// Returns the number of entries of an index file, or `None` if the file is missing or not valid.
     pub(crate) fn count(self: &Arc<Self>, kind: Kind, access: Access) -> Result<Option<u32>, StorageError> {
-        let path = self.path(kind);
-        let file = match self.open(kind, Open::Write) {
-            Ok(file) => file,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(StorageError::io("open", path)(error)),
-        };
-        let len = file.len().map_err(StorageError::io("stat", &path))?;
-        let slots = u32::try_from(len / entry_len(kind)).unwrap_or(NOT_COUNTED - 1);
-        // Kafka extends the index files of the active segment with zeros, which remain after a crash. No valid entry is all zeros.
-        let filled = partition_point(slots, |at| Ok(self.entry(&*file, kind, at)?.iter().any(|byte| *byte != 0)))?;
+        let Some(filled) = self.count_where(kind, |_| true)? else { return Ok(None) };
         let Some(last) = self.last_entry(kind, filled, access)? else { return Ok(Some(0)) };
         let sane = match kind {
             Kind::TimeIndex => parse_time(&last).0 >= Timestamp::new(0),
@@ -591,13 +586,8 @@ impl Segment {
         let (file, path) = (self.read_file(Kind::Log, access)?, self.path(Kind::Log));
         let mut walk = Walk::new(&*file, &path, 0, self.size(), self.base, SCAN, false);
         let mut builder = IndexBuilder::new(self.base, 4096);
-        loop {
-            let position = walk.position();
-            match walk.step()? {
-                WalkStep::Batch(header) => builder.batch(&header, header.base_offset, position),
-                WalkStep::End => break,
-                WalkStep::Torn(reason) => return Err(StorageError::Corrupt { path, position, reason }),
-            }
+        while let Some((position, header)) = walk.next_batch()? {
+            builder.batch(&header, header.base_offset, position);
         }
         builder.finish();
         for (kind, bytes) in [(Kind::TimeIndex, &builder.time), (Kind::Index, &builder.index)] {

@@ -20,7 +20,7 @@ use crate::segment::{Access, Kind, Segment};
 use crate::{FileSlice, ReadError};
 use millrace_model::{Offset, ProducerId};
 use std::collections::BTreeMap;
-use std::io::{self, IoSlice};
+use std::io::IoSlice;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -133,14 +133,11 @@ impl Segment {
         }
         let path = self.path(Kind::Aborted);
         // The length is that of the open file, because the name may belong to another segment now.
-        let entries = match self.open(Kind::Aborted, Open::Write) {
-            Ok(file) => {
-                let len = file.len().map_err(StorageError::io("stat", path))?;
-                u32::try_from(len / ENTRY as u64).unwrap_or(u32::MAX - 1)
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
-            Err(error) => return Err(StorageError::io("open", path)(error)),
+        let len = match self.open_if_exists(Kind::Aborted)? {
+            Some(file) => file.len().map_err(StorageError::io("stat", path))?,
+            None => 0,
         };
+        let entries = u32::try_from(len / ENTRY as u64).unwrap_or(u32::MAX - 1);
         // The writer counts the entries before it adds one, because a reader may count them at the same time.
         Ok(self.found_aborted_entries(entries))
     }

@@ -58,6 +58,17 @@ impl<'a> Walk<'a> {
         self.position
     }
 
+    /// Returns the position and the header of the next batch, or `None` at the end. Fails with
+    /// [`StorageError::Corrupt`] if the batch is not complete.
+    pub(crate) fn next_batch(&mut self) -> Result<Option<(u64, BatchHeader)>, StorageError> {
+        let position = self.position;
+        match self.step()? {
+            WalkStep::Batch(header) => Ok(Some((position, header))),
+            WalkStep::End => Ok(None),
+            WalkStep::Torn(reason) => Err(StorageError::Corrupt { path: self.path.to_owned(), position, reason }),
+        }
+    }
+
     /// Returns the next batch. After [`WalkStep::End`] or [`WalkStep::Torn`], returns the same result again.
     pub(crate) fn step(&mut self) -> Result<WalkStep, StorageError> {
         let left = self.end.saturating_sub(self.position);

@@ -32,7 +32,7 @@ use crate::reader::{LogReader, Shared};
 use crate::segment::{Access, Kind, Segment};
 use crate::tail::Border;
 use crate::transactions::AbortedTransaction;
-use crate::walk::{HEADER_ONLY, Walk, WalkStep};
+use crate::walk::{HEADER_ONLY, Walk};
 use crate::{LogConfig, ProducerError, StorageError};
 use millrace_model::batch::ASSIGNED_LEN;
 use millrace_model::control::Marker;
@@ -551,10 +551,7 @@ impl Log {
         let segment = self.active.has_file.then_some(&self.active.segment)?;
         let (file, path) = (segment.open(Kind::Log, Open::Write).ok()?, segment.path(Kind::Log));
         let mut walk = Walk::new(&*file, &path, 0, self.active.size, self.active.base(), HEADER_ONLY, false);
-        match walk.step().ok()? {
-            WalkStep::Batch(header) => Some(header.max_timestamp),
-            WalkStep::End | WalkStep::Torn(_) => None,
-        }
+        walk.next_batch().ok()?.map(|(_, header)| header.max_timestamp)
     }
 
     /// Rolls the log: closes the active segment and starts a new one at the log's end.

@@ -452,14 +452,12 @@ impl Log {
     /// Truncates an index file to its entries. Returns true if it was longer.
     fn trim(&self, segment: &Arc<Segment>, kind: Kind, len: u64) -> Result<bool, StorageError> {
         let path = segment.path(kind);
-        match segment.open(kind, Open::Write) {
-            Ok(file) if file.len().map_err(StorageError::io("stat", &path))? > len => {
+        match segment.open_if_exists(kind)? {
+            Some(file) if file.len().map_err(StorageError::io("stat", &path))? > len => {
                 file.set_len(len).map_err(StorageError::io("cut", path))?;
                 Ok(true)
             }
-            Ok(_) => Ok(false),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            Err(error) => Err(StorageError::io("open", path)(error)),
+            _ => Ok(false),
         }
     }
 
@@ -606,30 +604,24 @@ impl Log {
         let (file, path) = (segment.read_file(Kind::Log, Access::WAITS)?, segment.path(Kind::Log));
         self.recovered.replayed_bytes += size - position;
         let mut walk = Walk::new(&*file, &path, position, size, segment.base, SCAN, false);
-        loop {
-            let position = walk.position();
-            match walk.step()? {
-                WalkStep::Batch(header) => {
-                    self.epochs.assign(header.leader_epoch, header.base_offset);
-                    let control = read_control(&header, &*file, &path, position)?;
-                    if let Some(generations) =
-                        control.as_ref().and_then(|it| Generations::read(&header, it, header.base_offset))
-                    {
-                        self.generations = generations;
-                    }
-                    if header.base_offset >= from {
-                        let marker = control.as_ref().and_then(|it| Marker::read(&header, it));
-                        let aborted = marker.as_ref().and_then(|it| self.producers.aborted_by(it, header.base_offset));
-                        if let Some(aborted) = aborted {
-                            self.restore_aborted(segment, &aborted)?;
-                        }
-                        self.producers.update(&header, header.base_offset, marker.as_ref(), now);
-                    }
+        while let Some((position, header)) = walk.next_batch()? {
+            self.epochs.assign(header.leader_epoch, header.base_offset);
+            let control = read_control(&header, &*file, &path, position)?;
+            if let Some(generations) =
+                control.as_ref().and_then(|it| Generations::read(&header, it, header.base_offset))
+            {
+                self.generations = generations;
+            }
+            if header.base_offset >= from {
+                let marker = control.as_ref().and_then(|it| Marker::read(&header, it));
+                let aborted = marker.as_ref().and_then(|it| self.producers.aborted_by(it, header.base_offset));
+                if let Some(aborted) = aborted {
+                    self.restore_aborted(segment, &aborted)?;
                 }
-                WalkStep::End => return Ok(()),
-                WalkStep::Torn(reason) => return Err(StorageError::Corrupt { path, position, reason }),
+                self.producers.update(&header, header.base_offset, marker.as_ref(), now);
             }
         }
+        Ok(())
     }
 }
 

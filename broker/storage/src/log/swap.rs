@@ -9,7 +9,7 @@ use crate::clean::{CleanOptions, Cleanable, Cleaned, EXTENSIONS, Round, SWAP, re
 use crate::io::{Open, ignore_missing, with_suffix};
 use crate::segment::Dir;
 use crate::tail::Border;
-use crate::walk::{SCAN, Walk, WalkStep};
+use crate::walk::{SCAN, Walk};
 use millrace_model::{Offset, Timestamp};
 use std::sync::Arc;
 
@@ -85,12 +85,8 @@ fn end_of(dir: &Dir, base: Offset) -> Result<Offset, StorageError> {
     let size = file.len().map_err(StorageError::io("stat", &path))?;
     let mut walk = Walk::new(&*file, &path, 0, size, base, SCAN, false);
     let mut end = base;
-    loop {
-        let position = walk.position();
-        match walk.step()? {
-            WalkStep::Batch(header) => end = header.next_offset(),
-            WalkStep::End => return Ok(end),
-            WalkStep::Torn(reason) => return Err(StorageError::Corrupt { path, position, reason }),
-        }
+    while let Some((_, header)) = walk.next_batch()? {
+        end = header.next_offset();
     }
+    Ok(end)
 }
