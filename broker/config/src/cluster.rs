@@ -101,22 +101,17 @@ impl ClusterTable {
         if let (Some(advertised), Some(seeds)) = (&advertised, &seeds) {
             roles.check(seeds.contains(advertised), &section);
         }
-        let level = section.integer("max-metadata-version", 1, MetadataVersion::NEWEST.level().into());
-        let version = level.and_then(|level| i16::try_from(level.value).ok()?.try_into().ok());
+        let level = section.integer::<i16>("max-metadata-version", 1, MetadataVersion::NEWEST.level().into());
+        let version = level.and_then(|level| level.value.try_into().ok());
         let max_metadata_version = version.unwrap_or(MetadataVersion::NEWEST);
         section.finish();
         Some(Self { listen: listen?, advertised: advertised?, seeds: seeds?, rack, roles, max_metadata_version })
     }
 
     fn seeds(section: &Section<'_, '_>) -> Option<Vec<HostPort>> {
-        let Some(texts) = section.texts("seeds") else {
-            if !section.has("seeds") {
-                let reason =
-                    "is missing; list the addresses of the nodes that form the cluster, the same on every node";
-                section.complain("seeds", reason);
-            }
-            return None;
-        };
+        let reason = "is missing; list the addresses of the nodes that form the cluster, the same on every node";
+        section.require("seeds", reason);
+        let texts = section.texts("seeds")?;
         if texts.value.is_empty() {
             section.complain("seeds", "needs at least one address");
             return None;

@@ -51,7 +51,7 @@ impl<'a> Document<'a> {
             return None;
         }
         if let Some(at) = too_deep(self.text) {
-            let place = Place { file: self.file.to_owned(), line: self.line(at), key: String::new() };
+            let place = self.place(self.line(at), String::new());
             self.add(place.problem(format!("tables and lists are nested more than {MAX_DEPTH} levels deep")));
             return None;
         }
@@ -59,7 +59,7 @@ impl<'a> Document<'a> {
             Ok(root) => Some(root.into_inner()),
             Err(error) => {
                 let line = error.span().map_or(0, |span| self.line(span.start));
-                let place = Place { file: self.file.to_owned(), line, key: String::new() };
+                let place = self.place(line, String::new());
                 let text = self.text.lines().nth(line.saturating_sub(1)).unwrap_or_default().trim();
                 let text: String = super::secrets::hide_in_line(text).chars().take(MAX_QUOTE).collect();
                 let reason = error.message().replace('\n', ", ");
@@ -69,9 +69,13 @@ impl<'a> Document<'a> {
         }
     }
 
-    /// Returns the top level of the file as a section.
-    pub fn root<'s>(&'s self, table: &'s DeTable<'a>) -> Section<'s, 'a> {
-        Section { document: self, table, path: String::new(), line: 1, seen: RefCell::default() }
+    /// Parses the text and reads its top level. Keys that `read` does not ask for are problems.
+    pub fn read<T>(&self, read: impl FnOnce(&Section<'_, 'a>) -> T) -> Option<T> {
+        let table = self.parse()?;
+        let root = Section { document: self, table: &table, path: String::new(), line: 1, seen: RefCell::default() };
+        let value = read(&root);
+        root.finish();
+        Some(value)
     }
 
     /// Returns a place that names the file without a line.
@@ -87,6 +91,10 @@ impl<'a> Document<'a> {
     /// Returns the problems that were added.
     pub fn into_problems(self) -> Vec<Problem> {
         self.problems.into_inner()
+    }
+
+    fn place(&self, line: usize, key: String) -> Place {
+        Place { file: self.file.to_owned(), line, key }
     }
 
     fn line(&self, at: usize) -> usize {
@@ -108,13 +116,13 @@ pub struct Section<'s, 'a> {
 impl<'s, 'a> Section<'s, 'a> {
     /// Returns the place of the table.
     pub fn place(&self) -> Place {
-        Place { file: self.document.file.to_owned(), line: self.line, key: self.path.clone() }
+        self.document.place(self.line, self.path.clone())
     }
 
     /// Returns the place of a key, or of the table if the key is missing.
     pub fn place_of(&self, key: &str) -> Place {
         let line = self.find(key).map_or(self.line, |(line, _)| line);
-        Place { file: self.document.file.to_owned(), line, key: self.join(key) }
+        self.document.place(line, self.join(key))
     }
 
     /// Adds a problem with the place of the key.
@@ -125,6 +133,34 @@ impl<'s, 'a> Section<'s, 'a> {
     /// Returns true if the key exists.
     pub fn has(&self, key: &'static str) -> bool {
         self.get(key).is_some()
+    }
+
+    /// Adds a problem if the key does not exist.
+    pub fn require(&self, key: &'static str, reason: impl Into<String>) {
+        if !self.has(key) {
+            self.complain(key, reason);
+        }
+    }
+
+    /// Reads a string and parses it. The error of `parse` is the reason of a problem.
+    pub fn parsed<T>(&self, key: &'static str, parse: impl FnOnce(&str) -> Result<T, String>) -> Option<Located<T>> {
+        let Located { value: text, place } = self.text(key)?;
+        let value = parse(&text).map_err(|reason| self.complain(key, reason)).ok()?;
+        Some(Located { value, place })
+    }
+
+    /// Reads a size or a time between two bounds. Both are included, and written as in a file.
+    pub fn quantity<T: PartialOrd>(
+        &self,
+        key: &'static str,
+        parse: fn(&str) -> Result<T, String>,
+        [low, high]: [&str; 2],
+    ) -> Option<Located<T>> {
+        self.parsed(key, |text| {
+            let value = parse(text)?;
+            let fits = (parse(low)?..=parse(high)?).contains(&value);
+            if fits { Ok(value) } else { Err(format!("{text} is not between {low} and {high}")) }
+        })
     }
 
     /// Reads a string.
@@ -162,10 +198,10 @@ impl<'s, 'a> Section<'s, 'a> {
     }
 
     /// Reads an integer between `low` and `high`, both included.
-    pub fn integer(&self, key: &'static str, low: i64, high: i64) -> Option<Located<i64>> {
+    pub fn integer<T: TryFrom<i64>>(&self, key: &'static str, low: i64, high: i64) -> Option<Located<T>> {
         let found = self.read(key, "an integer", integer)?;
         if (low..=high).contains(&found.value) {
-            return Some(found);
+            return Some(Located { value: found.value.try_into().ok()?, place: found.place });
         }
         self.document.add(found.place.problem(format!("{} is not between {low} and {high}", found.value)));
         None
@@ -173,7 +209,7 @@ impl<'s, 'a> Section<'s, 'a> {
 
     /// Reads a positive integer.
     pub fn count(&self, key: &'static str) -> Option<u32> {
-        self.integer(key, 1, u32::MAX.into())?.value.try_into().ok()
+        Some(self.integer(key, 1, u32::MAX.into())?.value)
     }
 
     /// Reads a value of any type as JSON.
@@ -219,7 +255,7 @@ impl<'s, 'a> Section<'s, 'a> {
         for (key, value) in self.table {
             let line = self.document.line(key.span().start);
             let name = key.get_ref().to_string();
-            let place = Place { file: self.document.file.to_owned(), line, key: self.join(&name) };
+            let place = self.document.place(line, self.join(&name));
             match scalar(value.get_ref()) {
                 Some(text) => all.push((name, Located { value: text, place })),
                 None if value.get_ref().is_table() => {
@@ -245,11 +281,7 @@ impl<'s, 'a> Section<'s, 'a> {
             if seen.contains(&name) {
                 continue;
             }
-            let place = Place {
-                file: self.document.file.to_owned(),
-                line: self.document.line(key.span().start),
-                key: self.join(name),
-            };
+            let place = self.document.place(self.document.line(key.span().start), self.join(name));
             let hint = match nearest(name, seen.iter().copied()) {
                 Some(near) => format!("did you mean {near}?"),
                 None => format!("known here: {}", seen.join(", ")),
@@ -283,14 +315,11 @@ impl<'s, 'a> Section<'s, 'a> {
         convert: impl FnOnce(&DeValue<'a>) -> Option<T>,
     ) -> Option<Located<T>> {
         let (_, value) = self.get(key)?;
-        let place = self.place_of(key);
-        match convert(value) {
-            Some(value) => Some(Located { value, place }),
-            None => {
-                self.document.add(place.problem(format!("expected {expected}, found {}", described(value))));
-                None
-            }
+        let converted = convert(value);
+        if converted.is_none() {
+            self.complain(key, format!("expected {expected}, found {}", described(value)));
         }
+        Some(Located { value: converted?, place: self.place_of(key) })
     }
 
     fn join(&self, key: &str) -> String {

@@ -25,15 +25,12 @@ use super::topic::{check_plugin_name, check_topic_name};
 use super::units;
 use millrace_metadata::{LookupTable, StartAt, TimeOptions};
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 
 /// The keys that only plugins at the stage follow have.
 const KEYS: [&str; 10] =
     ["outputs", "repartition", "from", "name", "state", "table", "keep", "rate", "standby", "retract"];
 /// Those that only aggregates have.
 const TIME_KEYS: [&str; 3] = ["late", "idle-timeout", "upstream-idle"];
-/// The shortest and the longest time without records that can be set, in milliseconds.
-const IDLE_MS: RangeInclusive<u64> = 100..=365 * 86_400_000;
 /// The memory of a table if the file does not set it.
 const TABLE_MEMORY: u64 = 64 << 20;
 
@@ -125,14 +122,8 @@ fn read_time(section: &Section<'_, '_>) -> TimeOptions {
     if let Some(other) = late.as_deref().filter(|late| !["drop", "dead-letter"].contains(late)) {
         section.complain("late", format!("there is no policy {other:?} for late records; write drop or dead-letter"));
     }
-    let idle = |key| {
-        let text = section.text(key)?.value;
-        let read = units::duration(&text).and_then(|time| {
-            let ms = u64::try_from(time.as_millis()).ok().filter(|ms| IDLE_MS.contains(ms));
-            ms.ok_or_else(|| format!("{text} is not between 100ms and 365d"))
-        });
-        read.map_err(|reason| section.complain(key, reason)).ok()
-    };
+    let ms = |text: &str| units::duration(text).map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+    let idle = |key| section.quantity(key, ms, ["100ms", "365d"]).map(|idle| idle.value);
     let keeps_late = late.as_deref() == Some("dead-letter");
     TimeOptions { keeps_late, idle_timeout_ms: idle("idle-timeout"), upstream_idle_ms: idle("upstream-idle") }
 }
@@ -155,19 +146,11 @@ pub fn start_at(text: &str) -> Result<StartAt, String> {
 
 /// Reads the limit of a state or a table.
 fn size(section: &Section<'_, '_>, key: &'static str) -> Option<Located<u64>> {
-    let Located { value: text, place } = section.text(key)?;
-    match units::bytes(&text) {
-        Ok(value) if (1 << 10..=64 << 30).contains(&value) => return Some(Located { value, place }),
-        Ok(_) => section.complain(key, format!("{text} is not between 1KiB and 64GiB")),
-        Err(reason) => section.complain(key, reason),
-    }
-    None
+    section.quantity(key, units::bytes, ["1KiB", "64GiB"])
 }
 
 fn read_table(table: Section<'_, '_>) -> Option<Located<LookupTable>> {
-    if !table.has("topic") {
-        table.complain("topic", "missing: name the compacted topic in which the plugin looks up keys");
-    }
+    table.require("topic", "missing: name the compacted topic in which the plugin looks up keys");
     let (topic, memory_bytes) = (table.text("topic"), size(&table, "memory").map_or(TABLE_MEMORY, |size| size.value));
     table.finish();
     topic.map(|topic| Located { value: LookupTable { topic: topic.value, memory_bytes }, place: topic.place })

@@ -195,13 +195,10 @@ impl NodeOptions {
     fn read(file: Option<(&str, &str, &Path)>, overrides: &Overrides) -> Result<(Self, Paths), Problems> {
         let (name, text, base) = file.unwrap_or(("", "", Path::new("")));
         let document = Document::new(name, text);
-        let Some(table) = document.parse() else {
+        let Some(raw) = document.read(|root| Raw::read(root, base)) else {
             Problems::check(document.into_problems())?;
             return Err(Place::file(name).problem("the file cannot be read").into());
         };
-        let root = document.root(&table);
-        let raw = Raw::read(&root, base);
-        root.finish();
         let mut problems = document.into_problems();
         let raw = raw.over(overrides);
         let paths = raw.paths.clone();
@@ -237,7 +234,7 @@ impl NodeOptions {
 /// The options of the file before the command line is applied.
 struct Raw {
     whole: Place,
-    node_id: Option<Located<i64>>,
+    node_id: Option<Located<i32>>,
     listen: Option<Located<String>>,
     advertised: Option<Located<String>>,
     http: Option<Located<String>>,
@@ -279,7 +276,7 @@ impl Raw {
         text(&command_line.advertised, "--advertised", &mut self.advertised);
         text(&command_line.http, "--http", &mut self.http);
         if let Some(id) = command_line.node_id {
-            self.node_id = Some(Located { value: id.into(), place: Place::option("--node-id") });
+            self.node_id = Some(Located { value: id, place: Place::option("--node-id") });
         }
         self.paths = self.paths.over(command_line);
         self
@@ -330,9 +327,7 @@ impl Raw {
         let keys = BrokerKeys::new(set).map_err(&mut complain).ok()?;
         let settings = BrokerSettings::resolve(&keys).map_err(&mut complain).ok()?;
         Some(NodeOptions {
-            node_id: NodeId::new(
-                self.node_id.map_or(DEFAULT_NODE_ID, |id| i32::try_from(id.value).unwrap_or_default()),
-            ),
+            node_id: NodeId::new(self.node_id.map_or(DEFAULT_NODE_ID, |id| id.value)),
             listen: listen?,
             advertised: advertised?,
             http: http?,
@@ -380,31 +375,20 @@ impl PluginsTable {
 }
 
 fn plugins_section(section: Section<'_, '_>) -> PluginsTable {
-    let memory = section.text("memory").and_then(|text| match units::bytes(&text.value) {
-        Ok(bytes) if bytes >= RuntimeOptions::LEAST_MEMORY => Some(bytes),
-        Ok(_) => {
-            section.complain("memory", format!("{} is less than 16MiB, the default limit of one plugin", text.value));
-            None
-        }
-        Err(reason) => {
-            section.complain("memory", reason);
-            None
-        }
+    let memory = section.parsed("memory", |text| match units::bytes(text)? {
+        bytes if bytes >= RuntimeOptions::LEAST_MEMORY => Ok(bytes),
+        _ => Err(format!("{text} is less than 16MiB, the default limit of one plugin")),
     });
-    let threads = section.integer("threads", 1, 1024).and_then(|threads| usize::try_from(threads.value).ok());
-    let size = |key| units::bytes(&section.text(key)?.value).map_err(|it| section.complain(key, it)).ok();
+    let memory = memory.map_or(DEFAULT_PLUGIN_MEMORY, |memory| memory.value);
+    let threads = section.integer("threads", 1, 1024).map(|threads| threads.value);
+    let size = |key| section.parsed(key, units::bytes).map(|size| size.value);
     let state = StateLimits {
         of_partition: size("state-memory").unwrap_or(StateLimits::DEFAULT.of_partition),
         budget: size("state-budget").unwrap_or(StateLimits::DEFAULT.budget),
     };
     let [clock, random] = ["clock", "random"].map(|key| section.flag(key).is_none_or(|flag| flag.value));
     section.finish();
-    PluginsTable {
-        memory: memory.unwrap_or(DEFAULT_PLUGIN_MEMORY),
-        state,
-        threads,
-        host_grants: HostGrants { clock, random },
-    }
+    PluginsTable { memory, state, threads, host_grants: HostGrants { clock, random } }
 }
 
 /// Returns the valid keys, and the problems of the others. Keys that duplicate an option of the node are problems.

@@ -49,11 +49,10 @@ use std::time::Duration;
 const MAX_PLUGINS: usize = 64;
 /// The most partitions of a topic in a topic file.
 const MAX_PARTITIONS: i64 = 100_000;
-/// The smallest, largest and default memory limit of a plugin, in bytes.
-const MEMORY: (u64, u64, u64) = (1 << 20, 4 << 30, 16 << 20);
-/// The shortest, longest and default time limit of one call.
-const TIME: (Duration, Duration, Duration) =
-    (Duration::from_millis(1), Duration::from_secs(60), Duration::from_millis(20));
+/// The default memory limit of a plugin, in bytes.
+const MEMORY: u64 = 16 << 20;
+/// The default time limit of one call.
+const TIME: Duration = Duration::from_millis(20);
 /// The default time limit of a plugin with state. One record can close many windows, and no client waits for the call.
 const TIME_WITH_STATE: Duration = Duration::from_secs(1);
 
@@ -135,12 +134,7 @@ impl TopicFile {
     /// Fails with all problems of the file.
     pub fn parse(file: &str, text: &str) -> Result<Self, Problems> {
         let document = Document::new(file, text);
-        let parsed = document.parse().and_then(|root| {
-            let root = document.root(&root);
-            let read = read(&root);
-            root.finish();
-            read
-        });
+        let parsed = document.read(read).flatten();
         let whole = document.whole();
         Problems::check(document.into_problems())?;
         parsed.ok_or_else(|| whole.problem("the file does not describe a topic").into())
@@ -225,31 +219,13 @@ pub fn parse_all(files: &[SourceFile]) -> Result<Vec<TopicFile>, Problems> {
 fn read(root: &Section<'_, '_>) -> Option<TopicFile> {
     let topic = root.table("topic");
     let plugins = plugins(root, topic.as_ref().is_some_and(|topic| topic.has("kind")));
-    let Some(topic) = topic else {
-        if !root.has("topic") {
-            root.complain(
-                "topic",
-                "missing: a topic file begins with [topic] and name = \"...\", and a connector file with [connector]",
-            );
-        }
-        return None;
-    };
-    let name = topic.text("name");
-    match &name {
-        None if !topic.has("name") => topic.complain("name", "missing: write name = \"NAME\""),
-        Some(name) => {
-            if let Err(reason) = check_topic_name(&name.value) {
-                topic.complain("name", reason);
-            }
-        }
-        None => {}
-    }
-    let partitions = topic
-        .integer("partitions", 1, MAX_PARTITIONS)
-        .and_then(|found| i32::try_from(found.value).ok().map(|value| Located { value, place: found.place }));
-    let replication_factor = topic
-        .integer("replication-factor", 1, i16::MAX.into())
-        .and_then(|found| i16::try_from(found.value).ok().map(|value| Located { value, place: found.place }));
+    let reason = "missing: a topic file begins with [topic] and name = \"...\", and a connector file with [connector]";
+    root.require("topic", reason);
+    let topic = topic?;
+    topic.require("name", "missing: write name = \"NAME\"");
+    let name = topic.parsed("name", |name| check_topic_name(name).map(|()| name.to_owned()));
+    let partitions = topic.integer("partitions", 1, MAX_PARTITIONS);
+    let replication_factor = topic.integer("replication-factor", 1, i16::MAX.into());
     let replica_assignment = topic.integer_lists("replica-assignment");
     if replica_assignment.is_some() && (partitions.is_some() || replication_factor.is_some()) {
         topic.complain("replica-assignment", "it determines partitions and replication-factor: remove these keys");
@@ -278,13 +254,9 @@ fn view_of(root: &Section<'_, '_>, topic: &Section<'_, '_>) -> Option<Located<St
             topic.complain(key, "a view has the partitions and configs of its source");
         }
     }
-    if !topic.has("of") {
-        topic.complain("of", "missing: name the topic whose records the view shows");
-    }
+    topic.require("of", "missing: name the topic whose records the view shows");
     // Without this, removing the last plugin would show what the view was made to hide.
-    if !root.has("plugin") {
-        root.complain("plugin", "missing: a view needs at least one [[plugin]] with stage = \"fetch\"");
-    }
+    root.require("plugin", "missing: a view needs at least one [[plugin]] with stage = \"fetch\"");
     of
 }
 
@@ -375,14 +347,16 @@ fn plugin(section: &Section<'_, '_>, is_view: bool) -> Option<PluginUse> {
         }
         None => Located { value: "{}".to_owned(), place: section.place() },
     };
-    let default_time = if section.has("state") { TIME_WITH_STATE } else { TIME.2 };
+    let default_time = if section.has("state") { TIME_WITH_STATE } else { TIME };
     let (memory, time, failures, limits) = match section.table("limits") {
         Some(limits) => {
-            let read = (memory(&limits), time(&limits, default_time), limits.count("failures"), limits.place());
+            let memory = limits.quantity("memory", units::bytes, ["1MiB", "4GiB"]).map_or(MEMORY, |it| it.value);
+            let time = limits.quantity("time", units::duration, ["1ms", "60s"]).map_or(default_time, |it| it.value);
+            let read = (memory, time, limits.count("failures"), limits.place());
             limits.finish();
             read
         }
-        None => (MEMORY.2, default_time, None, section.place()),
+        None => (MEMORY, default_time, None, section.place()),
     };
     let grants = grants(section, stage);
     let (host_grants, unstated_grants) = host_grants(section, &grants, component.as_ref().map(|it| &it.value));
@@ -410,13 +384,7 @@ pub(super) fn component(section: &Section<'_, '_>) -> Option<Located<Component>>
             section.complain("path", "use and path are both set: a plugin is in the registry or in a file");
             None
         }
-        (Some(named), None) => match registered(&named.value) {
-            Ok(component) => Some(Located { value: component, place: named.place }),
-            Err(reason) => {
-                section.complain("use", reason);
-                None
-            }
-        },
+        (Some(_), None) => section.parsed("use", registered),
         (None, Some(path)) if path.value.is_empty() => {
             section.complain("path", "is empty: write the path of a component");
             None
@@ -470,12 +438,8 @@ pub fn check_plugin_version(version: &str) -> Result<(), String> {
 
 fn stage(section: &Section<'_, '_>, is_view: bool) -> Option<Stage> {
     let expected = if is_view { "fetch" } else { "produce or follow" };
-    let Some(stage) = section.text("stage") else {
-        if !section.has("stage") {
-            section.complain("stage", format!("missing: write {expected}"));
-        }
-        return None;
-    };
+    section.require("stage", format!("missing: write {expected}"));
+    let stage = section.text("stage")?;
     match stage.value.as_str() {
         "produce" if !is_view => return Some(Stage::Produce),
         "follow" if !is_view => return Some(Stage::Follow),
@@ -522,32 +486,6 @@ fn dead_letter_topic(
         section.complain("dead-letter-topic", "this topic gets records only with on-fault = \"dead-letter\"");
     }
     Some(topic)
-}
-
-fn memory(limits: &Section<'_, '_>) -> u64 {
-    let Some(text) = limits.text("memory") else { return MEMORY.2 };
-    let found = units::bytes(&text.value).and_then(|bytes| {
-        let fits = (MEMORY.0..=MEMORY.1).contains(&bytes);
-        let bounds = || format!("{} is not between {} and {}", text.value, "1MiB", "4GiB");
-        if fits { Ok(bytes) } else { Err(bounds()) }
-    });
-    found.unwrap_or_else(|reason| {
-        limits.complain("memory", reason);
-        MEMORY.2
-    })
-}
-
-fn time(limits: &Section<'_, '_>, default: Duration) -> Duration {
-    let Some(text) = limits.text("time") else { return default };
-    let found = units::duration(&text.value).and_then(|time| {
-        let fits = (TIME.0..=TIME.1).contains(&time);
-        let bounds = || format!("{} is not between {} and {}", text.value, "1ms", "60s");
-        if fits { Ok(time) } else { Err(bounds()) }
-    });
-    found.unwrap_or_else(|reason| {
-        limits.complain("time", reason);
-        default
-    })
 }
 
 /// Reads the grants. Clients would have to wait for a plugin at another stage than follow, so it has none.

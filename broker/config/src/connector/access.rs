@@ -80,9 +80,8 @@ impl ConnectorPolicy {
             parsed.map_err(|reason| section.complain(key, reason)).ok()
         }
         let defaults = Self::default();
-        let size = |text: String| units::bytes(&text).map_err(|reason| section.complain("memory", reason)).ok();
         let policy = Self {
-            memory: section.text("memory").and_then(|text| size(text.value)).unwrap_or(defaults.memory),
+            memory: section.parsed("memory", units::bytes).map_or(defaults.memory, |it| it.value),
             network: list(&section, "network", str::parse),
             listen: list(&section, "listen", str::parse),
             read: list(&section, "read", absolute),

@@ -47,12 +47,7 @@ pub fn parse_connectors(files: &[SourceFile]) -> Result<Vec<ConnectorFile>, Prob
     let (mut connectors, mut problems) = (Vec::<ConnectorFile>::new(), Vec::new());
     for file in files.iter().filter(|file| describes_connector(&file.text)) {
         let document = Document::new(&file.file, &file.text);
-        let parsed = document.parse().and_then(|root| {
-            let root = document.root(&root);
-            let read = ConnectorFile::read(&root);
-            root.finish();
-            read
-        });
+        let parsed = document.read(ConnectorFile::read).flatten();
         problems.extend(document.into_problems());
         let Some(connector) = parsed else { continue };
         match connectors.iter().find(|other| other.name.value == connector.name.value) {

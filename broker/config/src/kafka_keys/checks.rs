@@ -1,6 +1,6 @@
 //! Validation of the broker configs in a node file.
 
-use super::keys::BrokerKeys;
+use super::keys::{BrokerKeys, Values};
 use super::settings::{OVERRIDES, TopicSettings, overrides};
 use super::{Effect, Key, KeyError, Value, broker_key, group, parse};
 use std::collections::BTreeMap;

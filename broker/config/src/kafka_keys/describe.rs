@@ -16,6 +16,12 @@ pub struct Synonym {
     pub source: Source,
 }
 
+impl Synonym {
+    fn new(key: &Key, value: String, source: Source) -> Self {
+        Self { name: key.name, value: Some(value).filter(|_| !key.is_sensitive()), source }
+    }
+}
+
 /// A key in the response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
@@ -56,12 +62,8 @@ pub fn describe_group(configs: &BTreeMap<String, String>, broker: &BrokerKeys) -
 /// Returns the dynamic configs of all brokers, sorted by name.
 pub fn describe_cluster(configs: &BTreeMap<String, String>) -> Vec<Entry> {
     let known = configs.iter().filter_map(|(name, value)| Some((broker_key(name)?, value)));
-    let entries = known.map(|(key, value)| {
-        let shown = Some(value.clone()).filter(|_| !key.is_sensitive());
-        let synonym = Synonym { name: key.name, value: shown, source: Source::DynamicCluster };
-        entry(key, Some(value.clone()), !key.dynamic, vec![synonym])
-    });
-    entries.collect()
+    let synonym = |key, value: &String| Synonym::new(key, value.clone(), Source::DynamicCluster);
+    known.map(|(key, value)| entry(key, Some(value.clone()), vec![synonym(key, value)])).collect()
 }
 
 /// Returns all configs of a broker, sorted by name. `node_configs` has the values that options of the node determine, such as
@@ -84,15 +86,15 @@ fn own_entry(
     broker: &BrokerKeys,
 ) -> Result<Entry, KeyError> {
     let value = topic_value(key, configs, broker)?.to_string();
-    let own = configs.get(key.name).map(|_| Synonym { name: key.name, value: Some(value.clone()), source });
+    let own = configs.get(key.name).map(|_| Synonym::new(key, value.clone(), source));
     let mut synonyms: Vec<Synonym> = own.into_iter().collect();
-    synonyms.extend(broker_synonyms(key, broker, &BTreeMap::new())?);
+    let first = key.synonyms.first().map_or("", |(name, _)| name);
+    synonyms.extend(broker_synonyms(first, key.synonyms, broker, &BTreeMap::new())?);
     if source == Source::Group && key.synonyms.is_empty() {
         // A group config without a broker synonym lists its own default.
-        let value = key.default.map(str::to_owned);
-        synonyms.push(Synonym { name: key.name, value, source: Source::Default });
+        synonyms.extend(key.default.map(|text| Synonym::new(key, text.to_owned(), Source::Default)));
     }
-    Ok(entry(key, Some(value), false, synonyms))
+    Ok(entry(key, Some(value), synonyms))
 }
 
 fn broker_entry(
@@ -109,22 +111,17 @@ fn broker_entry(
         .iter()
         .filter(|topic| topic.synonyms.len() > 1)
         .find(|topic| topic.synonyms.iter().any(|(name, _)| *name == key.name));
-    let synonyms = match family {
-        Some(topic) => {
-            after(key.name, broker_synonyms_of(topic.synonyms.iter().map(|(name, _)| *name), broker, node_configs)?)
-        }
-        None => broker_synonyms_of(std::iter::once(key.name), broker, node_configs)?,
-    };
-    let read_only = !key.dynamic;
-    Ok(entry(key, value, read_only, synonyms))
+    let alone = [(key.name, 1)];
+    let family = family.map_or(&alone[..], |topic| topic.synonyms);
+    Ok(entry(key, value, broker_synonyms(key.name, family, broker, node_configs)?))
 }
 
-fn entry(key: &'static Key, value: Option<String>, read_only: bool, synonyms: Vec<Synonym>) -> Entry {
+fn entry(key: &'static Key, value: Option<String>, synonyms: Vec<Synonym>) -> Entry {
     let sensitive = key.is_sensitive();
     Entry {
         name: key.name,
         value: value.filter(|_| !sensitive),
-        read_only,
+        read_only: !key.dynamic,
         source: synonyms.first().map_or(Source::Default, |first| first.source),
         sensitive,
         synonyms,
@@ -133,29 +130,18 @@ fn entry(key: &'static Key, value: Option<String>, read_only: bool, synonyms: Ve
     }
 }
 
+/// Returns the values that are set, followed by the defaults, each in the order of the `family` of keys.
+///
+/// Kafka lists synonyms only from the key's own name on, which is `first`. If only `log.retention.hours` is set,
+/// `log.retention.ms` and `retention.ms` have no synonyms, and their source is the default.
 fn broker_synonyms(
-    topic: &'static Key,
-    broker: &BrokerKeys,
-    node_configs: &BTreeMap<&'static str, String>,
-) -> Result<Vec<Synonym>, KeyError> {
-    let all = broker_synonyms_of(topic.synonyms.iter().map(|(name, _)| *name), broker, node_configs)?;
-    Ok(topic.synonyms.first().map(|(first, _)| after(first, all)).unwrap_or_default())
-}
-
-/// Kafka lists synonyms only from the key's own name on. If only `log.retention.hours` is set, `log.retention.ms` and
-/// `retention.ms` have no synonyms, and their source is the default.
-fn after(name: &str, all: Vec<Synonym>) -> Vec<Synonym> {
-    all.into_iter().skip_while(|synonym| synonym.name != name).collect()
-}
-
-/// Returns the values that are set, followed by the defaults, each in the order of the names.
-fn broker_synonyms_of(
-    names: impl Iterator<Item = &'static str> + Clone,
+    first: &str,
+    family: &[(&str, i64)],
     broker: &BrokerKeys,
     node_configs: &BTreeMap<&'static str, String>,
 ) -> Result<Vec<Synonym>, KeyError> {
     let mut found = Vec::new();
-    let keys = names.filter_map(broker_key);
+    let keys = family.iter().filter_map(|(name, _)| broker_key(name));
     for (source, layer) in broker.layers() {
         for key in keys.clone() {
             let set = match (layer.get(key.name), node_configs.get(key.name)) {
@@ -163,17 +149,9 @@ fn broker_synonyms_of(
                 (Some(text), _) => Some(parse(key, text)?.to_string()),
                 _ => None,
             };
-            if let Some(text) = set {
-                let value = Some(text).filter(|_| !key.is_sensitive());
-                found.push(Synonym { name: key.name, value, source });
-            }
+            found.extend(set.map(|text| Synonym::new(key, text, source)));
         }
     }
-    for key in keys {
-        if let Some(text) = key.default {
-            let value = Some(text.to_owned()).filter(|_| !key.is_sensitive());
-            found.push(Synonym { name: key.name, value, source: Source::Default });
-        }
-    }
-    Ok(found)
+    found.extend(keys.filter_map(|key| Some(Synonym::new(key, key.default?.to_owned(), Source::Default))));
+    Ok(found.into_iter().skip_while(|synonym| synonym.name != first).collect())
 }

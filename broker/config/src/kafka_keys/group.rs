@@ -5,25 +5,13 @@
 //! `group.consumer.max.session.timeout.ms`).
 
 use super::Effect::{Acts, Ignored};
-use super::Importance::Medium;
 use super::Kind::{Bool, Int, Str};
 use super::Rule::{Any, AtLeast, OffsetReset, OneOf};
-use super::keys::{BrokerKeys, as_integer, topic_value, unsuited};
-use super::{Effect, Key, KeyError, Kind, Rule, Value, broker_key, find, parse};
+use super::keys::{BrokerKeys, Values, as_integer, topic_value};
+use super::topic::key;
+use super::{Key, KeyError, Value, broker_key, find, parse};
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-const fn key(
-    name: &'static str,
-    kind: Kind,
-    default: &'static str,
-    rule: Rule,
-    effect: Effect,
-    synonyms: &'static [(&'static str, i64)],
-    doc: &'static str,
-) -> Key {
-    Key { name, kind, default: Some(default), rule, importance: Medium, effect, dynamic: true, doc, synonyms }
-}
 
 #[rustfmt::skip]
 static GROUP: &[Key] = &[
@@ -74,23 +62,6 @@ impl GroupSettings {
             consumer_heartbeat_interval: ms("consumer.heartbeat.interval.ms", self.consumer_heartbeat_interval),
             consumer_session_timeout: ms("consumer.session.timeout.ms", self.consumer_session_timeout),
         }
-    }
-
-    /// Resolves the settings of a group. `configs` are those that the group itself sets; most groups set none.
-    ///
-    /// # Errors
-    /// Fails like [`validate_group`] without its limits, never for configs that were accepted.
-    pub fn resolve(configs: Option<&BTreeMap<String, String>>, broker: &BrokerKeys) -> Result<Self, KeyError> {
-        let none = BTreeMap::new();
-        let configs = configs.unwrap_or(&none);
-        let ms = |name: &str| {
-            let number = integer(name, configs, broker)?;
-            u64::try_from(number).map(Duration::from_millis).map_err(|_| unsuited(name, &number.to_string()))
-        };
-        Ok(Self {
-            consumer_heartbeat_interval: ms("consumer.heartbeat.interval.ms")?,
-            consumer_session_timeout: ms("consumer.session.timeout.ms")?,
-        })
     }
 }
 
@@ -184,6 +155,7 @@ fn bounded(name: &str, number: i64, broker: &BrokerKeys) -> Result<(), KeyError>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::kafka_keys::Effect;
 
     fn said(name: &str, value: &str) -> String {
         let configs = BTreeMap::from([(name.to_owned(), value.to_owned())]);
@@ -214,7 +186,6 @@ mod tests {
             assert!(stand_in.is_none_or(|stand_in| stand_in.default == key.default), "{}", key.name);
             assert!(key.effect != Effect::Acts || !key.doc.is_empty(), "{}", key.name);
         }
-        let settings = GroupSettings::resolve(None, &BrokerKeys::default()).unwrap();
-        assert_eq!(settings.consumer_session_timeout, Duration::from_secs(45));
+        assert_eq!(integer("consumer.session.timeout.ms", &BTreeMap::new(), &BrokerKeys::default()), Ok(45_000));
     }
 }

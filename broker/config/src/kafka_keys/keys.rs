@@ -8,30 +8,23 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
     /// The topic's own configs.
-    Topic,
+    Topic = 1,
     /// The group's own configs.
-    Group,
+    Group = 8,
     /// The dynamic configs of this broker.
-    DynamicBroker,
+    DynamicBroker = 2,
     /// The dynamic configs of all brokers.
-    DynamicCluster,
+    DynamicCluster = 3,
     /// The node file.
-    StaticBroker,
+    StaticBroker = 4,
     /// The default of the key.
-    Default,
+    Default = 5,
 }
 
 impl Source {
     /// Returns the number in DescribeConfigs (`ConfigSource`).
     pub const fn wire(self) -> i8 {
-        match self {
-            Self::Topic => 1,
-            Self::DynamicBroker => 2,
-            Self::DynamicCluster => 3,
-            Self::Group => 8,
-            Self::StaticBroker => 4,
-            Self::Default => 5,
-        }
+        self as i8
     }
 }
 
@@ -64,13 +57,13 @@ impl BrokerKeys {
 
     /// Returns `auto.replica.rebalance.enable`.
     pub fn spreads_replicas(&self) -> bool {
-        matches!(self.required("auto.replica.rebalance.enable"), Ok(Value::Bool(true)))
+        self.flag("auto.replica.rebalance.enable") == Ok(true)
     }
 
     /// Returns `log.dir.failure.timeout.ms`.
     pub fn directory_timeout(&self) -> Duration {
         // The value was checked when the keys were read.
-        self.unit("log.dir.failure.timeout.ms", 1).unwrap_or(Duration::MAX)
+        self.ms("log.dir.failure.timeout.ms").unwrap_or(Duration::MAX)
     }
 
     /// Returns the layers in the order of precedence.
@@ -94,10 +87,6 @@ impl BrokerKeys {
             .filter(|name| broker_key(name).is_some_and(|key| key.effect == Effect::Ignored))
     }
 
-    pub(super) fn set_value(&self, key: &Key) -> Result<Option<Value>, KeyError> {
-        self.get(key.name).map(|text| parse(key, text)).transpose()
-    }
-
     /// Returns the value in force: the value that is set, or the default.
     pub(super) fn value(&self, key: &Key) -> Result<Option<Value>, KeyError> {
         match (self.get(key.name), key.default) {
@@ -106,27 +95,10 @@ impl BrokerKeys {
         }
     }
 
-    pub(super) fn required(&self, name: &str) -> Result<Value, KeyError> {
-        let key = broker_key(name).ok_or_else(|| KeyError::UnknownBrokerKey { name: name.to_owned() })?;
-        self.value(key)?.ok_or_else(|| unsuited(name, "null"))
-    }
-
-    pub(super) fn integer(&self, name: &str) -> Result<i64, KeyError> {
-        as_integer(name, self.required(name)?)
-    }
-
-    pub(super) fn u32(&self, name: &str) -> Result<u32, KeyError> {
-        let number = self.integer(name)?;
-        u32::try_from(number).map_err(|_| unsuited(name, &number.to_string()))
-    }
-
     /// Multiplies a floating-point value by `parts` and drops the fraction. Returns `None` if the result is too large
     /// for an integer.
     pub(super) fn whole(&self, name: &str, parts: f64) -> Result<Option<u64>, KeyError> {
-        let number = match self.required(name)? {
-            Value::Double(number) => number * parts,
-            other => return Err(unsuited(name, &other.to_string())),
-        };
+        let number = self.double(name)? * parts;
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "within the range of the type")]
         let whole = (0.0..9e18).contains(&number).then_some(number as u64);
         match whole {
@@ -134,10 +106,55 @@ impl BrokerKeys {
             whole => Ok(whole),
         }
     }
+}
 
-    pub(super) fn unit(&self, name: &str, unit: i64) -> Result<Duration, KeyError> {
-        let number = self.integer(name)?.saturating_mul(unit);
+/// The values in force of a broker's or a topic's configs, in the types of the settings.
+pub(super) trait Values {
+    /// Returns the value of a key that must have one.
+    fn required(&self, name: &str) -> Result<Value, KeyError>;
+
+    fn integer(&self, name: &str) -> Result<i64, KeyError> {
+        as_integer(name, self.required(name)?)
+    }
+
+    fn u32(&self, name: &str) -> Result<u32, KeyError> {
+        let number = self.integer(name)?;
+        u32::try_from(number).map_err(|_| unsuited(name, &number.to_string()))
+    }
+
+    fn ms(&self, name: &str) -> Result<Duration, KeyError> {
+        self.duration(name, 1)
+    }
+
+    /// Returns a time whose unit has `unit_ms` milliseconds.
+    fn duration(&self, name: &str, unit_ms: i64) -> Result<Duration, KeyError> {
+        let number = self.integer(name)?.saturating_mul(unit_ms);
         u64::try_from(number).map(Duration::from_millis).map_err(|_| unsuited(name, &number.to_string()))
+    }
+
+    fn double(&self, name: &str) -> Result<f64, KeyError> {
+        match self.required(name)? {
+            Value::Double(number) => Ok(number),
+            other => Err(unsuited(name, &other.to_string())),
+        }
+    }
+
+    fn flag(&self, name: &str) -> Result<bool, KeyError> {
+        match self.required(name)? {
+            Value::Bool(flag) => Ok(flag),
+            other => Err(unsuited(name, &other.to_string())),
+        }
+    }
+
+    fn text(&self, name: &str) -> Result<String, KeyError> {
+        Ok(self.required(name)?.to_string())
+    }
+}
+
+impl Values for BrokerKeys {
+    fn required(&self, name: &str) -> Result<Value, KeyError> {
+        let key = broker_key(name).ok_or_else(|| KeyError::UnknownBrokerKey { name: name.to_owned() })?;
+        self.value(key)?.ok_or_else(|| unsuited(name, "null"))
     }
 }
 
@@ -152,8 +169,8 @@ pub(super) fn topic_value(
     }
     for (name, unit) in key.synonyms {
         let Some(stand_in) = broker_key(name) else { continue };
-        if let Some(value) = broker.set_value(stand_in)? {
-            return Ok(scaled(value, *unit));
+        if let Some(text) = broker.get(name) {
+            return Ok(scaled(parse(stand_in, text)?, *unit));
         }
     }
     parse(key, key.default.unwrap_or_default())
@@ -171,13 +188,6 @@ fn scaled(value: Value, unit: i64) -> Value {
 pub(super) fn as_integer(name: &str, value: Value) -> Result<i64, KeyError> {
     match value {
         Value::Int(number) => Ok(number),
-        other => Err(unsuited(name, &other.to_string())),
-    }
-}
-
-pub(super) fn as_flag(name: &str, value: Value) -> Result<bool, KeyError> {
-    match value {
-        Value::Bool(flag) => Ok(flag),
         other => Err(unsuited(name, &other.to_string())),
     }
 }

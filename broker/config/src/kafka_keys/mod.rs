@@ -103,39 +103,29 @@ impl KeyError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// `true` or `false`.
-    Bool,
+    Bool = 1,
     /// A string.
-    Str,
+    Str = 2,
     /// A 32-bit integer.
-    Int,
+    Int = 3,
     /// A 16-bit integer.
-    Short,
+    Short = 4,
     /// A 64-bit integer.
-    Long,
+    Long = 5,
     /// A floating-point number.
-    Double,
+    Double = 6,
     /// Strings, separated by commas.
-    List,
+    List = 7,
     /// The name of a Java class. Millrace uses none.
-    Class,
+    Class = 8,
     /// A string that is never shown.
-    Password,
+    Password = 9,
 }
 
 impl Kind {
     /// Returns the number in DescribeConfigs (`ConfigType`).
     pub const fn wire(self) -> i8 {
-        match self {
-            Self::Bool => 1,
-            Self::Str => 2,
-            Self::Int => 3,
-            Self::Short => 4,
-            Self::Long => 5,
-            Self::Double => 6,
-            Self::List => 7,
-            Self::Class => 8,
-            Self::Password => 9,
-        }
+        self as i8
     }
 
     /// Returns Kafka's name of the type.
@@ -181,17 +171,6 @@ pub enum Rule {
     NonEmpty,
 }
 
-/// The importance of a key in Kafka's documentation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Importance {
-    /// Should be reviewed before production.
-    High,
-    /// Is used for tuning.
-    Medium,
-    /// Is seldom changed.
-    Low,
-}
-
 /// How Millrace treats a key that is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
@@ -214,8 +193,6 @@ pub struct Key {
     pub default: Option<&'static str>,
     /// The valid values.
     pub rule: Rule,
-    /// The importance in Kafka's documentation.
-    pub importance: Importance,
     /// How Millrace treats the key.
     pub effect: Effect,
     /// True if Kafka can change the value while the broker runs. Topic configs always can be changed.

@@ -3,14 +3,12 @@
 //! A setting of a topic comes from the topic's own configs, or from the first broker synonym that is set, or from the
 //! default of the key, as in Kafka.
 
-use super::keys::{BrokerKeys, as_flag, as_integer, topic_value, unsuited};
+use super::keys::{BrokerKeys, Values, as_integer, topic_value, unsuited};
 use super::{KeyError, Value, broker_key, topic_key};
 use millrace_model::{NodeId, PartitionId};
 use millrace_storage::{Cleanup, Compaction, LogConfig};
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-const BALANCE: &str = "auto.leader.rebalance.enable";
 
 /// The clock that determines the timestamps of records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,8 +133,6 @@ pub struct TopicSettings {
     pub producer_id_expiration: Duration,
     /// `transaction.partition.verification.enable`, a broker config that can change while the broker runs.
     pub verifies_transactions: bool,
-    /// `unclean.leader.election.enable`.
-    pub unclean_leader_election: bool,
 }
 
 impl TopicSettings {
@@ -181,9 +177,8 @@ impl TopicSettings {
             segment_index_bytes: values.u32("segment.index.bytes")?,
             segment_jitter: values.ms("segment.jitter.ms")?,
             segment_age: values.ms("segment.ms")?,
-            producer_id_expiration: broker.unit("producer.id.expiration.ms", 1)?,
-            verifies_transactions: as_flag(VERIFICATION, broker.required(VERIFICATION)?)?,
-            unclean_leader_election: values.flag("unclean.leader.election.enable")?,
+            producer_id_expiration: broker.ms("producer.id.expiration.ms")?,
+            verifies_transactions: broker.flag("transaction.partition.verification.enable")?,
         })
     }
 
@@ -263,43 +258,16 @@ struct TopicValues<'a> {
     broker: &'a BrokerKeys,
 }
 
-impl TopicValues<'_> {
-    fn value(&self, name: &str) -> Result<Value, KeyError> {
+impl Values for TopicValues<'_> {
+    fn required(&self, name: &str) -> Result<Value, KeyError> {
         let key = topic_key(name).ok_or_else(|| KeyError::UnknownTopicKey { name: name.to_owned() })?;
         topic_value(key, self.configs, self.broker)
     }
+}
 
-    fn integer(&self, name: &str) -> Result<i64, KeyError> {
-        as_integer(name, self.value(name)?)
-    }
-
-    fn u32(&self, name: &str) -> Result<u32, KeyError> {
-        let number = self.integer(name)?;
-        u32::try_from(number).map_err(|_| unsuited(name, &number.to_string()))
-    }
-
-    fn ms(&self, name: &str) -> Result<Duration, KeyError> {
-        let number = self.integer(name)?;
-        u64::try_from(number).map(Duration::from_millis).map_err(|_| unsuited(name, &number.to_string()))
-    }
-
-    fn double(&self, name: &str) -> Result<f64, KeyError> {
-        match self.value(name)? {
-            Value::Double(number) => Ok(number),
-            other => Err(unsuited(name, &other.to_string())),
-        }
-    }
-
-    fn flag(&self, name: &str) -> Result<bool, KeyError> {
-        as_flag(name, self.value(name)?)
-    }
-
-    fn text(&self, name: &str) -> Result<String, KeyError> {
-        Ok(self.value(name)?.to_string())
-    }
-
+impl TopicValues<'_> {
     fn list(&self, name: &str) -> Result<Vec<String>, KeyError> {
-        match self.value(name)? {
+        match self.required(name)? {
             Value::List(items) => Ok(items),
             other => Err(unsuited(name, &other.to_string())),
         }
@@ -335,7 +303,6 @@ fn assignors(value: Value) -> Result<Vec<String>, KeyError> {
     }
 }
 
-const VERIFICATION: &str = "transaction.partition.verification.enable";
 pub(super) const OVERRIDES: &str = "max.connections.per.ip.overrides";
 
 /// Parses hosts with their limits: `127.0.0.1:200,example.org:100`.
@@ -501,8 +468,8 @@ impl BrokerSettings {
     pub fn resolve(keys: &BrokerKeys) -> Result<Self, KeyError> {
         let positive = |name: &str| Ok(u32::try_from(keys.integer(name)?).ok());
         Ok(Self {
-            auto_create_topics: as_flag("auto.create.topics.enable", keys.required("auto.create.topics.enable")?)?,
-            delete_topics: as_flag("delete.topic.enable", keys.required("delete.topic.enable")?)?,
+            auto_create_topics: keys.flag("auto.create.topics.enable")?,
+            delete_topics: keys.flag("delete.topic.enable")?,
             default_partitions: keys.u32("num.partitions")?,
             default_replication_factor: keys.u32("default.replication.factor")?,
             connections_max_idle: u64::try_from(keys.integer("connections.max.idle.ms")?)
@@ -510,7 +477,7 @@ impl BrokerSettings {
                 .map(Duration::from_millis),
             max_connections: keys.u32("max.connections")?,
             max_connections_per_ip: keys.u32("max.connections.per.ip")?,
-            max_connections_per_ip_overrides: overrides(&keys.required(OVERRIDES)?.to_string())?,
+            max_connections_per_ip_overrides: overrides(&keys.text(OVERRIDES)?)?,
             request_max_bytes: keys.u32("socket.request.max.bytes")?,
             queued_request_bytes: u64::try_from(keys.integer("queued.max.request.bytes")?).ok(),
             socket_send_buffer: positive("socket.send.buffer.bytes")?,
@@ -519,22 +486,22 @@ impl BrokerSettings {
             fetch_max_bytes: keys.u32("fetch.max.bytes")?,
             fetch_session_slots: keys.u32("max.incremental.fetch.session.cache.slots")?,
             describe_partitions_limit: keys.u32("max.request.partition.size.limit")?,
-            broker_session_timeout: keys.unit("broker.session.timeout.ms", 1)?,
-            leader_balance_interval: match as_flag(BALANCE, keys.required(BALANCE)?)? {
-                true => Some(keys.unit("leader.imbalance.check.interval.seconds", 1000)?),
+            broker_session_timeout: keys.ms("broker.session.timeout.ms")?,
+            leader_balance_interval: match keys.flag("auto.leader.rebalance.enable")? {
+                true => Some(keys.duration("leader.imbalance.check.interval.seconds", 1000)?),
                 false => None,
             },
-            retention_check_interval: keys.unit("log.retention.check.interval.ms", 1)?,
-            high_watermark_checkpoint_interval: keys.unit("replica.high.watermark.checkpoint.interval.ms", 1)?,
-            recovery_checkpoint_interval: keys.unit("log.flush.offset.checkpoint.interval.ms", 1)?,
-            replica_lag: keys.unit("replica.lag.time.max.ms", 1)?,
-            replica_fetch_wait: keys.unit("replica.fetch.wait.max.ms", 1)?,
-            replica_fetch_backoff: keys.unit("replica.fetch.backoff.ms", 1)?,
+            retention_check_interval: keys.ms("log.retention.check.interval.ms")?,
+            high_watermark_checkpoint_interval: keys.ms("replica.high.watermark.checkpoint.interval.ms")?,
+            recovery_checkpoint_interval: keys.ms("log.flush.offset.checkpoint.interval.ms")?,
+            replica_lag: keys.ms("replica.lag.time.max.ms")?,
+            replica_fetch_wait: keys.ms("replica.fetch.wait.max.ms")?,
+            replica_fetch_backoff: keys.ms("replica.fetch.backoff.ms")?,
             replica_fetch_bytes: keys.u32("replica.fetch.max.bytes")?,
             replica_fetch_response_bytes: keys.u32("replica.fetch.response.max.bytes")?,
             selects_replicas: keys.get("replica.selector.class").is_some(),
-            cleaner_enabled: as_flag("log.cleaner.enable", keys.required("log.cleaner.enable")?)?,
-            cleaner_backoff: keys.unit("log.cleaner.backoff.ms", 1)?,
+            cleaner_enabled: keys.flag("log.cleaner.enable")?,
+            cleaner_backoff: keys.ms("log.cleaner.backoff.ms")?,
             cleaner_table_bytes: u64::try_from(keys.integer("log.cleaner.dedupe.buffer.size")?).unwrap_or(0),
             cleaner_table_load: keys
                 .whole("log.cleaner.io.buffer.load.factor", 1000.0)?
@@ -542,29 +509,29 @@ impl BrokerSettings {
                 .unwrap_or(1000),
             cleaner_io_bytes: keys.u32("log.cleaner.io.buffer.size")?,
             cleaner_bytes_per_second: keys.whole("log.cleaner.io.max.bytes.per.second", 1.0)?,
-            group_initial_rebalance_delay: keys.unit("group.initial.rebalance.delay.ms", 1)?,
-            group_min_session_timeout: keys.unit("group.min.session.timeout.ms", 1)?,
-            group_max_session_timeout: keys.unit("group.max.session.timeout.ms", 1)?,
+            group_initial_rebalance_delay: keys.ms("group.initial.rebalance.delay.ms")?,
+            group_min_session_timeout: keys.ms("group.min.session.timeout.ms")?,
+            group_max_session_timeout: keys.ms("group.max.session.timeout.ms")?,
             group_max_size: keys.u32("group.max.size")?,
-            group_consumer_session_timeout: keys.unit("group.consumer.session.timeout.ms", 1)?,
-            group_consumer_heartbeat_interval: keys.unit("group.consumer.heartbeat.interval.ms", 1)?,
+            group_consumer_session_timeout: keys.ms("group.consumer.session.timeout.ms")?,
+            group_consumer_heartbeat_interval: keys.ms("group.consumer.heartbeat.interval.ms")?,
             group_consumer_max_size: keys.u32("group.consumer.max.size")?,
             group_consumer_assignors: assignors(keys.required("group.consumer.assignors")?)?,
-            group_consumer_assignment_interval: keys.unit("group.consumer.assignment.interval.ms", 1)?,
-            group_consumer_migration_policy: keys.required("group.consumer.migration.policy")?.to_string(),
+            group_consumer_assignment_interval: keys.ms("group.consumer.assignment.interval.ms")?,
+            group_consumer_migration_policy: keys.text("group.consumer.migration.policy")?,
             offset_metadata_max_bytes: keys.u32("offset.metadata.max.bytes")?,
-            offsets_commit_timeout: keys.unit("offsets.commit.timeout.ms", 1)?,
-            offsets_retention: keys.unit("offsets.retention.minutes", 60_000)?,
-            offsets_retention_check_interval: keys.unit("offsets.retention.check.interval.ms", 1)?,
+            offsets_commit_timeout: keys.ms("offsets.commit.timeout.ms")?,
+            offsets_retention: keys.duration("offsets.retention.minutes", 60_000)?,
+            offsets_retention_check_interval: keys.ms("offsets.retention.check.interval.ms")?,
             offsets_topic_partitions: keys.u32("offsets.topic.num.partitions")?,
             offsets_topic_replication_factor: keys.u32("offsets.topic.replication.factor")?,
             offsets_topic_segment_bytes: keys.u32("offsets.topic.segment.bytes")?,
-            transaction_max_timeout: keys.unit("transaction.max.timeout.ms", 1)?,
+            transaction_max_timeout: keys.ms("transaction.max.timeout.ms")?,
             transaction_timeout_check_interval: keys
-                .unit("transaction.abort.timed.out.transaction.cleanup.interval.ms", 1)?,
-            transactional_id_expiration: keys.unit("transactional.id.expiration.ms", 1)?,
+                .ms("transaction.abort.timed.out.transaction.cleanup.interval.ms")?,
+            transactional_id_expiration: keys.ms("transactional.id.expiration.ms")?,
             transactional_id_expiration_check_interval: keys
-                .unit("transaction.remove.expired.transaction.cleanup.interval.ms", 1)?,
+                .ms("transaction.remove.expired.transaction.cleanup.interval.ms")?,
             transaction_log_partitions: keys.u32("transaction.state.log.num.partitions")?,
             transaction_log_replication_factor: keys.u32("transaction.state.log.replication.factor")?,
             transaction_log_min_insync: keys.u32("transaction.state.log.min.isr")?,

@@ -1,7 +1,6 @@
 //! The topic configs of Kafka 4.3, sorted by name.
 
 use super::Effect::{Acts, Ignored, Refused};
-use super::Importance::Medium;
 use super::Kind::{Bool, Double, Int, List, Long, Str};
 use super::Rule::{Any, AtLeast, Between, Fraction, GzipLevel, ListOf, OneOf, ThrottledReplicas};
 use super::{Effect, Key, Kind, Rule};
@@ -11,7 +10,8 @@ const HOUR: i64 = 3_600_000;
 /// Kafka's value for "no limit".
 const MAX: &str = "9223372036854775807";
 
-const fn key(
+/// Returns the key of a topic or a group.
+pub(super) const fn key(
     name: &'static str,
     kind: Kind,
     default: &'static str,
@@ -20,7 +20,7 @@ const fn key(
     synonyms: &'static [(&'static str, i64)],
     doc: &'static str,
 ) -> Key {
-    Key { name, kind, default: Some(default), rule, importance: Medium, effect, dynamic: true, doc, synonyms }
+    Key { name, kind, default: Some(default), rule, effect, dynamic: true, doc, synonyms }
 }
 
 #[rustfmt::skip]
