@@ -53,11 +53,6 @@ impl RecordBalance {
         *(if are_dead_letters { &mut self.dead_letters } else { &mut self.dropped }) += records;
     }
 
-    /// Returns true if each record that was read has one outcome.
-    pub fn adds_up(&self) -> bool {
-        self.read == self.outcomes().iter().map(|(_, records)| records).sum::<u64>()
-    }
-
     /// Returns the values of the label `outcome` with their records.
     const fn outcomes(&self) -> [(&'static str, u64); 5] {
         [

@@ -2,6 +2,7 @@
 
 use super::PluginUsage;
 use super::balance::{self, BalanceCounter};
+use super::snapshot::single;
 use millrace_metadata::{Connector, ConnectorKind, Image, RunState};
 use millrace_model::NodeId;
 use prometheus_client::collector::Collector;
@@ -151,14 +152,7 @@ impl<F> fmt::Debug for ConnectorStates<F> {
 impl<F: Fn() -> (Arc<Image>, u64) + Send + Sync + 'static> Collector for ConnectorStates<F> {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let (image, memory) = (self.read)();
-        let help = "Linear memory of all connectors";
-        let memory = ConstGauge::new(i64::try_from(memory).unwrap_or(i64::MAX));
-        memory.encode(encoder.encode_descriptor(
-            "millrace_connector_memory_bytes",
-            help,
-            None,
-            MetricType::Gauge,
-        )?)?;
+        single(&mut encoder, "millrace_connector_memory_bytes", "Linear memory of all connectors", memory)?;
         let help = "1 for a connector or a task on this node that has failed, or that is tried again after an error";
         let mut family = encoder.encode_descriptor("millrace_connector_failing", help, None, MetricType::Gauge)?;
         for connector in image.connectors() {

@@ -25,7 +25,7 @@ use connectors::{ConnectorFamilies, ConnectorStates};
 use millrace_metadata::{Connector, Image};
 use millrace_model::NodeId;
 use plugins::{PluginFamilies, PluginMemory};
-use prometheus_client::encoding::{EncodeLabelSet, text};
+use prometheus_client::encoding::text;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -33,9 +33,6 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use std::cmp::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
-
-/// The content type of [`Metrics::encode`].
-pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -49,8 +46,8 @@ pub struct Metrics {
     pub log: LogMetrics,
     /// Changes of in-sync sets.
     pub in_sync: InSyncMetrics,
-    requests: Family<ApiLabel, Counter>,
-    request_seconds: Family<ApiLabel, Durations>,
+    requests: Family<OneLabel, Counter>,
+    request_seconds: Family<OneLabel, Durations>,
     plugins: Arc<PluginFamilies>,
     connectors: Arc<ConnectorFamilies>,
 }
@@ -83,8 +80,8 @@ pub struct LogMetrics {
     pub failures: Counter,
     /// Batches that plugins made larger than `max.message.bytes`.
     pub grown: Counter,
-    refused: Family<ReasonLabel, Counter>,
-    phases: Family<PhaseLabel, Durations>,
+    refused: Family<OneLabel, Counter>,
+    phases: Family<OneLabel, Durations>,
 }
 
 /// Changes of in-sync sets that this node proposed as the leader. They have the names of Kafka's JMX exporter. Replicas of
@@ -95,20 +92,8 @@ pub struct InSyncMetrics {
     expands: Counter,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ReasonLabel {
-    reason: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct PhaseLabel {
-    phase: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ApiLabel {
-    api: &'static str,
-}
+/// The name and the value of the only label of a series.
+type OneLabel = [(&'static str, &'static str); 1];
 
 impl Default for Metrics {
     fn default() -> Self {
@@ -154,12 +139,12 @@ impl Metrics {
 
     /// Returns the counter of requests with an API key.
     pub fn requests(&self, api: &'static str) -> Counter {
-        self.requests.get_or_create_owned(&ApiLabel { api })
+        self.requests.get_or_create_owned(&[("api", api)])
     }
 
     /// Returns the histogram of request durations for an API key.
     pub fn request_seconds(&self, api: &'static str) -> Durations {
-        self.request_seconds.get_or_create_owned(&ApiLabel { api })
+        self.request_seconds.get_or_create_owned(&[("api", api)])
     }
 
     /// Returns the metrics of the `nth` attachment of a plugin to a topic, counted from 1. Their series exist until the
@@ -203,7 +188,7 @@ impl Metrics {
         self.plugins.pipeline(topic)
     }
 
-    /// Encodes the registered metrics as [`CONTENT_TYPE`].
+    /// Encodes the registered metrics in the text format of OpenMetrics.
     pub fn encode(&self) -> String {
         self.encode_all(None)
     }
@@ -242,12 +227,12 @@ impl NetworkMetrics {
 impl LogMetrics {
     /// Returns the histogram of a phase of appends.
     pub fn phase(&self, phase: &'static str) -> Durations {
-        self.phases.get_or_create_owned(&PhaseLabel { phase })
+        self.phases.get_or_create_owned(&[("phase", phase)])
     }
 
     /// Returns the counter of batches that were refused for this reason. Its series exists from the first call on.
     pub fn refused(&self, reason: &'static str) -> Counter {
-        self.refused.get_or_create_owned(&ReasonLabel { reason })
+        self.refused.get_or_create_owned(&[("reason", reason)])
     }
 
     fn register(&self, registry: &mut Registry) {

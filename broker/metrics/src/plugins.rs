@@ -4,6 +4,7 @@
 //! pipeline share them, so the counters continue. Their series are removed when the last pipeline drops them.
 
 use super::balance::{self, BalanceCounter, Labels, RecordBalance};
+use super::snapshot::{gauge, single};
 use super::{Durations, PluginUsage};
 use millrace_model::{LeaderEpoch, Offset, PartitionId};
 use millrace_plugin_host::Fault;
@@ -12,7 +13,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetri
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -373,7 +374,7 @@ impl Collector for SampledMetrics {
         let mut family = encoder.encode_descriptor("millrace_plugin_lag", help, None, MetricType::Gauge)?;
         for metrics in attachments {
             let Some(lag) = metrics.lag() else { continue };
-            ConstGauge::new(i64::try_from(lag).unwrap_or(i64::MAX)).encode(family.encode_family(&metrics.label)?)?;
+            gauge(lag).encode(family.encode_family(&metrics.label)?)?;
         }
         Ok(())
     }
@@ -392,14 +393,9 @@ impl<F> fmt::Debug for PluginMemory<F> {
 
 impl<F: Fn() -> u64 + Send + Sync + 'static> Collector for PluginMemory<F> {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        for (name, help, bytes) in [
-            ("millrace_builtins_memory_bytes", "Memory of all instances of plugins", (self.used)()),
-            ("millrace_builtins_memory_limit_bytes", "Memory limit of all instances of plugins", self.limit),
-        ] {
-            let gauge = ConstGauge::new(i64::try_from(bytes).unwrap_or(i64::MAX));
-            gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
-        }
-        Ok(())
+        single(&mut encoder, "millrace_builtins_memory_bytes", "Memory of all instances of plugins", (self.used)())?;
+        let help = "Memory limit of all instances of plugins";
+        single(&mut encoder, "millrace_builtins_memory_limit_bytes", help, self.limit)
     }
 }
 
