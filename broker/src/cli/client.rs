@@ -104,7 +104,7 @@ impl Client {
     /// # Errors
     /// Fails like [`Client::get`].
     pub fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T, CliError> {
-        let body = serde_json::to_vec(body).map_err(|error| CliError::new(error.to_string()))?;
+        let body = serde_json::to_vec(body).map_err(CliError::new)?;
         parse(&self.send("POST", path, "application/json", body)?)
     }
 
@@ -114,14 +114,6 @@ impl Client {
     /// Fails like [`Client::get`].
     pub fn put(&self, path: &str, body: Vec<u8>) -> Result<Vec<u8>, CliError> {
         self.send("PUT", path, "application/wasm", body)
-    }
-
-    /// Sends a DELETE request.
-    ///
-    /// # Errors
-    /// Fails like [`Client::get`].
-    pub fn delete(&self, path: &str) -> Result<(), CliError> {
-        self.send("DELETE", path, "application/json", Vec::new()).map(drop)
     }
 
     /// Sends a request with an optional JSON body, and ignores the body of a successful response.
@@ -221,7 +213,7 @@ impl KafkaConnection {
     ///
     /// # Errors
     /// Fails if no broker answers, or with the error of `work`.
-    pub fn run(&self, work: impl AsyncFnOnce(Kafka) -> Result<(), CliError>) -> Result<(), CliError> {
+    pub fn run<T>(&self, work: impl AsyncFnOnce(Kafka) -> Result<T, CliError>) -> Result<T, CliError> {
         let address = self.address()?;
         in_runtime(async {
             let kafka = Kafka::connect(&address).await.map_err(|error| {

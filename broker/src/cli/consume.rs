@@ -3,7 +3,7 @@
 use super::client::KafkaConnection;
 use super::error::CliError;
 use super::kafka::{EARLIEST, Kafka, LATEST, Record, describe};
-use super::output::{Output, Paint};
+use super::output::{Output, Paint, printable};
 use clap::Args;
 use millrace_api::as_json;
 use millrace_client::ClientError;
@@ -334,9 +334,7 @@ pub(super) fn record_as_json(record: &Record) -> Value {
 pub(super) fn on_one_line(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
-        for char in chunk.valid().chars() {
-            if char.is_control() { text.extend(char.escape_default()) } else { text.push(char) }
-        }
+        text.push_str(&printable(chunk.valid()));
         text.extend(chunk.invalid().iter().map(|byte| format!("\\x{byte:02x}")));
     }
     text

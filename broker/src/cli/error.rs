@@ -4,6 +4,8 @@ use millrace_api::{ErrorAnswer, ErrorKind};
 use millrace_config::{Problem, Problems};
 use millrace_control::ControlError;
 use serde::Serialize;
+use std::fmt::Display;
+use std::path::Path;
 
 /// The reason why a command failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -23,8 +25,13 @@ pub struct CliError {
 
 impl CliError {
     /// Creates an error without advice.
-    pub fn new(error: impl Into<String>) -> Self {
-        Self { error: error.into(), kind: None, problems: Vec::new(), next: None }
+    pub fn new(error: impl ToString) -> Self {
+        Self { error: error.to_string(), kind: None, problems: Vec::new(), next: None }
+    }
+
+    /// Creates the error of a file or a directory.
+    pub fn of_path(path: &Path, error: impl Display) -> Self {
+        Self::new(format!("{}: {error}", path.display()))
     }
 
     /// Adds advice.

@@ -3,7 +3,7 @@
 use super::client::KafkaConnection;
 use super::error::CliError;
 use super::kafka::{Kafka, LATEST, check};
-use super::output::{Output, Paint, printable};
+use super::output::{Output, Paint, cell, printable};
 use clap::{Args, Subcommand};
 use millrace_client::{ClientError, group_id};
 use millrace_coordinator::group::consumer_protocol::Assignment;
@@ -132,16 +132,9 @@ fn show(description: Description, output: &mut Output) {
     let Description { group, members, positions } = description;
     let name = output.paint(Paint::Bold, printable(&group.name));
     output.line(format!("{name}  {}, protocol {}, {} members\n", group.state, group.protocol, members.len()));
-    let or_dash = |value: Option<String>| value.unwrap_or_else(|| "-".to_owned());
     let rows = positions.into_iter().map(|one| {
-        vec![
-            one.topic,
-            one.partition.to_string(),
-            or_dash(one.committed_offset.map(|offset| offset.to_string())),
-            one.end_offset.to_string(),
-            or_dash(one.lag.map(|lag| lag.to_string())),
-            or_dash(one.client),
-        ]
+        let (committed, end) = (cell(one.committed_offset), one.end_offset.to_string());
+        vec![one.topic, one.partition.to_string(), committed, end, cell(one.lag), cell(one.client)]
     });
     output.table(&["topic", "partition", "committed", "end", "lag", "client"], rows);
 }

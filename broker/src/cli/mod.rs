@@ -26,7 +26,7 @@ mod topics;
 
 use attached::dead_letters::DeadLettersCommand;
 use attached::state::StateCommand;
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use client::Connection;
 use cluster::{ClusterCommand, MetadataCommand};
@@ -163,43 +163,27 @@ Examples:
     Version,
 }
 
-impl Command {
-    /// Returns true if the result must be JSON.
-    fn wants_json(&self) -> bool {
-        match self {
-            Self::Quickstart(_) | Self::Serve(_) | Self::Completions { .. } | Self::Version => false,
-            Self::Plan(options) => options.connection.json,
-            Self::Apply(options) => options.connection.json,
-            Self::Push(options) => options.connection.json,
-            Self::Topics(connection)
-            | Self::Plugins(connection)
-            | Self::Status(connection)
-            | Self::Metadata(MetadataCommand::Dump(connection)) => connection.json,
-            Self::Plugin(command) => command.wants_json(),
-            Self::Connector(command) => command.connection().json,
-            Self::State(StateCommand::Get { of, .. } | StateCommand::Scan { of, .. }) => of.connection.http.json,
-            Self::DeadLetters(command) => command.topic().connection.http.json,
-            Self::Topic(command) => command.connection().json,
-            Self::Group(GroupCommand::List(connection)) => connection.http.json,
-            Self::Group(GroupCommand::Describe(options)) => options.connection.http.json,
-            Self::Cluster(command) => command.wants_json(),
-            Self::Produce(options) => options.connection.http.json,
-            Self::Consume(options) => options.connection.http.json,
-        }
+/// Returns true if the command has `--json`.
+fn wants_json(arguments: &ArgMatches) -> bool {
+    match arguments.subcommand() {
+        // `plugin test` refuses the option, and says so as text.
+        Some(("test", _)) => false,
+        Some((_, subcommand)) => wants_json(subcommand),
+        None => matches!(arguments.try_get_one::<bool>("json"), Ok(Some(true))),
     }
 }
 
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
-    let run_command = || run(Arguments::parse().command, &mut Output::of_the_process());
+    let run_command = || run(&Arguments::command().get_matches(), &mut Output::of_the_process());
     run_as_compiler().unwrap_or_else(run_command)
 }
 
 /// Runs a command. Writes an error as text to stderr, or with `--json` as JSON to stdout.
-fn run(command: Command, output: &mut Output) -> ExitCode {
-    let json = command.wants_json();
+fn run(arguments: &ArgMatches, output: &mut Output) -> ExitCode {
+    let Arguments { command } = Arguments::from_arg_matches(arguments).unwrap_or_else(|error| error.exit());
     execute(command, output).unwrap_or_else(|error| {
-        if !json || output.json(&error).is_err() {
+        if !wants_json(arguments) || output.json(&error).is_err() {
             output.error(&error);
         }
         ExitCode::FAILURE

@@ -23,12 +23,6 @@ pub struct Output {
     width: Option<u16>,
 }
 
-impl fmt::Debug for Output {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Output").field("colour_out", &self.colour_out).finish_non_exhaustive()
-    }
-}
-
 /// The colours, by their meaning.
 #[derive(Clone, Copy, Debug)]
 pub enum Paint {
@@ -94,8 +88,17 @@ impl Output {
 
     /// Writes a value as JSON.
     pub fn json(&mut self, value: &impl Serialize) -> Result<(), CliError> {
-        let text = serde_json::to_string_pretty(value).map_err(|error| CliError::new(error.to_string()))?;
+        let text = serde_json::to_string_pretty(value).map_err(CliError::new)?;
         self.line(text);
+        Ok(())
+    }
+
+    /// Writes the result of a command, either as JSON or as a line.
+    pub fn result(&mut self, as_json: bool, json: &Value, line: impl fmt::Display) -> Result<(), CliError> {
+        if as_json {
+            return self.json(json);
+        }
+        self.line(line);
         Ok(())
     }
 
@@ -188,9 +191,14 @@ fn coloured(yes: bool, paint: Paint, text: &str) -> String {
     if yes { format!("\u{1b}[{code}m{text}\u{1b}[0m") } else { text.to_owned() }
 }
 
-/// Returns the ids of nodes, with commas.
-pub fn joined(ids: &[i32]) -> String {
-    ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+/// Returns the items with a separator between them.
+pub fn joined(items: impl IntoIterator<Item: ToString>, separator: &str) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(separator)
+}
+
+/// Returns the cell of a table for a value that may be missing.
+pub fn cell(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
 #[cfg(test)]

@@ -55,7 +55,7 @@ impl DryRun {
 /// Prints the impacts of a command that is about to act.
 pub fn warn(impacts: &[Impact], output: &mut Output) {
     for impact in impacts {
-        let kind = if (impact.repeated, impact.skipped) == (Some(0), Some(0)) { "note" } else { "warning" };
+        let kind = if impact.is_nothing() { "note" } else { "warning" };
         output.note(format!("{kind}: {}", describe(impact)));
     }
 }

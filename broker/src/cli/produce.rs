@@ -222,10 +222,9 @@ pub fn batch<'a>(
 ) -> Result<Batch, CliError> {
     let mut builder = BatchBuilder::new().compression(Compression::Lz4, None);
     for (key, value) in records {
-        let appended = builder.append(now, key, value, headers);
-        appended.map_err(|error| CliError::new(error.to_string()))?;
+        builder.append(now, key, value, headers).map_err(CliError::new)?;
     }
-    builder.build().map_err(|error| CliError::new(error.to_string()))
+    builder.build().map_err(CliError::new)
 }
 
 /// Returns the error for a refused batch, with a problem for each invalid record and its line.

@@ -2,7 +2,7 @@
 
 use super::client::{Client, Connection};
 use super::error::CliError;
-use super::output::{Output, Paint};
+use super::output::{Output, Paint, joined};
 use super::{preview, problems};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -48,7 +48,7 @@ pub fn plan(options: &PlanOptions, output: &mut Output) -> Result<ExitCode, CliE
     } else if differs {
         output.differences(&answer.differences);
         for start in &answer.starts {
-            let offsets = start.offsets.iter().map(i64::to_string).collect::<Vec<_>>().join(", ");
+            let offsets = joined(&start.offsets, ", ");
             output.line(format!(
                 "{}: {} would begin at these offsets of the partitions: {offsets}",
                 start.topic, start.name
@@ -56,7 +56,8 @@ pub fn plan(options: &PlanOptions, output: &mut Output) -> Result<ExitCode, CliE
         }
         answer.impacts.iter().for_each(|impact| output.line(preview::describe(impact)));
         let differences = count(&answer, "difference");
-        output.line(format!("\n{differences}; apply them with: millrace apply {}", shown(&options.paths)));
+        let paths = joined(options.paths.iter().map(|path| path.display()), " ");
+        output.line(format!("\n{differences}; apply them with: millrace apply {paths}"));
     } else {
         output.line("no differences");
     }
@@ -156,7 +157,7 @@ pub fn push(options: &PushOptions, output: &mut Output) -> Result<(), CliError> 
     let working = compiling(&format!("compiling {name} on the broker"), output);
     let answer = client.put(&format!("/v1/plugins/{name}/{}", options.plugin_version), bytes);
     working.finish_and_clear();
-    let plugin: PluginInfo = serde_json::from_slice(&answer?).map_err(|error| CliError::new(error.to_string()))?;
+    let plugin: PluginInfo = serde_json::from_slice(&answer?).map_err(CliError::new)?;
     if options.connection.json {
         return output.json(&plugin);
     }
@@ -184,7 +185,7 @@ pub fn delete_plugin(options: &DeletePluginOptions, output: &mut Output) -> Resu
     })?;
     millrace_config::topic::check_plugin_name(name).map_err(CliError::new)?;
     let client = Client::new(&options.connection)?;
-    client.delete(&format!("/v1/plugins/{name}/{version}")).map_err(|error| {
+    client.order("DELETE", &format!("/v1/plugins/{name}/{version}"), None).map_err(|error| {
         match topics_of(&client, name, version) {
             // Those that are part of Millrace can never be deleted.
             topics if topics.is_empty() || error.error.contains("part of Millrace") => error,
@@ -196,11 +197,7 @@ pub fn delete_plugin(options: &DeletePluginOptions, output: &mut Output) -> Resu
             }
         }
     })?;
-    if options.connection.json {
-        return output.json(&serde_json::json!({"deleted": plugin}));
-    }
-    output.line(format!("deleted {plugin}"));
-    Ok(())
+    output.result(options.connection.json, &serde_json::json!({"deleted": plugin}), format!("deleted {plugin}"))
 }
 
 /// Returns the topics to which a plugin is attached.
@@ -325,9 +322,9 @@ pub fn status(connection: &Connection, output: &mut Output) -> Result<(), CliErr
         "millrace {}, {} topics, {} partitions, {} plugins",
         status.version, status.topics, status.partitions, status.plugins
     ));
-    let voters: Vec<_> = status.voters.iter().map(ToString::to_string).collect();
+    let voters = &status.voters;
     if status.brokers.len() > 1 || voters.len() > 1 {
-        output.line(format!("voters in controller elections: {}", or_dash(voters.join(", "))));
+        output.line(format!("voters in controller elections: {}", or_dash(joined(voters, ", "))));
     }
     if status.controller.is_none() {
         output.note(
@@ -404,10 +401,6 @@ fn count(answer: &PlanAnswer, of: &str) -> String {
         1 => format!("1 {of}"),
         many => format!("{many} {of}s"),
     }
-}
-
-fn shown(paths: &[PathBuf]) -> String {
-    paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(" ")
 }
 
 pub(super) fn or_dash(text: String) -> String {

@@ -228,8 +228,10 @@ async fn run_quickstart(running: &Running, output: &mut Output) -> Result<(), Cl
     working.finish_and_clear();
     applied?;
     running.open();
-    let http = running.http().map(|http| http.to_string());
-    quickstart::present(kafka_of(running)?, http.as_deref(), output).await
+    let kafka = kafka_of(running)?;
+    quickstart::run(kafka, output).await?;
+    quickstart::invite(kafka, running.http(), output);
+    Ok(())
 }
 
 /// Starts the node. If a default port is in use, chooses a free one, unless the user has set the address.

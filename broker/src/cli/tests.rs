@@ -38,10 +38,10 @@ async fn millrace(port: &Port, command: &[&str]) -> (String, bool) {
 
 /// Runs a command: what it says, and whether it succeeded.
 fn execute(command: &[&str]) -> (String, bool) {
-    let arguments = Arguments::try_parse_from([&["millrace"], command].concat()).unwrap();
+    let arguments = Arguments::command().try_get_matches_from([&["millrace"], command].concat()).unwrap();
     let said = Buffer::default();
     let mut output = Output::plain(Box::new(said.clone()), Box::new(said.clone()));
-    let code = run(arguments.command, &mut output);
+    let code = run(&arguments, &mut output);
     (said.text(), code == ExitCode::SUCCESS)
 }
 

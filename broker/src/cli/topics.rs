@@ -3,17 +3,20 @@
 use super::client::{Client, Connection, KafkaConnection};
 use super::error::CliError;
 use super::kafka::{self, EARLIEST, LATEST, TIMEOUT_MS, check};
-use super::output::{Output, Paint, printable};
+use super::output::{Output, Paint, cell, joined, printable};
 use super::preview::DryRun;
 use super::produce::pair;
 use super::remote;
 use clap::{Args, Subcommand};
 use millrace_api::{PreviewRequest, TopicInfo, path_segment};
 use millrace_client::{text, topic_name};
+use millrace_model::Offset;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use millrace_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest};
+use millrace_protocol::messages::metadata_response::MetadataResponsePartition;
+use millrace_protocol::messages::{BrokerId, CreateTopicsRequest, DeleteTopicsRequest};
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 /// The result of a deletion that was not committed in time.
@@ -44,18 +47,6 @@ pub enum TopicCommand {
         #[command(flatten)]
         connection: Connection,
     },
-}
-
-impl TopicCommand {
-    /// Returns how to reach the broker.
-    pub const fn connection(&self) -> &Connection {
-        match self {
-            Self::List(connection) | Self::Promote { connection, .. } => connection,
-            Self::Create(options) => &options.connection.http,
-            Self::Describe(options) => &options.connection.http,
-            Self::Delete(options) => &options.connection.http,
-        }
-    }
 }
 
 /// `millrace topic create`
@@ -127,12 +118,9 @@ fn create(options: &CreateTopicOptions, output: &mut Output) -> Result<(), CliEr
         for topic in kafka.ask(&request).await?.topics {
             check(topic.error_code, topic.error_message.as_ref())?;
             let (partitions, replicas) = (topic.num_partitions, topic.replication_factor);
-            if options.connection.http.json {
-                let created = json!({"topic": options.name, "partitions": partitions, "replication_factor": replicas});
-                output.json(&created)?;
-            } else {
-                output.line(format!("created {} with {partitions} partitions, {replicas} replicas", options.name));
-            }
+            let created = json!({"topic": options.name, "partitions": partitions, "replication_factor": replicas});
+            let line = format!("created {} with {partitions} partitions, {replicas} replicas", options.name);
+            output.result(options.connection.http.json, &created, line)?;
         }
         Ok(())
     })
@@ -217,16 +205,15 @@ fn describe(options: &TopicOptions, output: &mut Output) -> Result<(), CliError>
             output.note(format!("the offsets are not known: {}", kafka::describe(error)));
         }
         let (first, ends) = (first.unwrap_or_default(), ends.unwrap_or_default());
-        let offset = |of: &std::collections::BTreeMap<i32, millrace_model::Offset>, index: i32| {
-            of.get(&index).map(|offset| offset.get())
-        };
+        let offset = |of: &BTreeMap<i32, Offset>, index: i32| of.get(&index).map(|offset| offset.get());
+        let ids = |nodes: &[BrokerId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
         if http.json {
-            let partition = |one: &millrace_protocol::messages::metadata_response::MetadataResponsePartition| {
+            let partition = |one: &MetadataResponsePartition| {
                 json!({
                     "partition": one.partition_index,
                     "leader": one.leader_id.0,
-                    "replicas": one.replica_nodes.iter().map(|node| node.0).collect::<Vec<_>>(),
-                    "in_sync_replicas": one.isr_nodes.iter().map(|node| node.0).collect::<Vec<_>>(),
+                    "replicas": ids(&one.replica_nodes),
+                    "in_sync_replicas": ids(&one.isr_nodes),
                     "first_offset": offset(&first, one.partition_index),
                     "end_offset": offset(&ends, one.partition_index),
                 })
@@ -237,17 +224,11 @@ fn describe(options: &TopicOptions, output: &mut Output) -> Result<(), CliError>
         if let Some(topic) = topic {
             head(&topic, output);
         }
-        let nodes = |nodes: &[millrace_protocol::messages::BrokerId]| {
-            nodes.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(",")
-        };
         let rows = partitions.iter().map(|one| {
             let index = one.partition_index;
-            let offsets = [offset(&first, index), offset(&ends, index)]
-                .map(|offset| offset.map_or_else(|| "-".to_owned(), |offset| offset.to_string()));
-            let mut row = vec![index.to_string(), one.leader_id.0.to_string()];
-            row.extend([nodes(&one.replica_nodes), nodes(&one.isr_nodes)]);
-            row.extend(offsets);
-            row
+            let [replicas, in_sync] = [&one.replica_nodes, &one.isr_nodes].map(|nodes| joined(ids(nodes), ","));
+            let [first, end] = [&first, &ends].map(|offsets| cell(offset(offsets, index)));
+            vec![index.to_string(), one.leader_id.0.to_string(), replicas, in_sync, first, end]
         });
         output.table(&["partition", "leader", "replicas", "in sync", "first offset", "end offset"], rows);
         Ok(())

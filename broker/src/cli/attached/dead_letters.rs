@@ -46,14 +46,6 @@ Examples:
     Redrive(RedriveOptions),
 }
 
-impl DeadLettersCommand {
-    /// Returns the topic.
-    pub const fn topic(&self) -> &DeadLetterTopic {
-        let (Self::List(of) | Self::Show { of, .. } | Self::Redrive(RedriveOptions { of, .. })) = self;
-        of
-    }
-}
-
 /// Runs one of the commands.
 pub fn run(command: &DeadLettersCommand, output: &mut Output) -> Result<(), CliError> {
     match command {

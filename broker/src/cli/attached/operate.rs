@@ -58,16 +58,6 @@ pub struct FollowerOptions {
     connection: Connection,
 }
 
-impl OperateCommand {
-    /// Returns how to reach the broker.
-    pub const fn connection(&self) -> &Connection {
-        match self {
-            Self::Pause(of) | Self::Resume(of) | Self::Reset { of, .. } => &of.connection,
-            Self::Rollback { connection, .. } => connection,
-        }
-    }
-}
-
 /// Runs one of the commands.
 pub fn run(command: &OperateCommand, output: &mut Output) -> Result<(), CliError> {
     let outcome = match command {

@@ -5,12 +5,12 @@ use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};
 use crate::cli::output::{Output, printable};
+use crate::cli::produce::batch;
 use clap::Args;
 use millrace_api::{ErrorKind, RedriveReport, RedriveRequest, RedriveStop, StatusAnswer, path_segment};
 use millrace_metadata::redrive_group;
-use millrace_model::builder::BatchBuilder;
+use millrace_model::Offset;
 use millrace_model::record::encode::HeaderSource;
-use millrace_model::{Compression, Offset};
 use millrace_processor::{BATCH_HEADER, is_without_transaction};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -84,12 +84,7 @@ pub fn run(options: &RedriveOptions, output: &mut Output) -> Result<(), CliError
 /// Returns true if the HTTP port answers, and belongs to the cluster at the Kafka port. It has a default, which may be another cluster.
 fn is_same_cluster(client: &Client, of: &DeadLetterTopic) -> Result<bool, CliError> {
     let Ok(StatusAnswer { cluster_id, .. }) = client.get("/v1/status") else { return Ok(false) };
-    let mut is_same = false;
-    of.connection.run(async |mut kafka| {
-        is_same = kafka.cluster_id().await? == cluster_id;
-        Ok(())
-    })?;
-    Ok(is_same)
+    of.connection.run(async |mut kafka| Ok(kafka.cluster_id().await? == cluster_id))
 }
 
 fn advised(error: CliError) -> CliError {
@@ -163,11 +158,8 @@ async fn append_to_topics(options: &RedriveOptions, kafka: &mut Kafka, output: &
             }
         }
     }
-    if options.of.connection.http.json {
-        return output.json(&json!({"topic": topic, "records": count}));
-    }
-    output.line(format!("records {}sent back: {count}", if options.dry_run { "that would be " } else { "" }));
-    Ok(())
+    let line = format!("records {}sent back: {count}", if options.dry_run { "that would be " } else { "" });
+    output.result(options.of.connection.http.json, &json!({"topic": topic, "records": count}), line)
 }
 
 /// Produces a record as it was before it became a dead letter.
@@ -177,10 +169,8 @@ async fn append(kafka: &mut Kafka, letter: &Record, unverified: bool) -> Result<
         return Err(CliError::new("only a broker can tell whether its transaction was committed"));
     }
     let headers: Vec<_> = record.headers.iter().map(|(name, value)| (name.as_bytes(), value.as_deref())).collect();
-    let mut batch = BatchBuilder::new().compression(Compression::Lz4, None);
-    let appended =
-        batch.append(record.timestamp, record.key.as_deref(), record.value.as_deref(), HeaderSource::Pairs(&headers));
-    let batch = appended.and_then(|()| batch.build()).map_err(|error| CliError::new(error.to_string()))?;
+    let batch =
+        batch([(record.key.as_deref(), record.value.as_deref())], HeaderSource::Pairs(&headers), record.timestamp)?;
     kafka.produce(&topic, record.partition, &batch).await?;
     Ok(())
 }

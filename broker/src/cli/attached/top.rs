@@ -2,7 +2,7 @@
 
 use crate::cli::client::{Client, Connection};
 use crate::cli::error::CliError;
-use crate::cli::output::Output;
+use crate::cli::output::{Output, cell};
 use crate::cli::runtime::in_runtime;
 use clap::Args;
 use millrace_api::{TopicInfo, UsageAnswer};
@@ -81,7 +81,7 @@ fn row(one: PluginUsage, topics: &[TopicInfo]) -> Vec<String> {
     // Only attachments have these figures.
     let own = |text: String| if one.task.is_none() { text } else { "-".to_owned() };
     let times = [format!("{:.3} s", one.seconds), format!("{:.1} µs", one.seconds * 1e6 / one.records.max(1) as f64)];
-    let lag = one.lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string());
+    let lag = cell(one.lag);
     let others =
         [one.refused.to_string(), one.failed.to_string(), lag, show_bytes(one.bytes), show_bytes(one.memory_bytes)];
     let (times, others) = (times.map(own), others.map(own));

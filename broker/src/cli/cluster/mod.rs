@@ -81,20 +81,6 @@ Examples:
     Recover(RecoverOptions),
 }
 
-impl ClusterCommand {
-    /// Returns true if the result must be JSON.
-    pub const fn wants_json(&self) -> bool {
-        match self {
-            Self::Status(options) => options.connection.http.json,
-            Self::AddVoter(node) | Self::RemoveVoter(node) | Self::Unregister(node) => node.connection.http.json,
-            Self::Drain(options) => options.moves.connection.json,
-            Self::Rebalance(options) => options.moves.connection.json,
-            Self::Reassign(options) => options.moves.connection.json,
-            Self::Recover(options) => options.json,
-        }
-    }
-}
-
 /// `millrace cluster …`
 pub fn run(command: &ClusterCommand, output: &mut Output) -> Result<ExitCode, CliError> {
     match command {

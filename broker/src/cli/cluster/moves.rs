@@ -97,7 +97,8 @@ fn pursue(goal: Goal, options: &MoveOptions, output: &mut Output) -> Result<(), 
             plan.pinned
         ));
     }
-    let row = |it: &MoveInfo| vec![format!("{}/{}", it.topic, it.partition), joined(&it.before), joined(&it.after)];
+    let row =
+        |it: &MoveInfo| vec![format!("{}/{}", it.topic, it.partition), joined(&it.before, ","), joined(&it.after, ",")];
     if options.connection.json && !options.dry_run {
         plan.moves.iter().for_each(|it| output.note(format!("will move: {}", row(it).join(" "))));
     } else if !options.connection.json && !plan.moves.is_empty() {

@@ -35,16 +35,16 @@ pub struct RecoverOptions {
 pub(super) fn run(options: &RecoverOptions, output: &mut Output) -> Result<(), CliError> {
     let overrides = Overrides { data_dir: options.data_dir.clone(), ..Overrides::default() };
     let node = NodeOptions::load(Some(&options.config), &overrides)?;
-    let _lock = DataDir::lock(&OsDisk, &node.data_dir).map_err(|error| {
-        CliError::new(error.to_string()).next("stop all nodes, and run this command as the user of this node")
-    })?;
+    let _lock = DataDir::lock(&OsDisk, &node.data_dir)
+        .map_err(|error| CliError::new(error).next("stop all nodes, and run this command as the user of this node"))?;
     let (lost, dry_run) = (options.lost.iter().copied().map(NodeId::new).collect(), !options.accept_data_loss);
-    let recovery = recover(Arc::new(OsDisk), &node.data_dir.join(CLUSTER_DIR), &lost, dry_run);
-    let recovery = recovery.map_err(|error| CliError::new(error.to_string()))?;
+    let recovery =
+        recover(Arc::new(OsDisk), &node.data_dir.join(CLUSTER_DIR), &lost, dry_run).map_err(CliError::new)?;
     if options.json {
         return output.json(&serde_json::json!({"dry_run": dry_run, "recovery": recovery}));
     }
-    output.line(format!("This node becomes the only voter. The nodes {} can never return.", joined(&options.lost)));
+    let lost = joined(&options.lost, ",");
+    output.line(format!("This node becomes the only voter. The nodes {lost} can never return."));
     show(&recovery, output);
     output.line(if dry_run {
         "\nNothing has changed. To recover the cluster, add --accept-data-loss, on one node only.".to_owned()
@@ -62,7 +62,7 @@ fn show(Recovery { term, index, survivors, partitions }: &Recovery, output: &mut
         "Its metadata ends at term {term}, index {index}. Later changes of topics, configs and plugins are lost."
     ));
     if !survivors.is_empty() {
-        let ids = joined(&survivors.iter().map(|id| id.get()).collect::<Vec<_>>());
+        let ids = joined(survivors.iter().map(|id| id.get()), ",");
         output.line(format!(
             "Compare that with the nodes {ids}, and use the one with the highest term, then the highest index."
         ));

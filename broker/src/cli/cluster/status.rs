@@ -3,7 +3,7 @@
 use crate::cli::client::{Client, KafkaConnection};
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, TIMEOUT_MS, check, client, named};
-use crate::cli::output::{MOST_LISTED, Output, Paint, joined};
+use crate::cli::output::{MOST_LISTED, Output, Paint, cell, joined};
 use crate::cli::problems;
 use crate::cli::remote::DIFFERS;
 use clap::Args;
@@ -109,7 +109,6 @@ pub(super) struct Status {
 }
 
 pub(super) fn run(options: &StatusOptions, output: &mut Output) -> Result<ExitCode, CliError> {
-    let mut is_degraded = false;
     // Kafka's protocol does not say which brokers are drained, nor their versions and problems. With `--kafka`, the HTTP port is not needed.
     let (brokers, versions, problems) = match options.connection.kafka {
         Some(_) => (Vec::new(), None, Vec::new()),
@@ -120,7 +119,7 @@ pub(super) fn run(options: &StatusOptions, output: &mut Output) -> Result<ExitCo
             (brokers, client.get::<VersionsAnswer>("/v1/versions").ok(), problems::read(&client)?)
         }
     };
-    let shown = options.connection.run(async |mut kafka| {
+    let is_degraded = options.connection.run(async |mut kafka| {
         let mut status = Status { problems: problems.clone(), ..read_status(&mut kafka).await? };
         let is_drained = |id| brokers.iter().any(|broker| broker.id == id && broker.drained && !broker.fenced);
         status.nodes.iter_mut().filter(|node| is_drained(node.id)).for_each(|node| node.state = "drained");
@@ -135,14 +134,18 @@ pub(super) fn run(options: &StatusOptions, output: &mut Output) -> Result<ExitCo
         let lacks_voter =
             status.nodes.iter().any(|it| it.metadata == "voter" && matches!(it.state, "fenced" | "silent"));
         let lacks_directory = status.nodes.iter().flat_map(|it| &it.directories).any(|it| !it.online);
-        is_degraded = lacks_voter || lacks_directory || !status.degraded.is_empty();
-        if options.connection.http.json { output.json(&status) } else { show(&status, output) }
+        if options.connection.http.json {
+            output.json(&status)?;
+        } else {
+            show(&status, output);
+        }
+        Ok(lacks_voter || lacks_directory || !status.degraded.is_empty())
     });
     // The list also explains why the rest cannot be shown.
     if !options.connection.http.json {
         problems::show(&problems, output);
     }
-    shown?;
+    let is_degraded = is_degraded?;
     if options.connection.kafka.is_some() && !options.only_replicas {
         output.note("note: with --kafka, the list of problems is not read; name the HTTP port with --broker instead");
     }
@@ -300,7 +303,7 @@ async fn ask(node: &mut Node, partitions: &[PartitionRef]) -> Option<Ends> {
     Some(ends.filter_map(|(it, end)| Some(((it.topic.to_string(), it.index.get()), end.ok()?.get()))).collect())
 }
 
-fn show(status: &Status, output: &mut Output) -> Result<(), CliError> {
+fn show(status: &Status, output: &mut Output) {
     let version = status.metadata_version.map(|level| format!(", metadata version {level}")).unwrap_or_default();
     let problems = problems::count(&status.problems, output).map(|count| format!(": {count}")).unwrap_or_default();
     output.line(format!("cluster {}{version}{problems}", output.paint(Paint::Bold, &status.cluster_id)));
@@ -314,12 +317,11 @@ fn show(status: &Status, output: &mut Output) -> Result<(), CliError> {
     let counts: Vec<_> = counts.map(|(count, what, paint)| output.paint(paint, format!("{count} {what}"))).collect();
     let counts = if counts.is_empty() { output.paint(Paint::Green, "all in sync") } else { counts.join(", ") };
     output.line(format!("{} partitions: {counts}\n", status.partitions));
-    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let rows = status.nodes.iter().map(|node| {
-        let (id, lag) = (node.id.to_string(), or_dash(node.metadata_lag.map(|lag| lag.to_string())));
-        let (address, rack) = (or_dash(node.address.clone()), or_dash(node.rack.clone()));
+        let (id, lag) = (node.id.to_string(), cell(node.metadata_lag));
+        let (address, rack) = (cell(node.address.as_ref()), cell(node.rack.as_ref()));
         let (state, metadata) = (node.state.to_owned(), node.metadata.to_owned());
-        let version = or_dash(node.version.as_ref().and_then(|version| version.release.clone()));
+        let version = cell(node.version.as_ref().and_then(|version| version.release.as_ref()));
         vec![id, address, rack, version, state, metadata, lag, node.leaders.to_string(), node.replicas.to_string()]
     });
     let head = ["node", "address", "rack", "version", "state", "metadata", "metadata lag", "leaders", "replicas"];
@@ -327,36 +329,22 @@ fn show(status: &Status, output: &mut Output) -> Result<(), CliError> {
     output.line("");
     let directories = status.nodes.iter().flat_map(|node| node.directories.iter().map(|dir| (node.id, dir)));
     let rows = directories.map(|(node, dir)| {
-        let (state, free) =
-            (if dir.online { "online" } else { "offline: see the log" }, or_dash(dir.free_bytes.map(show_bytes)));
-        vec![
-            node.to_string(),
-            dir.path.clone(),
-            state.to_owned(),
-            dir.replicas.to_string(),
-            show_bytes(dir.log_bytes),
-            free,
-        ]
+        let state = if dir.online { "online" } else { "offline: see the log" };
+        let (logs, free) = (show_bytes(dir.log_bytes), cell(dir.free_bytes.map(show_bytes)));
+        vec![node.to_string(), dir.path.clone(), state.to_owned(), dir.replicas.to_string(), logs, free]
     });
     output.table(&["node", "data directory", "state", "replicas", "logs", "free"], rows);
     if !status.degraded.is_empty() {
         output.line("");
         let rows = status.degraded.iter().take(MOST_LISTED).map(|one| {
-            let leader = or_dash(one.leader.map(|leader| leader.to_string()));
             let name = format!("{}/{}", one.topic, one.partition);
             let lag = one.lag.iter().filter_map(|(node, lag)| Some(format!("{} on {node}", (*lag)?)));
-            vec![
-                name,
-                leader,
-                joined(&one.replicas),
-                joined(&one.in_sync_replicas),
-                or_dash(lag.reduce(|a, b| a + ", " + &b)),
-            ]
+            let lag = cell(lag.reduce(|a, b| a + ", " + &b));
+            vec![name, cell(one.leader), joined(&one.replicas, ","), joined(&one.in_sync_replicas, ","), lag]
         });
         output.table(&["partition", "leader", "replicas", "in sync", "lag"], rows);
         if let Some(more @ 1..) = status.degraded.len().checked_sub(MOST_LISTED) {
             output.line(format!("and {more} more"));
         }
     }
-    Ok(())
 }

@@ -7,6 +7,7 @@ use crate::cli::kafka::{TIMEOUT_MS, check};
 use crate::cli::output::Output;
 use clap::Args;
 use millrace_protocol::messages::{AddRaftVoterRequest, BrokerId, RemoveRaftVoterRequest, UnregisterBrokerRequest};
+use serde_json::json;
 
 /// `millrace cluster add-voter`, `remove-voter` and `unregister`
 #[derive(Clone, Debug, Args)]
@@ -40,12 +41,9 @@ pub(super) fn change_voter(options: &ClusterNodeOptions, votes: bool, output: &m
             let answer = kafka.ask(&request).await?;
             check(answer.error_code, answer.error_message.as_ref())?;
         }
-        if options.connection.http.json {
-            return output.json(&serde_json::json!({"node": node, "votes": votes}));
-        }
         let verb = if votes { "is a voter now" } else { "has no vote any more" };
-        output.line(format!("node {node} {verb}"));
-        Ok(())
+        let line = format!("node {node} {verb}");
+        output.result(options.connection.http.json, &json!({"node": node, "votes": votes}), line)
     })
 }
 
@@ -67,10 +65,7 @@ pub(super) fn unregister(options: &ClusterNodeOptions, output: &mut Output) -> R
         let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(node));
         let answer = kafka.ask(&request).await?;
         check(answer.error_code, answer.error_message.as_ref())?;
-        if options.connection.http.json {
-            return output.json(&serde_json::json!({"node": node, "registered": false}));
-        }
-        output.line(format!("node {node} is not in the cluster any more"));
-        Ok(())
+        let line = format!("node {node} is not in the cluster any more");
+        output.result(options.connection.http.json, &json!({"node": node, "registered": false}), line)
     })
 }

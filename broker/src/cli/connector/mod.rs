@@ -108,20 +108,6 @@ Example:
     },
 }
 
-impl ConnectorCommand {
-    /// Returns how to reach the broker.
-    pub const fn connection(&self) -> &Connection {
-        match self {
-            Self::List(connection) | Self::Plugins { connection, .. } => connection,
-            Self::Status { connection, .. } => &connection.http,
-            Self::Apply(options) => &options.connection,
-            Self::Logs { tail, .. } => &tail.connection.http,
-            Self::Pause(of) | Self::Stop(of) | Self::Resume(of) | Self::Delete { of, .. } => &of.connection,
-            Self::Restart(RestartOptions { of, .. }) | Self::Offsets(OffsetsOptions { of, .. }) => &of.connection,
-        }
-    }
-}
-
 /// Runs one of the commands.
 pub fn run(command: &ConnectorCommand, output: &mut Output) -> Result<ExitCode, CliError> {
     match command {

@@ -57,11 +57,8 @@ pub(super) fn delete(of: &ConnectorOptions, preview: DryRun, output: &mut Output
         return Ok(());
     }
     connector.send("DELETE", "", None)?;
-    if of.connection.json {
-        return output.json(&json!({"deleted": of.name}));
-    }
-    output.line(format!("deleted {}; its topics and its offsets remain", of.name));
-    Ok(())
+    let line = format!("deleted {}; its topics and its offsets remain", of.name);
+    output.result(of.connection.json, &json!({"deleted": of.name}), line)
 }
 
 /// Returns the subject of a run that has not reported its new state yet.
@@ -93,9 +90,6 @@ fn report(connector: &RemoteConnector<'_>, of: &ConnectorOptions, output: &mut O
         };
         return Err(CliError::new(format!("{name}: {} {what}: {trace}", run.subject())).next(next));
     }
-    if of.connection.json {
-        return output.json(&json!({"name": name, "state": status.connector.state}));
-    }
-    output.line(format!("{} is {}", printable(name), painted(status.connector.state, output)));
-    Ok(())
+    let line = format!("{} is {}", printable(name), painted(status.connector.state, output));
+    output.result(of.connection.json, &json!({"name": name, "state": status.connector.state}), line)
 }

@@ -3,12 +3,12 @@
 use super::rest::{RemoteConnector, saved, sink_position};
 use crate::cli::client::{Client, Connection, KafkaConnection};
 use crate::cli::error::CliError;
-use crate::cli::output::{Output, Paint, printable};
+use crate::cli::output::{Output, Paint, cell, joined, printable};
 use crate::cli::remote::{DIFFERS, or_dash};
 use millrace_api::connect::ConnectorInfo;
 use millrace_api::{StatusAnswer, TopicInfo};
 use millrace_config::connector::{CLASS, ConnectorSettings, Topics};
-use millrace_config::suggest::nearest;
+use millrace_config::suggest::did_you_mean;
 use millrace_metadata::{ConnectorKind, RunState};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -83,7 +83,7 @@ impl Status {
             let is_held_up = task.state == RunState::Running && task.trace.is_some();
             *counts.entry(if is_held_up { "held up".to_owned() } else { word(task.state) }).or_default() += 1;
         }
-        counts.iter().map(|(state, count)| format!("{count} {state}")).collect::<Vec<_>>().join(", ")
+        joined(counts.iter().map(|(state, count)| format!("{count} {state}")), ", ")
     }
 }
 
@@ -110,10 +110,6 @@ pub(super) fn painted(state: RunState, output: &Output) -> String {
     output.paint(paint, word(state))
 }
 
-fn number(value: Option<impl ToString>) -> String {
-    or_dash(value.map(|value| value.to_string()).unwrap_or_default())
-}
-
 /// `millrace connector list`
 pub(super) fn list(connection: &Connection, output: &mut Output) -> Result<(), CliError> {
     #[derive(Deserialize)]
@@ -134,7 +130,7 @@ pub(super) fn list(connection: &Connection, output: &mut Output) -> Result<(), C
     }
     let row = |Description { status, plugin, .. }| {
         let nodes: BTreeSet<_> = status.tasks.iter().filter_map(|task| task.node).collect();
-        let nodes = or_dash(nodes.iter().map(i32::to_string).collect::<Vec<_>>().join(", "));
+        let nodes = or_dash(joined(nodes, ", "));
         let (state, tasks) = (word(status.state()), or_dash(status.task_counts()));
         vec![status.name, word(status.kind), plugin, state, tasks, nodes]
     };
@@ -177,13 +173,13 @@ fn print(Description { status, plugin, positions }: &Description, output: &mut O
     output.line(format!("{name}  {state}, {} {}\n", word(status.kind), printable(plugin)));
     let row = |run: &RunStatus| {
         let task = run.id.map_or_else(|| "connector".to_owned(), |task| task.to_string());
-        vec![task, word(run.state), number(run.node), number(run.worker_id.as_ref())]
+        vec![task, word(run.state), cell(run.node), or_dash(run.worker_id.clone().unwrap_or_default())]
     };
     output.table(&["task", "state", "node", "address"], status.runs().map(row));
     if let Some(positions) = positions.as_ref().filter(|positions| !positions.is_empty()) {
         let row = |it: &Position| {
-            let (committed, end) = (number(it.committed_offset), it.end_offset.to_string());
-            vec![it.topic.clone(), it.partition.to_string(), committed, end, number(it.lag)]
+            let (committed, end) = (cell(it.committed_offset), it.end_offset.to_string());
+            vec![it.topic.clone(), it.partition.to_string(), committed, end, cell(it.lag)]
         };
         output.line("");
         output.table(&["topic", "partition", "committed", "end", "lag"], positions.iter().map(row));
@@ -208,14 +204,14 @@ fn positions(
     let names = || topics.iter().map(|topic| topic.name.as_str());
     if let Topics::Named(wanted) = &settings.topics {
         for missing in wanted.iter().filter(|wanted| !names().any(|name| name == *wanted)) {
-            let hint = nearest(missing, names()).map(|near| format!("; did you mean {near}?")).unwrap_or_default();
+            let hint = did_you_mean(missing, names());
             output.note(format!("note: the topic {} does not exist yet{hint}", printable(missing)));
         }
     }
     let saved = saved(connector)?;
     let saved: BTreeMap<_, _> = saved.iter().filter_map(sink_position).collect();
-    let mut positions = Vec::new();
     connection.run(async |mut kafka| {
+        let mut positions = Vec::new();
         for topic in names().filter(|topic| settings.topics.contains(topic)) {
             for (partition, stored) in kafka.ranges(topic, None).await? {
                 let (start, end_offset) = (stored.start.get(), stored.end.get());
@@ -225,7 +221,6 @@ fn positions(
                 positions.push(Position { topic: topic.to_owned(), partition, committed_offset, end_offset, lag });
             }
         }
-        Ok(())
-    })?;
-    Ok(positions)
+        Ok(positions)
+    })
 }

@@ -37,7 +37,7 @@ pub fn build(options: &ProjectOptions, output: &mut Output) -> Result<(), CliErr
     }?;
     let component = sources.component_path();
     let built = std::fs::metadata(&component);
-    let size = built.map_err(|error| CliError::new(format!("{}: {error}", component.display())))?.len();
+    let size = built.map_err(|error| CliError::of_path(&component, error))?.len();
     output.line(format!("built {} ({})", component.display(), show_bytes(size)));
     Ok(())
 }
@@ -106,8 +106,7 @@ fn c(sources: &Sources) -> Result<(), CliError> {
         Some(sdk) => (Path::new(&sdk).join("bin/clang"), "--target=wasm32-wasip1"),
         None => ("clang".into(), "--target=wasm32-wasi"),
     };
-    let files = std::fs::read_dir(&sources.dir)
-        .map_err(|error| CliError::new(format!("{}: {error}", sources.dir.display())))?;
+    let files = std::fs::read_dir(&sources.dir).map_err(|error| CliError::of_path(&sources.dir, error))?;
     let mut files: Vec<_> = files.flatten().map(|file| Path::new(".").join(file.file_name())).collect();
     files.retain(|file| file.extension().is_some_and(|extension| extension == "c"));
     files.sort();
@@ -130,14 +129,14 @@ fn c(sources: &Sources) -> Result<(), CliError> {
 fn module_path() -> Result<PathBuf, CliError> {
     let dir = cache()?;
     let absolute = std::fs::create_dir_all(&dir).and_then(|()| dir.canonicalize());
-    let absolute = absolute.map_err(|error| CliError::new(format!("{}: {error}", dir.display())))?;
+    let absolute = absolute.map_err(|error| CliError::of_path(&dir, error))?;
     Ok(absolute.join(format!("module-{}.wasm", std::process::id())))
 }
 
 /// Makes the component from a core module for WASI 0.1 and the world in `wit/`, and removes the module.
 fn componentize(sources: &Sources, module: &Path) -> Result<(), CliError> {
     let read = std::fs::read(module).and_then(|bytes| std::fs::remove_file(module).map(|()| bytes));
-    let mut module = read.map_err(|error| CliError::new(format!("{}: {error}", module.display())))?;
+    let mut module = read.map_err(|error| CliError::of_path(module, error))?;
     let mut wit = Resolve::default();
     let component = wit.push_dir(sources.path("wit")).and_then(|(package, _)| {
         embed_component_metadata(&mut module, &wit, wit.select_world(&[package], None)?, StringEncoding::UTF8)?;
@@ -173,7 +172,7 @@ fn componentize_py() -> Result<PathBuf, CliError> {
 impl Sources {
     fn write_component(&self, component: &[u8]) -> Result<(), CliError> {
         let path = self.component_path();
-        std::fs::write(&path, component).map_err(|error| CliError::new(format!("{}: {error}", path.display())))
+        std::fs::write(&path, component).map_err(|error| CliError::of_path(&path, error))
     }
 
     /// Returns a command that runs in the directory of the project.

@@ -43,7 +43,7 @@ pub(super) fn measure(
         let batches: Vec<_> = repeated.chunks(size.into()).map(encode).collect::<Result<_, _>>()?;
         let mut records = Records::default();
         let mut process = |batch: &Records, answer: &mut dyn FnMut(&Records, Range<usize>, &mut Applied) -> Done| {
-            records.parse(batch.data().clone(), size.into(), 0).map_err(|error| CliError::new(error.to_string()))?;
+            records.parse(batch.data().clone(), size.into(), 0).map_err(CliError::new)?;
             let mut applied = Applied::with_capacity(batch.data().len());
             applied.outputs = attached.options().outputs.len();
             records.chunks(attached.call_bytes()).try_for_each(|range| answer(&records, range, &mut applied))

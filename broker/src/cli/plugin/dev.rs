@@ -124,7 +124,7 @@ impl Session<'_> {
                 self.positions.clear();
             }
             // Otherwise each change would leave a build in the registry. The broker refuses this while a topic uses the build.
-            drop(earlier.registered.map(|path| client.delete(&path)));
+            drop(earlier.registered.map(|path| client.order("DELETE", &path, None)));
         }
         self.live = Some(live);
         Ok(())

@@ -39,7 +39,7 @@ pub(super) fn load(component: &[u8]) -> Result<(Runtime, Result<Plugin, LoadErro
         ..RuntimeOptions::default()
     };
     let runtime = Runtime::new(options, Arc::new(SystemClock::default()), Arc::new(SystemRandom));
-    let runtime = runtime.map_err(|error| CliError::new(error.to_string()))?;
+    let runtime = runtime.map_err(CliError::new)?;
     let working = progress("compiling the plugin".to_owned());
     let (plugin, hash) = (runtime.load(component), ContentHash::of(component));
     working.finish_and_clear();
@@ -160,7 +160,7 @@ pub(super) fn run_in_calls(
                     let routes = applied.routes.iter().filter(|route| route.record == position);
                     let mut result = JsonRecord::from(&record);
                     result.to = routes.filter_map(|route| destination(route, outputs)).collect();
-                    let result = serde_json::to_value(result).map_err(|error| CliError::new(error.to_string()))?;
+                    let result = serde_json::to_value(result).map_err(CliError::new)?;
                     let at = usize::try_from(record.offset_delta()).unwrap_or_default();
                     emitted.entry(at).or_default().push(result);
                 }
@@ -200,10 +200,10 @@ pub(super) fn encode(input: &[JsonRecord]) -> Result<Records, CliError> {
             value: record.value.as_ref().map(|value| &*value.0),
             headers: HeaderSource::Pairs(&headers),
         };
-        encode::record(&mut section, &parts).map_err(|error| CliError::new(error.to_string()))?;
+        encode::record(&mut section, &parts).map_err(CliError::new)?;
     }
     let mut records = Records::default();
     let count = i32::try_from(input.len()).unwrap_or(i32::MAX);
-    records.parse(section.into(), count, 0).map_err(|error| CliError::new(error.to_string()))?;
+    records.parse(section.into(), count, 0).map_err(CliError::new)?;
     Ok(records)
 }

@@ -114,25 +114,6 @@ Examples:
     Logs(LogsOptions),
 }
 
-impl PluginCommand {
-    /// Returns true if the result must be JSON.
-    pub fn wants_json(&self) -> bool {
-        match self {
-            Self::New(_) | Self::Build(_) | Self::Test(_) | Self::Inspect(_) => false,
-            Self::Dev(options) => options.connection.http.json,
-            Self::Push(options) => options.connection.json,
-            Self::List(connection) => connection.json,
-            Self::Delete(options) => options.connection.json,
-            Self::Refusals(options) => options.connection.json,
-            Self::Operate(command) => command.connection().json,
-            Self::Replay(options) => options.connection.http.json,
-            Self::Shadow(options) => options.connection.http.json,
-            Self::Top(options) => options.connection.json,
-            Self::Logs(options) => options.tail.connection.http.json,
-        }
-    }
-}
-
 /// Runs one of the commands.
 pub fn run(command: &PluginCommand, output: &mut Output) -> Result<(), CliError> {
     match command {

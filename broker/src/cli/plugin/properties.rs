@@ -35,11 +35,9 @@ pub(super) fn check(
     faults_only: bool,
     output: &mut Output,
 ) -> Result<(), CliError> {
-    let mut partitions = Vec::new();
-    connection.run(async |mut kafka| {
+    let partitions = connection.run(async |mut kafka| {
         kafka.read_committed();
-        partitions = last_records(&mut kafka, topic, last, output).await?;
-        Ok(())
+        last_records(&mut kafka, topic, last, output).await
     })?;
     let places: Vec<_> =
         partitions.iter().flatten().map(|it| format!("{topic}/{}@{}", it.partition, it.offset)).collect();

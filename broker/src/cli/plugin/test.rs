@@ -71,7 +71,7 @@ pub fn test(options: &TestPluginOptions, output: &mut Output) -> Result<(), CliE
     }
     if options.update {
         let lines: String = results.iter().map(|result| format!("{result}\n")).collect();
-        fs::write(&expected, lines).map_err(|error| CliError::new(format!("{}: {error}", expected.display())))?;
+        fs::write(&expected, lines).map_err(|error| CliError::of_path(&expected, error))?;
         output.line(format!("wrote {} results to {}", results.len(), expected.display()));
         let faults = results.iter().filter(|result| result.get("fault").is_some()).count();
         if faults > 0 {

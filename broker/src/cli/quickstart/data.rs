@@ -18,8 +18,8 @@ const SHOWN: [&str; 6] = ["carrier", "flight", "tailnum", "origin", "dest", "dep
 /// Fails if the binary is damaged.
 pub fn lines() -> Result<String, CliError> {
     let mut bytes = Vec::new();
-    decompress(Compression::Gzip, COMPRESSED, LIMIT, &mut bytes).map_err(|error| CliError::new(error.to_string()))?;
-    String::from_utf8(bytes).map_err(|error| CliError::new(error.to_string()))
+    decompress(Compression::Gzip, COMPRESSED, LIMIT, &mut bytes).map_err(CliError::new)?;
+    String::from_utf8(bytes).map_err(CliError::new)
 }
 
 /// Returns the key of a flight's record: its carrier and number.

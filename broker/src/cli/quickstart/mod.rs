@@ -10,9 +10,8 @@ mod story;
 
 pub use data::TOPIC;
 pub use nodes::Nodes;
-pub use story::{Outcome, run};
+pub use story::run;
 
-use super::error::CliError;
 use super::output::Output;
 use millrace_api::ApplyRequest;
 use millrace_config::topic::SourceFile;
@@ -31,7 +30,7 @@ pub fn bundle() -> Bundle {
 }
 
 /// Prints commands to try next.
-pub fn invite(kafka: SocketAddr, http: Option<&str>, output: &mut Output) {
+pub fn invite(kafka: SocketAddr, http: Option<SocketAddr>, output: &mut Output) {
     output.heading("Look at it with any Kafka client");
     output.line(format!("  kcat -b {kafka} -t {TOPIC} -C -o beginning -c 5"));
     output.line(format!(
@@ -50,16 +49,4 @@ pub fn invite(kafka: SocketAddr, http: Option<&str>, output: &mut Output) {
         output.line(format!("  curl http://{http}/metrics"));
     }
     output.line("\nCtrl-C stops the broker. The records remain.");
-}
-
-/// Produces and shows the records, and prints commands to try next.
-///
-/// # Errors
-/// Fails if the broker does not work as expected.
-pub async fn present(kafka: SocketAddr, http: Option<&str>, output: &mut Output) -> Result<(), CliError> {
-    if let Outcome::AlreadyProduced { records } = run(kafka, output).await? {
-        output.line(format!("the topic {TOPIC} already has {records} offsets, so no records were produced"));
-    }
-    invite(kafka, http, output);
-    Ok(())
 }

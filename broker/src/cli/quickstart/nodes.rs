@@ -45,7 +45,7 @@ impl Nodes {
     /// # Errors
     /// Fails if the directory cannot be written, or has the data of a single broker.
     pub fn new(dir: &Path) -> Result<Self, CliError> {
-        let failed = |error: std::io::Error| CliError::new(format!("{}: {error}", dir.display()));
+        let failed = |error: std::io::Error| CliError::of_path(dir, error);
         if dir.join("meta.properties").exists() {
             let error = format!("{} holds the data of a single broker", dir.display());
             return Err(CliError::new(error).next("choose another directory with --data-dir"));

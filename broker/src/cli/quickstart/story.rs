@@ -24,23 +24,6 @@ const BAD: &str = r#"{"carrier":"UA","flight":"none"}"#;
 /// The number of stored flights that are shown.
 const SAMPLES: usize = 3;
 
-/// The result of the quickstart.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
-    /// The records were produced.
-    Produced {
-        /// Records that were sent.
-        sent: usize,
-        /// Records that are stored.
-        stored: usize,
-    },
-    /// The topic has records of an earlier start. Nothing was produced.
-    AlreadyProduced {
-        /// The number of offsets in the topic.
-        records: i64,
-    },
-}
-
 /// A record that was sent, with the partition and offset it gets if it is stored.
 #[derive(Clone, Debug)]
 struct Sent<'a> {
@@ -49,15 +32,16 @@ struct Sent<'a> {
     offset: Offset,
 }
 
-/// Produces the records, reads them back and shows some of them.
+/// Produces the records, reads them back and shows some of them, unless the topic has those of an earlier start.
 ///
 /// # Errors
 /// Fails if the broker does not work as expected.
-pub async fn run(kafka: SocketAddr, output: &mut Output) -> Result<Outcome, CliError> {
+pub async fn run(kafka: SocketAddr, output: &mut Output) -> Result<(), CliError> {
     let mut client = Kafka::connect(&kafka.to_string()).await?;
-    let records = ends(&mut client).await?.values().map(|end| end.get()).sum();
+    let records: i64 = ends(&mut client).await?.values().map(|end| end.get()).sum();
     if records > 0 {
-        return Ok(Outcome::AlreadyProduced { records });
+        output.line(format!("the topic {TOPIC} already has {records} offsets, so no records were produced"));
+        return Ok(());
     }
     let lines = data::lines()?;
     let lines: Vec<&str> = lines.lines().collect();
@@ -66,7 +50,7 @@ pub async fn run(kafka: SocketAddr, output: &mut Output) -> Result<Outcome, CliE
     let sent = send(&mut client, &lines, now, output).await?;
     let stored = read(&mut client).await?;
     show(&sent, &stored, output);
-    Ok(Outcome::Produced { sent: sent.len(), stored: stored.len() })
+    Ok(())
 }
 
 /// Returns the end offset of each partition.
