@@ -24,4 +24,4 @@ pub use plugins::{Effect, PluginInfo, RefusalInfo, RefusalsAnswer, UsageAnswer};
 pub use records::{Destination, IngestAnswer, StateAnswer, StateEntry, StateQuery};
 pub use redrive::{RedriveReport, RedriveRequest, RedriveStop};
 pub use shadow::{PluginTotals, ShadowReport, ShadowRequest};
-pub use topics::{AttachmentInfo, GenerationInfo, LimitsInfo, TopicInfo};
+pub use topics::{AttachmentInfo, GenerationInfo, TopicInfo};

@@ -1,7 +1,7 @@
 //! Topics and their plugins.
 
 use millrace_config::secrets;
-use millrace_metadata::{Attachment, FaultPolicy, Follow, HostGrants, Image, Stage, Topic};
+use millrace_metadata::{Attachment, FaultPolicy, Follow, HostGrants, Image, Limits, Stage, Topic};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -91,7 +91,7 @@ pub struct AttachmentInfo {
     /// The plugin's config without its secrets.
     pub config: serde_json::Value,
     /// The limits of the plugin.
-    pub limits: LimitsInfo,
+    pub limits: Limits,
     /// The topics to which it writes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outputs: Vec<String>,
@@ -106,18 +106,6 @@ pub struct AttachmentInfo {
     pub host_grants: Option<HostGrants>,
 }
 
-/// The limits of a plugin.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LimitsInfo {
-    /// The memory of one instance in bytes.
-    pub memory_bytes: u64,
-    /// The CPU time of one call in milliseconds.
-    pub time_ms: u32,
-    /// The failures in a row after which the plugin counts as broken.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub failures: Option<u32>,
-}
-
 impl From<&Attachment> for AttachmentInfo {
     fn from(attachment: &Attachment) -> Self {
         Self {
@@ -126,11 +114,7 @@ impl From<&Attachment> for AttachmentInfo {
             stage: attachment.stage,
             on_fault: attachment.on_fault,
             config: secrets::hide(&attachment.config, None),
-            limits: LimitsInfo {
-                memory_bytes: attachment.limits.memory_bytes,
-                time_ms: attachment.limits.time_ms,
-                failures: attachment.limits.failures,
-            },
+            limits: attachment.limits,
             outputs: attachment.outputs.clone(),
             follow: attachment.follow.clone(),
             dead_letter_topic: attachment.dead_letters().map(str::to_owned),

@@ -3,7 +3,6 @@
 use super::runtime::SeamedRuntime;
 use millrace_metadata::{ApplyError, Command, Response};
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::io::Cursor;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,12 +36,6 @@ impl Proposal {
 impl PartialEq for Proposal {
     fn eq(&self, other: &Self) -> bool {
         self.commands == other.commands
-    }
-}
-
-impl fmt::Display for Proposal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} commands", self.commands.len())
     }
 }
 

@@ -60,7 +60,6 @@ use futures::future::BoxFuture;
 use millrace_api::{Scope, UsageAnswer};
 use millrace_control::Control;
 use millrace_problems::Problem;
-use std::fmt;
 use std::sync::Arc;
 
 /// The largest body of a plan or an apply, in bytes.
@@ -80,10 +79,4 @@ pub struct HttpContext {
     pub ready: Arc<dyn Fn() -> bool + Send + Sync>,
     /// The token that requests must carry as `Authorization: Bearer`. Without a token, only this machine is served.
     pub token: Option<Arc<str>>,
-}
-
-impl fmt::Debug for HttpContext {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("HttpContext").finish_non_exhaustive()
-    }
 }

@@ -4,8 +4,8 @@ use crate::MAX_REQUEST;
 use crate::testing::{COMPONENT, Port};
 use millrace_access::Caller;
 use millrace_api::{
-    ApplyRequest, Difference, ErrorAnswer, ErrorKind, LimitsInfo, PlanAnswer, PluginInfo, RefusalsAnswer, StatusAnswer,
-    TopicInfo, Upload,
+    ApplyRequest, Difference, ErrorAnswer, ErrorKind, PlanAnswer, PluginInfo, RefusalsAnswer, StatusAnswer, TopicInfo,
+    Upload,
 };
 use millrace_builtins::builtins;
 use millrace_cluster::{PluginError, PluginErrorKind};
@@ -106,7 +106,10 @@ async fn plan_apply_and_topics_hide_the_keys_of_masks_and_show_the_limits() {
     let (_, body) = port.get("/v1/topics").await;
     assert!(body.contains(r#""hash":"(hidden)""#) && !body.contains("paprika"), "{body}");
     let topics: Vec<TopicInfo> = serde_json::from_str(&body).unwrap();
-    assert_eq!(topics[0].plugins[0].limits, LimitsInfo { failures: None, memory_bytes: 8 << 20, time_ms: 50 });
+    assert_eq!(
+        topics[0].plugins[0].limits,
+        millrace_metadata::Limits { failures: None, memory_bytes: 8 << 20, time_ms: 50 }
+    );
 }
 
 #[tokio::test]

@@ -12,7 +12,6 @@ use millrace_model::{Clock, SystemClock};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use tracing_subscriber::EnvFilter;
 
@@ -50,12 +49,6 @@ pub struct LogLevels {
     /// The directives of `RUST_LOG` that select spans or fields. They never change.
     others: Vec<String>,
     reload: Reload,
-}
-
-impl fmt::Debug for LogLevels {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LogLevels").field("loggers", &self.loggers).finish_non_exhaustive()
-    }
 }
 
 fn find_level(text: &str) -> Option<(&'static str, &'static str)> {
