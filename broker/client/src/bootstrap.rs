@@ -1,12 +1,12 @@
 //! Sends requests to a cluster that is known by the addresses of some brokers, and remembers its metadata.
 
 use crate::{ClientError, Destination, TopicMetadata, TransportError};
-use millrace_model::{NodeId, TopicId};
+use millrace_model::{NodeId, TopicId, lock};
 use millrace_peer::{AnyRequest, Dial, Peer, PeerStream, RawResponse};
 use millrace_protocol::ApiKey;
 use millrace_protocol::messages::MetadataResponse;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
@@ -100,11 +100,11 @@ impl BootstrapTransport {
     }
 
     pub fn known(&self) -> MutexGuard<'_, KnownCluster> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.known)
     }
 
     pub fn idle(&self) -> MutexGuard<'_, Vec<(String, Connection, Instant)>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.idle)
     }
 
     /// Returns the first response with its address, or else the first error.

@@ -3,7 +3,8 @@
 //! openraft keeps such a time too, but the requests that renew it pass through openraft's task, which waits for the disk. A slow disk must not look
 //! like a dead controller.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use millrace_model::lock;
+use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -35,13 +36,9 @@ impl Contact {
         Self { state: Mutex::new(State { heard: now, lost: Some(now), accepted: now }), changed: Notify::new() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The controller is alive.
     pub(super) fn hear(&self) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         state.heard = Instant::now();
         state.lost = None;
     }
@@ -49,40 +46,40 @@ impl Contact {
     /// A request of the controller's Raft was accepted.
     pub(super) fn accept(&self) {
         let now = Instant::now();
-        *self.state() = State { heard: now, lost: None, accepted: now };
+        *lock(&self.state) = State { heard: now, lost: None, accepted: now };
     }
 
     /// The process of the controller has ended.
     pub(super) fn lose(&self) {
-        self.state().lost.get_or_insert_with(Instant::now);
+        lock(&self.state).lost.get_or_insert_with(Instant::now);
         self.changed.notify_one();
     }
 
     /// This node has voted for another one, which now gets time to win.
     pub(super) fn postpone(&self) {
-        self.state().lost = Some(Instant::now());
+        lock(&self.state).lost = Some(Instant::now());
     }
 
     /// Returns true if the controller is considered alive.
     pub(super) fn is_fresh(&self) -> bool {
-        let state = self.state();
+        let state = lock(&self.state);
         state.lost.is_none() && state.heard.elapsed() < SILENCE
     }
 
     /// Returns the time since the controller was last heard from.
     pub(super) fn silence(&self) -> Duration {
-        self.state().heard.elapsed()
+        lock(&self.state).heard.elapsed()
     }
 
     /// Returns when the last request of Raft was accepted.
     pub(super) fn accepted(&self) -> Instant {
-        self.state().accepted
+        lock(&self.state).accepted
     }
 
     /// Waits until the controller is considered dead, and this time longer.
     pub(super) async fn wait_for_silence(&self, longer: Duration) {
         loop {
-            let state = *self.state();
+            let state = *lock(&self.state);
             let due = state.lost.unwrap_or(state.heard + SILENCE) + longer;
             if due <= Instant::now() {
                 return;

@@ -1,6 +1,7 @@
 //! The state of the lease of this node. [`lease`](super::lease) has the rules that change it.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use millrace_model::lock;
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -42,7 +43,7 @@ impl Lease {
     }
 
     pub(super) fn term(&self) -> MutexGuard<'_, Term> {
-        self.term.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.term)
     }
 
     /// Extends the lease. If it had ended, the node first has to apply the metadata up to `index`.

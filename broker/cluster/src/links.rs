@@ -5,11 +5,11 @@
 //! So a cluster finds together at new addresses, and the copy of a node cannot take the traffic of the original.
 
 use super::messages::ProbeResponse;
-use millrace_model::NodeId;
+use millrace_model::{NodeId, lock};
 use millrace_problems::{Code, Problems, Slot};
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::sync::atomic::AtomicI64;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -108,13 +108,9 @@ impl Link {
 }
 
 impl Links {
-    fn links(&self) -> MutexGuard<'_, BTreeMap<NodeId, Link>> {
-        self.links.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the address for requests to a node with this stored address.
     pub(super) fn address(&self, node: NodeId, stored: Option<String>) -> Option<String> {
-        let links = self.links();
+        let links = lock(&self.links);
         let Some(link) = links.get(&node) else { return stored };
         match link.answer() {
             Some(answer) if answer.stored == stored => Some(answer.address.clone()),
@@ -125,22 +121,22 @@ impl Links {
 
     /// Notes that a node is said to have this address.
     pub(super) fn claim(&self, node: NodeId, address: &str) {
-        self.links().entry(node).or_default().claimed = Some((address.to_owned(), Instant::now()));
+        lock(&self.links).entry(node).or_default().claimed = Some((address.to_owned(), Instant::now()));
     }
 
     /// Returns the last claimed address of a node.
     pub(super) fn claimed(&self, node: NodeId) -> Option<String> {
-        Some(self.links().get(&node)?.claimed.as_ref()?.0.clone())
+        Some(lock(&self.links).get(&node)?.claimed.as_ref()?.0.clone())
     }
 
     /// Returns true if an address of the node was claimed a short time ago.
     pub(super) fn is_claimed(&self, node: NodeId) -> bool {
-        self.links().get(&node).and_then(|link| link.claimed.as_ref()).is_some_and(|(_, at)| at.elapsed() < CLAIM)
+        lock(&self.links).get(&node).and_then(|link| link.claimed.as_ref()).is_some_and(|(_, at)| at.elapsed() < CLAIM)
     }
 
     /// Returns the nodes that answer at other addresses than their stored ones.
     pub(super) fn moved(&self) -> BTreeMap<NodeId, String> {
-        let links = self.links();
+        let links = lock(&self.links);
         let answers = links.iter().filter_map(|(node, link)| Some((*node, link.answer()?)));
         let moved = answers.filter(|(_, answer)| answer.stored.as_ref() != Some(&answer.address));
         moved.map(|(node, answer)| (node, answer.address.clone())).collect()
@@ -148,7 +144,7 @@ impl Links {
 
     /// Records the result of a probe.
     pub(super) fn record(&self, node: NodeId, probed: Probed) {
-        let mut links = self.links();
+        let mut links = lock(&self.links);
         let link = links.entry(node).or_default();
         if let Probed::Answered(answer) = &probed {
             link.reached = Some(answer.sent);
@@ -158,28 +154,28 @@ impl Links {
 
     /// Forgets a node that has left the Raft group.
     pub(super) fn forget(&self, node: NodeId) {
-        self.links().remove(&node);
+        lock(&self.links).remove(&node);
     }
 
     /// Returns the result of the last probe of a node.
     pub(super) fn probed(&self, node: NodeId) -> Option<Probed> {
-        self.links().get(&node)?.probed.clone()
+        lock(&self.links).get(&node)?.probed.clone()
     }
 
     /// Returns the last probe of a node, if it was answered.
     pub(super) fn answer(&self, node: NodeId) -> Option<Answer> {
-        self.links().get(&node)?.answer().cloned()
+        lock(&self.links).get(&node)?.answer().cloned()
     }
 
     /// Returns when the last probe that a node has answered was sent.
     pub(super) fn reached(&self, node: NodeId) -> Option<Instant> {
-        self.links().get(&node)?.reached
+        lock(&self.links).get(&node)?.reached
     }
 
     /// Compares the process that has sent a heartbeat with the one that answers the probes. It is a duplicate if the other one is admitted, and has
     /// answered a probe that was sent after its first heartbeat: then both run at the same time.
     pub(super) fn identify(&self, node: NodeId, process: u64) -> Sender {
-        let mut links = self.links();
+        let mut links = lock(&self.links);
         let link = links.entry(node).or_default();
         let answered = link.answer().and_then(|answer| {
             let response = answer.response.as_ref()?;
@@ -203,7 +199,7 @@ impl Links {
 
     /// Lists that a second process of a node was refused, which has this address.
     pub(super) fn list_duplicate(&self, problems: &Problems, node: NodeId, address: &str) {
-        let mut duplicates = self.duplicates.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut duplicates = lock(&self.duplicates);
         let new = || (problems.slot(Code::DuplicateNode, format!("node {node}")), Instant::now());
         let (slot, refused) = duplicates.entry(node).or_insert_with(new);
         *refused = Instant::now();
@@ -215,7 +211,7 @@ impl Links {
 
     /// Removes the problems of copies that have not tried again for a while.
     pub(super) fn expire_duplicates(&self) {
-        let mut duplicates = self.duplicates.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut duplicates = lock(&self.duplicates);
         duplicates.retain(|_, (_, refused)| refused.elapsed() < RIVALRY);
     }
 
@@ -223,7 +219,7 @@ impl Links {
     pub(super) fn read_clock(&self, node: NodeId, time_ms: i64, doubted_ms: i64, sent: Instant) {
         let took = sent.elapsed();
         if took < Duration::from_secs(1) {
-            let mut links = self.links();
+            let mut links = lock(&self.links);
             let link = links.entry(node).or_default();
             (link.clock, link.doubted_ms) = (Some((time_ms, sent + took / 2)), doubted_ms);
         }
@@ -236,6 +232,6 @@ impl Links {
             let ahead_ms = time_ms.saturating_add(i64::try_from(age.as_millis()).ok()?).saturating_sub(now);
             (age < OLDEST_CLOCK).then_some(ClockOffset { node: *node, ahead_ms, doubted_ms: link.doubted_ms, age })
         };
-        self.links().iter().filter_map(offset).collect()
+        lock(&self.links).iter().filter_map(offset).collect()
     }
 }

@@ -3,14 +3,14 @@
 
 use super::journal::{Journal, Record, State, encode};
 use super::types::{Entry, LogId, StorageError, Types, Vote};
-use millrace_model::Offload;
+use millrace_model::{Offload, lock};
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{AnyError, EntryPayload, LogState, OptionalSend, RaftLogId, RaftLogReader, StorageIOError};
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -39,11 +39,6 @@ struct Shared {
     /// When the write began that is not done yet.
     writing: Mutex<Option<Instant>>,
     closing: Arc<AtomicBool>,
-}
-
-/// Ignores poisoning, because the protected values are changed in one step.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl LogStore {

@@ -1,6 +1,7 @@
 //! What the start of a node waits for, for the HTTP port.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use millrace_model::lock;
+use std::sync::{Arc, Mutex};
 
 /// What the start of a node waits for. Clones share the text.
 #[derive(Clone, Debug, Default)]
@@ -9,11 +10,11 @@ pub struct StartProgress(Arc<Mutex<String>>);
 impl StartProgress {
     /// Replaces the text.
     pub fn set(&self, waits_for: &str) {
-        waits_for.clone_into(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        waits_for.clone_into(&mut lock(&self.0));
     }
 
     /// Returns the text; empty at the beginning.
     pub fn get(&self) -> String {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.0).clone()
     }
 }

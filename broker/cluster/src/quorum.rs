@@ -11,12 +11,12 @@ use super::proposal::PendingProposal;
 use super::sessions::Sessions;
 use super::types::{Member, Raft, ServerMetrics};
 use millrace_metadata::{BrokerEpoch, Image};
-use millrace_model::{Clock, LogLimiter, NodeId, Random};
+use millrace_model::{Clock, LogLimiter, NodeId, Random, lock};
 use millrace_problems::Problems;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -108,7 +108,7 @@ impl fmt::Debug for Quorum {
 
 impl Quorum {
     pub(super) fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.known)
     }
 
     /// Logs what is wrong with another node, at most once a second.

@@ -10,13 +10,13 @@ use super::quorum::Quorum;
 use super::types::{SnapshotMeta, Types, Vote};
 use bytes::Bytes;
 use millrace_metadata::Image;
-use millrace_model::NodeId;
+use millrace_model::{NodeId, lock};
 use millrace_peer::{Introduction, Welcome};
 use openraft::RaftLogId;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use openraft::storage::Snapshot;
 use std::io::Cursor;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 /// Answers the requests of other nodes. It exists before this node belongs to a cluster. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -83,7 +83,7 @@ impl NodeConnection {
 impl Drop for NodeConnection {
     fn drop(&mut self) {
         // The process of the other node may have ended. The controller finds out.
-        if let Stage::Member(quorum) = &*self.requests.stage() {
+        if let Stage::Member(quorum) = &*lock(&self.requests.inner.stage) {
             quorum.sessions.suspect(self.node());
         }
     }
@@ -108,32 +108,28 @@ impl NodeRequests {
     }
 
     pub(super) fn join(&self, status: NodeStatus) {
-        *self.stage() = Stage::Joining(Box::new(status));
+        *lock(&self.inner.stage) = Stage::Joining(Box::new(status));
     }
 
     pub(super) fn serve(&self, quorum: Arc<Quorum>) {
-        *self.stage() = Stage::Member(quorum);
+        *lock(&self.inner.stage) = Stage::Member(quorum);
     }
 
     pub(super) fn serve_plugins(&self, plugins: &Arc<dyn NodePlugins>) {
-        *self.inner.plugins.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::downgrade(plugins));
+        *lock(&self.inner.plugins) = Some(Arc::downgrade(plugins));
     }
 
     fn plugins(&self) -> Option<Arc<dyn NodePlugins>> {
-        self.inner.plugins.lock().unwrap_or_else(PoisonError::into_inner).as_ref()?.upgrade()
+        lock(&self.inner.plugins).as_ref()?.upgrade()
     }
 
     /// Ends the answers, so that the cluster can be dropped.
     pub(super) fn stop(&self) {
-        *self.stage() = Stage::Starting;
-    }
-
-    fn stage(&self) -> MutexGuard<'_, Stage> {
-        self.inner.stage.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.inner.stage) = Stage::Starting;
     }
 
     fn introduction(&self) -> Introduction {
-        let cluster = match &*self.stage() {
+        let cluster = match &*lock(&self.inner.stage) {
             Stage::Member(quorum) => Some(quorum.cluster.clone()),
             Stage::Starting | Stage::Joining(_) => None,
         };
@@ -141,7 +137,7 @@ impl NodeRequests {
     }
 
     async fn answer(&self, from: &Introduction, request: NodeRequest, data: Bytes) -> Vec<u8> {
-        let stage = self.stage().clone();
+        let stage = lock(&self.inner.stage).clone();
         let quorum = match (stage, &request) {
             (Stage::Joining(status), NodeRequest::Status) => return encode(Ok(*status)),
             (Stage::Member(quorum), NodeRequest::Status) => return encode(Ok(quorum.status())),
@@ -209,7 +205,7 @@ impl NodeRequests {
 
     /// Appends the data to the snapshot that is arriving. Returns the whole snapshot after the last part.
     fn assemble(&self, part: &SnapshotPart, data: &[u8]) -> Result<Option<Vec<u8>>, RequestError> {
-        let mut arriving = self.inner.snapshot.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut arriving = lock(&self.inner.snapshot);
         if part.offset == 0 {
             *arriving = Some(PartialSnapshot { meta: part.meta.clone(), bytes: Vec::new() });
         }

@@ -2,9 +2,9 @@
 
 use super::contact::SILENCE;
 use millrace_metadata::BrokerEpoch;
-use millrace_model::NodeId;
+use millrace_model::{NodeId, lock};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -59,16 +59,12 @@ impl Sessions {
         Self { state: Mutex::new(State::new(None)), changed: Notify::new() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Begins the sessions of a new controller.
     ///
     /// A majority has not heard the former controller for [`SILENCE`], so its session and its lease began at least that long ago, and the election
     /// does not prolong them. If its last answer is older than twice the `timeout`, it may not have been the last controller.
     pub(super) fn begin(&self, timeout: Duration) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         let earliest = Instant::now().checked_sub(SILENCE);
         let predecessor = state.predecessor.filter(|(_, at)| at.elapsed() < timeout * 2);
         *state = State::new(predecessor.map(|(node, at)| (node, earliest.map_or(at, |earliest| at.max(earliest)))));
@@ -76,19 +72,21 @@ impl Sessions {
 
     /// Records that this node runs, and whether it is the controller of a majority. Must be called several times within [`ATTENTION`].
     pub(super) fn attend(&self, has_majority: bool) {
-        let (attentive, now) = (&mut self.state().attentive, Instant::now());
+        let (attentive, now) = (&mut lock(&self.state).attentive, Instant::now());
         let since = attentive.filter(|(_, last)| last.elapsed() < ATTENTION).map_or(now, |(since, _)| since);
         *attentive = has_majority.then_some((since, now));
     }
 
     /// Returns false if this node was paused or cut off a moment ago. The heartbeats of the others may then still be on their way.
     pub(super) fn is_attentive(&self) -> bool {
-        self.state().attentive.is_some_and(|(since, last)| since.elapsed() >= ATTENTION && last.elapsed() < ATTENTION)
+        lock(&self.state)
+            .attentive
+            .is_some_and(|(since, last)| since.elapsed() >= ATTENTION && last.elapsed() < ATTENTION)
     }
 
     /// Records an answer of the controller.
     pub(super) fn hear_controller(&self, node: NodeId) {
-        self.state().predecessor = Some((node, Instant::now()));
+        lock(&self.state).predecessor = Some((node, Instant::now()));
     }
 
     /// Records a heartbeat. `returned` is the broker of the node if it is fenced and can be unfenced, `is_caught_up` whether the node has all committed
@@ -96,7 +94,7 @@ impl Sessions {
     pub(super) fn hear(&self, node: NodeId, returned: Option<BrokerEpoch>, is_caught_up: bool, cannot_lead: bool) {
         let at = Instant::now();
         let before = {
-            let heard = &mut self.state().heard;
+            let heard = &mut lock(&self.state).heard;
             let before = heard.get(&node).copied();
             let caught_up = if is_caught_up { Some(at) } else { before.and_then(|before| before.caught_up) };
             heard.insert(node, Session { at, returned, caught_up, cannot_lead });
@@ -110,7 +108,7 @@ impl Sessions {
 
     /// A connection of the node was closed.
     pub(super) fn suspect(&self, node: NodeId) {
-        self.state().suspects.insert(node);
+        lock(&self.state).suspects.insert(node);
         self.changed.notify_one();
     }
 
@@ -121,47 +119,47 @@ impl Sessions {
 
     /// Returns the nodes whose connections were closed since the last call.
     pub(super) fn take_suspects(&self) -> BTreeSet<NodeId> {
-        std::mem::take(&mut self.state().suspects)
+        std::mem::take(&mut lock(&self.state).suspects)
     }
 
     /// Returns the time since the node was last heard from, at most since its session began.
     pub(super) fn silence_of(&self, node: NodeId) -> Duration {
-        let state = self.state();
+        let state = lock(&self.state);
         state.heard.get(&node).map_or(state.began(node), |session| session.at).elapsed()
     }
 
     /// Returns when the session of a node began.
     pub(super) fn began(&self, node: NodeId) -> Instant {
-        self.state().began(node)
+        lock(&self.state).began(node)
     }
 
     /// Returns the times since the node was last heard from, and since it last had all committed metadata.
     pub(super) fn progress_of(&self, node: NodeId) -> (Option<Duration>, Option<Duration>) {
-        let session = self.state().heard.get(&node).copied();
+        let session = lock(&self.state).heard.get(&node).copied();
         let since = |at: Instant| at.elapsed();
         (session.map(|session| since(session.at)), session.and_then(|session| session.caught_up).map(since))
     }
 
     /// Returns the broker of the node if it was heard from recently, and was fenced then.
     pub(super) fn returned(&self, node: NodeId) -> Option<BrokerEpoch> {
-        let state = self.state();
+        let state = lock(&self.state);
         state.heard.get(&node).filter(|session| session.at.elapsed() < SILENCE)?.returned
     }
 
     /// Forgets that the broker of the node has returned. If it is fenced again, for example at its shutdown, only a later heartbeat ends that.
     pub(super) fn forget_return(&self, node: NodeId) {
-        self.state().heard.entry(node).and_modify(|session| session.returned = None);
+        lock(&self.state).heard.entry(node).and_modify(|session| session.returned = None);
     }
 
     /// Returns true if the node has said in its last heartbeat that its broker must be fenced.
     pub(super) fn cannot_lead(&self, node: NodeId) -> bool {
-        self.state().heard.get(&node).is_some_and(|session| session.cannot_lead)
+        lock(&self.state).heard.get(&node).is_some_and(|session| session.cannot_lead)
     }
 
     /// Returns true if a majority of the voters was heard from recently, and is reached. This node is one of them.
     pub(super) fn has_majority(&self, me: NodeId, voters: &[NodeId], is_reached: impl Fn(NodeId) -> bool) -> bool {
         let alive = |node: &&NodeId| **node == me || self.silence_of(**node) < SILENCE && is_reached(**node);
-        let is_new = self.state().since.elapsed() < SILENCE;
+        let is_new = lock(&self.state).since.elapsed() < SILENCE;
         is_new || voters.iter().filter(alive).count() > voters.len() / 2
     }
 }

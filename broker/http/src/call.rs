@@ -15,10 +15,11 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use millrace_access::Caller;
 use millrace_control::Control;
+use millrace_model::lock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// A request that the guard has let in, with its caller.
 pub(crate) struct Call {
@@ -80,7 +81,7 @@ impl Call {
     }
 
     fn take_request(&self) -> Request {
-        let body = std::mem::take(&mut *self.body.lock().unwrap_or_else(PoisonError::into_inner));
+        let body = std::mem::take(&mut *lock(&self.body));
         Request::from_parts(self.head.clone(), body)
     }
 }

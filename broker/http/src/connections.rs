@@ -18,11 +18,12 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use millrace_cluster::StartProgress;
+use millrace_model::lock;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
@@ -49,24 +50,20 @@ type Stop = Shared<BoxFuture<'static, ()>>;
 struct IdleConnections(Mutex<(u64, BTreeMap<u64, Arc<Notify>>)>);
 
 impl IdleConnections {
-    fn lock(&self) -> MutexGuard<'_, (u64, BTreeMap<u64, Arc<Notify>>)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a connection. Returns its position.
     fn add(&self, close: &Arc<Notify>) -> u64 {
-        let (next, idle) = &mut *self.lock();
+        let (next, idle) = &mut *lock(&self.0);
         *next += 1;
         idle.insert(*next, Arc::clone(close));
         *next
     }
 
     fn remove(&self, position: u64) {
-        self.lock().1.remove(&position);
+        lock(&self.0).1.remove(&position);
     }
 
     fn close_first(&self) {
-        if let Some((_, close)) = self.lock().1.pop_first() {
+        if let Some((_, close)) = lock(&self.0).1.pop_first() {
             close.notify_one();
         }
     }
@@ -90,20 +87,16 @@ impl Connection {
         connection
     }
 
-    fn position(&self) -> MutexGuard<'_, u64> {
-        self.position.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The client must send something before anything can happen.
     fn begin_wait(&self) {
-        let mut position = self.position();
+        let mut position = lock(&self.position);
         // A request can end before its body does.
         self.idle.remove(*position);
         *position = self.idle.add(&self.close);
     }
 
     fn end_wait(&self) {
-        self.idle.remove(*self.position());
+        self.idle.remove(*lock(&self.position));
     }
 }
 

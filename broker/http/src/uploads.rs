@@ -11,8 +11,9 @@ use axum::response::{IntoResponse, Response};
 use futures::{Stream, StreamExt};
 use millrace_api::ErrorKind;
 use millrace_config::component::MAX_COMPONENT;
+use millrace_model::lock;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The most bytes of all bodies together.
@@ -51,7 +52,7 @@ pub(super) async fn limit(State(budget): State<Arc<Semaphore>>, request: Request
     let taken = Arc::<Mutex<Taken>>::default();
     let body = Body::from_stream(counted(body, budget, Arc::clone(&taken)));
     let response = next.run(Request::from_parts(parts, body)).await;
-    if taken.lock().unwrap_or_else(PoisonError::into_inner).is_refused {
+    if lock(&taken).is_refused {
         let error = "the broker is receiving too many uploads at the same time; try again later";
         return ApiError::new(ErrorKind::Unavailable, error).into_response();
     }
@@ -65,7 +66,7 @@ fn counted(
 ) -> impl Stream<Item = Result<Bytes, axum::Error>> + Send {
     body.into_data_stream().map(move |chunk| {
         let chunk = chunk?;
-        if taken.lock().unwrap_or_else(PoisonError::into_inner).add(&budget, chunk.len()) {
+        if lock(&taken).add(&budget, chunk.len()) {
             Ok(chunk)
         } else {
             Err(axum::Error::new(io::Error::from(io::ErrorKind::OutOfMemory)))

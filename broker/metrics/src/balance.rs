@@ -3,13 +3,14 @@
 //! Each record that is read has exactly one outcome: `read = written + filtered + late + dead letters + dropped`. All six change under one
 //! lock, so the sum also holds in every scrape. At the stage follow and in connectors, records count when their transaction is committed.
 
+use millrace_model::lock;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::ops::AddAssign;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// The outcomes of input records. Nodes send this to each other, so a new field needs a default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,12 +85,12 @@ pub struct BalanceCounter(Arc<Mutex<RecordBalance>>);
 impl BalanceCounter {
     /// Adds records whose outcomes are final.
     pub fn add(&self, balance: RecordBalance) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) += balance;
+        *lock(&self.0) += balance;
     }
 
     /// Returns the sum so far.
     pub fn get(&self) -> RecordBalance {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.0)
     }
 }
 

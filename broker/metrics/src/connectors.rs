@@ -4,7 +4,7 @@ use super::PluginUsage;
 use super::balance::{self, BalanceCounter};
 use super::snapshot::single;
 use millrace_metadata::{Connector, ConnectorKind, Image, RunState};
-use millrace_model::NodeId;
+use millrace_model::{NodeId, lock};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -14,7 +14,7 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// One task's part of the lag of a mirror. It is subtracted when this is dropped.
 #[derive(Debug)]
@@ -93,7 +93,7 @@ impl ConnectorFamilies {
     }
 
     fn balances(&self) -> MutexGuard<'_, TaskBalances> {
-        self.2.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.2)
     }
 
     /// Returns what each task has done.

@@ -23,7 +23,7 @@ pub use usage::PluginUsage;
 
 use connectors::{ConnectorFamilies, ConnectorStates};
 use millrace_metadata::{Connector, Image};
-use millrace_model::NodeId;
+use millrace_model::{NodeId, lock};
 use plugins::{PluginFamilies, PluginMemory};
 use prometheus_client::encoding::text;
 use prometheus_client::metrics::counter::Counter;
@@ -32,7 +32,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use std::cmp::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -134,7 +134,7 @@ impl Metrics {
 
     /// Registers metrics of another module. Names begin with `millrace_`; the encoder adds `_total` to counters.
     pub fn register(&self, add: impl FnOnce(&mut Registry)) {
-        add(&mut self.registry.lock().unwrap_or_else(PoisonError::into_inner));
+        add(&mut lock(&self.registry));
     }
 
     /// Returns the counter of requests with an API key.
@@ -200,7 +200,7 @@ impl Metrics {
 
     fn encode_all(&self, snapshot: Option<Snapshot>) -> String {
         let mut text = String::new();
-        let counted = text::encode_registry(&mut text, &self.registry.lock().unwrap_or_else(PoisonError::into_inner));
+        let counted = text::encode_registry(&mut text, &lock(&self.registry));
         let mut registry = Registry::default();
         if let Some(snapshot) = snapshot {
             registry.register_collector(Box::new(snapshot));

@@ -6,7 +6,7 @@
 use super::balance::{self, BalanceCounter, Labels, RecordBalance};
 use super::snapshot::{gauge, single};
 use super::{Durations, PluginUsage};
-use millrace_model::{LeaderEpoch, Offset, PartitionId};
+use millrace_model::{LeaderEpoch, Offset, PartitionId, lock};
 use millrace_plugin_host::Fault;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
@@ -17,7 +17,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 /// Returns the number of offsets that a plugin at the stage follow has yet to process in one partition.
@@ -71,13 +71,13 @@ impl PluginMetrics {
 
     /// Notes that the records before a position are about to be committed. [`Self::settle`] counts them.
     pub fn committing(&self, partition: PartitionId, position: Position, balance: RecordBalance) {
-        self.in_doubt.lock().unwrap_or_else(PoisonError::into_inner).insert(partition, (position, balance));
+        lock(&self.in_doubt).insert(partition, (position, balance));
     }
 
     /// Counts the last transaction of a partition if its position is the committed one, and forgets it otherwise. A commit can succeed although
     /// its task gets an error or is replaced, so each task also calls this with the position that it finds.
     pub fn settle(&self, partition: PartitionId, committed: Option<Position>) {
-        let last = self.in_doubt.lock().unwrap_or_else(PoisonError::into_inner).remove(&partition);
+        let last = lock(&self.in_doubt).remove(&partition);
         if let Some((_, balance)) = last.filter(|(position, _)| Some(*position) == committed) {
             self.count(balance);
         }
@@ -92,13 +92,13 @@ impl PluginMetrics {
 
     /// Adds a partition to the lag of the attachment, until the caller drops `lag`.
     pub fn add_lag(&self, lag: &Arc<PartitionLag>) {
-        let mut lags = self.lags.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lags = lock(&self.lags);
         lags.retain(|lag| lag.strong_count() > 0);
         lags.push(Arc::downgrade(lag));
     }
 
     fn lag(&self) -> Option<u64> {
-        let lags = self.lags.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let lags = lock(&self.lags).clone();
         lags.iter().filter_map(Weak::upgrade).map(|lag| lag()).reduce(u64::saturating_add)
     }
 
@@ -152,7 +152,7 @@ impl PluginMetrics {
 
 impl Drop for PluginMetrics {
     fn drop(&mut self) {
-        let mut live = self.families.live();
+        let mut live = lock(&self.families.live);
         // Another pipeline of the same attachment may have started since the last one ended.
         if live.attachments.get(&self.label).is_some_and(|holder| holder.strong_count() > 0) {
             return;
@@ -196,7 +196,7 @@ impl PipelineMetrics {
 
 impl Drop for PipelineMetrics {
     fn drop(&mut self) {
-        let mut live = self.families.live();
+        let mut live = lock(&self.families.live);
         if live.pipelines.get(&self.label).is_some_and(|holder| holder.strong_count() > 0) {
             return;
         }
@@ -269,13 +269,9 @@ pub(super) struct PluginFamilies {
 }
 
 impl PluginFamilies {
-    fn live(&self) -> MutexGuard<'_, LiveMetrics> {
-        self.live.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the metrics of all attachments. Dropping them can take the lock, so they are collected first.
     pub(super) fn attachments(&self) -> Vec<Arc<PluginMetrics>> {
-        self.live().attachments.values().filter_map(Weak::upgrade).collect()
+        lock(&self.live).attachments.values().filter_map(Weak::upgrade).collect()
     }
 
     pub(super) fn attachment(
@@ -287,7 +283,7 @@ impl PluginFamilies {
     ) -> Arc<PluginMetrics> {
         let attachment = u32::try_from(attachment).unwrap_or(u32::MAX);
         let label = PluginLabel { plugin: plugin.to_owned(), topic: topic.to_owned(), stage, attachment };
-        let mut live = self.live();
+        let mut live = lock(&self.live);
         if let Some(known) = live.attachments.get(&label).and_then(Weak::upgrade) {
             return known;
         }
@@ -298,7 +294,7 @@ impl PluginFamilies {
 
     pub(super) fn pipeline(self: &Arc<Self>, topic: &str) -> Arc<PipelineMetrics> {
         let label = TopicLabel { topic: topic.to_owned() };
-        let mut live = self.live();
+        let mut live = lock(&self.live);
         if let Some(known) = live.pipelines.get(&label).and_then(Weak::upgrade) {
             return known;
         }

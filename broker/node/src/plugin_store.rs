@@ -8,14 +8,14 @@ use millrace_cluster::{ClusterHandle, NodePlugins, PluginError};
 use millrace_control::PluginStore;
 use millrace_metadata::{Attachment, ContentHash, HostGrants, Topic};
 use millrace_metrics::PluginUsage;
-use millrace_model::{Offload, TopicId};
+use millrace_model::{Offload, TopicId, lock};
 use millrace_partition::Partitions;
 use millrace_plugin_host::Need;
 use millrace_plugins::{AttachmentError, ComponentError, Plugins};
 use millrace_processor::Positions;
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The plugins of this node. The two traits also need the cluster and the partitions.
@@ -39,17 +39,13 @@ pub(super) struct Uploads(Mutex<BTreeMap<ContentHash, Bytes>>);
 struct Upload<'a>(&'a Uploads, ContentHash);
 
 impl Uploads {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ContentHash, Bytes>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn add(&self, hash: ContentHash, component: Bytes) -> Upload<'_> {
-        self.lock().insert(hash, component);
+        lock(&self.0).insert(hash, component);
         Upload(self, hash)
     }
 
     fn part(&self, hash: ContentHash, offset: u64, most: usize) -> Option<(u64, Bytes)> {
-        let component = self.lock().get(&hash)?.clone();
+        let component = lock(&self.0).get(&hash)?.clone();
         let rest = component.slice(usize::try_from(offset).unwrap_or(usize::MAX).min(component.len())..);
         Some((component.len() as u64, rest.slice(..most.min(rest.len()))))
     }
@@ -57,7 +53,7 @@ impl Uploads {
 
 impl Drop for Upload<'_> {
     fn drop(&mut self) {
-        self.0.lock().remove(&self.1);
+        lock(&self.0.0).remove(&self.1);
     }
 }
 

@@ -8,11 +8,11 @@ use crate::log_filter;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use millrace_control::{Operation, Resource};
-use millrace_model::{Clock, SystemClock};
+use millrace_model::{Clock, SystemClock, lock};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 use tracing_subscriber::EnvFilter;
 
 const ROOT: &str = "root";
@@ -89,7 +89,7 @@ impl LogLevels {
 
     fn lock() -> Answer<MutexGuard<'static, Self>> {
         let missing = || RestError::new(StatusCode::NOT_FOUND, "The program that embeds this broker has its own log.");
-        Ok(INSTALLED.get().ok_or_else(missing)?.lock().unwrap_or_else(PoisonError::into_inner))
+        Ok(lock(INSTALLED.get().ok_or_else(missing)?))
     }
 
     /// Sets the level of a logger and of those below it. Returns the names of those whose level has changed.

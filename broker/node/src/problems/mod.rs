@@ -7,10 +7,10 @@ pub(super) use groups::watch_groups;
 
 use millrace_cluster::ClusterHandle;
 use millrace_metadata::InternalFactors;
-use millrace_model::{Clock, NodeId};
+use millrace_model::{Clock, NodeId, lock};
 use millrace_problems::{Code, Problem, Problems, Slot};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The time between two checks for problems that no event announces.
@@ -80,7 +80,7 @@ impl Monitor {
     }
 
     fn read_image(&self) {
-        let mut listed = self.listed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut listed = lock(&self.listed);
         let image = self.cluster.image();
         if listed.index == image.index() {
             return;
