@@ -43,10 +43,10 @@ impl Control {
     /// Returns where the new plugins at the stage follow would begin now.
     async fn starts(&self, plan: &Plan) -> Vec<StartInfo> {
         let mut starts = Vec::new();
-        let Some(processor) = &self.processor else { return starts };
+        let Some(services) = &self.services else { return starts };
         for (topic, follow) in &plan.new_followers {
-            let found = tokio::time::timeout(START_LIMIT, processor.start_offsets(topic, follow.from)).await;
-            if let Ok(Some(offsets)) = found {
+            let found = tokio::time::timeout(START_LIMIT, services.io.starts(topic, follow.from)).await;
+            if let Ok(Ok(offsets)) = found {
                 let offsets = offsets.iter().map(|offset| offset.get()).collect();
                 starts.push(StartInfo { topic: topic.name.clone(), name: follow.name.clone(), offsets });
             }

@@ -7,11 +7,11 @@ use millrace_api::connect::{
 };
 use millrace_config::HostPort;
 use millrace_config::connector::{CLASS, find_plugin, shown};
+use millrace_connect::{Checked, ConnectError, Connectors, Described};
 use millrace_metadata::{
     Connector, ConnectorChange, ConnectorKind, Image, PluginReference, Run, RunState, Settings, TargetState,
 };
 use millrace_plugin_host::connector::FieldProblem;
-use millrace_processor::{Checked, ConnectError, Connectors, Described};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tracing::Span;
@@ -221,7 +221,7 @@ impl Control {
     }
 
     fn runtime(&self) -> Result<&Connectors, ControlError> {
-        self.connectors.as_ref().ok_or(ControlError::NoProcessor)
+        Ok(&self.services()?.connectors)
     }
 }
 

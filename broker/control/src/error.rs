@@ -3,9 +3,10 @@
 use millrace_api::{ErrorAnswer, ErrorKind};
 use millrace_cluster::{PluginError, PluginErrorKind, ProposeError};
 use millrace_config::Problems;
+use millrace_connect::ConnectError;
 use millrace_metadata::{ApplyError, ContentHash};
 use millrace_plugins::ComponentError;
-use millrace_processor::{ConnectError, IngestError};
+use millrace_writers::IngestError;
 use thiserror::Error;
 
 /// The reason why an operation failed.
@@ -111,26 +112,9 @@ pub enum ControlError {
     /// A query does not continue an earlier response.
     #[error("`next` is not that of a response")]
     InvalidNext,
-    /// Records cannot be posted to this topic or partition.
-    #[error("{0}; nothing is stored")]
-    NoDestination(String),
-    /// The topic accepts no records from clients until somebody changes it.
-    #[error("{0}; nothing is stored")]
-    TopicClosed(String),
-    /// The topic refuses posted records.
-    #[error("{reason}")]
-    RecordsRefused {
-        /// The reason for the whole batch.
-        reason: String,
-        /// The index of each refused record, with its reason.
-        records: Vec<(i32, String)>,
-    },
-    /// Posted records cannot be stored now.
-    #[error("{0}; try again later; nothing is stored")]
-    NotStoredNow(String),
     /// Posted records were not acknowledged.
-    #[error("{0}; the records may be stored")]
-    Unacknowledged(String),
+    #[error(transparent)]
+    Ingest(#[from] IngestError),
     /// A preview names a connector that does not exist.
     #[error("there is no connector {name:.250}")]
     UnknownConnector {
@@ -151,26 +135,12 @@ pub enum ControlError {
     /// A leader or a coordinator does not answer.
     #[error("{0}")]
     Unavailable(String),
-    /// The service was created without a processor.
+    /// The service was created without the services of a node.
     #[error("this node runs no plugins at the stage follow and no connectors")]
-    NoProcessor,
+    NoServices,
     /// The metadata cannot be written as JSON.
     #[error(transparent)]
     Encoding(serde_json::Error),
-}
-
-impl From<IngestError> for ControlError {
-    fn from(error: IngestError) -> Self {
-        match error {
-            IngestError::NotFound(reason) => Self::NoDestination(reason),
-            IngestError::Closed(reason) => Self::TopicClosed(reason),
-            IngestError::Refused(reason, records) => {
-                Self::RecordsRefused { reason, records: records.into_iter().map(|it| (it.index, it.reason)).collect() }
-            }
-            IngestError::NotNow(reason) => Self::NotStoredNow(reason),
-            IngestError::Unavailable(reason) => Self::Unacknowledged(reason),
-        }
-    }
 }
 
 impl From<ControlError> for ErrorAnswer {
@@ -201,17 +171,18 @@ impl From<ControlError> for ErrorAnswer {
             },
             ControlError::NoState { .. }
             | ControlError::UnknownPartition { .. }
-            | ControlError::NoDestination(_)
+            | ControlError::Ingest(IngestError::NotFound(_))
             | ControlError::UnknownConnector { .. }
             | ControlError::UnknownTask { .. }
             | ControlError::Connect(ConnectError::Unknown(_)) => ErrorKind::NotFound,
-            ControlError::TopicClosed(_) | ControlError::Connect(ConnectError::Exists(_)) => ErrorKind::Conflict,
-            ControlError::NotStoredNow(_)
-            | ControlError::Unacknowledged(_)
+            ControlError::Ingest(IngestError::Closed(_)) | ControlError::Connect(ConnectError::Exists(_)) => {
+                ErrorKind::Conflict
+            }
+            ControlError::Ingest(IngestError::NotNow(_) | IngestError::Unavailable(_))
             | ControlError::Unavailable(_)
-            | ControlError::NoProcessor
+            | ControlError::NoServices
             | ControlError::Connect(ConnectError::Unavailable(_)) => ErrorKind::Unavailable,
-            ControlError::InvalidNext | ControlError::RecordsRefused { .. } | ControlError::Connect(_) => {
+            ControlError::InvalidNext | ControlError::Ingest(IngestError::Refused(..)) | ControlError::Connect(_) => {
                 ErrorKind::InvalidRequest
             }
             ControlError::Encoding(_) => ErrorKind::Internal,
@@ -237,5 +208,11 @@ impl From<ControlError> for ErrorAnswer {
             _ => {}
         }
         answer
+    }
+}
+
+impl ControlError {
+    pub(crate) fn unavailable(error: impl ToString) -> Self {
+        Self::Unavailable(error.to_string())
     }
 }

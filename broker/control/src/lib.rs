@@ -6,7 +6,8 @@
 //! - Topics and plugins change one at a time.
 //! - No result has the secrets of a plugin or a connector.
 //!
-//! This crate uses no log, no Raft and no wasmtime. It accesses them through [`ClusterMetadata`] and [`PluginStore`].
+//! This crate uses no log, no Raft and no wasmtime. It accesses them through [`ClusterMetadata`], [`PluginStore`]
+//! and [`Services`].
 
 mod apply;
 mod authorize;
@@ -14,12 +15,14 @@ pub mod bundle;
 mod connectors;
 mod describe;
 mod error;
+mod impact;
 mod moves;
 mod node;
 mod operate;
 pub mod plan;
 mod preview;
 mod records;
+mod redrive;
 mod registry;
 mod start;
 mod state;
@@ -27,17 +30,31 @@ mod state;
 pub use authorize::{Operation, Resource};
 pub use connectors::{Restart, Validation};
 pub use error::ControlError;
-pub use millrace_processor::{ConnectError, Described};
+pub use millrace_connect::{ConnectError, Described};
+pub use millrace_writers::IngestError;
 pub use node::{ClusterMetadata, PluginStore};
 pub use start::AtStart;
 
 use millrace_config::follow::StateLimits;
+use millrace_connect::Connectors;
+use millrace_follow::FollowStage;
 use millrace_metadata::{Image, Topic};
 use millrace_model::{NodeId, Random};
-use millrace_processor::{Connectors, Processor};
+use millrace_writers::TopicIo;
 use plan::Defaults;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// The services of a running node that the operations on records and on connectors need.
+#[derive(Clone, Debug)]
+pub struct Services {
+    /// Reads and writes topics.
+    pub io: Arc<TopicIo>,
+    /// The plugins at the stage follow.
+    pub follow: FollowStage,
+    /// The sources and sinks.
+    pub connectors: Connectors,
+}
 
 /// The operations of a node on its cluster.
 #[derive(Debug)]
@@ -48,8 +65,9 @@ pub struct Control {
     random: Arc<dyn Random>,
     defaults: Defaults,
     state_limits: StateLimits,
-    processor: Option<Processor>,
-    connectors: Option<Connectors>,
+    services: Option<Services>,
+    /// Held by a redrive, which would fence another one of its topic.
+    redriving: Arc<tokio::sync::Mutex<()>>,
     one_at_a_time: tokio::sync::Mutex<()>,
     /// Topics that do not exist, each with the topic file that describes it and was not applied.
     expected: std::sync::Mutex<BTreeMap<String, String>>,
@@ -72,8 +90,8 @@ impl Control {
             random,
             defaults,
             state_limits,
-            processor: None,
-            connectors: None,
+            services: None,
+            redriving: Arc::default(),
             one_at_a_time: tokio::sync::Mutex::default(),
             expected: std::sync::Mutex::default(),
         }
@@ -81,8 +99,12 @@ impl Control {
 
     /// Adds the operations that read or write records, and those on connectors.
     #[must_use]
-    pub fn with_processor(self, processor: Processor, connectors: Connectors) -> Self {
-        Self { processor: Some(processor), connectors: Some(connectors), ..self }
+    pub fn with_services(self, services: Services) -> Self {
+        Self { services: Some(services), ..self }
+    }
+
+    fn services(&self) -> Result<&Services, ControlError> {
+        self.services.as_ref().ok_or(ControlError::NoServices)
     }
 
     fn image(&self) -> Arc<Image> {

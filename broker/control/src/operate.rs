@@ -1,6 +1,7 @@
 //! Changes of topics without topic files: pause, resume, reset and rollback of plugins, and promotion. Each returns when it is in force. A shadow
 //! changes nothing.
 
+use crate::impact::Counter;
 use crate::plan::{self, Plan};
 use crate::{Control, ControlError, Operation, Resource};
 use millrace_access::Caller;
@@ -66,9 +67,9 @@ impl Control {
     pub(crate) async fn rollback_of(&self, topic: &Topic, image: &Image) -> Result<Plan, ControlError> {
         let refused = |reason: String| ControlError::Rollback { topic: topic.name.clone(), reason };
         let mut plan = Plan::rollback(topic, image, self.state_limits).map_err(refused)?;
-        if let Some(processor) = &self.processor {
+        if let Some(services) = &self.services {
             let unknown = |reason| refused(format!("their positions cannot be read now, so try again: {reason}"));
-            plan.commands.extend(processor.continuations(topic).await.map_err(unknown)?);
+            plan.commands.extend(Counter::new(services, image).continuations(topic).await.map_err(unknown)?);
         }
         Ok(plan)
     }

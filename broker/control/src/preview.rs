@@ -1,5 +1,6 @@
 //! Says how many records a command would repeat or skip. Nothing changes.
 
+use crate::impact::Counter;
 use crate::operate::promotion;
 use crate::plan::Plan;
 use crate::{Control, ControlError, Operation, Resource};
@@ -39,8 +40,8 @@ impl Control {
             }
             PreviewRequest::Offsets { connector: name, offsets } => {
                 let (connector, mut answer) = (connector(name)?, PlanAnswer::default());
-                if let Some(processor) = &self.processor {
-                    answer.impacts = processor.impacts_of_offsets(connector, offsets.as_deref()).await;
+                if let Some(services) = &self.services {
+                    answer.impacts = Counter::new(services, &image).of_offsets(connector, offsets.as_deref()).await;
                 }
                 return Ok(answer);
             }
@@ -51,9 +52,9 @@ impl Control {
 
     /// Returns the records that a plan would repeat or skip. One that a concurrent change has made impossible has none.
     pub(crate) async fn impacts(&self, plan: &Plan) -> Vec<Impact> {
-        let Some(processor) = self.processor.as_ref().filter(|_| !plan.commands.is_empty()) else { return Vec::new() };
+        let Some(services) = self.services.as_ref().filter(|_| !plan.commands.is_empty()) else { return Vec::new() };
         let before = self.image();
         let (after, _) = before.apply(before.index() + 1, &Command::All(plan.commands.clone()));
-        processor.impacts(&before, &after).await
+        Counter::new(services, &before).impacts(&after).await
     }
 }

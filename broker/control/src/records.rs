@@ -1,15 +1,17 @@
 //! Operations that write records: those that a client posts, and dead letters that are sent back.
 
-use crate::{Control, ControlError, Operation, Resource};
+use crate::{Control, ControlError, Operation, Resource, Services, redrive};
 use bytes::Bytes;
 use millrace_access::Caller;
 use millrace_api::{Destination, IngestAnswer, RedriveReport, RedriveRequest};
+use std::sync::Arc;
 
 impl Control {
     /// Appends values with a common key to one partition, all or none. Returns when all in-sync replicas have them.
     ///
     /// # Errors
-    /// With [`ControlError::Unacknowledged`], the records may be stored. With any other error, none is.
+    /// With [`IngestError::Unavailable`](crate::IngestError::Unavailable), the records may be stored. With any other
+    /// error, none is.
     pub async fn ingest(
         &self,
         caller: &Caller,
@@ -18,9 +20,8 @@ impl Control {
         values: &[Bytes],
     ) -> Result<IngestAnswer, ControlError> {
         self.authorize(caller, Operation::Write, Resource::Topic(topic))?;
-        let processor = self.processor.as_ref().ok_or(ControlError::NoProcessor)?;
         let key = to.key.as_deref().map(str::as_bytes);
-        let (partition, offset) = processor.ingest(topic, to.partition, key, values).await?;
+        let (partition, offset) = self.services()?.io.ingest(topic, to.partition, key, values).await?;
         Ok(IngestAnswer {
             offset: offset.get(),
             partition: partition.get(),
@@ -43,8 +44,16 @@ impl Control {
         let change = self.authorize(caller, operation, Resource::Topic(name))?;
         let topic = self.image().topic(name).filter(|topic| topic.view_of.is_none()).cloned();
         let topic = topic.ok_or_else(|| ControlError::UnknownTopic { topic: format!("{name:.250}") })?;
-        let processor = self.processor.as_ref().ok_or(ControlError::NoProcessor)?;
-        let report = processor.redrive(topic, request).await.map_err(ControlError::Unavailable)?;
+        let (Services { io, connectors, .. }, turn) = (self.services()?.clone(), Arc::clone(&self.redriving));
+        // The task continues if this future is dropped, so no transaction stays open.
+        let task = tokio::spawn(async move {
+            if request.dry_run {
+                return redrive::forecast(&io, &topic, &request).await;
+            }
+            let _turn = turn.lock().await;
+            redrive::run(&io, &connectors, &topic, &request).await
+        });
+        let report = task.await.map_err(ControlError::unavailable)?.map_err(ControlError::unavailable)?;
         if operation == Operation::Alter {
             tracing::info!(parent: &change, topic = name, records = report.records, "dead letters sent back");
         }

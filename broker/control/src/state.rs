@@ -26,10 +26,10 @@ impl Control {
         let image = self.image();
         let find = || {
             let (_, follow) = image.topic(topic)?.followers().find(|(_, follow)| follow.name == name)?;
-            Some((self.processor.as_ref()?, image.topic(&follow.changelog(topic))?, follow.state_bytes?))
+            Some((self.services.as_ref()?, image.topic(&follow.changelog(topic))?, follow.state_bytes?))
         };
         let missing = || ControlError::NoState { topic: topic.to_owned(), name: name.to_owned() };
-        let (processor, changelog, limit) = find().ok_or_else(missing)?;
+        let (services, changelog, limit) = find().ok_or_else(missing)?;
         let mut partitions: Vec<_> = changelog.numbered().map(|(index, _)| index).collect();
         partitions.retain(|partition| query.partition.is_none_or(|wanted| wanted == partition.get()));
         if partitions.is_empty() {
@@ -41,8 +41,8 @@ impl Control {
         let (mut entries, mut bytes, mut next) = (Vec::new(), 0, (0, Arc::<[u8]>::default()));
         for partition in partitions {
             let is_wanted = |key: &[u8]| matches(query, key) && last < Some((partition.get(), key));
-            let found = processor.read_state((changelog, limit), partition, &is_wanted, MOST + 1).await;
-            for (key, value) in found.map_err(ControlError::Unavailable)? {
+            let found = services.follow.read_state((changelog, limit), partition, &is_wanted, MOST + 1).await;
+            for (key, value) in found.map_err(ControlError::unavailable)? {
                 if entries.len() == MOST || bytes >= MOST_BYTES {
                     let next = Some(format!("{}:{}", next.0, to_hex(&next.1)));
                     return Ok(StateAnswer { complete: false, entries, next });

@@ -10,7 +10,7 @@ use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, PathRejection};
 use axum::http::{HeaderMap, StatusCode, header};
 use millrace_api::ErrorKind;
-use millrace_control::ControlError;
+use millrace_control::{ControlError, IngestError};
 use serde::de::IgnoredAny;
 use serde_json::json;
 
@@ -80,10 +80,10 @@ pub(super) async fn store(call: Result<Call, PathRejection>) -> Answer {
     let to = call.query().map_err(|error| unstored(error.into()))?;
     let (lines, values) = body.map_err(unread).and_then(|body| values(call.headers(), body)).map_err(unstored)?;
     match call.control().ingest(&call.caller, call.name(), &to, &values).await {
-        Err(ControlError::RecordsRefused { reason, records }) => {
+        Err(ControlError::Ingest(IngestError::Refused(reason, records))) => {
             let line = |index: i32| lines.get(usize::try_from(index).ok()?);
             let records: Vec<_> =
-                records.iter().map(|(index, reason)| json!({"line": line(*index), "reason": reason})).collect();
+                records.iter().map(|it| json!({"line": line(it.index), "reason": it.reason})).collect();
             let advice =
                 if records.is_empty() { "" } else { "; correct or remove the refused lines, and post all again" };
             let answer =

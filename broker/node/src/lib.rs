@@ -31,20 +31,21 @@ use millrace_client::Client;
 use millrace_cluster::{ClusterHandle, NodePlugins, NodeRequests, ProposeError, move_changelogs, spread_replicas};
 use millrace_config::kafka_keys::{BrokerKeys, BrokerSettings, TopicSettings};
 use millrace_config::{HostPort, NodeOptions};
-use millrace_control::Control;
+use millrace_connect::Connectors;
 use millrace_control::plan::Defaults;
+use millrace_control::{Control, Services};
 use millrace_coordinator::NodeContext;
 use millrace_coordinator::groups::GroupCoordinator;
 use millrace_coordinator::transactions::TxnCoordinator;
+use millrace_follow::{FollowStage, Positions, StateFiles};
 use millrace_metadata::Command;
 use millrace_metadata::Image;
 use millrace_metrics::Metrics;
 use millrace_model::validate::Rules;
 use millrace_partition::{CleanerOptions, Intervals, Partitions};
 use millrace_plugin_host::{Runtime, RuntimeOptions};
-use millrace_plugins::Plugins;
+use millrace_plugins::{DeadLetterWriter, Plugins};
 use millrace_problems::Problem;
-use millrace_processor::{Connectors, Positions, Processor, StateFiles};
 use millrace_replication::report_lost_records;
 use millrace_server::api::{Context, KafkaApi};
 use millrace_server::context::Subsystems;
@@ -53,6 +54,8 @@ use millrace_server::{Limits, NodeApi};
 use millrace_storage::StorageError;
 use millrace_storage::clean::CleanOptions;
 use millrace_storage::data_dir::DataDirs;
+use millrace_writers::dead_letters::ProduceStageWriter;
+use millrace_writers::{TopicIo, logs};
 use plugin_store::SharedPlugins;
 use problems::Monitor;
 use scrape::Scraper;
@@ -97,7 +100,9 @@ pub struct Node {
     transactions: TxnCoordinator,
     metrics: Arc<Metrics>,
     control: Arc<Control>,
-    processor: Processor,
+    io: Arc<TopicIo>,
+    /// The plugins have only a weak reference to it.
+    _dead_letters: Arc<dyn DeadLetterWriter>,
     connectors: Connectors,
     stop: watch::Sender<bool>,
     server: JoinHandle<()>,
@@ -198,33 +203,32 @@ impl Node {
         let (stop, stopped) = watch::channel(false);
         let service = Arc::new(KafkaApi(context));
         node_api.open(KafkaApi::clone(&service));
-        let parts = millrace_processor::Parts {
+        let io = Arc::new(TopicIo {
             cluster: cluster.clone(),
             partitions: partitions.clone(),
-            plugins: plugins.clone(),
             keys: options.keys.clone(),
             clock: Arc::clone(&seams.clock),
             random: Arc::clone(&seams.random),
-            state_files: StateFiles::open(
-                Arc::clone(&seams.disk),
-                Arc::clone(&seams.offload),
-                options.data_dir.join(PLUGINS_DIR).join("state"),
-                options.plugins.state.of_partition,
-            ),
             // The requests of the cluster itself do not share their limit of connections with those of plugins.
             client: Client::of_node(
                 Arc::<KafkaApi>::clone(&service),
                 cluster.peers().separate(),
                 Caller::Node(options.node_id),
             ),
-            metrics: Metrics::clone(&metrics),
-        };
+        });
+        let dead_letters = ProduceStageWriter::register(Arc::clone(&io), &plugins);
+        let state_files = StateFiles::open(
+            Arc::clone(&seams.disk),
+            Arc::clone(&seams.offload),
+            options.data_dir.join(PLUGINS_DIR).join("state"),
+            options.plugins.state.of_partition,
+        );
         let positions = Positions::default();
-        let processor = Processor::new(parts, positions.clone());
-        let (for_tasks, for_logs) = (processor.clone(), processor.clone());
+        let follow = FollowStage::new(Arc::clone(&io), plugins.clone(), state_files, positions.clone());
+        let (for_tasks, for_logs) = (follow.clone(), (Arc::clone(&io), plugins.clone()));
         let following = keep_running("plugins at the stage follow", move || for_tasks.clone().run());
-        tasks.push(keep_running("logs of plugins", move || for_logs.clone().store_logs()));
-        let connectors = processor.connectors();
+        tasks.push(keep_running("logs of plugins", move || logs::store(Arc::clone(&for_logs.0), for_logs.1.clone())));
+        let connectors = Connectors::new(Arc::clone(&io), plugins.clone(), Metrics::clone(&metrics));
         let (running, states) = (connectors.clone(), (cluster.watch(), plugins.runtime().clone()));
         tasks.push(keep_running("connectors", move || running.clone().run()));
         metrics
@@ -266,7 +270,7 @@ impl Node {
                 },
                 options.plugins.state,
             )
-            .with_processor(processor.clone(), connectors.clone()),
+            .with_services(Services { io: Arc::clone(&io), follow, connectors: connectors.clone() }),
         );
         // The logs are open and other nodes are served, so this broker can lead partitions.
         seams.progress.set("the controller must let this broker lead partitions");
@@ -281,7 +285,8 @@ impl Node {
             transactions,
             metrics,
             control,
-            processor,
+            io,
+            _dead_letters: dead_letters,
             connectors,
             stop,
             server,
@@ -294,10 +299,10 @@ impl Node {
     }
 
     fn watch_for_problems(&mut self) {
-        let (monitor, scraper, processor) = (Arc::clone(&self.monitor), self.scraper(), self.processor.clone());
+        let (monitor, scraper, io) = (Arc::clone(&self.monitor), self.scraper(), Arc::clone(&self.io));
         self.tasks.push(keep_running("problems", move || Arc::clone(&monitor).run()));
         self.tasks
-            .push(keep_running("lag of groups", move || problems::watch_groups(scraper.clone(), processor.clone())));
+            .push(keep_running("lag of groups", move || problems::watch_groups(scraper.clone(), Arc::clone(&io))));
     }
 
     /// Returns the handle to the cluster metadata.

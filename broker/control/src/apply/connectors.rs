@@ -1,14 +1,14 @@
 //! Plans connector files. A file describes its connector completely, but not whether it is paused or stopped. No plan deletes a connector.
 
-use crate::Control;
 use crate::plan::{self, Plan};
+use crate::{Control, Services};
 use millrace_api::{Action, ApplyRequest, Difference};
 use millrace_config::connector::{CLASS, ConnectorFile, common_fields, parse_connectors, shown};
 use millrace_config::suggest::did_you_mean;
 use millrace_config::topic::Component;
 use millrace_config::{Problem, Problems};
+use millrace_connect::{Checked, Connectors};
 use millrace_metadata::{Command, ConnectorChange, ConnectorSpec, Image, MIRROR, PluginReference, Settings};
-use millrace_processor::{Checked, Connectors};
 use std::collections::BTreeSet;
 
 impl Control {
@@ -21,8 +21,8 @@ impl Control {
     ) -> Result<(), Problems> {
         let mut problems = Vec::new();
         for file in parse_connectors(&request.files)? {
-            let planned = match &self.connectors {
-                Some(connectors) => plan_file(connectors, &file, request, image, plan).await,
+            let planned = match &self.services {
+                Some(services) => plan_file(&services.connectors, &file, request, image, plan).await,
                 None => Err(vec![file.name.place.problem("this node runs no connectors")]),
             };
             problems.extend(planned.err().unwrap_or_default());
@@ -32,7 +32,7 @@ impl Control {
 
     /// Waits until the connectors of these files have started.
     pub(super) async fn wait_for_connectors(&self, request: &ApplyRequest) -> Result<(), Problems> {
-        let Some(connectors) = &self.connectors else { return Ok(()) };
+        let Some(Services { connectors, .. }) = &self.services else { return Ok(()) };
         let started = parse_connectors(&request.files)?.into_iter().map(|file| async move {
             connectors.started(&file.name.value).await.map(|reason| file.name.place.problem(reason))
         });

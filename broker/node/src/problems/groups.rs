@@ -3,7 +3,7 @@
 use crate::scrape::Scraper;
 use millrace_metadata::{Image, StartAt};
 use millrace_problems::{Code, LagTrend, Slot};
-use millrace_processor::Processor;
+use millrace_writers::TopicIo;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,12 +19,12 @@ const LIMIT: Duration = Duration::from_secs(2);
 type Reader = (Arc<str>, Arc<str>);
 
 /// Watches the groups that this node coordinates, until it is dropped.
-pub(crate) async fn watch_groups(scraper: Scraper, processor: Processor) {
+pub(crate) async fn watch_groups(scraper: Scraper, io: Arc<TopicIo>) {
     let mut watched = BTreeMap::<Reader, (LagTrend, Slot)>::new();
     loop {
         tokio::time::sleep(INTERVAL).await;
         let image = scraper.cluster.image();
-        let sums = sums(&scraper, &processor, &image).await;
+        let sums = sums(&scraper, &io, &image).await;
         watched.retain(|reader, _| sums.contains_key(reader));
         for (reader, sum) in sums {
             let Some((position, end)) = sum else { continue };
@@ -44,15 +44,15 @@ pub(crate) async fn watch_groups(scraper: Scraper, processor: Processor) {
 
 /// Returns the sums of the committed offsets and of the ends for each reader, or `None` if a leader does not answer. Plugins at the stage follow
 /// report their own lag.
-async fn sums(scraper: &Scraper, processor: &Processor, image: &Image) -> BTreeMap<Reader, Option<(i64, i64)>> {
+async fn sums(scraper: &Scraper, io: &TopicIo, image: &Image) -> BTreeMap<Reader, Option<(i64, i64)>> {
     let (mut ends, mut sums) = (BTreeMap::new(), BTreeMap::new());
     for committed in scraper.committed().await {
         let is_plugin = image.is_group_of_follower(&committed.group) && image.sink_of_group(&committed.group).is_none();
         let Some(topic) = image.topic(&committed.topic).filter(|_| !is_plugin) else { continue };
         let topic = image.source(topic);
         if !ends.contains_key(&topic.id) {
-            let found = tokio::time::timeout(LIMIT, processor.start_offsets(topic, StartAt::Now)).await;
-            ends.extend([(topic.id, found.ok().flatten())]);
+            let found = tokio::time::timeout(LIMIT, io.starts(topic, StartAt::Now)).await;
+            ends.extend([(topic.id, found.ok().and_then(Result::ok))]);
         }
         let index = usize::try_from(committed.partition).unwrap_or(usize::MAX);
         let end = ends.get(&topic.id).and_then(|ends| Some(ends.as_ref()?.get(index)?.get()));

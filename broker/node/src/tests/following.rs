@@ -7,6 +7,7 @@ use millrace_config::Overrides;
 use millrace_config::topic::SourceFile;
 use millrace_control::ControlError;
 use millrace_control::plan::Plan;
+use millrace_follow::{FollowError, commit_as_leader};
 use millrace_model::builder::BatchBuilder;
 use millrace_model::control::Marker;
 use millrace_model::record::Records;
@@ -432,9 +433,9 @@ async fn the_task_of_a_former_leader_commits_nothing_after_that_of_a_later_one()
     bench.apply(&[ORDERS]).await;
     // Other errors are those of coordinators that are loading, or completing the last transaction.
     let is_fenced = async |epoch| loop {
-        match bench.node.processor.commit_as_leader("orders", epoch).await {
+        match commit_as_leader(&bench.node.io, "orders", millrace_model::LeaderEpoch::new(epoch)).await {
             Ok(()) => break false,
-            Err(error) if error.contains("has taken over") => break true,
+            Err(FollowError::TakenOver(_)) => break true,
             Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
         }
     };

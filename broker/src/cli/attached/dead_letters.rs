@@ -8,7 +8,7 @@ use crate::cli::kafka::{Kafka, Record};
 use crate::cli::output::Output;
 use clap::Subcommand;
 use millrace_model::Offset;
-use millrace_processor::DEAD_LETTER_HEADERS;
+use millrace_writers::dead_letters::DEAD_LETTER_HEADERS;
 
 /// The headers of the letter of a connector that correspond to [`DEAD_LETTER_HEADERS`].
 const CONNECTOR_HEADERS: [&str; 6] = [

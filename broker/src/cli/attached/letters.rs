@@ -8,7 +8,7 @@ use crate::cli::kafka::{Kafka, Record};
 use clap::Args;
 use millrace_metadata::redrive_group;
 use millrace_model::{Offset, Timestamp};
-use millrace_processor::{DEAD_LETTER_HEADERS, OMITTED_HEADER, TIMESTAMP_HEADER};
+use millrace_writers::dead_letters::{DEAD_LETTER_HEADERS, OMITTED_HEADER, TIMESTAMP_HEADER};
 use std::collections::BTreeMap;
 use std::ops::Range;
 

@@ -8,7 +8,7 @@ use crate::cli::output::{Output, Paint, printable};
 use clap::Args;
 use millrace_metadata::PLUGIN_LOGS;
 use millrace_model::Offset;
-use millrace_processor::PluginLog;
+use millrace_writers::logs::PluginLog;
 use std::collections::VecDeque;
 use std::time::Duration;
 

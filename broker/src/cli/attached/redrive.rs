@@ -11,7 +11,7 @@ use millrace_api::{ErrorKind, RedriveReport, RedriveRequest, RedriveStop, Status
 use millrace_metadata::redrive_group;
 use millrace_model::Offset;
 use millrace_model::record::encode::HeaderSource;
-use millrace_processor::{BATCH_HEADER, is_without_transaction};
+use millrace_writers::marks::{BATCH_HEADER, is_without_transaction};
 use serde_json::json;
 use std::collections::BTreeMap;
 

@@ -9,7 +9,7 @@ use crate::cli::output::Output;
 use clap::{Args, Subcommand};
 use millrace_api::StateEntry;
 use millrace_api::as_json;
-use millrace_processor::{ENTRY_PREFIX, EXPIRES_HEADER};
+use millrace_follow::{ENTRY_PREFIX, EXPIRES_HEADER};
 use serde_json::json;
 use std::collections::BTreeMap;
 

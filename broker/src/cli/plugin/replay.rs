@@ -20,9 +20,10 @@ use crate::cli::output::{Output, Paint, printable};
 use crate::cli::runtime::start_log;
 use clap::Args;
 use millrace_api::{AttachmentInfo, ErrorKind, GenerationInfo, StatusAnswer, TopicInfo};
+use millrace_follow::VersionHistory;
 use millrace_metadata::Stage;
 use millrace_model::Offset;
-use millrace_processor::{DEAD_LETTER_HEADERS, VersionHistory};
+use millrace_writers::dead_letters::DEAD_LETTER_HEADERS;
 use serde_json::{Value, json};
 
 const IN_FORCE: &str = "in force now";

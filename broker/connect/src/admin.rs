@@ -1,0 +1,280 @@
+//! What operators do with connectors. Any node can do it.
+
+use crate::offsets::{self, Changes, SavedOffsets};
+use crate::worker::{OPERATOR, fence, producer, retried};
+use crate::{Checked, ConnectError, Connectors};
+use millrace_api::connect::ConnectorOffset;
+use millrace_client::{CoordinatorKind, GroupOffset, OffsetSpec, PendingOffsets, check, group_id, topic_name};
+use millrace_cluster::ProposeError;
+use millrace_config::connector::keep_hidden;
+use millrace_metadata::{
+    ApplyError, CONNECTOR_OFFSETS, Command, Connector, ConnectorChange, ConnectorKind, INBOXES, Image, RunId, RunState,
+    Settings, TargetState,
+};
+use millrace_model::{LeaderEpoch, PartitionId};
+use millrace_plugin_host::connector::SourceOffset;
+use millrace_protocol::messages::OffsetDeleteRequest;
+use millrace_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
+use millrace_writers::output::OutputBatch;
+use serde_json::{Map, Value, json};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The time for which an operator's request waits until tasks have started or ended.
+const SETTLE: Duration = Duration::from_secs(20);
+
+impl Connectors {
+    /// Returns the current metadata.
+    pub fn image(&self) -> Arc<Image> {
+        self.io.cluster.image()
+    }
+
+    /// Returns a connector.
+    ///
+    /// # Errors
+    /// Fails if it does not exist.
+    pub fn get(&self, name: &str) -> Result<Arc<Connector>, ConnectError> {
+        self.image().connector(name).cloned().ok_or_else(|| ConnectError::Unknown(name.to_owned()))
+    }
+
+    /// Changes a connector in the metadata. Its tasks follow.
+    ///
+    /// # Errors
+    /// Fails if the controller refuses the change, or cannot be reached.
+    pub async fn change(&self, name: &str, change: ConnectorChange) -> Result<(), ConnectError> {
+        match self.io.cluster.propose(Command::Connector { name: name.to_owned(), change }).await {
+            Ok(_) => Ok(()),
+            Err(ProposeError::Refused(ApplyError::UnknownConnector { name })) => Err(ConnectError::Unknown(name)),
+            Err(ProposeError::Refused(ApplyError::ConnectorExists { name })) => Err(ConnectError::Exists(name)),
+            Err(ProposeError::Refused(error)) => Err(ConnectError::Request(error.to_string())),
+            Err(error) => Err(ConnectError::Unavailable(error.to_string())),
+        }
+    }
+
+    /// Checks and stores a config. With an initial state, the connector must be new. Unknown keys are ignored, as in Kafka Connect.
+    ///
+    /// # Errors
+    /// Fails if the config has problems, and like [`Self::change`].
+    pub async fn put(
+        &self,
+        name: &str,
+        mut settings: Settings,
+        initial: Option<TargetState>,
+    ) -> Result<(), ConnectError> {
+        let image = self.image();
+        let withheld = image.connector(name).map(|before| keep_hidden(&mut settings, &before.spec));
+        if let Some(problems) = withheld.filter(|problems| !problems.is_empty()) {
+            return Err(ConnectError::Config(problems));
+        }
+        let Checked { spec, problems, unknown, .. } = self.check(&image, settings).await?;
+        if !problems.is_empty() {
+            return Err(ConnectError::Config(problems));
+        }
+        if !unknown.is_empty() {
+            tracing::warn!(connector = name, keys = ?unknown, "the config of a connector has unknown keys, which have no effect");
+        }
+        let spec = Box::new(spec);
+        self.change(
+            name,
+            if let Some(state) = initial { ConnectorChange::Create(spec, state) } else { ConnectorChange::Put(spec) },
+        )
+        .await
+    }
+
+    /// Returns a connector as soon as a condition holds for it, or as it is after some seconds.
+    async fn wait(&self, name: &str, is_reached: impl Fn(&Connector) -> bool) -> Result<Arc<Connector>, ConnectError> {
+        let mut images = self.io.cluster.watch();
+        drop(
+            tokio::time::timeout(
+                SETTLE,
+                images.wait_for(|image| image.connector(name).is_none_or(|it| is_reached(it))),
+            )
+            .await,
+        );
+        self.get(name)
+    }
+
+    /// Waits until a connector and its tasks have started. Returns the reason if one of them does not run.
+    pub async fn started(&self, name: &str) -> Option<String> {
+        let has_begun = |connector: &Connector| {
+            connector.runs().all(|(_, run)| run.state != RunState::Unassigned || run.broker.is_none())
+        };
+        let connector = self.wait(name, has_begun).await.ok()?;
+        connector.runs().find_map(|(id, run)| {
+            let who = id.task.map_or_else(|| "the connector".to_owned(), |task| format!("task {task}"));
+            match (run.state, &run.trace) {
+                (RunState::Failed, Some(trace)) => Some(format!("{who} has failed: {trace}")),
+                (RunState::Restarting, Some(trace)) => Some(format!("{who} is tried again: {trace}")),
+                (RunState::Unassigned, _) if run.broker.is_none() => {
+                    Some(format!("{who} waits for its broker, which is down"))
+                }
+                (RunState::Unassigned, _) => Some(format!("{who} has not started within {SETTLE:?}")),
+                _ => None,
+            }
+        })
+    }
+
+    /// Stops a connector, so that its tasks store what they have and end, and then deletes it. Its offsets remain.
+    ///
+    /// # Errors
+    /// Fails like [`Self::change`].
+    pub async fn delete(&self, name: &str) -> Result<(), ConnectError> {
+        self.change(name, ConnectorChange::SetTarget(TargetState::Stopped)).await?;
+        let connector = self.wait(name, |connector| connector.is_stopped() || connector.run.broker.is_none()).await?;
+        if !connector.is_stopped() {
+            fence(&self.io, &connector).await?;
+        }
+        self.change(name, ConnectorChange::Delete).await
+    }
+
+    /// Returns the saved offsets of a connector.
+    ///
+    /// # Errors
+    /// Fails if the connector does not exist, or if the offsets cannot be read now.
+    pub async fn offsets(&self, name: &str) -> Result<Vec<ConnectorOffset>, ConnectError> {
+        let connector = self.get(name)?;
+        if connector.spec.kind == ConnectorKind::Source {
+            if self.image().topic(CONNECTOR_OFFSETS).is_none() {
+                return Ok(Vec::new());
+            }
+            let object = |text: &str| serde_json::from_str(text).ok();
+            let saved = SavedOffsets::read(&self.io, name).await?.entries;
+            return Ok(saved
+                .iter()
+                .map(|(key, it)| ConnectorOffset { partition: object(key), offset: object(it) })
+                .collect());
+        }
+        let object = |json: Value| json.as_object().cloned();
+        let shown = |it: &GroupOffset| ConnectorOffset {
+            partition: object(json!({"kafka_topic": &*it.topic, "kafka_partition": it.partition})),
+            offset: object(json!({"kafka_offset": it.offset})),
+        };
+        // If a reset deleted the positions in the inboxes, the sink would get their records twice.
+        let saved = self.positions(&connector.group()).await?;
+        Ok(saved.iter().filter(|it| !it.topic.starts_with(INBOXES)).map(shown).collect())
+    }
+
+    /// Returns the committed offsets of a sink's group. Waits while a transaction with offsets is being completed.
+    async fn positions(&self, group: &str) -> Result<Vec<GroupOffset>, ConnectError> {
+        Ok(retried(|| self.io.client.group_offsets(group, None, PendingOffsets::Fail)).await?)
+    }
+
+    /// Changes offsets of a stopped connector. Without `wanted`, deletes all.
+    ///
+    /// # Errors
+    /// Fails if the connector is not stopped, if an offset is invalid, or if the brokers cannot store it now.
+    pub async fn alter_offsets(&self, name: &str, wanted: Option<Vec<ConnectorOffset>>) -> Result<(), ConnectError> {
+        let connector = self.wait(name, |it| it.target != TargetState::Stopped || it.is_stopped()).await?;
+        if !connector.is_stopped() {
+            return Err(ConnectError::NotStopped(name.to_owned()));
+        }
+        let wanted = match wanted {
+            Some(wanted) => wanted,
+            None => self.offsets(name).await?.into_iter().map(|it| ConnectorOffset { offset: None, ..it }).collect(),
+        };
+        match connector.spec.kind {
+            _ if wanted.is_empty() => Ok(()),
+            ConnectorKind::Source => self.alter_source(&connector, wanted).await,
+            ConnectorKind::Sink => self.alter_sink(&connector, &wanted).await,
+        }
+    }
+
+    /// Commits offsets of a connector that has been stopped all the time since it was read. If it is resumed, this producer is fenced.
+    async fn commit(
+        &self,
+        connector: &Connector,
+        batches: Vec<OutputBatch>,
+        positions: &[GroupOffset],
+    ) -> Result<(), ConnectError> {
+        let (name, run) = (&connector.name, RunId { task: None, epoch: connector.run.epoch });
+        let mut operator = producer(&self.io, name, OPERATOR).await?;
+        self.change(name, ConnectorChange::Confirm(run)).await.map_err(|_| ConnectError::NotStopped(name.clone()))?;
+        let committed = self.io.commit(&mut operator, batches, &connector.group(), positions).await;
+        if committed.is_err() {
+            // This aborts the transaction.
+            drop(producer(&self.io, name, OPERATOR).await);
+        }
+        Ok(committed?)
+    }
+
+    async fn alter_source(&self, connector: &Connector, wanted: Vec<ConnectorOffset>) -> Result<(), ConnectError> {
+        let (mut changes, json) = (Changes::new(), |object: Map<_, _>| Value::Object(object).to_string());
+        for ConnectorOffset { partition, offset } in wanted {
+            offsets::add(
+                &mut changes,
+                &SourceOffset { partition: partition.map(json).unwrap_or_default(), offset: offset.map(json) },
+            )?;
+        }
+        let batches = SavedOffsets::read(&self.io, &connector.name).await?.batches(&self.io, &changes)?;
+        self.commit(connector, batches, &[]).await
+    }
+
+    async fn alter_sink(&self, connector: &Connector, wanted: &[ConnectorOffset]) -> Result<(), ConnectError> {
+        let (image, group) = (self.image(), connector.group());
+        let positions: Vec<_> = wanted.iter().map(|it| sink_position(&image, it)).collect::<Result<_, _>>()?;
+        let (deleted, set): (Vec<_>, Vec<_>) = positions.into_iter().partition(|it| it.offset < 0);
+        for GroupOffset { topic: name, partition, offset, .. } in &set {
+            let Some(topic) = image.topic(name).map(|topic| image.source(topic)) else { continue };
+            let end = self.io.client.offset(topic, PartitionId::new(*partition), OffsetSpec::HighWatermark).await?;
+            if *offset > end.get() {
+                return Err(ConnectError::Request(format!(
+                    "{name}-{partition} ends at {end}, before the offset {offset}"
+                )));
+            }
+        }
+        self.commit(connector, Vec::new(), &set).await?;
+        let saved = self.positions(&group).await?;
+        for it in saved
+            .iter()
+            .filter(|it| deleted.iter().any(|other| (&other.topic, other.partition) == (&it.topic, it.partition)))
+        {
+            let partition = OffsetDeleteRequestPartition::default().with_partition_index(it.partition);
+            let topic =
+                OffsetDeleteRequestTopic::default().with_name(topic_name(&it.topic)).with_partitions(vec![partition]);
+            let request = OffsetDeleteRequest::default().with_group_id(group_id(&group)).with_topics(vec![topic]);
+            let coordinator = self.io.client.coordinator(CoordinatorKind::Group, &group).await?;
+            let answer = self.io.client.ask(coordinator, &request).await?;
+            let codes = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
+            codes.chain([answer.error_code]).try_for_each(|code| check("OffsetDelete", code))?;
+        }
+        Ok(())
+    }
+}
+
+/// Reads an offset of a sink. It is -1 if it is to be deleted. The errors have the words of Kafka Connect.
+fn sink_position(image: &Image, wanted: &ConnectorOffset) -> Result<GroupOffset, ConnectError> {
+    let invalid = |reason: &str| ConnectError::Request(reason.to_owned());
+    let number = |what: &str, title: &str, value: &Value| {
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        text.parse::<i64>().map_err(|_| {
+            invalid(&format!(
+                "Failed to parse the following Kafka {what} value in the provided offsets: '{text:.100}'. {title} values for sink connectors \
+                 need to be integers."
+            ))
+        })
+    };
+    let place = wanted.partition.as_ref();
+    let place = place.ok_or_else(|| invalid("The partition for a sink connector offset cannot be null or missing"))?;
+    let (topic, partition) = place.get("kafka_topic").zip(place.get("kafka_partition")).ok_or_else(|| {
+        invalid("The partition for a sink connector offset must contain the keys 'kafka_topic' and 'kafka_partition'")
+    })?;
+    let topic = topic.as_str().ok_or_else(|| invalid("Kafka topic names must be valid strings and may not be null"))?;
+    let partition = i32::try_from(number("partition", "Partition", partition)?)
+        .map_err(|_| invalid("The partition is too large"))?;
+    let offset = match wanted.offset.as_ref().map(|offset| offset.get("kafka_offset")) {
+        None => -1,
+        Some(None) => {
+            return Err(invalid(
+                "The offset for a sink connector should either be null or contain the key 'kafka_offset'",
+            ));
+        }
+        Some(Some(value)) => Some(number("offset", "Offset", value)?)
+            .filter(|offset| *offset >= 0)
+            .ok_or_else(|| invalid("The offset for a sink connector cannot be negative"))?,
+    };
+    let exists = image.topic(topic).is_some_and(|it| image.source(it).partition(PartitionId::new(partition)).is_some());
+    if !exists && offset >= 0 {
+        return Err(invalid(&format!("there is no partition {partition} of {topic:.250}")));
+    }
+    Ok(GroupOffset { topic: topic.into(), partition, offset, leader_epoch: LeaderEpoch::NONE, metadata: String::new() })
+}

@@ -1,0 +1,186 @@
+//! Checks the config of a connector before it is stored. The plugin runs for that, but without grants.
+
+use crate::transforms::attachment;
+use crate::wasm::kind;
+use crate::{ConnectError, Connectors, class, resolve};
+use millrace_config::connector::{
+    CLASS, ConnectorSettings, Resolved, SCHEMA_PLUGIN, check_connector_name, common_fields, find_plugin,
+    may_have_password, take_misplaced_secrets,
+};
+use millrace_config::secrets::without;
+use millrace_config::units::show_bytes;
+use millrace_metadata::{ConnectorKind, ConnectorSpec, Image, PluginReference, Settings};
+use millrace_plugin_host::connector::{Field, FieldProblem, FieldType};
+use millrace_plugin_host::{Interfaces, Kind};
+use millrace_writers::logs::connector_subject;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The most bytes of a config, which is part of the metadata.
+const CONFIG_BYTES: usize = 256 << 10;
+
+/// A plugin that is a connector.
+#[derive(Clone, Debug)]
+pub struct Described {
+    /// The plugin.
+    pub plugin: PluginReference,
+    /// Its direction.
+    pub kind: ConnectorKind,
+    /// The settings that it defines.
+    pub fields: Vec<Field>,
+}
+
+/// A config that was checked.
+#[derive(Clone, Debug)]
+pub struct Checked {
+    /// What can be stored if there are no problems.
+    pub spec: ConnectorSpec,
+    /// The settings that its plugin defines.
+    pub fields: Vec<Field>,
+    /// The settings that are refused.
+    pub problems: Vec<FieldProblem>,
+    /// The keys that neither the plugin nor the broker defines.
+    pub unknown: Vec<String>,
+}
+
+pub(crate) fn problem(field: &str, reason: impl ToString) -> FieldProblem {
+    FieldProblem { field: field.to_owned(), reason: reason.to_string() }
+}
+
+impl Connectors {
+    /// Returns the plugins of the registry, each with its direction if it is a connector. Compiles none of them.
+    pub async fn plugins(&self) -> Vec<(PluginReference, Option<ConnectorKind>)> {
+        let (image, plugins) = (self.io.cluster.image(), self.plugins.clone());
+        let list = move || {
+            let one = |plugin: &Arc<millrace_metadata::Plugin>| {
+                let direction = Interfaces::of(&plugins.component(plugin.hash).ok()?).direction();
+                Some((plugin.reference(), direction.map(kind)))
+            };
+            image.plugins().filter_map(one).chain(class::native()).collect()
+        };
+        self.io.compute(list).await.unwrap_or_default()
+    }
+
+    /// Returns the connector that a config names as its class.
+    ///
+    /// # Errors
+    /// Fails if there is no such plugin, if it is no connector, or if it does not start.
+    pub async fn describe(&self, image: &Image, class: &str) -> Result<Described, ConnectError> {
+        let plugin = find_plugin(image, class).map_err(ConnectError::Class)?;
+        class::of(&plugin).describe(&self.plugins, plugin, Vec::new()).await
+    }
+
+    /// Checks a config. The image must have the plugins that it names.
+    ///
+    /// # Errors
+    /// Fails like [`Self::describe`]. Other problems are part of the result.
+    pub async fn check(&self, image: &Image, stored: Settings) -> Result<Checked, ConnectError> {
+        if stored.iter().map(|(key, text)| key.len() + text.len() + 64).sum::<usize>() > CONFIG_BYTES {
+            return Err(ConnectError::Request(format!("the config of a connector may have {CONFIG_BYTES} bytes")));
+        }
+        let mut resolvable = stored.clone();
+        let misplaced = take_misplaced_secrets(&mut resolvable);
+        let config = resolve(&self.io, &self.plugins, &resolvable).await?;
+        let plugin = find_plugin(image, stored.get(CLASS).map_or("", String::as_str)).map_err(ConnectError::Class)?;
+        let class = class::of(&plugin);
+        let is_resolved = config.problems.iter().all(|it| it.field.starts_with("grants."));
+        let (Described { plugin, kind, fields }, of_plugin) = match is_resolved {
+            true => class.check(&self.plugins, plugin, &stored, &config).await?,
+            false => (class.describe(&self.plugins, plugin, config.secrets.clone()).await?, Vec::new()),
+        };
+        let Resolved { settings, mut secrets, problems: of_node, .. } = config;
+        let (common, mut problems) = ConnectorSettings::read(kind, &settings);
+        let name = stored.get("name").map_or("", String::as_str);
+        problems.extend(check_connector_name(name).err().map(|reason| problem("name", reason)));
+        problems.extend(self.check_placement(image, &common));
+        // Another node has other directories and secrets. It reports their problems when it starts a task.
+        let is_here = common.node.is_none_or(|node| node == self.io.cluster.node_id());
+        problems.extend(of_node.into_iter().filter(|_| is_here));
+        problems.extend(of_plugin);
+        if kind == ConnectorKind::Source
+            && class.needs_topic()
+            && problems.is_empty()
+            && !["topic", "topic.prefix"].iter().any(|key| stored.contains_key(*key))
+        {
+            problems.push(problem("topic", "missing: a source needs topic or topic.prefix, and can write only there"));
+        }
+        let transforms = self.check_transforms(image, name, (&stored, &common), &mut problems).await;
+        let all: Vec<_> = common_fields(kind).into_iter().chain(fields.clone()).collect();
+        let is_known = |key: &str| {
+            all.iter().any(|field| field.defines(key)) || kind == ConnectorKind::Source && key == "topic.prefix"
+        };
+        let before = image.connector(name).map(|connector| &connector.spec);
+        // An unknown key may be a misspelt password, and another plugin may not know the key of one.
+        let is_password = |key: &&String| {
+            fields.iter().any(|it| it.kind == FieldType::Password && it.defines(key))
+                || !is_known(key) && stored.get(*key).is_some_and(|text| may_have_password(key, text))
+                || before.is_some_and(|it| it.passwords.contains(*key) && it.settings.get(*key) == stored.get(*key))
+        };
+        secrets.extend(stored.keys().filter(is_password).filter_map(|key| settings.get(key)).cloned());
+        let (unknown, passwords) = (
+            stored.keys().filter(|key| !is_known(key)).cloned().collect(),
+            stored.keys().filter(is_password).cloned().collect(),
+        );
+        problems.retain(|problem| misplaced.iter().all(|it| it.field != problem.field));
+        problems.extend(misplaced);
+        problems.iter_mut().for_each(|problem| problem.reason = without(&secrets, &problem.reason));
+        let spec = ConnectorSpec { kind, plugin, settings: stored, transforms, passwords, node: common.node };
+        Ok(Checked { spec, fields, problems, unknown })
+    }
+
+    fn check_placement(&self, image: &Image, settings: &ConnectorSettings) -> Option<FieldProblem> {
+        if let Some(node) = settings.node.filter(|node| image.broker(*node).is_none()) {
+            return Some(problem("node", format!("the cluster has no broker {node}")));
+        }
+        let all = self.plugins.policy().memory;
+        let reason = || {
+            format!(
+                "all connectors of this node have {} together (`memory` in [connectors] of its config)",
+                show_bytes(all)
+            )
+        };
+        (settings.limits.memory > all).then(|| problem("limits.memory", reason()))
+    }
+
+    /// Starts each transform and predicate once. Returns their plugins.
+    async fn check_transforms(
+        &self,
+        image: &Image,
+        name: &str,
+        (stored, settings): (&Settings, &ConnectorSettings),
+        problems: &mut Vec<FieldProblem>,
+    ) -> BTreeMap<String, PluginReference> {
+        let mut plugins = BTreeMap::new();
+        for step in settings.steps() {
+            let Some(class) = stored.get(&step.key) else { continue };
+            let checked = async {
+                let plugin = match step.converter_stage() {
+                    Some(_) => find_plugin(image, SCHEMA_PLUGIN).map_err(|_| {
+                        format!(
+                            "this converter needs the plugin {SCHEMA_PLUGIN}, which is not built in; in plugins/optional of Millrace's \
+                             repository, run `cargo build --release --target wasm32-wasip2 -p {SCHEMA_PLUGIN}`, and then `millrace plugin push \
+                             ../../target/optional-plugins/wasm32-wasip2/release/convert_schema.wasm --version 1.0.0`"
+                        )
+                    })?,
+                    None => find_plugin(image, class)?,
+                };
+                match self.plugins.compiled(plugin.hash).await.map_err(|error| error.to_string())?.kind() {
+                    Some(Kind::Filter) => {}
+                    Some(Kind::Transform) if !step.key.starts_with("predicates.") => {}
+                    _ => {
+                        return Err(format!(
+                            "{plugin} cannot be used here: a transform is a filter or a transform, and a predicate is a filter"
+                        ));
+                    }
+                }
+                let started = self.plugins.check(&connector_subject(name), &attachment(&plugin, step)).await;
+                started.map(|()| plugin).map_err(|error| error.to_string())
+            };
+            match checked.await {
+                Ok(plugin) => drop(plugins.insert(step.key.clone(), plugin)),
+                Err(reason) => problems.push(problem(&step.key, reason)),
+            }
+        }
+        plugins
+    }
+}

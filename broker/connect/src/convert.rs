@@ -1,0 +1,95 @@
+//! Converts keys and values between the bytes of a connector and the format of its topics.
+
+use millrace_config::connector::Converter;
+use millrace_metadata::ConnectorKind;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use std::borrow::Cow;
+
+/// What Kafka's `JsonConverter` writes with `schemas.enable`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Envelope<'a> {
+    #[serde(borrow, rename = "schema")]
+    _schema: &'a RawValue,
+    #[serde(borrow)]
+    payload: &'a RawValue,
+}
+
+/// Returns a key or a value as a topic has it if the connector is a source, and as the connector gets it if it is a sink.
+pub(crate) fn convert(
+    converter: Converter,
+    kind: ConnectorKind,
+    bytes: Option<&[u8]>,
+) -> Result<Option<Cow<'_, [u8]>>, String> {
+    match (converter, kind, bytes) {
+        (Converter::Json { envelope }, ConnectorKind::Source, Some(bytes)) => to_json(bytes, envelope).map(Some),
+        (Converter::Json { envelope }, ConnectorKind::Sink, Some(bytes)) => from_json(bytes, envelope),
+        _ => Ok(bytes.map(Cow::Borrowed)),
+    }
+}
+
+/// A JSON object or array remains as it is. All other text becomes a JSON string.
+fn to_json(bytes: &[u8], envelope: bool) -> Result<Cow<'_, [u8]>, String> {
+    let text = str::from_utf8(bytes).map_err(|_| "it is not text in UTF-8")?;
+    let is_structured = text.trim_start().starts_with(['{', '[']) && serde_json::from_str::<&RawValue>(text).is_ok();
+    let (schema, payload) = match is_structured {
+        true => ("null", Cow::Borrowed(bytes)),
+        false => {
+            (r#"{"type":"string","optional":false}"#, serde_json::to_vec(text).map_err(|it| it.to_string())?.into())
+        }
+    };
+    Ok(if envelope {
+        [b"{\"schema\":", schema.as_bytes(), b",\"payload\":", &payload, b"}"].concat().into()
+    } else {
+        payload
+    })
+}
+
+/// A JSON string becomes its text, and null becomes a null value. All other JSON remains as it is.
+fn from_json(bytes: &[u8], envelope: bool) -> Result<Option<Cow<'_, [u8]>>, String> {
+    let mut json: &RawValue = serde_json::from_slice(bytes).map_err(|error| format!("it is not JSON: {error}"))?;
+    if envelope {
+        let found = serde_json::from_str::<Envelope<'_>>(json.get()).ok().filter(|_| json.get().starts_with('{'));
+        json = found
+            .ok_or("it is not an object of the fields schema and payload; for plain JSON, set schemas.enable to false")?
+            .payload;
+    }
+    match json.get().as_bytes() {
+        b"null" => Ok(None),
+        [b'"', ..] => serde_json::from_str::<String>(json.get())
+            .map(|it| Some(it.into_bytes().into()))
+            .map_err(|it| it.to_string()),
+        other => Ok(Some(other.into())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn converted(kind: ConnectorKind, envelope: bool, text: &str) -> Result<Option<String>, String> {
+        let converted = convert(Converter::Json { envelope }, kind, Some(text.as_bytes()))?;
+        Ok(converted.map(|bytes| String::from_utf8(bytes.into_owned()).unwrap()))
+    }
+
+    #[test]
+    fn a_sink_gets_back_what_a_source_has_read() {
+        for text in ["a \"line\"", "123", "null", "", "{not json", r#"{"n":1e400}"#, "[1]"] {
+            for envelope in [false, true] {
+                let stored = converted(ConnectorKind::Source, envelope, text).unwrap().unwrap();
+                assert_eq!(converted(ConnectorKind::Sink, envelope, &stored), Ok(Some(text.to_owned())), "{stored}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_envelope_is_that_of_kafkas_converter() {
+        let expected = r#"{"schema":{"type":"string","optional":false},"payload":"foo"}"#;
+        assert_eq!(converted(ConnectorKind::Source, true, "foo").unwrap().as_deref(), Some(expected));
+        assert_eq!(converted(ConnectorKind::Sink, true, r#"{"schema":null,"payload":null}"#), Ok(None));
+        for wrong in ["{}", "[1,2]", r#"{"schema":null,"payload":1,"more":2}"#, "{"] {
+            assert!(converted(ConnectorKind::Sink, true, wrong).is_err(), "{wrong}");
+        }
+    }
+}

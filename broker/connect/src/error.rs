@@ -1,0 +1,90 @@
+//! The errors of requests about connectors, and those of their tasks.
+
+use millrace_client::ClientError;
+use millrace_model::Offset;
+use millrace_plugin_host::connector::{Failure, FieldProblem};
+use millrace_writers::TopicError;
+use thiserror::Error;
+
+/// The reason why a request about connectors failed.
+#[derive(Debug, Error)]
+pub enum ConnectError {
+    /// There is no connector with this name.
+    #[error("there is no connector {0}")]
+    Unknown(String),
+    /// A connector with this name exists.
+    #[error("the connector {0} already exists")]
+    Exists(String),
+    /// The plugin does not exist, is no connector, or does not start.
+    #[error("{0}")]
+    Class(String),
+    /// Settings are refused.
+    #[error("{}", .0.iter().map(|it| format!("{}: {}", it.field, it.reason)).collect::<Vec<_>>().join("; "))]
+    Config(Vec<FieldProblem>),
+    /// Offsets can be changed only while the connector is stopped.
+    #[error("the connector {0} must be stopped before its offsets can be changed")]
+    NotStopped(String),
+    /// The request is invalid in another way.
+    #[error("{0}")]
+    Request(String),
+    /// The cluster cannot do it now.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl From<Failure> for ConnectError {
+    fn from(Failure { reason, retriable }: Failure) -> Self {
+        if retriable { Self::Unavailable(reason) } else { Self::Request(reason) }
+    }
+}
+
+impl From<ClientError> for ConnectError {
+    fn from(error: ClientError) -> Self {
+        Self::Unavailable(error.to_string())
+    }
+}
+
+impl From<TopicError> for ConnectError {
+    fn from(error: TopicError) -> Self {
+        match error {
+            TopicError::Refused(reason) => Self::Request(reason),
+            error => Self::Unavailable(error.to_string()),
+        }
+    }
+}
+
+/// The reason why a source or a sink cannot handle records now.
+#[derive(Debug, Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum TaskError {
+    #[error(transparent)]
+    Topic(TopicError),
+    #[error("{0}")]
+    Halted(String),
+    #[error("a topic was deleted")]
+    TopicDeleted,
+    #[error("the topic of the offsets was deleted")]
+    OffsetsDeleted,
+    #[error("the topic {0} is not known")]
+    UnknownTopic(String),
+    #[error("a topic is not known")]
+    UnknownOutput,
+    #[error("the view {view} stands at offset {offset}; `millrace plugin refusals {view}` shows why")]
+    ViewHalted { view: String, offset: Offset },
+    #[error("the connector {0} was deleted")]
+    ConnectorDeleted(String),
+    #[error("the setting {field} of {connector} cannot be used on this node")]
+    UnusableSetting { connector: String, field: String },
+}
+
+impl<E: Into<TopicError>> From<E> for TaskError {
+    fn from(error: E) -> Self {
+        Self::Topic(error.into())
+    }
+}
+
+impl From<TaskError> for Failure {
+    fn from(error: TaskError) -> Self {
+        Self::retriable(error)
+    }
+}

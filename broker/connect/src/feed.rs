@@ -1,0 +1,380 @@
+//! The partitions of a sink's task, and the fetches that read them. One fetch at a time waits at each leader.
+
+use crate::TaskError;
+use crate::worker::{Retries, Worker, retried};
+use millrace_client::{
+    ClientError, Destination, FetchOptions, FetchPosition, FetchedPartition, GroupOffset, OffsetSpec, PartitionRef,
+    PendingOffsets,
+};
+use millrace_config::connector::{ConnectorSettings, Topics};
+use millrace_metadata::Image;
+use millrace_model::{LeaderEpoch, NodeId, Offset, PartitionId, TopicPartition, partition_of_key};
+use millrace_plugin_host::connector::{Failure, Position, TaskSetup};
+use millrace_protocol::ErrorCode;
+use millrace_writers::chunk::{self, Chunk};
+use millrace_writers::{TopicError, TopicIo, inbox};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+const FETCH: FetchOptions = FetchOptions { max_wait_ms: 2000, max_bytes: 4 << 20, ..FetchOptions::COMMITTED };
+/// The pause after a fetch that failed.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The time after which operators are shown why a partition cannot be fetched. Shorter failures are usual while its leader changes.
+const REPORTED: Duration = Duration::from_secs(10);
+/// The metadata of a saved position begins with this, and continues with the id of its topic.
+const TOPIC_ID: &str = "topic-id=";
+/// The metadata of a tentative position begins with this instead.
+const TENTATIVE: &str = "tentative-topic-id=";
+
+/// A partition of a task.
+#[derive(Debug)]
+pub(crate) struct Assigned {
+    pub topic: Arc<str>,
+    /// The topic from which the records come, if this is a partition of an inbox.
+    pub inbox_of: Option<Arc<str>>,
+    /// The offset of the next record for the sink.
+    pub next: Offset,
+    /// The offset before which the target has all records, as of the last flush.
+    pub durable: i64,
+    /// The offset in the consumer group, or -1.
+    pub saved: i64,
+    /// Whether the task has chosen the position itself, and no open sink has compared it with that of its target yet.
+    pub is_tentative: bool,
+    /// Whether the last fetch found no further records.
+    is_at_end: bool,
+    /// Since when its fetches fail, and the last error.
+    error: Option<(Instant, String)>,
+}
+
+impl Assigned {
+    /// Returns the topic and the partition that the sink knows it by. The records of an inbox are those of their topic, in a partition with a
+    /// negative number. A target that stores its position would take a record with an old offset for one that it has, or go back to that offset.
+    pub fn for_sink(&self, at: TopicPartition) -> (Arc<str>, i32) {
+        match &self.inbox_of {
+            Some(source) => (Arc::clone(source), -1 - at.partition.get()),
+            None => (Arc::clone(&self.topic), at.partition.get()),
+        }
+    }
+}
+
+/// The next records of a partition.
+#[derive(Debug)]
+pub(crate) struct Fetched {
+    pub at: TopicPartition,
+    pub chunk: Chunk,
+    /// The reason if the chunk stands for records that the sink cannot get.
+    pub missing: Option<Missing>,
+}
+
+/// The reason why a sink cannot get the records at its position.
+#[derive(Debug)]
+pub(crate) enum Missing {
+    /// The records of a batch cannot be read.
+    Unreadable(TopicError),
+    /// The log begins after them.
+    Deleted,
+    /// The log ends before them, at this offset.
+    AfterEnd(Offset),
+}
+
+/// What a leader had for each partition that it was asked for, or the reason that operators are shown.
+type Answers = BTreeMap<TopicPartition, Result<Option<Fetched>, String>>;
+
+/// The partitions of a task.
+#[derive(Debug)]
+pub(crate) struct Feed {
+    io: Arc<TopicIo>,
+    topics: Topics,
+    /// The consumer group with the positions.
+    group: String,
+    /// The number of the task, and that of all tasks.
+    share: (u32, u32),
+    /// The partitions by what the sink knows them by.
+    ids: BTreeMap<(Arc<str>, i32), TopicPartition>,
+    /// The most records of a partition at a time.
+    most: usize,
+    /// The index of the metadata for which the partitions were last compared.
+    index: u64,
+    pub partitions: BTreeMap<TopicPartition, Assigned>,
+    fetches: JoinSet<(NodeId, Answers)>,
+    asked: BTreeMap<NodeId, Vec<TopicPartition>>,
+    /// The number of fetches so far. The partitions take turns at being the first, which is the only one that is sure to get records.
+    turn: usize,
+}
+
+/// Returns true if a partition belongs to a task, of so many. That does not depend on other topics, so new ones move no partition.
+pub(crate) fn is_of_task(topic: &str, partition: PartitionId, (task, tasks): (u32, u32)) -> bool {
+    partition_of_key(topic.as_bytes(), 1 << 20).wrapping_add(partition.get()).unsigned_abs() % tasks.max(1) == task
+}
+
+/// The name of a topic, and that of its source if it is an inbox.
+type Names = (Arc<str>, Option<Arc<str>>);
+
+/// Returns the partitions of a task. That of an inbox belongs to the task that has the partition of its source.
+fn share_of(image: &Image, topics: &Topics, group: &str, task: (u32, u32)) -> BTreeMap<TopicPartition, Names> {
+    let wanted: Vec<_> = match topics {
+        Topics::Named(names) => names.iter().filter_map(|name| image.topic(name)).collect(),
+        _ => image.topics().filter(|topic| topics.contains(&topic.name)).collect(),
+    };
+    let mut share = BTreeMap::new();
+    for topic in wanted {
+        let name = Arc::<str>::from(topic.name.as_str());
+        let inbox =
+            image.topic(&inbox::name(&name, group)).map(|it| (it, (it.name.as_str().into(), Some(Arc::clone(&name)))));
+        for (topic, names) in inbox.into_iter().chain([(topic, (Arc::clone(&name), None))]) {
+            let own = image.source(topic).numbered().filter(|(at, _)| is_of_task(&name, *at, task));
+            share.extend(own.map(|(partition, _)| (topic.at(partition), names.clone())));
+        }
+    }
+    share
+}
+
+/// Returns an offset of a partition of a topic or a view.
+async fn boundary(io: &TopicIo, at: TopicPartition, spec: OffsetSpec) -> Result<Offset, TaskError> {
+    let image = io.cluster.image();
+    let topic = image.topic_by_id(at.topic).ok_or(TaskError::TopicDeleted)?;
+    Ok(io.client.offset(image.source(topic), at.partition, spec).await?)
+}
+
+fn metadata(at: TopicPartition, is_tentative: bool) -> String {
+    format!("{}{}", if is_tentative { TENTATIVE } else { TOPIC_ID }, at.topic.get())
+}
+
+/// Returns true if a position is the progress of a task, and not the choice of an operator or the place at which a task would begin.
+pub(crate) fn is_saved_by_task(position: &GroupOffset) -> bool {
+    position.metadata.starts_with(TOPIC_ID)
+}
+
+impl Feed {
+    /// Finds the partitions of a task and their saved positions.
+    pub async fn open(worker: &Worker, settings: &ConnectorSettings, setup: &TaskSetup) -> Result<Self, Failure> {
+        let (io, mut retries) = (Arc::clone(&worker.io), Retries::new());
+        let mut feed = Self {
+            io,
+            topics: settings.topics.clone(),
+            group: worker.connector.group(),
+            share: (setup.index, setup.count),
+            most: settings.rate.map_or(usize::MAX, |rate| rate.div_ceil(10) as usize),
+            ids: BTreeMap::new(),
+            index: 0,
+            partitions: BTreeMap::new(),
+            fetches: JoinSet::new(),
+            asked: BTreeMap::new(),
+            turn: 0,
+        };
+        while let Err(error) = feed.assign(settings.begins_at_end).await {
+            retries.after(error).await?;
+        }
+        Ok(feed)
+    }
+
+    async fn assign(&mut self, begins_at_end: bool) -> Result<(), TaskError> {
+        let image = self.io.cluster.image();
+        let share = share_of(&image, &self.topics, &self.group, self.share);
+        let wanted: Vec<_> = share.iter().map(|(at, (topic, _))| (Arc::clone(topic), at.partition.get())).collect();
+        let saved = self.io.client.group_offsets(&self.group, Some(&wanted), PendingOffsets::Fail).await?;
+        let saved: BTreeMap<_, _> = saved.into_iter().map(|it| ((Arc::clone(&it.topic), it.partition), it)).collect();
+        (self.index, self.partitions, self.ids) = (image.index(), BTreeMap::new(), BTreeMap::new());
+        for (at, (topic, inbox_of)) in share {
+            // A task may have saved a position just when its topic was deleted and created anew. One that an operator has set has no id.
+            let is_of_topic =
+                |it: &&GroupOffset| !it.metadata.contains(TOPIC_ID) || it.metadata.ends_with(&metadata(at, false));
+            let found = saved.get(&(Arc::clone(&topic), at.partition.get())).filter(is_of_topic);
+            let found = found.filter(|it| it.offset >= 0);
+            let next = match found {
+                Some(it) => Offset::new(it.offset),
+                None if begins_at_end && inbox_of.is_none() => boundary(&self.io, at, OffsetSpec::LastStable).await?,
+                None => boundary(&self.io, at, OffsetSpec::LogStart).await?,
+            };
+            let (saved, is_tentative) = found.map_or((-1, true), |it| (it.offset, it.metadata.starts_with(TENTATIVE)));
+            let assigned =
+                Assigned { topic, inbox_of, next, durable: saved, saved, is_tentative, is_at_end: false, error: None };
+            self.ids.insert(assigned.for_sink(at), at);
+            self.partitions.insert(at, assigned);
+        }
+        Ok(())
+    }
+
+    /// Continues at the position that the target of a sink has stored.
+    pub async fn continue_at(&mut self, stored: &Position) -> Result<(), Failure> {
+        let io = Arc::clone(&self.io);
+        let Some((at, assigned)) = self.entry(stored) else { return Ok(()) };
+        let Position { topic, partition, offset } = stored;
+        if assigned.is_tentative && *offset > 0 {
+            return Err(Failure::fatal(format!(
+                "the target has the position {offset} for {topic}-{partition}, but this connector has none; if the topic was created \
+                 anew, or is to be delivered again, delete the position in the target; otherwise set the connector's offset to {offset}"
+            )));
+        }
+        if *offset >= assigned.next.get() {
+            assigned.next = Offset::new(*offset);
+            return Ok(());
+        }
+        // A target learns nothing of transaction markers and of records that transforms drop. Their deletion is no loss.
+        let start = retried(|| boundary(&io, at, OffsetSpec::LogStart)).await?;
+        if *offset < start.get() {
+            tracing::warn!(topic, partition, position = offset, %start, "the position in the target of a sink is before the log");
+        }
+        assigned.next = assigned.next.min(start).max(Offset::new(*offset));
+        Ok(())
+    }
+
+    /// Marks the tentative positions as compared with the target, so that they are saved again.
+    pub fn settle(&mut self) {
+        for partition in self.partitions.values_mut().filter(|it| it.is_tentative) {
+            (partition.is_tentative, partition.saved) = (false, -1);
+        }
+    }
+
+    /// Returns true if the task now has other partitions.
+    pub fn is_outdated(&mut self) -> bool {
+        let image = self.io.cluster.image();
+        std::mem::replace(&mut self.index, image.index()) != image.index()
+            && !share_of(&image, &self.topics, &self.group, self.share).keys().eq(self.partitions.keys())
+    }
+
+    /// Returns true if no partition has further records.
+    pub fn is_at_end(&self) -> bool {
+        self.partitions.values().all(|partition| partition.is_at_end)
+    }
+
+    /// Returns the partition that a sink names, if it is one of the task's.
+    pub fn find(&mut self, position: &Position) -> Option<&mut Assigned> {
+        self.entry(position).map(|(_, assigned)| assigned)
+    }
+
+    fn entry(&mut self, position: &Position) -> Option<(TopicPartition, &mut Assigned)> {
+        let at = *self.ids.get(&(position.topic.as_str().into(), position.partition))?;
+        Some((at, self.partitions.get_mut(&at)?))
+    }
+
+    /// Returns true if a partition has advanced since the last flush.
+    pub fn has_moved(&self) -> bool {
+        self.partitions.values().any(|partition| partition.next.get() != partition.durable)
+    }
+
+    /// Returns the durable positions that are not saved, except those in deleted topics.
+    pub fn unsaved(&self) -> Vec<GroupOffset> {
+        let image = self.io.cluster.image();
+        let moved = self
+            .partitions
+            .iter()
+            .filter(|(at, it)| it.durable != it.saved && it.durable >= 0 && image.topic_by_id(at.topic).is_some());
+        moved
+            .map(|(at, it)| GroupOffset {
+                topic: Arc::clone(&it.topic),
+                partition: at.partition.get(),
+                offset: it.durable,
+                leader_epoch: LeaderEpoch::NONE,
+                metadata: metadata(*at, it.is_tentative),
+            })
+            .collect()
+    }
+
+    /// Returns the reason if a partition could not be fetched for some time.
+    pub fn lasting_error(&self) -> Option<String> {
+        self.partitions.iter().find_map(|(at, it)| {
+            let (_, error) = it.error.as_ref().filter(|(since, _)| since.elapsed() > REPORTED)?;
+            Some(format!("{}-{} cannot be fetched: {error}", it.topic, at.partition))
+        })
+    }
+
+    pub fn advance(&mut self, at: TopicPartition, next: Offset) {
+        self.partitions.get_mut(&at).into_iter().for_each(|partition| partition.next = next);
+    }
+
+    /// Waits for the next fetch to end. It does not ask for partitions that are held. Dropping the future loses nothing.
+    pub async fn next(&mut self, is_held: impl Fn(&TopicPartition) -> bool) -> Result<Vec<Fetched>, Failure> {
+        self.ask_leaders(is_held);
+        let Some(ended) = self.fetches.join_next().await else { return std::future::pending().await };
+        let ((leader, answers), mut fetched) = (ended.map_err(Failure::retriable)?, Vec::new());
+        self.asked.remove(&leader);
+        for (at, answer) in answers {
+            let Some(partition) = self.partitions.get_mut(&at) else { continue };
+            let since = partition.error.take().map_or_else(Instant::now, |(since, _)| since);
+            partition.is_at_end = matches!(answer, Ok(None));
+            fetched.extend(answer.map_err(|error| partition.error = Some((since, error))).unwrap_or_default());
+        }
+        Ok(fetched)
+    }
+
+    fn ask_leaders(&mut self, is_held: impl Fn(&TopicPartition) -> bool) {
+        let (image, mut leaders) = (self.io.cluster.image(), BTreeMap::<NodeId, Vec<_>>::new());
+        let busy: BTreeSet<_> = self.asked.values().flatten().collect();
+        for (at, partition) in self.partitions.iter().filter(|(at, _)| !busy.contains(at) && !is_held(at)) {
+            let leader =
+                image.topic_by_id(at.topic).and_then(|it| Some(image.source(it).partition(at.partition)?.leader));
+            if let Some(leader) = leader.filter(|leader| leader.get() >= 0 && !self.asked.contains_key(leader)) {
+                let (topic, offset) = (Arc::clone(&partition.topic), partition.next);
+                let partition = PartitionRef { topic, topic_id: at.topic, index: at.partition };
+                leaders.entry(leader).or_default().push(FetchPosition { partition, offset, last_epoch: None });
+            }
+        }
+        for (leader, mut wanted) in leaders {
+            self.turn += 1;
+            let first = self.turn % wanted.len();
+            wanted.rotate_left(first);
+            self.asked.insert(leader, wanted.iter().map(|it| it.partition.id()).collect());
+            let (io, most) = (Arc::clone(&self.io), self.most);
+            self.fetches.spawn(async move { (leader, fetch(&io, leader, &wanted, most).await) });
+        }
+    }
+}
+
+/// Returns the records that a leader has. If there are none because of errors, returns after a pause.
+async fn fetch(io: &TopicIo, leader: NodeId, wanted: &[FetchPosition], most: usize) -> Answers {
+    let mut answers = Answers::new();
+    match io.client.fetch(Destination::Broker(leader), wanted, FETCH).await {
+        Ok(results) => {
+            for (FetchPosition { partition, offset, .. }, result) in wanted.iter().zip(results) {
+                let fetched = read(io, partition.id(), *offset, result, most).await;
+                answers.insert(partition.id(), fetched.map_err(|error| error.to_string()));
+            }
+        }
+        Err(error) => answers.extend(wanted.iter().map(|it| (it.partition.id(), Err(error.to_string())))),
+    }
+    if answers.values().any(Result::is_err) && !answers.values().any(|answer| matches!(answer, Ok(Some(_)))) {
+        tokio::time::sleep(PAUSE).await;
+    }
+    answers
+}
+
+async fn read(
+    io: &TopicIo,
+    at: TopicPartition,
+    from: Offset,
+    result: Result<FetchedPartition, ClientError>,
+    most: usize,
+) -> Result<Option<Fetched>, TaskError> {
+    let code = result.as_ref().err().and_then(ClientError::code);
+    if code == Some(ErrorCode::OffsetOutOfRange) {
+        let start = boundary(io, at, OffsetSpec::LogStart).await?;
+        if from < start {
+            return Ok(Some(Fetched { at, chunk: Chunk::empty(start), missing: Some(Missing::Deleted) }));
+        }
+        let end = boundary(io, at, OffsetSpec::HighWatermark).await?;
+        if from > end {
+            return Ok(Some(Fetched { at, chunk: Chunk::empty(from), missing: Some(Missing::AfterEnd(end)) }));
+        }
+    }
+    if code == Some(ErrorCode::UnknownServerError)
+        && let Some(view) = io.cluster.image().topic_by_id(at.topic).filter(|topic| topic.view_of.is_some())
+    {
+        return Err(TaskError::ViewHalted { view: view.name.clone(), offset: from });
+    }
+    let (batches, aborted) = result?.into_batches();
+    if batches.is_empty() {
+        return Ok(None);
+    }
+    let merge = move || chunk::merge(batches, aborted, from..Offset::new(i64::MAX), most);
+    Ok(Some(match io.compute(merge).await?? {
+        Chunk { unreadable: Some((error, after)), next, .. } if next == from => {
+            Fetched { at, chunk: Chunk::empty(after), missing: Some(Missing::Unreadable(error)) }
+        }
+        chunk => Fetched { at, chunk, missing: None },
+    }))
+}

@@ -1,0 +1,114 @@
+//! Copies the offsets of consumer groups. They only move forward in the target, and only while the group has no members there.
+
+use super::progress::PartitionName;
+use super::topics::Topics;
+use super::{MirrorTask, Subject, lock, pause};
+use crate::MirrorError;
+use millrace_client::{Client, ClientError, CoordinatorKind, Destination, GroupOffset, PendingOffsets, check};
+use millrace_model::{LeaderEpoch, PartitionId};
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::ListGroupsRequest;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The most groups of one request.
+const AT_ONCE: usize = 100;
+/// The errors with which a group that has members refuses a commit from outside.
+const HAS_MEMBERS: [ErrorCode; 4] = [
+    ErrorCode::UnknownMemberId,
+    ErrorCode::IllegalGeneration,
+    ErrorCode::RebalanceInProgress,
+    ErrorCode::StaleMemberEpoch,
+];
+
+/// Copies the offsets from time to time. Never returns.
+pub(super) async fn run(task: &MirrorTask) {
+    let Some(interval) = task.settings.groups_interval else { return std::future::pending().await };
+    loop {
+        let (topics, mut outcome) = (Arc::clone(&task.topics.borrow()), Ok(()));
+        for broker in topics.source.brokers.iter().filter(|_| !topics.partitions.is_empty()) {
+            outcome = outcome.and(copy_from(task, &topics, Destination::Broker(*broker)).await);
+        }
+        pause(task.note(Subject::Groups, outcome.err()).map(|pause| 4 * pause), interval).await;
+    }
+}
+
+/// Copies the groups of one coordinator. An error of one group does not hold up the others.
+async fn copy_from(task: &MirrorTask, topics: &Topics, broker: Destination) -> Result<(), MirrorError> {
+    let listed = task.source.ask(broker, &ListGroupsRequest::default()).await?;
+    check("ListGroups", listed.error_code)?;
+    let of_consumers =
+        listed.groups.iter().filter(|it| ["", "consumer", "streams"].contains(&it.protocol_type.as_str()));
+    let groups: Vec<_> =
+        of_consumers.map(|it| it.group_id.as_str()).filter(|it| task.settings.copies_group(it)).collect();
+    let mut outcome = Ok(());
+    for some in groups.chunks(AT_ONCE) {
+        let mut wanted = BTreeMap::new();
+        for (group, offsets) in task.source.fetch_group_offsets(broker, some, None, PendingOffsets::Ignore).await? {
+            match offsets.map(|offsets| translate(task, topics, offsets)) {
+                Ok(offsets) => wanted.extend((!offsets.is_empty()).then_some((group, offsets))),
+                Err(source) => outcome = Err(MirrorError::Group { group, source: source.into() }),
+            }
+        }
+        if !wanted.is_empty() {
+            outcome = outcome.and(commit_all(&task.target, &wanted).await);
+        }
+    }
+    outcome
+}
+
+/// Returns the offsets for the copies of the task's partitions.
+fn translate(task: &MirrorTask, topics: &Topics, offsets: Vec<GroupOffset>) -> Vec<GroupOffset> {
+    let progress = lock(&task.progress);
+    let each = offsets.into_iter().filter_map(|it| {
+        let name = PartitionName { topic: Arc::clone(&it.topic), partition: PartitionId::new(it.partition) };
+        let pair = topics.partitions.get(&name)?;
+        let offset = progress.get(&name).filter(|it| it.ids == Some(pair.ids()))?.translate(it.offset)?;
+        // The leader epochs of the source mean nothing in the target.
+        Some(GroupOffset { topic: Arc::clone(&pair.target.name), offset, leader_epoch: LeaderEpoch::NONE, ..it })
+    });
+    each.collect()
+}
+
+/// Commits the offsets of groups at their coordinators.
+async fn commit_all(target: &Client, wanted: &BTreeMap<String, Vec<GroupOffset>>) -> Result<(), MirrorError> {
+    let groups: Vec<_> = wanted.keys().map(String::as_str).collect();
+    let found = target.find_coordinators(CoordinatorKind::Group, &groups).await?;
+    let (mut coordinators, mut outcome) = (BTreeMap::<Destination, Vec<String>>::new(), Ok(()));
+    for (group, coordinator) in found {
+        match coordinator {
+            Ok(coordinator) => coordinators.entry(coordinator).or_default().push(group),
+            Err(error) => outcome = Err(error.into()),
+        }
+    }
+    for (coordinator, groups) in coordinators {
+        let groups: Vec<_> = groups.iter().map(String::as_str).collect();
+        let all_present = target.fetch_group_offsets(coordinator, &groups, None, PendingOffsets::Ignore).await;
+        for (group, present) in all_present.map_err(|error| outcome = Err(error.into())).unwrap_or_default() {
+            let Some(wanted) = wanted.get(&group) else { continue };
+            let done = async { commit_ahead(target, coordinator, &group, wanted, &present?).await };
+            outcome = outcome.and(done.await.map_err(|source| MirrorError::Group { group, source: source.into() }));
+        }
+    }
+    outcome
+}
+
+/// Commits the offsets that are ahead of the present ones, unless the group has members.
+async fn commit_ahead(
+    target: &Client,
+    coordinator: Destination,
+    group: &str,
+    wanted: &[GroupOffset],
+    present: &[GroupOffset],
+) -> Result<(), ClientError> {
+    let present: BTreeMap<_, _> = present.iter().map(|it| ((&it.topic, it.partition), it.offset)).collect();
+    let is_ahead = |it: &&GroupOffset| present.get(&(&it.topic, it.partition)).is_none_or(|before| *before < it.offset);
+    let ahead: Vec<_> = wanted.iter().filter(is_ahead).cloned().collect();
+    if ahead.is_empty() {
+        return Ok(());
+    }
+    match target.commit_offsets(coordinator, group, &ahead).await {
+        Err(error) if error.code().is_some_and(|code| HAS_MEMBERS.contains(&code)) => Ok(()),
+        outcome => outcome,
+    }
+}

@@ -1,0 +1,284 @@
+//! The connector `mirror`: copies topics, their configs and the offsets of groups between this cluster and another one.
+//!
+//! ```text
+//! inbound   other cluster ─fetch─▶ whole batches ─append at their own offsets─▶ mirror topics      exactly once
+//! outbound  this cluster  ─fetch─▶ records ─produce─▶ other cluster; offsets are translated        at least once
+//! ```
+//!
+//! It is no WebAssembly component, because the world `source` has records without offsets, and neither configs nor groups.
+//! Each task has some partitions, and does four things at a time: `topics` finds and creates the topics, `copy` moves the records, `groups`
+//! commits offsets, and this module saves the progress and reports problems.
+//!
+//! Invariants:
+//! - Only committed records are copied, in the order of their partition.
+//! - The offset that a group gets in the target is never after a record that the group has not consumed.
+//! - A problem of one topic or partition does not hold up the others.
+
+mod batches;
+mod copy;
+mod error;
+mod groups;
+mod progress;
+mod remote;
+mod topics;
+mod uncopied;
+
+pub use error::MirrorError;
+
+use crate::class::ConnectorClass;
+use crate::offsets::{Changes, SavedOffsets};
+use crate::worker::{Retries, Worker};
+use crate::{ConnectError, Described};
+use futures::future::BoxFuture;
+use millrace_client::{Client, Producer};
+use millrace_config::connector::{ConnectorSettings, MirrorSettings, Resolved, check_types, mirror_fields};
+use millrace_metadata::{ConnectorChange, ConnectorKind, MOST_CONNECTOR_TOPICS, PluginReference, RunState, Settings};
+use millrace_metrics::ConnectorMetrics;
+use millrace_plugin_host::connector::{Failure, FieldProblem};
+use millrace_plugins::Plugins;
+use millrace_writers::TopicIo;
+use progress::{PartitionName, Progress};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep};
+use topics::{Planner, Topics};
+
+/// The time between two saves of the progress. An outbound mirror copies the records of this time again after a crash.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+/// The time after which operators are shown a problem. Shorter ones are usual while a leader changes.
+const REPORTED: Duration = Duration::from_secs(3);
+
+/// What has a problem.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject {
+    Topics,
+    Partition(PartitionName),
+    Groups,
+}
+
+/// What the parts of a task share.
+#[derive(Debug)]
+struct MirrorTask {
+    io: Arc<TopicIo>,
+    connector: String,
+    settings: MirrorSettings,
+    /// The number of the task, and that of all tasks.
+    share: (u32, u32),
+    /// The bytes of records that it may hold.
+    memory: usize,
+    rate: Option<u32>,
+    metrics: ConnectorMetrics,
+    source: Client,
+    target: Client,
+    topics: watch::Sender<Arc<Topics>>,
+    /// Asks for a look at the topics, because a leader may have changed.
+    outdated: Notify,
+    progress: Mutex<BTreeMap<PartitionName, Progress>>,
+    /// Since when something fails, and its last error.
+    problems: Mutex<BTreeMap<Subject, (Instant, String)>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+pub(crate) struct Mirror;
+
+fn describe(plugin: PluginReference) -> Described {
+    Described { plugin, kind: ConnectorKind::Source, fields: mirror_fields() }
+}
+
+impl ConnectorClass for Mirror {
+    fn describe<'a>(
+        &self,
+        _plugins: &'a Plugins,
+        plugin: PluginReference,
+        _secrets: Vec<String>,
+    ) -> BoxFuture<'a, Result<Described, ConnectError>> {
+        Box::pin(async { Ok(describe(plugin)) })
+    }
+
+    fn check<'a>(
+        &self,
+        _plugins: &'a Plugins,
+        plugin: PluginReference,
+        stored: &'a Settings,
+        config: &'a Resolved,
+    ) -> BoxFuture<'a, Result<(Described, Vec<FieldProblem>), ConnectError>> {
+        let described = describe(plugin);
+        let mut problems = check_types(&described.fields, &config.settings);
+        if problems.is_empty() {
+            problems = MirrorSettings::read(stored, &ConnectorSettings::read(described.kind, &config.settings).0).1;
+        }
+        Box::pin(async { Ok((described, problems)) })
+    }
+
+    fn needs_topic(&self) -> bool {
+        false
+    }
+
+    fn divide<'a>(&self, worker: &'a Worker) -> BoxFuture<'a, Result<Vec<Settings>, Failure>> {
+        Box::pin(async { Ok(vec![Settings::new(); worker.config().await?.1.most_tasks as usize]) })
+    }
+
+    fn run_task<'a>(&self, worker: &'a mut Worker, index: u32) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(run(worker, index))
+    }
+}
+
+async fn run(worker: &mut Worker, index: u32) -> Result<(), Failure> {
+    let (config, common) = worker.config().await?;
+    let (settings, problems) = MirrorSettings::read(&worker.connector.spec.settings, &common);
+    if let Some(problem) = problems.first() {
+        return Err(Failure::retriable(format!("{}: {}", problem.field, problem.reason)));
+    }
+    let (io, memory) = (Arc::clone(&worker.io), usize::try_from(common.limits.memory).unwrap_or(usize::MAX));
+    let (here, other) = (io.client.clone(), remote::client(&settings.bootstrap, config.grants, memory));
+    let (source, target) = if settings.is_inbound { (other, here) } else { (here, other) };
+    let producer = worker.claim().await?;
+    let saved = SavedOffsets::read(&io, &worker.connector.name).await?;
+    let share = (index, u32::try_from(worker.connector.tasks.len()).unwrap_or(u32::MAX));
+    let task = Arc::new(MirrorTask {
+        io,
+        connector: worker.connector.name.clone(),
+        settings,
+        share,
+        memory,
+        rate: common.rate,
+        metrics: worker.metrics.clone(),
+        source,
+        target,
+        topics: watch::Sender::default(),
+        outdated: Notify::new(),
+        progress: Mutex::new(progress::read(&saved.entries, share)?),
+        problems: Mutex::default(),
+    });
+    task.work(worker, &mut Saver { producer, saved }).await
+}
+
+impl MirrorTask {
+    async fn work(self: &Arc<Self>, worker: &mut Worker, saver: &mut Saver) -> Result<(), Failure> {
+        let mut planner = Planner::new(self);
+        // A cluster that cannot be reached at the start probably has another address.
+        planner.refresh().await?;
+        worker.advanced().await;
+        let (stop, mut lag) = (worker.stop(), worker.node_metrics.mirror_lag(&self.connector));
+        let is_copying = watch::Sender::new(true);
+        let copy = async {
+            copy::run(self, stop).await;
+            is_copying.send_replace(false);
+            std::future::pending().await
+        };
+        let supervise = async {
+            let (mut copying, mut topics) = (is_copying.subscribe(), self.topics.subscribe());
+            loop {
+                let is_last = !*copying.borrow();
+                saver.save(self, worker).await?;
+                if is_last {
+                    return Ok(());
+                }
+                lag.set(self.lag());
+                self.report_topics(worker).await?;
+                worker.report(RunState::Running, self.lasting_problem()).await;
+                tokio::select! {
+                    biased;
+                    _ = copying.changed() => {}
+                    _ = topics.changed() => {}
+                    () = sleep(SAVE_INTERVAL) => {}
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            done = supervise => done,
+            done = copy => done,
+            failure = planner.run() => Err(failure),
+            () = groups::run(self) => Ok(()),
+        }
+    }
+
+    /// Notes how an attempt has ended. Returns the pause before the next one after a failure, which grows with the age of the problem.
+    fn note(&self, subject: Subject, error: Option<impl ToString>) -> Option<Duration> {
+        let mut problems = lock(&self.problems);
+        let since = problems.remove(&subject).map_or_else(Instant::now, |(since, _)| since);
+        problems.insert(subject, (since, error?.to_string()));
+        Some((since.elapsed() / 4).clamp(Duration::from_millis(50), Duration::from_secs(5)))
+    }
+
+    fn lasting_problem(&self) -> Option<String> {
+        let (topics, mut problems) = (Arc::clone(&self.topics.borrow()), lock(&self.problems));
+        problems.retain(|subject, _| !matches!(subject, Subject::Partition(it) if !topics.partitions.contains_key(it)));
+        let mut lasting = problems.iter().filter(|(_, (since, _))| since.elapsed() > REPORTED);
+        let first = match lasting.next()? {
+            (Subject::Topics, (_, error)) => error.clone(),
+            (Subject::Partition(partition), (_, error)) => format!("{partition} is not copied: {error}"),
+            (Subject::Groups, (_, error)) => format!("the offsets of groups are not copied: {error}"),
+        };
+        // The other cluster has written parts of it.
+        Some(match lasting.count() {
+            0 => format!("{first:.1000}"),
+            more => format!("{first:.1000} (and {more} more)"),
+        })
+    }
+
+    fn lag(&self) -> i64 {
+        let (topics, progress) = (Arc::clone(&self.topics.borrow()), lock(&self.progress));
+        let lags = topics.partitions.keys().filter_map(|partition| Some(progress.get(partition)?.lag));
+        lags.fold(0, i64::saturating_add)
+    }
+
+    /// Adds the topics of this cluster that the task uses to those of the connector.
+    async fn report_topics(&self, worker: &Worker) -> Result<(), Failure> {
+        let (topics, image) = (Arc::clone(&self.topics.borrow()), self.io.cluster.image());
+        let known = image.connector(&self.connector).map(|connector| &connector.topics);
+        let here = topics.partitions.values().map(|it| if self.settings.is_inbound { &it.target } else { &it.source });
+        let new: BTreeSet<_> =
+            here.map(|it| it.name.as_ref()).filter(|name| known.is_none_or(|it| !it.contains(*name))).collect();
+        // The list is only shown, and it keeps deleted topics.
+        match new.is_empty() || known.map_or(0, BTreeSet::len) + new.len() > MOST_CONNECTOR_TOPICS / 2 {
+            true => Ok(()),
+            false => worker.propose(ConnectorChange::UseTopics(new.into_iter().map(str::to_owned).collect())).await,
+        }
+    }
+}
+
+/// Saves the progress as the offsets of the connector.
+struct Saver {
+    producer: Producer,
+    saved: SavedOffsets,
+}
+
+impl Saver {
+    async fn save(&mut self, task: &MirrorTask, worker: &Worker) -> Result<(), Failure> {
+        let mut changes: Changes = lock(&task.progress).iter().map(|(name, it)| (name.json(), it.json())).collect();
+        changes.retain(|partition, offset| self.saved.entries.get(partition) != offset.as_ref());
+        let mut retries = Retries::new();
+        while !changes.is_empty() {
+            let batches = self.saved.batches(&task.io, &changes)?;
+            match task.io.commit(&mut self.producer, batches, &worker.connector.group(), &[]).await {
+                Ok(()) => std::mem::take(&mut changes).into_iter().for_each(|(key, it)| self.saved.set(key, it)),
+                Err(error) => {
+                    retries.after(error).await?;
+                    self.producer = worker.claim().await?;
+                }
+            }
+        }
+        let (mut all, mut is_ready) = (lock(&task.progress), false);
+        all.retain(|name, progress| !progress.is_deleted || self.saved.entries.contains_key(&name.json()));
+        for (name, progress) in all.iter_mut().filter(|(_, progress)| progress.is_new) {
+            progress.is_new = self.saved.entries.get(&name.json()) != progress.json().as_ref();
+            is_ready |= !progress.is_new;
+        }
+        if is_ready {
+            task.topics.send_modify(|_| {});
+        }
+        Ok(())
+    }
+}
+
+/// Waits for the pause after a failure, or else for an interval.
+async fn pause(after_failure: Option<Duration>, interval: Duration) {
+    sleep(after_failure.unwrap_or(interval).min(interval)).await;
+}

@@ -1,0 +1,81 @@
+//! What a redrive needs to know of connectors.
+
+use crate::feed::is_saved_by_task;
+use crate::transforms::{Rows, Transforms};
+use crate::{Connectors, TaskError, resolve};
+use millrace_client::GroupOffset;
+use millrace_config::connector::ConnectorSettings;
+use millrace_metadata::{Connector, ConnectorKind};
+use millrace_model::Offset;
+use millrace_model::builder::BatchBuilder;
+use millrace_writers::letter::OwnedRecord;
+use std::collections::BTreeMap;
+
+/// Where a sink is, compared with a record that it has refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SinkProgress {
+    /// It does not read the record again.
+    Passed,
+    /// An operator has moved it before the record.
+    Rewound,
+    /// It has not saved a position after the record. It would read the record again after a failure.
+    Unsaved,
+}
+
+/// Returns true if the connector is a sink of this topic.
+pub fn is_sink_of(connector: &Connector, topic: &str) -> bool {
+    let spec = &connector.spec;
+    spec.kind == ConnectorKind::Sink && ConnectorSettings::read(spec.kind, &spec.settings).0.topics.contains(topic)
+}
+
+impl SinkProgress {
+    /// Compares the saved position of a sink with the offset of a record.
+    pub fn of(sink: &Connector, saved: Option<&GroupOffset>, record: Offset) -> Self {
+        match saved {
+            Some(saved) if saved.offset > record.get() => Self::Passed,
+            Some(saved) if is_saved_by_task(saved) => Self::Unsaved,
+            None if ConnectorSettings::read(sink.spec.kind, &sink.spec.settings).0.begins_at_end => Self::Passed,
+            _ => Self::Rewound,
+        }
+    }
+}
+
+impl Connectors {
+    /// Runs numbered records through the transforms and converters of a source. Adds the numbers of those that are
+    /// refused to `refused`.
+    pub async fn transform(
+        &self,
+        name: &str,
+        records: Vec<(usize, OwnedRecord)>,
+        refused: &mut BTreeMap<usize, String>,
+    ) -> Result<Vec<(usize, OwnedRecord)>, TaskError> {
+        let connector = self.io.cluster.image().connector(name).cloned();
+        let spec = &connector.ok_or_else(|| TaskError::ConnectorDeleted(name.to_owned()))?.spec;
+        let resolved = resolve(&self.io, &self.plugins, &spec.settings).await?;
+        let (settings, invalid) = ConnectorSettings::read(spec.kind, &resolved.settings);
+        // The secrets and the grants of the source itself may exist only on its own node.
+        let of_steps = resolved
+            .problems
+            .iter()
+            .filter(|it| ["transforms.", "predicates."].iter().any(|key| it.field.starts_with(key)));
+        if let Some(problem) = of_steps.chain(&invalid).next() {
+            return Err(TaskError::UnusableSetting { connector: name.to_owned(), field: problem.field.clone() });
+        }
+        let (transforms, mut results, mut rest) =
+            (Transforms::new(&self.io, &self.plugins, name, spec, &settings), Vec::new(), records.as_slice());
+        while !rest.is_empty() {
+            let mut batch = BatchBuilder::new();
+            rest.iter().try_for_each(|(_, record)| record.lend(|record| record.append_to(&mut batch)))?;
+            let rows = Rows::new(Some(batch.build()?), (0..rest.len()).collect());
+            let (rows, effects) = transforms.apply(rows).await?;
+            let number = |source: usize| rest.get(source).map(|(number, _)| *number);
+            let reason = |reason| format!("the source {name} refuses the record: {reason}");
+            refused.extend(effects.refused.into_iter().filter_map(|it| Some((number(it.source)?, reason(it.reason)))));
+            results.extend(rows.iter().filter_map(|(source, record)| Some((number(source)?, OwnedRecord::of(record)))));
+            rest = effects.rest.and_then(|from| rest.get(from..)).unwrap_or_default();
+        }
+        // The letter of a refused record is sent again as a whole, so no part of it may be stored now.
+        results.retain(|(number, _)| !refused.contains_key(number));
+        Ok(results)
+    }
+}

@@ -1,0 +1,393 @@
+//! The task of a source: polls records, and stores them with their offsets in one transaction.
+
+use crate::TaskError;
+use crate::ledger::{RoundBalance, TransformBalances};
+use crate::offsets::{self, Changes, SavedOffsets};
+use crate::topics::{self, Refused};
+use crate::transforms::{Effects, Rows, Transforms};
+use crate::wasm::Attempt;
+use crate::worker::{Retries, Worker, task_subject};
+use millrace_client::Producer;
+use millrace_config::connector::{ConnectorSettings, Topics};
+use millrace_metadata::{ConnectorChange, MOST_CONNECTOR_TOPICS, check_topic_name};
+use millrace_metrics::RecordBalance;
+use millrace_model::{PartitionId, Timestamp, partition_of_key};
+use millrace_plugin_host::RoutePartition;
+use millrace_plugin_host::connector::{ConnectorInstance, Failure, Polled, SourceOffset};
+use millrace_problems::{Code, Slot};
+use millrace_writers::TopicError;
+use millrace_writers::output::{Batches, NewRecord, Output, OutputBatch};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The time for which a poll may wait for records. The task cannot stop meanwhile.
+const WAIT: Duration = Duration::from_millis(500);
+/// A transaction gets no further poll after this time, or with this many bytes.
+const ENOUGH: (Duration, usize) = (Duration::from_millis(100), 4 << 20);
+/// The time between the beginnings of two rounds if the first has read all there is. Records that arrive meanwhile share a transaction.
+const INTERVAL: Duration = Duration::from_millis(10);
+
+/// The polls of one transaction.
+#[derive(Debug)]
+struct Round {
+    polls: Vec<Polled>,
+    offsets: Changes,
+    records: usize,
+    /// The timestamp of records that have none.
+    now: Timestamp,
+    /// The time until the next poll, or `None` if the source has more records.
+    idle: Option<Duration>,
+}
+
+/// A record with its topic and the choice of its partition.
+type Addressed<'a> = (&'a str, RoutePartition, NewRecord<'a>);
+
+impl Round {
+    const fn new() -> Self {
+        Self { polls: Vec::new(), offsets: Changes::new(), records: 0, now: Timestamp::new(0), idle: None }
+    }
+
+    /// Polls until there are enough records or no more. After a failure, the earlier polls can still be stored.
+    async fn gather(&mut self, instance: &mut ConnectorInstance, rate: Option<u32>) -> Result<(), Failure> {
+        let (mut first, mut bytes) = (None, 0);
+        loop {
+            let mut polled = instance.poll(if first.is_none() { WAIT } else { Duration::ZERO }).await?;
+            let mut changes = Changes::new();
+            bytes += polled.bytes();
+            std::mem::take(&mut polled.offsets).iter().try_for_each(|offset| offsets::add(&mut changes, offset))?;
+            self.offsets.append(&mut changes);
+            self.records += polled.len();
+            self.idle = (polled.is_empty() || polled.idle_ms > 0).then(|| Duration::from_millis(polled.idle_ms.into()));
+            self.polls.extend((!polled.is_empty()).then_some(polled));
+            let is_due = first.get_or_insert_with(Instant::now).elapsed() >= ENOUGH.0 || bytes >= ENOUGH.1;
+            if self.idle.is_some() || is_due || rate.is_some_and(|rate| self.records >= rate as usize / 10) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns all records in order.
+    fn records(&self) -> impl Iterator<Item = Addressed<'_>> {
+        self.polls.iter().flat_map(move |polled| {
+            (0..polled.len()).filter_map(move |at| {
+                let record = polled.record(at)?;
+                let timestamp = record.timestamp.map_or(self.now, Timestamp::new);
+                let content = NewRecord { timestamp, key: record.key, value: record.value, headers: record.headers };
+                let partition = record.partition.map_or(RoutePartition::ByKey, RoutePartition::Number);
+                Some((polled.topics.get(record.topic)?.as_str(), partition, content))
+            })
+        })
+    }
+
+    /// Returns the records that the source could not read properly.
+    fn rejected(&self) -> Vec<Refused> {
+        let (mut refused, mut before) = (Vec::new(), 0);
+        for polled in &self.polls {
+            let each = polled.rejected.iter();
+            refused.extend(each.map(|it| Refused {
+                source: before + it.index as usize,
+                stage: "TASK_POLL",
+                reason: it.reason.clone(),
+            }));
+            before += polled.len();
+        }
+        refused
+    }
+}
+
+/// What a transaction has done with the records of its round so far.
+#[derive(Default)]
+struct Written {
+    /// Whether it has sent records.
+    is_open: bool,
+    /// The positions of the records that were refused and skipped.
+    skipped: BTreeSet<usize>,
+    /// The positions of those that the transforms have left out or refused.
+    without_results: Vec<usize>,
+    /// The number of records that the topics have accepted.
+    results: usize,
+    transforms: TransformBalances,
+}
+
+impl Written {
+    /// Notes the results of the transforms for the records at some positions.
+    fn transformed(&mut self, positions: Range<usize>, rows: &Rows) {
+        let mut next = positions.start;
+        for source in rows.sources.iter().chain([&positions.end]) {
+            self.without_results.extend(next..*source);
+            next = source + 1;
+        }
+    }
+
+    fn balance(&self, records: usize, has_dead_letters: bool) -> RecordBalance {
+        let filtered = self.without_results.iter().filter(|at| !self.skipped.contains(at)).count();
+        RecordBalance {
+            read: records as u64,
+            written: records.saturating_sub(filtered + self.skipped.len()) as u64,
+            filtered: filtered as u64,
+            results: self.results as u64,
+            ..RecordBalance::all_faulty(self.skipped.len() as u64, has_dead_letters)
+        }
+    }
+}
+
+/// Why a transaction was not committed.
+enum StoreError {
+    /// The brokers did not accept it now. It can be repeated.
+    Aborted(TaskError),
+    /// It may be committed. Only the saved offsets tell.
+    Unknown,
+    Failed(Failure),
+}
+
+impl From<TaskError> for StoreError {
+    fn from(error: TaskError) -> Self {
+        Self::Aborted(error)
+    }
+}
+
+impl From<TopicError> for StoreError {
+    fn from(error: TopicError) -> Self {
+        Self::Aborted(error.into())
+    }
+}
+
+impl From<Failure> for StoreError {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure)
+    }
+}
+
+struct SourceTask<'a> {
+    worker: &'a mut Worker,
+    settings: Arc<ConnectorSettings>,
+    transforms: Transforms,
+    producer: Producer,
+    saved: SavedOffsets,
+    /// The topics that it has used, as they are in the metadata with this index.
+    outputs: (u64, Arc<BTreeMap<String, Output>>),
+}
+
+/// The problem of a source that holds back input.
+struct WaitingInput {
+    subject: String,
+    slot: Slot,
+    is_listed: bool,
+}
+
+impl WaitingInput {
+    fn of(worker: &Worker) -> Self {
+        let subject = task_subject(&worker.connector, worker.id);
+        Self { slot: worker.io.cluster.problems().slot(Code::BytesWaiting, &subject), subject, is_listed: false }
+    }
+
+    fn update(&mut self, reported: Option<[String; 2]>) {
+        let was_listed = std::mem::replace(&mut self.is_listed, reported.is_some());
+        let Some([cause, next_step]) = reported else { return self.slot.clear() };
+        if !was_listed {
+            tracing::warn!(subject = self.subject, cause, next_step, "a source holds back input");
+        }
+        self.slot.report(cause, next_step);
+    }
+}
+
+/// Runs a task until it must stop, or must be opened again.
+pub(crate) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Failure> {
+    let Attempt { mut instance, setup, settings, transforms } = attempt;
+    let producer = worker.claim().await?;
+    let saved = SavedOffsets::read(&worker.io, &worker.connector.name).await?;
+    let is_saved = |(partition, offset): (&String, &Option<String>)| saved.entries.get(partition) == offset.as_ref();
+    worker.ledger.settle_round(|changes| !changes.is_empty() && changes.iter().all(is_saved));
+    let offset = |(partition, offset): (&String, &String)| SourceOffset {
+        partition: partition.clone(),
+        offset: Some(offset.clone()),
+    };
+    instance.open_source(setup, saved.entries.iter().map(offset).collect()).await?;
+    worker.opened().await;
+    let mut waiting = WaitingInput::of(worker);
+    let mut task = SourceTask { worker, settings, transforms, producer, saved, outputs: Default::default() };
+    while !task.worker.must_stop() {
+        let (began, mut round) = (Instant::now(), Round::new());
+        let polled = round.gather(&mut instance, task.settings.rate).await;
+        round.offsets.retain(|partition, offset| task.saved.entries.get(partition) != offset.as_ref());
+        round.now = task.worker.io.clock.now();
+        let (records, idle) = (round.records, round.idle);
+        let has_changes = records > 0 || !round.offsets.is_empty();
+        if has_changes && let Err(error) = task.store(Arc::new(round)).await {
+            drop(instance.close_source(false).await);
+            return if let StoreError::Failed(failure) = error { Err(failure) } else { Ok(()) };
+        }
+        polled?;
+        if has_changes {
+            instance.commit().await?;
+        }
+        task.worker.advanced().await;
+        waiting.update(instance.take_waiting());
+        let due = task.settings.rate.map_or(Duration::ZERO, |rate| Duration::from_secs(records as u64) / rate);
+        let next = idle.map_or(began, |idle| (Instant::now() + idle).max(began + INTERVAL)).max(began + due);
+        if next > Instant::now() {
+            task.worker.pause_until(next).await;
+        }
+    }
+    instance.close_source(true).await
+}
+
+impl SourceTask<'_> {
+    /// Stores a round. While leaders change, the source stays open, because it may be unable to read these records again.
+    async fn store(&mut self, round: Arc<Round>) -> Result<(), StoreError> {
+        let mut retries = Retries::new();
+        loop {
+            match self.transaction(&round).await {
+                Err(StoreError::Aborted(error)) => retries.after(error).await?,
+                other => return other,
+            }
+            self.producer = self.worker.claim().await?;
+        }
+    }
+
+    async fn transaction(&mut self, round: &Arc<Round>) -> Result<(), StoreError> {
+        let mut written = Written::default();
+        if let Err(error) = self.write(round, &mut written).await {
+            // A new producer aborts the transaction, so that consumers do not wait for its timeout.
+            if written.is_open && matches!(error, StoreError::Failed(_)) {
+                drop(self.worker.claim().await);
+            }
+            return Err(error);
+        }
+        let task = written.balance(round.records, self.settings.dead_letter_topic.is_some());
+        self.worker.ledger.committing(RoundBalance {
+            offsets: round.offsets.clone(),
+            task,
+            transforms: written.transforms,
+        });
+        self.producer.commit_records().await.map_err(|_| StoreError::Unknown)?;
+        self.worker.ledger.settle_round(|_| true);
+        round.offsets.clone().into_iter().for_each(|(partition, offset)| self.saved.set(partition, offset));
+        self.worker.metrics.records.inc_by(task.written + task.filtered);
+        self.worker.metrics.skipped.inc_by(task.dead_letters + task.dropped);
+        Ok(())
+    }
+
+    /// Produces the records of a round, its dead letters and its offsets. If transforms make the records very large, that takes several turns.
+    async fn write(&mut self, round: &Arc<Round>, written: &mut Written) -> Result<(), StoreError> {
+        let (mut refused, mut letters, mut next) = (round.rejected(), Vec::new(), Some(0));
+        written.skipped.extend(refused.iter().map(|it| it.source));
+        while let Some(from) = next {
+            let (batches, mut effects) = self.batches(round, from, written).await?;
+            next = effects.rest.filter(|rest| *rest < round.records);
+            written.transforms.append(&mut effects.balances);
+            refused.append(&mut effects.refused);
+            letters.extend(self.tolerate(round, &mut refused).await?);
+            written.is_open = true;
+            written.results +=
+                batches.iter().map(|it| it.batch.header().records_count.unsigned_abs() as usize).sum::<usize>();
+            let by_output = self.worker.io.produce(&mut self.producer, batches).await?.into_iter();
+            let source = |index: i32| usize::try_from(index).unwrap_or_default();
+            let mut by_output: Vec<_> = by_output
+                .map(|it| Refused { source: source(it.index), stage: "KAFKA_PRODUCE", reason: it.reason })
+                .collect();
+            written.results = written.results.saturating_sub(by_output.len());
+            letters.extend(self.tolerate(round, &mut by_output).await?);
+            written.skipped.extend(refused.drain(..).chain(by_output).map(|it| it.source));
+        }
+        // The offsets come last, because other sources that start wait for the end of this transaction from then on.
+        letters.extend(self.saved.batches(&self.worker.io, &round.offsets)?);
+        match self.worker.io.produce(&mut self.producer, letters).await?.first() {
+            Some(letter) => Err(topics::letter_refused(&letter.reason).into()),
+            None => Ok(()),
+        }
+    }
+
+    async fn tolerate(&self, round: &Round, refused: &mut Vec<Refused>) -> Result<Vec<OutputBatch>, Failure> {
+        let letters = topics::letters(refused, round.records().map(|(topic, _, record)| (record, topic, None)));
+        topics::tolerate(self.worker, &self.settings, &letters).await
+    }
+
+    /// Returns the batches for the records from a position on that are not refused, up to [`Effects::rest`].
+    async fn batches(
+        &mut self,
+        round: &Arc<Round>,
+        from: usize,
+        written: &mut Written,
+    ) -> Result<(Vec<OutputBatch>, Effects), StoreError> {
+        let outputs = self.outputs(round).await?;
+        let (io, codec, round) = (&self.worker.io, self.settings.codec, Arc::clone(round));
+        let rejected = written.skipped.clone();
+        let (mut transformed, mut effects) = (None, Effects::default());
+        if !self.transforms.is_empty() {
+            let (all, rejected) = (Arc::clone(&round), rejected.clone());
+            let collect = move || {
+                Rows::collect(
+                    all.records().map(|it| it.2).enumerate().skip(from).filter(|(at, _)| !rejected.contains(at)),
+                )
+            };
+            let rows;
+            (rows, effects) = self.transforms.apply(io.compute(collect).await??).await?;
+            written.transformed(from..effects.rest.unwrap_or(round.records), &rows);
+            transformed = Some(rows);
+        }
+        // Records without a key stay in order in one partition, which is not the same for all connectors.
+        let first = partition_of_key(self.worker.connector.name.as_bytes(), 1 << 20);
+        let home = PartitionId::new(first + self.worker.id.task.unwrap_or(0).cast_signed());
+        let distribute = move || {
+            let (mut batches, mut changed) = (Batches::new(codec), transformed.iter().flat_map(Rows::iter).peekable());
+            for (at, (topic, partition, record)) in round.records().enumerate() {
+                let output = outputs.get(topic).ok_or(TaskError::UnknownOutput)?;
+                let mut append =
+                    |record| batches.append(output, (home, partition), record, at.try_into().unwrap_or(i32::MAX));
+                if transformed.is_none() && !rejected.contains(&at) {
+                    append(record)?;
+                }
+                while let Some((_, record)) = changed.next_if(|(source, _)| *source == at) {
+                    append(record)?;
+                }
+            }
+            batches.close().map_err(TaskError::from)
+        };
+        Ok((io.compute(distribute).await??, effects))
+    }
+
+    /// Returns the topics of a round. Checks that the source may write to them, and creates the missing ones.
+    async fn outputs(&mut self, round: &Round) -> Result<Arc<BTreeMap<String, Output>>, Failure> {
+        let image = self.worker.io.cluster.image();
+        if self.outputs.0 != image.index() {
+            self.outputs = (image.index(), Arc::default());
+        }
+        let names: BTreeSet<_> = round
+            .polls
+            .iter()
+            .flat_map(|polled| &polled.topics)
+            .filter(|it| !self.outputs.1.contains_key(*it))
+            .collect();
+        if let Some(name) =
+            names.iter().find(|name| !self.settings.topics.contains(name) || check_topic_name(name).is_err())
+        {
+            let key = if matches!(self.settings.topics, Topics::Prefix(_)) {
+                "a valid name that begins with topic.prefix"
+            } else {
+                "the setting topic"
+            };
+            return Err(Failure::fatal(format!(
+                "the source may not write to {:?}, which is not {key}",
+                format!("{name:.250}")
+            )));
+        }
+        let known = image.connector(&self.worker.connector.name).map(|connector| &connector.topics);
+        let new: BTreeSet<_> =
+            names.iter().copied().filter(|name| known.is_none_or(|it| !it.contains(*name))).cloned().collect();
+        if new.len() > MOST_CONNECTOR_TOPICS {
+            return Err(Failure::fatal(format!("a connector can use at most {MOST_CONNECTOR_TOPICS} topics")));
+        }
+        if !new.is_empty() {
+            self.worker.propose(ConnectorChange::UseTopics(new)).await?;
+        }
+        for name in names {
+            let output = topics::output(&self.worker.io, name, &self.settings.creation).await?;
+            Arc::make_mut(&mut self.outputs.1).insert(name.clone(), output);
+        }
+        Ok(Arc::clone(&self.outputs.1))
+    }
+}

@@ -1,0 +1,183 @@
+//! The topics to which connectors write: their creation, and the records of dead-letter topics.
+
+use crate::TaskError;
+use crate::worker::{Worker, retried};
+use millrace_client::OffsetSpec;
+use millrace_cluster::ProposeError;
+use millrace_config::connector::{ConnectorSettings, TopicCreation};
+use millrace_config::kafka_keys::BrokerSettings;
+use millrace_metadata::{ApplyError, Command, NewTopic, Response};
+use millrace_model::batch::HEADER_LEN;
+use millrace_model::record::encode::HeaderSource;
+use millrace_model::{Offset, PartitionId};
+use millrace_plugin_host::RoutePartition;
+use millrace_plugin_host::connector::Failure;
+use millrace_writers::output::{Batches, NewRecord, Output, OutputBatch};
+use millrace_writers::{TopicError, TopicIo};
+
+/// A dead letter that is too large has this header with the size of the value, and only the first bytes of key and value.
+const TRUNCATED: &str = "__connect.errors.truncated";
+const KEPT: usize = 1024;
+
+/// Returns a topic as an output. Creates it if it does not exist.
+pub(crate) async fn output(io: &TopicIo, name: &str, creation: &TopicCreation) -> Result<Output, Failure> {
+    let image = io.cluster.image();
+    if image.topic(name).is_some_and(|topic| topic.view_of.is_some()) {
+        return Err(Failure::fatal(format!("{name} is a view, to which nothing can be written")));
+    }
+    if image.topic(name).is_some() {
+        return Ok(io.output(&image, name)?);
+    }
+    if image.is_guarded(name) {
+        return Err(Failure::retriable(format!("the topic {name} had plugins and was deleted; apply its topic file")));
+    }
+    if !creation.is_set && !defaults(io)?.auto_create_topics {
+        let advice = "create it, or set topic.creation.default.partitions";
+        return Err(Failure::retriable(format!("the topic {name} does not exist; {advice}")));
+    }
+    let topics = vec![new_topic(io, name, creation)?];
+    let created = match io.cluster.propose(Command::CreateTopics { topics }).await {
+        Ok(Response::Created(mut topics)) => topics.pop().transpose().map(drop).map_err(ProposeError::Refused),
+        other => other.map(drop),
+    };
+    match created {
+        Ok(()) | Err(ProposeError::Refused(ApplyError::TopicExists { .. })) => {
+            // Records for a partition that is not open yet would abort their transaction.
+            retried(|| check_open(io, name)).await?;
+            Ok(io.output(&io.cluster.image(), name)?)
+        }
+        Err(error) => Err(Failure::retriable(format!("the topic {name} cannot be created: {error}"))),
+    }
+}
+
+fn defaults(io: &TopicIo) -> Result<BrokerSettings, TopicError> {
+    Ok(BrokerSettings::resolve(&io.broker_keys(&io.cluster.image()))?)
+}
+
+/// Returns a topic that is to be created, with the broker's defaults for what is not set.
+pub(crate) fn new_topic(io: &TopicIo, name: &str, creation: &TopicCreation) -> Result<NewTopic, TopicError> {
+    let defaults = defaults(io)?;
+    let partitions = creation.partitions.unwrap_or(defaults.default_partitions.try_into().unwrap_or(i32::MAX));
+    let factor = creation.factor.unwrap_or(defaults.default_replication_factor.try_into().unwrap_or(i16::MAX));
+    Ok(io.new_topic(name, partitions, factor, creation.config.clone()))
+}
+
+/// Fails unless the leaders of all partitions of a topic answer.
+async fn check_open(io: &TopicIo, name: &str) -> Result<(), TaskError> {
+    let image = io.cluster.image();
+    let topic = image.topic(name).ok_or_else(|| TaskError::UnknownTopic(name.to_owned()))?;
+
+    io.offsets(topic, OffsetSpec::HighWatermark).await?;
+    Ok(())
+}
+
+/// A record that was refused.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Refused {
+    /// Its position among the records that were polled or fetched.
+    pub source: usize,
+    /// Who refused it, by the names of Kafka Connect's stages.
+    pub stage: &'static str,
+    pub reason: String,
+}
+
+/// A record as it was polled or fetched, its topic, and where a sink has read it.
+type Original<'a> = (NewRecord<'a>, &'a str, Option<(PartitionId, Offset)>);
+
+/// A refused record as it was polled or fetched.
+pub(crate) struct DeadLetter<'a> {
+    refused: &'a Refused,
+    record: NewRecord<'a>,
+    topic: &'a str,
+    place: Option<(PartitionId, Offset)>,
+}
+
+/// Returns a letter for each of the records that is refused. Keeps only the first refusal of a record.
+pub(crate) fn letters<'a>(
+    refused: &'a mut Vec<Refused>,
+    records: impl Iterator<Item = Original<'a>>,
+) -> Vec<DeadLetter<'a>> {
+    refused.sort();
+    refused.dedup_by_key(|it| it.source);
+    let (mut rest, end) = (refused.iter().peekable(), refused.last().map_or(0, |last| last.source + 1));
+    let letter = |(at, (record, topic, place))| {
+        Some(DeadLetter { refused: rest.next_if(|it| it.source == at)?, record, topic, place })
+    };
+    records.take(end).enumerate().filter_map(letter).collect()
+}
+
+/// Applies `errors.tolerance` to refused records. Returns the batches for the dead-letter topic.
+pub(crate) async fn tolerate(
+    worker: &Worker,
+    settings: &ConnectorSettings,
+    letters: &[DeadLetter<'_>],
+) -> Result<Vec<OutputBatch>, Failure> {
+    let Some(DeadLetter { refused: Refused { reason, .. }, topic, place, .. }) = letters.first() else {
+        return Ok(Vec::new());
+    };
+    let record = match place {
+        Some((partition, offset)) => format!("the record at offset {offset} of {topic}-{partition}"),
+        None => format!("a record for {topic}"),
+    };
+    skip(worker, settings, &record, reason)?;
+    let Some(name) = &settings.dead_letter_topic else { return Ok(Vec::new()) };
+    let output = output(&worker.io, name, &TopicCreation { is_set: true, ..settings.creation.clone() }).await?;
+    let mut batches = Batches::new(settings.codec);
+    for letter in letters {
+        letter.append_to(&mut batches, &output, worker)?;
+    }
+    Ok(batches.close()?)
+}
+
+/// Fails unless the connector skips refused records.
+pub(crate) fn skip(worker: &Worker, settings: &ConnectorSettings, record: &str, reason: &str) -> Result<(), Failure> {
+    if !settings.tolerates {
+        return Err(Failure::fatal(format!(
+            "{record} is refused: {reason}; with errors.tolerance=all, it would be skipped"
+        )));
+    }
+    if let Some(suppressed) = worker.skipped.admit(worker.io.clock.now()) {
+        tracing::warn!(
+            connector = worker.connector.name,
+            first = record,
+            reason,
+            suppressed,
+            "a connector skips refused records"
+        );
+    }
+    Ok(())
+}
+
+/// Returns the failure for a record that the dead-letter topic refuses.
+pub(crate) fn letter_refused(reason: &str) -> Failure {
+    Failure::fatal(format!("a dead letter cannot be stored: {reason}"))
+}
+
+impl DeadLetter<'_> {
+    /// Appends the record with the headers that Kafka Connect adds (KIP-298).
+    fn append_to(&self, batches: &mut Batches, output: &Output, worker: &Worker) -> Result<(), TopicError> {
+        let context = [
+            ("__connect.errors.topic", Some(self.topic.to_owned())),
+            ("__connect.errors.partition", self.place.map(|(partition, _)| partition.to_string())),
+            ("__connect.errors.offset", self.place.map(|(_, offset)| offset.to_string())),
+            ("__connect.errors.connector.name", Some(worker.connector.name.clone())),
+            ("__connect.errors.task.id", worker.id.task.map(|task| task.to_string())),
+            ("__connect.errors.stage", Some(self.refused.stage.to_owned())),
+            ("__connect.errors.class.name", Some(worker.connector.spec.plugin.to_string())),
+            ("__connect.errors.exception.message", Some(self.refused.reason.clone())),
+        ];
+        let added = context.iter().filter_map(|(name, text)| Some((name.as_bytes(), Some(text.as_ref()?.as_bytes()))));
+        let headers: Vec<_> = self.record.headers.to_pairs().into_iter().chain(added.clone()).collect();
+        let mut record = NewRecord { headers: HeaderSource::Pairs(&headers), ..self.record };
+        // A record that was refused for its size is also too large for this topic, unless that has a higher limit.
+        let (size, shortened);
+        if HEADER_LEN + record.bytes() > output.most_bytes {
+            size = record.value.map_or(0, <[u8]>::len).to_string();
+            shortened = added.chain([(TRUNCATED.as_bytes(), Some(size.as_bytes()))]).collect::<Vec<_>>();
+            let [key, value] = [record.key, record.value].map(|part| part.map(|part| part.get(..KEPT).unwrap_or(part)));
+            record = NewRecord { key, value, headers: HeaderSource::Pairs(&shortened), ..record };
+        }
+        let from = self.place.map_or(PartitionId::new(0), |(partition, _)| partition);
+        batches.append(output, (from, RoutePartition::ByKey), record, 0)
+    }
+}

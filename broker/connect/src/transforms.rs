@@ -1,0 +1,259 @@
+//! The transforms and converters of a connector. A source converts after its transforms, and a sink before them.
+
+use crate::TaskError;
+use crate::convert::convert;
+use crate::ledger::TransformBalances;
+use crate::topics::Refused;
+use bytes::Bytes;
+use millrace_config::connector::{ConnectorSettings, Converter, Step};
+use millrace_metadata::{
+    Attachment, ConnectorKind, ConnectorSpec, FaultPolicy, Grants, Limits, PluginReference, Stage,
+};
+use millrace_metrics::RecordBalance;
+use millrace_model::builder::BatchBuilder;
+use millrace_model::record::Records;
+use millrace_model::{Batch, PartitionId};
+use millrace_partition::StageContext;
+use millrace_plugins::{Plugins, Stores, TopicStage};
+use millrace_writers::TopicIo;
+use millrace_writers::logs::connector_subject;
+use millrace_writers::output::NewRecord;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The limits of a transform. No client waits for it, and it gets records as large as those of the connector.
+const LIMITS: Limits = Limits { memory_bytes: 64 << 20, time_ms: 1000, failures: None };
+
+/// Records, each with its position among those that were polled or fetched. These positions never decrease.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Rows {
+    /// The records, not compressed. `None` if there are none.
+    pub batch: Option<Batch>,
+    section: Bytes,
+    pub sources: Vec<usize>,
+}
+
+impl Rows {
+    pub fn new(batch: Option<Batch>, sources: Vec<usize>) -> Self {
+        Self { section: batch.as_ref().map(Batch::records_section).unwrap_or_default(), batch, sources }
+    }
+
+    /// Copies records into a batch.
+    pub fn collect<'a>(records: impl Iterator<Item = (usize, NewRecord<'a>)>) -> Result<Self, TaskError> {
+        let (mut batch, mut sources) = (BatchBuilder::new(), Vec::new());
+        for (source, record) in records {
+            record.append_to(&mut batch)?;
+            sources.push(source);
+        }
+        Self::built(batch, sources)
+    }
+
+    fn built(batch: BatchBuilder, sources: Vec<usize>) -> Result<Self, TaskError> {
+        Ok(Self::new((!batch.is_empty()).then(|| batch.build()).transpose()?, sources))
+    }
+
+    /// Returns the records with their sources. The broker has encoded them, so all can be read.
+    pub fn iter(&self) -> impl Iterator<Item = (usize, NewRecord<'_>)> {
+        let records = self.batch.iter().flat_map(|batch| {
+            let records = Records::new(&self.section, batch.header().records_count).map_while(Result::ok);
+            records.map(|record| NewRecord::of(batch.header(), &record))
+        });
+        self.sources.iter().copied().zip(records)
+    }
+
+    /// Returns the records at some positions.
+    pub fn select(&self, is_selected: impl Fn(usize) -> bool) -> Result<Self, TaskError> {
+        Self::collect(self.iter().enumerate().filter(|(at, _)| is_selected(*at)).map(|(_, row)| row))
+    }
+
+    /// Returns the same records as their own sources.
+    fn numbered(&self) -> Self {
+        Self { sources: (0..self.sources.len()).collect(), ..self.clone() }
+    }
+}
+
+/// Returns the attachment that runs a transform or a predicate.
+pub(crate) fn attachment(plugin: &PluginReference, step: &Step) -> Attachment {
+    Attachment {
+        plugin: plugin.clone(),
+        stage: Stage::Follow,
+        config: step.config.clone(),
+        limits: LIMITS,
+        on_fault: FaultPolicy::DeadLetter,
+        grants: Grants::default(),
+        outputs: Vec::new(),
+        follow: None,
+        dead_letter_topic: None,
+        host_grants: None,
+    }
+}
+
+/// A transform, its predicate with the answer for which the transform applies, and its stage in dead letters if it is a converter.
+type Link = (Arc<TopicStage>, Option<(Arc<TopicStage>, bool)>, Option<&'static str>);
+
+/// Kafka Connect's name for the stage at which a transform refuses a record.
+const TRANSFORMATION: &str = "TRANSFORMATION";
+
+/// What the transforms have done with records, besides their results.
+#[derive(Debug, Default)]
+pub(crate) struct Effects {
+    /// The records that a transform or a converter refuses.
+    pub refused: Vec<Refused>,
+    /// The source from which on the records are not handled, because the results of the earlier ones take all the room.
+    pub rest: Option<usize>,
+    pub balances: TransformBalances,
+}
+
+/// The transforms and converters of a task.
+pub(crate) struct Transforms {
+    io: Arc<TopicIo>,
+    subject: Arc<str>,
+    kind: ConnectorKind,
+    converters: [Converter; 2],
+    chain: Vec<Link>,
+    has_dead_letters: bool,
+}
+
+impl Transforms {
+    pub fn new(
+        io: &Arc<TopicIo>,
+        plugins: &Plugins,
+        name: &str,
+        spec: &ConnectorSpec,
+        settings: &ConnectorSettings,
+    ) -> Self {
+        let (subject, mut earlier) = (connector_subject(name), Vec::new());
+        let mut stage = |step: &Step| {
+            let attachment = attachment(spec.transforms.get(&step.key)?, step);
+            let stage = plugins.lone_stage(&subject, &attachment, &earlier);
+            earlier.push(attachment);
+            Some(stage)
+        };
+        // A config is stored only with a plugin for each step.
+        let chain = settings.transforms.iter().filter_map(|transform| {
+            let predicate = transform.predicate.as_ref().and_then(&mut stage).map(|it| (it, !transform.negate));
+            Some((stage(&transform.step)?, predicate, transform.step.converter_stage()))
+        });
+        let chain = chain.collect();
+        Self {
+            io: Arc::clone(io),
+            subject: subject.into(),
+            kind: spec.kind,
+            converters: settings.converters,
+            chain,
+            has_dead_letters: settings.dead_letter_topic.is_some(),
+        }
+    }
+
+    /// Returns true if records remain as they are.
+    pub fn is_empty(&self) -> bool {
+        self.chain.is_empty() && self.converters == [Converter::Bytes; 2]
+    }
+
+    /// Returns the records after all transforms and converters. The caller must pass [`Effects::rest`] again. The first record is never part of it.
+    pub async fn apply(&self, mut rows: Rows) -> Result<(Rows, Effects), TaskError> {
+        let mut effects = Effects::default();
+        if self.kind == ConnectorKind::Sink {
+            rows = self.convert(rows, &mut effects.refused).await?;
+        }
+        for link in &self.chain {
+            let mut of_link = Effects::default();
+            let changed = self.run_link(link, rows.numbered(), &mut of_link).await?;
+            let source = |at: usize| rows.sources.get(at).copied().unwrap_or_default();
+            let of_rows = |it: Refused| Refused { source: source(it.source), stage: link.2.unwrap_or(it.stage), ..it };
+            effects.refused.extend(of_link.refused.into_iter().map(of_rows));
+            effects.balances.append(&mut of_link.balances);
+            let (first, rest) = (source(0), of_link.rest.map(source));
+            rows = Rows { sources: changed.sources.iter().copied().map(source).collect(), ..changed };
+            let Some(rest) = rest else { continue };
+            rows = rows.select(|at| rows.sources.get(at).is_some_and(|source| *source < rest))?;
+            // An earlier transform has made several records of this one, and their results alone are too large.
+            if rest == first {
+                let reason = "the results of its transforms are too large together".to_owned();
+                effects.refused.push(Refused { source: first, stage: TRANSFORMATION, reason });
+            }
+            let rest = rest.max(first + 1);
+            effects.refused.retain(|it| it.source < rest);
+            effects.rest = Some(rest);
+        }
+        if self.kind == ConnectorKind::Source {
+            rows = self.convert(rows, &mut effects.refused).await?;
+        }
+        Ok((rows, effects))
+    }
+
+    async fn run_link(
+        &self,
+        (transform, predicate, _): &Link,
+        rows: Rows,
+        effects: &mut Effects,
+    ) -> Result<Rows, TaskError> {
+        let Some((predicate, wanted)) = predicate else { return self.run(transform, rows, effects).await };
+        let kept: BTreeSet<_> = self.run(predicate, rows.clone(), effects).await?.sources.into_iter().collect();
+        let (failed, end) = (BTreeSet::from_iter(effects.refused.iter().map(|it| it.source)), effects.rest);
+        let applies = |at: usize| {
+            (!failed.contains(&at) && end.is_none_or(|end| at < end)).then(|| kept.contains(&at) == *wanted)
+        };
+        let changed = self.run(transform, rows.select(|at| applies(at) == Some(true))?, effects).await?;
+        let mut all: Vec<_> = rows.iter().filter(|(at, _)| applies(*at) == Some(false)).chain(changed.iter()).collect();
+        all.sort_by_key(|(source, _)| *source);
+        Rows::collect(all.into_iter())
+    }
+
+    async fn run(&self, stage: &TopicStage, rows: Rows, effects: &mut Effects) -> Result<Rows, TaskError> {
+        let Some(batch) = rows.batch.clone() else { return Ok(rows) };
+        let context = StageContext {
+            topic: Arc::clone(&self.subject),
+            partition: PartitionId::new(0),
+            now: self.io.clock.now(),
+            offsets: millrace_partition::RecordOffsets::None,
+        };
+        let processed =
+            stage.follow(batch, context, Stores::default()).await.map_err(|halt| TaskError::Halted(halt.reason))?;
+        let source =
+            |at: i32| usize::try_from(at).ok().and_then(|at| rows.sources.get(at)).copied().unwrap_or_default();
+        let letters = processed.dead_letters.into_iter();
+        let refused = letters.map(|it| Refused { source: source(it.index), stage: TRANSFORMATION, reason: it.reason });
+        effects.refused.extend(refused);
+        effects.rest = processed.deferred.and_then(|at| rows.sources.get(at).copied()).or(effects.rest);
+        let by_settings = |balance: RecordBalance| match self.has_dead_letters {
+            true => balance,
+            false => RecordBalance { dead_letters: 0, dropped: balance.dead_letters, ..balance },
+        };
+        effects
+            .balances
+            .extend(stage.plugin_metrics().cloned().zip(processed.balances.first().copied().map(by_settings)));
+        let Some(batch) = processed.batch else { return Ok(rows) };
+        // The offset delta of each record is the position of the one from which it was made.
+        let section = batch.records_section();
+        let records = Records::new(&section, batch.header().records_count).map_while(Result::ok);
+        Rows::collect(records.map(|record| (source(record.offset_delta()), NewRecord::of(batch.header(), &record))))
+    }
+
+    async fn convert(&self, rows: Rows, refused: &mut Vec<Refused>) -> Result<Rows, TaskError> {
+        let ([of_key, of_value], kind) = (self.converters, self.kind);
+        if self.converters == [Converter::Bytes; 2] {
+            return Ok(rows);
+        }
+        let convert_all = move || {
+            let (mut batch, mut sources, mut refused) = (BatchBuilder::new(), Vec::new(), Vec::new());
+            for (source, record) in rows.iter() {
+                let mut refuse = |stage, part, reason| {
+                    refused.push(Refused { source, stage, reason: format!("its {part} cannot be converted: {reason}") })
+                };
+                match (convert(of_key, kind, record.key), convert(of_value, kind, record.value)) {
+                    (Ok(key), Ok(value)) => {
+                        NewRecord { key: key.as_deref(), value: value.as_deref(), ..record }.append_to(&mut batch)?;
+                        sources.push(source);
+                    }
+                    (Err(reason), _) => refuse("KEY_CONVERTER", "key", reason),
+                    (_, Err(reason)) => refuse("VALUE_CONVERTER", "value", reason),
+                }
+            }
+            Ok::<_, TaskError>((Rows::built(batch, sources)?, refused))
+        };
+        let (rows, unconverted) = self.io.compute(convert_all).await??;
+        refused.extend(unconverted);
+        Ok(rows)
+    }
+}

@@ -1,0 +1,141 @@
+//! Connectors that are WebAssembly components of the worlds `source` and `sink`.
+
+use crate::check::problem;
+use crate::class::ConnectorClass;
+use crate::transforms::Transforms;
+use crate::worker::Worker;
+use crate::{ConnectError, Described, sink, source};
+use futures::future::BoxFuture;
+use millrace_config::connector::{CLASS, ConnectorSettings, DEFAULT_LIMITS, Resolved, check_types, for_plugin};
+use millrace_metadata::{Connector, ConnectorKind, PluginReference, Settings};
+use millrace_plugin_host::Direction;
+use millrace_plugin_host::connector::{
+    ConnectorInstance, ConnectorLimits, ConnectorOptions, Failure, FieldProblem, Grants, TaskSetup,
+};
+use millrace_plugins::Plugins;
+use millrace_writers::logs::connector_subject;
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The limits of an instance that is only asked about settings.
+const LIMITS: ConnectorLimits =
+    ConnectorLimits { time: Duration::from_secs(5), wait: Duration::from_secs(20), ..DEFAULT_LIMITS };
+/// The most settings that a plugin can define.
+const MOST_FIELDS: usize = 1000;
+/// The most bytes of the settings of all tasks of a connector, which are part of the metadata.
+const TASK_SETTINGS: usize = 256 << 10;
+
+/// What a task needs for one attempt.
+pub(crate) struct Attempt {
+    pub instance: ConnectorInstance,
+    pub setup: TaskSetup,
+    pub settings: Arc<ConnectorSettings>,
+    pub transforms: Transforms,
+}
+
+pub(crate) const fn kind(direction: Direction) -> ConnectorKind {
+    match direction {
+        Direction::Source => ConnectorKind::Source,
+        Direction::Sink => ConnectorKind::Sink,
+    }
+}
+
+pub(crate) struct WasmConnector;
+
+impl ConnectorClass for WasmConnector {
+    fn describe<'a>(
+        &self,
+        plugins: &'a Plugins,
+        plugin: PluginReference,
+        secrets: Vec<String>,
+    ) -> BoxFuture<'a, Result<Described, ConnectError>> {
+        Box::pin(async move { Ok(start_without_grants(plugins, plugin, secrets).await?.0) })
+    }
+
+    fn check<'a>(
+        &self,
+        plugins: &'a Plugins,
+        plugin: PluginReference,
+        _stored: &'a Settings,
+        config: &'a Resolved,
+    ) -> BoxFuture<'a, Result<(Described, Vec<FieldProblem>), ConnectError>> {
+        Box::pin(async move {
+            let (described, mut instance) = start_without_grants(plugins, plugin, config.secrets.clone()).await?;
+            let mut problems = check_types(&described.fields, &config.settings);
+            if problems.is_empty() {
+                let found = instance.validate(for_plugin(&described.fields, &config.settings)).await;
+                problems = found.unwrap_or_else(|failure| vec![problem(CLASS, failure)]);
+            }
+            Ok((described, problems))
+        })
+    }
+
+    fn needs_topic(&self) -> bool {
+        true
+    }
+
+    fn divide<'a>(&self, worker: &'a Worker) -> BoxFuture<'a, Result<Vec<Settings>, Failure>> {
+        Box::pin(async move {
+            let (mut instance, config, ConnectorSettings { most_tasks, .. }) = start_with_grants(worker).await?;
+            let tasks = instance.split(config, most_tasks).await?;
+            let count = tasks.len();
+            if !(1..=most_tasks as usize).contains(&count) {
+                return Err(Failure::fatal(format!("the plugin wants {count} tasks, but tasks.max is {most_tasks}")));
+            }
+            if tasks.iter().flatten().map(|(key, text)| key.len() + text.len() + 8).sum::<usize>() > TASK_SETTINGS {
+                return Err(Failure::fatal(format!("the settings of the tasks have more than {TASK_SETTINGS} bytes")));
+            }
+            Ok(tasks.into_iter().map(Settings::from_iter).collect())
+        })
+    }
+
+    fn run_task<'a>(&self, worker: &'a mut Worker, index: u32) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            let (instance, mut config, settings) = start_with_grants(worker).await?;
+            let Connector { name, spec, tasks, .. } = &*worker.connector;
+            config.extend(tasks.get(index as usize).into_iter().flat_map(|task| task.settings.clone()));
+            let count = u32::try_from(tasks.len()).unwrap_or(u32::MAX);
+            let setup = TaskSetup { connector: name.clone(), index, count, config };
+            let transforms = Transforms::new(&worker.io, &worker.plugins, name, spec, &settings);
+            let attempt = Attempt { instance, setup, settings: Arc::new(settings), transforms };
+            match spec.kind {
+                ConnectorKind::Source => source::run(worker, attempt).await,
+                ConnectorKind::Sink => sink::run(worker, attempt).await,
+            }
+        })
+    }
+}
+
+/// Starts an instance that is only asked about settings.
+async fn start_without_grants(
+    plugins: &Plugins,
+    plugin: PluginReference,
+    secrets: Vec<String>,
+) -> Result<(Described, ConnectorInstance), ConnectError> {
+    let refused = |reason: &dyn Display| ConnectError::Class(format!("{plugin}: {reason}"));
+    let compiled = plugins.compiled(plugin.hash).await.map_err(|error| refused(&error))?;
+    let kind = compiled.direction().map(kind).ok_or_else(|| refused(&"this plugin is neither a source nor a sink"))?;
+    let (name, subject) = (plugin.to_string().into(), connector_subject("").into());
+    let options = ConnectorOptions { plugin: name, subject, limits: LIMITS, grants: Grants::default(), secrets };
+    let mut instance = plugins.connect(plugin.hash, options).await.map_err(|error| refused(&error))?;
+    let fields = instance.fields().await.map_err(|error| refused(&error))?;
+    if fields.len() > MOST_FIELDS {
+        return Err(refused(&format!("it defines more than {MOST_FIELDS} settings")));
+    }
+    Ok((Described { plugin, kind, fields }, instance))
+}
+
+/// Starts an instance with the grants and secrets of the config. Also returns the settings for it and for the broker.
+async fn start_with_grants(
+    worker: &Worker,
+) -> Result<(ConnectorInstance, Vec<(String, String)>, ConnectorSettings), Failure> {
+    let spec = &worker.connector.spec;
+    let (Resolved { settings, mut secrets, grants, .. }, common) = worker.config().await?;
+    secrets.extend(spec.passwords.iter().filter_map(|key| settings.get(key)).cloned());
+    let (plugin, subject) = (spec.plugin.to_string().into(), connector_subject(&worker.connector.name).into());
+    let options = ConnectorOptions { plugin, subject, limits: common.limits, grants, secrets };
+    let mut instance = worker.plugins.connect(spec.plugin.hash, options).await?;
+    let config = for_plugin(&instance.fields().await?, &settings);
+    Ok((instance, config, common))
+}

@@ -1,0 +1,326 @@
+//! One run of a connector or of a task: its attempts, its reports to the controller, and its end.
+
+use crate::class::{self, ConnectorClass};
+use crate::ledger::Ledger;
+use crate::{Connectors, resolve};
+use millrace_client::{Backoff, Producer, Retry};
+use millrace_cluster::ProposeError;
+use millrace_config::connector::{ConnectorSettings, Resolved};
+use millrace_config::secrets::without;
+use millrace_metadata::{Command, Connector, ConnectorChange, RunId, RunState, TargetState};
+use millrace_metrics::{ConnectorMetrics, Metrics};
+use millrace_model::LogLimiter;
+use millrace_plugin_host::connector::Failure;
+use millrace_plugins::Plugins;
+use millrace_problems::{Code, Slot};
+use millrace_writers::TopicIo;
+use millrace_writers::logs::connector_subject;
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+
+/// The time that a task gets to store what it has when it must stop.
+const GRACE: Duration = Duration::from_secs(5);
+/// The first pause after a failure of a connector. It doubles with each one that follows.
+pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(100);
+/// The pauses grow to at least this, because each attempt adds to the metadata log.
+const LEAST_LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// The time before a report that has only another reason, for the same cause.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// The time after which a task that works begins with the first pause again.
+const STABLE: Duration = Duration::from_secs(3);
+
+/// How requests to the brokers are repeated before the task is opened again and reports the error. Errors are usual while
+/// a leader or a coordinator changes.
+const fn retry<E>() -> Retry<E> {
+    let (first_pause, longest_pause) = (Duration::from_millis(5), Duration::from_millis(250));
+    Retry { first_pause, longest_pause, ..Retry::within(Duration::from_secs(30)) }
+}
+
+/// Repeats a request to the brokers.
+pub(crate) async fn retried<T, E: Display, F: Future<Output = Result<T, E>>>(
+    request: impl Fn() -> F,
+) -> Result<T, Failure> {
+    retry().run(request).await.map_err(Failure::retriable)
+}
+
+/// The pauses of [`retried`], for attempts that change the state of their task.
+#[derive(Debug)]
+pub(crate) struct Retries(Backoff);
+
+impl Retries {
+    pub fn new() -> Self {
+        Self(retry::<()>().backoff())
+    }
+
+    /// Waits before the next attempt. Fails with the error if there have been enough.
+    pub async fn after(&mut self, error: impl Display) -> Result<(), Failure> {
+        if !self.0.has_time() {
+            return Err(Failure::retriable(error));
+        }
+        self.0.pause().await;
+        Ok(())
+    }
+}
+
+/// Returns the producer for a task of a connector, which fences the one before it.
+pub(crate) async fn producer(io: &TopicIo, name: &str, task: &str) -> Result<Producer, Failure> {
+    let id = format!("millrace-connect/{name}/{task}");
+    retried(|| Producer::transactional(&io.client, &id)).await
+}
+
+/// The name of the producer that changes the offsets of a stopped connector, in place of the number of a task.
+pub(crate) const OPERATOR: &str = "operator";
+
+/// Fences all producers that can change the offsets of a connector.
+pub(crate) async fn fence(io: &Arc<TopicIo>, connector: &Connector) -> Result<(), Failure> {
+    for task in (0..connector.last_tasks).map(|task| task.to_string()).chain([OPERATOR.to_owned()]) {
+        producer(io, &connector.name, &task).await?;
+    }
+    Ok(())
+}
+
+/// One run on this node.
+#[derive(Debug)]
+pub(crate) struct Worker {
+    pub io: Arc<TopicIo>,
+    pub plugins: Plugins,
+    pub node_metrics: Metrics,
+    /// The connector as it was when the run began.
+    pub connector: Arc<Connector>,
+    pub id: RunId,
+    pub metrics: ConnectorMetrics,
+    pub ledger: Ledger,
+    /// Limits the log lines about skipped records.
+    pub skipped: LogLimiter,
+    /// The problem of records that were deleted before a sink got them.
+    pub missed: Slot,
+    latest: watch::Receiver<Arc<Connector>>,
+    closing: watch::Receiver<bool>,
+    /// The last report, and its time.
+    reported: Option<(RunState, Option<String>, Instant)>,
+    /// When the first of the failures since the last success occurred.
+    failing: Option<Instant>,
+    /// The end of the last pause after a failure, and its length.
+    paused: Option<(Instant, Duration)>,
+}
+
+/// Returns the subject of a task in the list of problems.
+pub(crate) fn task_subject(connector: &Connector, id: RunId) -> String {
+    format!("connector {}, task {}", connector.name, id.task.unwrap_or(0))
+}
+
+fn is_replaced(connector: &Connector, id: RunId) -> bool {
+    !connector.runs().any(|(current, _)| current == id)
+}
+
+impl Worker {
+    pub fn new(connectors: &Connectors, id: RunId, latest: watch::Receiver<Arc<Connector>>) -> Self {
+        let (io, connector) = (Arc::clone(&connectors.io), Arc::clone(&latest.borrow()));
+        let (metrics, closing) = (
+            connectors.metrics.connector(&connector, connector_subject(&connector.name), id.task),
+            connectors.closing.subscribe(),
+        );
+        Self {
+            missed: io.cluster.problems().slot(Code::RecordsSkipped, task_subject(&connector, id)),
+            io,
+            plugins: connectors.plugins.clone(),
+            node_metrics: connectors.metrics.clone(),
+            connector,
+            id,
+            ledger: Ledger::new(metrics.balance.clone()),
+            metrics,
+            skipped: LogLimiter::default(),
+            latest,
+            closing,
+            reported: None,
+            failing: None,
+            paused: None,
+        }
+    }
+
+    /// Works until the run is replaced, and then reports its end.
+    pub async fn run(mut self) {
+        let stop = self.stop();
+        let deadline = async {
+            stop.await;
+            sleep(GRACE).await;
+        };
+        tokio::select! {
+            biased;
+            () = deadline => {}
+            () = Box::pin(self.work()) => {}
+        }
+        self.closing = watch::Sender::new(true).subscribe();
+        let id = self.id;
+        let is_replaced = self.latest.wait_for(|connector| is_replaced(connector, id)).await.is_ok();
+        if is_replaced {
+            drop(self.propose(ConnectorChange::Ended(id)).await);
+        }
+    }
+
+    /// Returns true if the run must end.
+    pub fn must_stop(&self) -> bool {
+        *self.closing.borrow() || is_replaced(&self.latest.borrow(), self.id)
+    }
+
+    /// Waits until the run must end.
+    pub fn stop(&self) -> impl Future<Output = ()> + use<> {
+        let (mut latest, mut closing, id) = (self.latest.clone(), self.closing.clone(), self.id);
+        async move {
+            tokio::select! {
+                biased;
+                _ = closing.wait_for(|closing| *closing) => {}
+                _ = latest.wait_for(|connector| is_replaced(connector, id)) => {}
+            }
+        }
+    }
+
+    /// Waits until a time, or until the run must end.
+    pub async fn pause_until(&self, time: Instant) {
+        tokio::select! {
+            biased;
+            () = self.stop() => {}
+            () = sleep_until(time) => {}
+        }
+    }
+
+    /// Proposes a change of the connector until the controller has decided. It must not matter whether it is applied twice.
+    pub async fn propose(&self, change: ConnectorChange) -> Result<(), Failure> {
+        let command = Command::Connector { name: self.connector.name.clone(), change };
+        loop {
+            match self.io.cluster.propose(command.clone()).await {
+                Ok(_) => return Ok(()),
+                Err(ProposeError::Refused(error)) => return Err(Failure::fatal(error)),
+                Err(error @ (ProposeError::TooLarge { .. } | ProposeError::MetadataFull { .. })) => {
+                    return Err(Failure::fatal(error));
+                }
+                Err(_) => sleep(FIRST_PAUSE).await,
+            }
+        }
+    }
+
+    fn is_news(&self, state: RunState, trace: Option<&String>) -> bool {
+        self.reported.as_ref().is_none_or(|(before, reason, time)| {
+            *before != state
+                || reason.is_some() != trace.is_some()
+                || reason.as_ref() != trace && time.elapsed() > REPORT_INTERVAL
+        })
+    }
+
+    /// Makes a state visible to operators.
+    pub async fn report(&mut self, state: RunState, trace: Option<String>) {
+        if self.is_news(state, trace.as_ref()) && !self.must_stop() {
+            if let Some(reason) = trace.as_ref().filter(|_| state == RunState::Running) {
+                tracing::warn!(connector = self.connector.name, task = self.id.task, reason, "a connector is held up");
+            }
+            // A run that was replaced learns that from the metadata.
+            drop(self.propose(ConnectorChange::Report(self.id, state, trace.clone())).await);
+            self.reported = Some((state, trace, Instant::now()));
+        }
+    }
+
+    /// Reports that the task is open. After a failure, that alone does not show that it works.
+    pub async fn opened(&mut self) {
+        if self.failing.is_none() {
+            self.advanced().await;
+        }
+    }
+
+    /// Reports that the task works.
+    pub async fn advanced(&mut self) {
+        self.failing = None;
+        self.report(RunState::Running, None).await;
+    }
+
+    /// Returns a producer that has fenced all earlier ones of this task, if this run is still the current one afterwards.
+    pub async fn claim(&self) -> Result<Producer, Failure> {
+        let producer = producer(&self.io, &self.connector.name, &self.id.task.unwrap_or(0).to_string()).await?;
+        self.propose(ConnectorChange::Confirm(self.id)).await?;
+        Ok(producer)
+    }
+
+    async fn work(&mut self) {
+        let (id, stop) = (self.id, self.stop());
+        tokio::select! {
+            biased;
+            () = stop => return,
+            _ = self.latest.wait_for(|connector| !connector.must_wait(id)) => {}
+        }
+        if self.connector.target == TargetState::Paused {
+            // A predecessor on a node that is cut off must pause, too. If this fails, so do its transactions.
+            if id.task.is_some() {
+                drop(self.claim().await);
+            }
+            return self.report(RunState::Paused, None).await;
+        }
+        let (settings, _) = ConnectorSettings::read(self.connector.spec.kind, &self.connector.spec.settings);
+        let class = class::of(&self.connector.spec.plugin);
+        while !self.must_stop() {
+            let outcome = match self.id.task {
+                None => self.divide(class).await.map(|()| true),
+                // A task returns without a failure if it must stop, or if it must be opened again.
+                Some(task) => class.run_task(self, task).await.map(|()| false),
+            };
+            match outcome {
+                Ok(true) => return,
+                Ok(false) => {}
+                Err(failure) if self.recovers(failure.clone(), &settings).await => {}
+                Err(_) => return,
+            }
+        }
+    }
+
+    /// Reports a failure. Returns true after a pause if there is to be another attempt.
+    async fn recovers(&mut self, Failure { reason, retriable }: Failure, settings: &ConnectorSettings) -> bool {
+        if self.must_stop() {
+            return false;
+        }
+        self.metrics.failures.inc();
+        let since = *self.failing.get_or_insert_with(Instant::now);
+        // A task that fails again and again between short successes also gets longer pauses.
+        let recent = self.paused.filter(|(ended, _)| since.saturating_duration_since(*ended) < STABLE);
+        let pause =
+            recent.map_or(FIRST_PAUSE, |(_, last)| (2 * last).min(settings.longest_pause.max(LEAST_LONGEST_PAUSE)));
+        let again = retriable && settings.retry_timeout.is_none_or(|timeout| since.elapsed() < timeout);
+        let state = if again { RunState::Restarting } else { RunState::Failed };
+        if self.is_news(state, Some(&reason)) {
+            let (connector, task) = (&self.connector.name, self.id.task);
+            tracing::warn!(connector, task, reason, ?state, "a connector has failed");
+        }
+        self.report(state, Some(reason)).await;
+        self.paused = Some((Instant::now() + pause, pause));
+        if again {
+            self.pause_until(Instant::now() + pause).await;
+        }
+        again
+    }
+
+    /// Returns the config with its grants and secrets, and the settings that the broker uses.
+    pub async fn config(&self) -> Result<(Resolved, ConnectorSettings), Failure> {
+        let spec = &self.connector.spec;
+        let resolved = resolve(&self.io, &self.plugins, &spec.settings).await?;
+        let (common, invalid) = ConnectorSettings::read(spec.kind, &resolved.settings);
+        match resolved.problems.iter().chain(&invalid).next() {
+            Some(it) => Err(Failure::retriable(without(&resolved.secrets, &format!("{}: {}", it.field, it.reason)))),
+            None => Ok((resolved, common)),
+        }
+    }
+
+    /// Gives the connector the tasks that its plugin asks for, or none if it is stopped.
+    async fn divide(&mut self, class: &dyn ConnectorClass) -> Result<(), Failure> {
+        let is_stopped = self.connector.target == TargetState::Stopped;
+        let wanted = if is_stopped { Vec::new() } else { class.divide(self).await? };
+        let present = Arc::clone(&self.latest.borrow());
+        if is_stopped || !present.tasks.iter().map(|task| &task.settings).eq(&wanted) {
+            self.propose(ConnectorChange::SetTasks(self.id.epoch, Vec::new())).await?;
+            drop(self.latest.wait_for(|connector| connector.tasks.is_empty() && connector.ending.is_empty()).await);
+            fence(&self.io, &present).await?;
+            self.propose(ConnectorChange::SetTasks(self.id.epoch, wanted)).await?;
+        }
+        self.report(if is_stopped { RunState::Stopped } else { RunState::Running }, None).await;
+        Ok(())
+    }
+}

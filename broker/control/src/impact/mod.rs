@@ -1,0 +1,171 @@
+//! Counts the records that a change would repeat or skip, before it is made. It compares the metadata before and after the change with the
+//! positions of plugins and sinks, and changes nothing.
+
+mod connectors;
+mod plugins;
+
+use crate::Services;
+use millrace_api::Impact;
+use millrace_client::{GroupOffset, OffsetSpec, PendingOffsets};
+use millrace_connect::{Connectors, MirrorError};
+use millrace_metadata::{CONSUMER_OFFSETS, Image, StartAt, Topic};
+use millrace_model::{Offset, PartitionId};
+use millrace_writers::{TopicError, TopicIo, inbox};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+use thiserror::Error;
+use tokio::time::{Instant, timeout_at};
+
+/// The time for which records are read and counted. After it, offsets count in their place.
+const READING: Duration = Duration::from_secs(2);
+/// The time after which a change does without the numbers.
+const LIMIT: Duration = Duration::from_secs(5);
+
+/// A number of committed records.
+#[derive(Clone, Copy, Debug, Default)]
+struct Count {
+    records: u64,
+    is_bound: bool,
+}
+
+impl std::ops::Add for Count {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self { records: self.records + other.records, is_bound: self.is_bound || other.is_bound }
+    }
+}
+
+/// The reason why records cannot be counted now.
+#[derive(Debug, Error)]
+enum CountError {
+    #[error(transparent)]
+    Topic(#[from] TopicError),
+    #[error(transparent)]
+    Mirror(#[from] MirrorError),
+    #[error("a broker does not answer")]
+    TimedOut,
+}
+
+/// The repeated and the skipped records.
+type Counts = Result<[Count; 2], CountError>;
+/// An offset for some partitions of a topic.
+type Offsets = BTreeMap<PartitionId, Offset>;
+
+/// Counts for one change.
+pub(crate) struct Counter<'a> {
+    io: &'a TopicIo,
+    connectors: &'a Connectors,
+    /// The metadata in force.
+    image: &'a Image,
+    began: Instant,
+}
+
+impl<'a> Counter<'a> {
+    pub fn new(services: &'a Services, image: &'a Image) -> Self {
+        Self { io: &services.io, connectors: &services.connectors, image, began: Instant::now() }
+    }
+
+    /// Returns the impacts of a change of the metadata on plugins at the stage follow and on connectors.
+    pub async fn impacts(&self, after: &Image) -> Vec<Impact> {
+        let mut impacts = self.of_plugins(after).await;
+        impacts.extend(self.of_connectors(after).await);
+        impacts.extend(self.of_promotions(after).await);
+        impacts
+    }
+
+    /// Waits for the numbers of an impact. If a leader or a coordinator does not answer, the impact says so.
+    async fn impact(&self, subject: String, reason: String, counts: impl Future<Output = Counts>) -> Impact {
+        let counts = timeout_at(self.began + LIMIT, counts).await;
+        match counts.unwrap_or(Err(CountError::TimedOut)) {
+            Ok([repeated, skipped]) => {
+                let exact = !(repeated + skipped).is_bound;
+                Impact { subject, repeated: Some(repeated.records), skipped: Some(skipped.records), exact, reason }
+            }
+            Err(error) => {
+                let reason = format!("{reason} (they cannot be counted now: {error})");
+                Impact { subject, repeated: None, skipped: None, exact: false, reason }
+            }
+        }
+    }
+
+    /// Returns the offsets that a group has committed in a topic.
+    async fn saved(&self, group: &str, topic: &str) -> Result<Vec<GroupOffset>, TopicError> {
+        // The request would create this topic.
+        if self.image.topic(CONSUMER_OFFSETS).is_none() {
+            return Ok(Vec::new());
+        }
+        let mut saved = self.io.client.group_offsets(group, None, PendingOffsets::Ignore).await?;
+        saved.retain(|it| *it.topic == *topic);
+        Ok(saved)
+    }
+
+    /// Returns the offsets at which a reader of a topic or a view would begin.
+    async fn starts(&self, topic: &Topic, from: StartAt) -> Result<Offsets, TopicError> {
+        let starts = self.io.starts(self.image.source(topic), from).await?;
+        Ok((0..).map(PartitionId::new).zip(starts).collect())
+    }
+
+    /// Returns the offsets at which a group continues, or begins at `from`.
+    async fn positions(&self, topic: &Topic, group: &str, from: StartAt) -> Result<Offsets, TopicError> {
+        let mut positions = self.starts(topic, from).await?;
+        positions.extend(offsets(&self.saved(group, &topic.name).await?));
+        Ok(positions)
+    }
+
+    /// Counts the committed records from some offsets to others. A partition without both does not count.
+    async fn between(&self, topic: &Topic, from: &Offsets, to: &Offsets) -> Result<Count, TopicError> {
+        let ranges = from.iter().filter_map(|(partition, from)| Some((*partition, *from..*to.get(partition)?)));
+        let ranges: BTreeMap<_, Range<Offset>> = ranges.filter(|(_, range)| !range.is_empty()).collect();
+        let (source, partitions) = (self.image.source(topic), Vec::from_iter(ranges.keys().copied()));
+        let starts = self.io.client.offsets(source, &partitions, OffsetSpec::LogStart).await?;
+        let ends = self.io.client.offsets(source, &partitions, OffsetSpec::LastStable).await?;
+        // The plugins of a view may drop records.
+        let mut count = Count { records: 0, is_bound: topic.view_of.is_some() && !ranges.is_empty() };
+        for (((partition, range), start), end) in ranges.into_iter().zip(starts.into_values()).zip(ends.into_values()) {
+            let mut rest = range.start.max(start)..range.end.min(end);
+            while !rest.is_empty() && self.began.elapsed() < READING {
+                let Ok(chunk) = self.io.read(source, partition, rest.clone()).await else { break };
+                (rest.start, count.records) = (chunk.next, count.records + chunk.offsets.len() as u64);
+            }
+            count =
+                count + Count { records: rest.end.since(rest.start).max(0).unsigned_abs(), is_bound: !rest.is_empty() };
+        }
+        Ok(count)
+    }
+
+    /// Counts the records from these positions to the end of a topic.
+    async fn after(&self, topic: &Topic, positions: &Offsets) -> Result<Count, TopicError> {
+        self.between(topic, positions, &self.starts(topic, StartAt::Now).await?).await
+    }
+
+    /// Counts all records of a topic.
+    async fn stored(&self, topic: &Topic) -> Result<Count, TopicError> {
+        self.after(topic, &self.starts(topic, StartAt::Beginning).await?).await
+    }
+
+    /// Counts the records after these positions, and those in the reader's inbox.
+    async fn unread(&self, topic: &Topic, group: &str, positions: &Offsets) -> Result<Count, TopicError> {
+        Ok(self.after(topic, positions).await? + self.unread_in_inbox(topic, group).await?)
+    }
+
+    async fn unread_in_inbox(&self, topic: &Topic, group: &str) -> Result<Count, TopicError> {
+        let Some(inbox) = self.image.topic(&inbox::name(&topic.name, group)) else { return Ok(Count::default()) };
+        self.after(inbox, &self.positions(inbox, group, StartAt::Beginning).await?).await
+    }
+
+    /// Returns an impact if a reader of a topic remains, and its inbox does not.
+    async fn of_inbox(&self, subject: String, (topic, group): (&Topic, &str), after: &Image) -> Option<Impact> {
+        let name = inbox::name(&topic.name, group);
+        if self.image.topic(&name).is_none() || after.topic(&name).is_some() {
+            return None;
+        }
+        let counts = async { Ok([Count::default(), self.unread_in_inbox(topic, group).await?]) };
+        Some(self.impact(subject, "its inbox with redriven records is deleted".to_owned(), counts).await)
+    }
+}
+
+fn offsets(saved: &[GroupOffset]) -> Offsets {
+    saved.iter().map(|it| (PartitionId::new(it.partition), Offset::new(it.offset))).collect()
+}

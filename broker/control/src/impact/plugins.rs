@@ -1,0 +1,240 @@
+//! The records that plugins at the stage follow repeat or skip when they are added, removed, renamed, moved, reset or given other outputs.
+
+use super::{Count, Counter, Counts, Offsets, offsets};
+use crate::redrive::retried;
+use millrace_api::Impact;
+use millrace_follow::VersionHistory;
+use millrace_metadata::{Attachment, Command, Follow, FollowAction, Image, MetadataVersion, StartAt, Topic};
+use millrace_model::{Offset, PartitionId};
+use millrace_writers::TopicError;
+
+/// A plugin at the stage follow, with its topic.
+#[derive(Clone, Copy)]
+struct Attached<'a> {
+    topic: &'a Topic,
+    attachment: &'a Attachment,
+    follow: &'a Follow,
+}
+
+impl<'a> Attached<'a> {
+    fn of(topic: &'a Topic, attachments: &'a [Attachment]) -> impl Iterator<Item = Self> {
+        attachments
+            .iter()
+            .filter_map(move |attachment| Some(Self { topic, attachment, follow: attachment.follow.as_ref()? }))
+    }
+
+    fn all(image: &'a Image) -> Vec<Self> {
+        image.topics().flat_map(|topic| Self::of(topic, &topic.attachments)).collect()
+    }
+
+    /// Returns the plugin with its topic and its name in another image.
+    fn within(self, image: &Image) -> Option<Attached<'_>> {
+        let topic = image.topic_by_id(self.topic.id)?;
+        Attached::of(topic, &topic.attachments).find(|it| it.follow.name == self.follow.name)
+    }
+
+    fn since(self) -> Option<u64> {
+        self.topic.followed_since.get(&self.follow.name).copied()
+    }
+
+    fn start(self) -> StartAt {
+        self.topic.control(&self.follow.name).reset.map_or(self.follow.from, |(start, _)| start)
+    }
+
+    fn group(self) -> String {
+        self.follow.group(&self.topic.name)
+    }
+
+    fn shares_output(self, other: Attached<'_>) -> bool {
+        self.attachment.outputs.iter().any(|output| other.attachment.outputs.contains(output))
+    }
+
+    fn subject(self) -> String {
+        format!("the plugin {} of {}", self.follow.name, self.topic.name)
+    }
+}
+
+/// The offsets that a plugin has processed since it last began anew.
+#[derive(Debug, Default)]
+struct Progress {
+    since: Option<u64>,
+    first: Offsets,
+    next: Offsets,
+}
+
+impl Counter<'_> {
+    pub(super) async fn of_plugins(&self, after: &Image) -> Vec<Impact> {
+        let mut removed = Attached::all(self.image);
+        removed.retain(|old| old.within(after).is_none());
+        let (mut impacts, mut replaced) = (Vec::new(), Vec::new());
+        for new in Attached::all(after) {
+            let old = new.within(self.image);
+            let is_replaced = |old: &&Attached<'_>| old.shares_output(new);
+            let here = removed.iter().filter(is_replaced).find(|old| old.topic.id == new.topic.id).copied();
+            let elsewhere = removed.iter().find(is_replaced).copied();
+            impacts.extend(match (old, here, elsewhere) {
+                (Some(old), ..) if old.since() != new.since() => Some(self.reset(old, new).await),
+                (Some(old), ..) => self.changed(old, new).await,
+                (None, Some(old), _) => {
+                    replaced.push(old.group());
+                    Some(self.renamed(old, new).await)
+                }
+                (None, None, Some(old)) => Some(self.moved(old, new).await),
+                (None, None, None) => self.added(new).await,
+            });
+            impacts.extend(self.of_inbox(new.subject(), (new.topic, &new.group()), after).await);
+            if new.follow.deletes_processed && old.is_none_or(|old| !old.follow.deletes_processed) {
+                impacts.extend(self.no_longer_kept(new.topic).await);
+            }
+        }
+        for old in removed.into_iter().filter(|old| !replaced.contains(&old.group())) {
+            let counts = async {
+                let mut positions = self.starts(old.topic, StartAt::Beginning).await?;
+                positions.extend(self.progress(old).await?.next);
+                Ok([Count::default(), self.unread(old.topic, &old.group(), &positions).await?])
+            };
+            impacts.push(
+                self.impact(old.subject(), "it is removed, and processes no more records".to_owned(), counts).await,
+            );
+        }
+        impacts
+    }
+
+    async fn progress(&self, plugin: Attached<'_>) -> Result<Progress, TopicError> {
+        let mut saved = self.saved(&plugin.group(), &plugin.topic.name).await?;
+        let since = saved.iter().filter_map(|it| VersionHistory::parse(&it.metadata).0).max();
+        saved.retain(|it| VersionHistory::parse(&it.metadata).0 == since);
+        let first = |metadata: &str| VersionHistory::parse(metadata).1.first().unwrap_or(Offset::ZERO);
+        let first = saved.iter().map(|it| (PartitionId::new(it.partition), first(&it.metadata))).collect();
+        Ok(Progress { since, first, next: offsets(&saved) })
+    }
+
+    /// Compares the start of a plugin with what its predecessor on the same topic has processed.
+    async fn taken_over(&self, old: Attached<'_>, new: Attached<'_>) -> Counts {
+        let topic = self.image.topic_by_id(new.topic.id).map_or(new.topic, |topic| &**topic);
+        let (mut starts, own) = (self.starts(topic, new.start()).await?, self.progress(new).await?);
+        if own.since == new.since() {
+            starts.extend(own.next);
+        }
+        let Progress { first, next, .. } = self.progress(old).await?;
+        let again =
+            starts.iter().map(|(at, start)| (*at, first.get(at).map_or(*start, |first| *first.max(start)))).collect();
+        let mut positions = self.starts(topic, StartAt::Beginning).await?;
+        positions.extend(&next);
+        Ok([self.between(topic, &again, &next).await?, self.between(topic, &positions, &starts).await?])
+    }
+
+    async fn reset(&self, old: Attached<'_>, new: Attached<'_>) -> Impact {
+        let state = if new.follow.state_bytes.is_some() { " without its state" } else { "" };
+        let reason = format!("it begins anew{state}, and {} keeps its records", new.attachment.outputs.join(", "));
+        self.impact(new.subject(), reason, self.taken_over(old, new)).await
+    }
+
+    async fn renamed(&self, old: Attached<'_>, new: Attached<'_>) -> Impact {
+        let name = &old.follow.name;
+        let reason = format!(
+            "it replaces {name}, but does not have its position; with name = \"{name}\" it would continue there"
+        );
+        let counts = async {
+            let [repeated, skipped] = self.taken_over(old, new).await?;
+            Ok([repeated, skipped + self.unread_in_inbox(old.topic, &old.group()).await?])
+        };
+        self.impact(new.subject(), reason, counts).await
+    }
+
+    async fn moved(&self, old: Attached<'_>, new: Attached<'_>) -> Impact {
+        let counts = async {
+            let Progress { first, next, .. } = self.progress(old).await?;
+            let (mut stored, mut skipped) = (self.between(old.topic, &first, &next).await?, Count::default());
+            if let Some(topic) = self.image.topic_by_id(new.topic.id) {
+                let starts = self.starts(topic, new.start()).await?;
+                skipped = self.between(topic, &self.starts(topic, StartAt::Beginning).await?, &starts).await?;
+            }
+            stored = if new.start() == StartAt::Now { Count::default() } else { Count { is_bound: true, ..stored } };
+            Ok([stored, skipped])
+        };
+        let (before, from, to) = (old.subject(), &old.topic.name, &new.topic.name);
+        let reason = format!(
+            "it begins anew with an output of {before}, which gets a record of {from} again if {to} has it, too"
+        );
+        self.impact(new.subject(), reason, counts).await
+    }
+
+    /// A plugin that was attached before, perhaps under another name, has left its position behind.
+    async fn added(&self, new: Attached<'_>) -> Option<Impact> {
+        let topic = self.image.topic_by_id(new.topic.id)?;
+        let earlier = Attached::of(topic, &topic.previous_attachments)
+            .find(|old| old.within(self.image).is_none() && old.shares_output(new));
+        let own = tokio::time::timeout(super::READING, self.progress(new))
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .unwrap_or_default();
+        let reason = match earlier {
+            _ if own.since == new.since() => "it continues at the position that it had when it was removed".to_owned(),
+            Some(old) => format!(
+                "it begins anew; `millrace plugin rollback {}` would let {} continue at its position",
+                topic.name, old.follow.name
+            ),
+            None if own.since.is_some() => "it was attached before, and begins anew; `from` chooses where".to_owned(),
+            None => format!("it begins at {}, as `from` says", new.start()),
+        };
+        let old = earlier.filter(|_| own.since != new.since()).unwrap_or(new);
+        let impact = self.impact(new.subject(), reason, self.taken_over(old, new)).await;
+        (earlier.is_some() || own.since.is_some() || !impact.is_nothing()).then_some(impact)
+    }
+
+    /// A plugin that keeps its name keeps its position.
+    async fn changed(&self, old: Attached<'_>, new: Attached<'_>) -> Option<Impact> {
+        let mut added = new.attachment.outputs.clone();
+        added.retain(|output| !old.attachment.outputs.contains(output));
+        if added.is_empty() {
+            let is_changed =
+                old.follow.from != new.follow.from || old.attachment.outputs.len() != new.attachment.outputs.len();
+            let impact =
+                self.impact(new.subject(), "it continues at its position".to_owned(), async { Ok(Default::default()) });
+            return if is_changed { Some(impact.await) } else { None };
+        }
+        let counts = async {
+            let Progress { first, next, .. } = self.progress(old).await?;
+            Ok([Count::default(), self.between(old.topic, &first, &next).await?])
+        };
+        let reason = format!(
+            "it continues at its position, so {} gets no results of the records before it; `millrace plugin reset` would process them again",
+            added.join(", ")
+        );
+        Some(self.impact(new.subject(), reason, counts).await)
+    }
+
+    async fn no_longer_kept(&self, planned: &Topic) -> Option<Impact> {
+        let topic = self.image.topic_by_id(planned.id)?;
+        let counts = async { Ok([Count::default(), Count { is_bound: true, ..self.stored(topic).await? }]) };
+        let reason = "with keep = false, records are deleted when the plugins have processed them".to_owned();
+        Some(self.impact(format!("each consumer of {}", topic.name), reason, counts).await)
+            .filter(|it| !it.is_nothing())
+    }
+
+    /// Returns the commands that let the plugins which a rollback adds to a topic continue at the positions that they had. They follow the
+    /// command that attaches them.
+    pub async fn continuations(&self, topic: &Topic) -> Result<Vec<Command>, TopicError> {
+        let (image, mut commands) = (self.image, Vec::new());
+        let mut returning: Vec<_> = Attached::of(topic, &topic.previous_attachments).collect();
+        returning.retain(|old| old.within(image).is_none() && image.version() >= MetadataVersion::V9);
+        for old in returning {
+            let has_state =
+                old.follow.state_bytes.is_none() || image.topic(&old.follow.changelog(&topic.name)).is_some();
+            // Its successor has processed the records after its position.
+            let is_behind = old.follow.from == StartAt::Now
+                && Attached::of(topic, &topic.attachments).any(|it| it.shares_output(old));
+            let progress = retried(|| self.progress(old)).await?;
+            if let Some(since) = progress.since.filter(|_| has_state && !is_behind) {
+                commands.push(Command::ControlFollower {
+                    topic: topic.id,
+                    name: old.follow.name.clone(),
+                    action: FollowAction::Continue(since),
+                });
+            }
+        }
+        Ok(commands)
+    }
+}

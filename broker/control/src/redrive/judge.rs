@@ -1,0 +1,443 @@
+//! Decides where one letter goes, or why it goes nowhere.
+
+use super::batches::{self, Fate};
+use super::unmarked::IncompleteBatches;
+use super::{RedriveError, retried};
+use millrace_api::{RedriveReport, RedriveRequest};
+use millrace_client::{GroupOffset, OffsetSpec, PendingOffsets};
+use millrace_connect::{SinkProgress, is_sink_of};
+use millrace_follow::VersionHistory;
+use millrace_metadata::{
+    Attachment, ConnectorKind, Follow, Image, TargetState, Topic, is_internal_topic, is_plugin_topic,
+};
+use millrace_model::batch::crc;
+use millrace_model::{Offset, TopicPartition};
+use millrace_writers::letter::{Letter, OwnedRecord, Sender};
+use millrace_writers::marks::{AttachmentMark, BatchMark};
+use millrace_writers::{TopicIo, inbox};
+use std::borrow::Cow;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The age of a letter after which its batch is not appended any more. The other letters of the batch may have to be written before.
+const APPEND_MS: i64 = 30_000;
+/// How long a survey waits until sinks have saved their positions, and the pause between two requests.
+const SINK_WAIT: (Duration, Duration) = (Duration::from_secs(3), Duration::from_millis(100));
+
+const READ_AGAIN: &str = "its reader has begun anew, and reads the record from the topic";
+
+/// The recipient of a record.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Target {
+    /// The topic that the letter names.
+    pub topic: String,
+    pub reader: Reader,
+}
+
+/// Who gets a record of a topic.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Reader {
+    /// Everybody, for the first time.
+    All,
+    /// Everybody, who has got some parts of it already.
+    AllInPart,
+    /// Everybody, a second time.
+    AllAgain,
+    /// Everybody, after the transforms of this source.
+    Source(String),
+    /// A plugin at the stage follow, with the index of the command that added or reset it.
+    Plugin {
+        name: String,
+        group: String,
+        since: u64,
+    },
+    Sink {
+        name: String,
+        group: String,
+    },
+}
+
+impl Target {
+    /// Returns the name of its inbox, if the record is not appended to the topic.
+    pub fn inbox(&self) -> Option<String> {
+        let (Reader::Plugin { group, .. } | Reader::Sink { group, .. }) = &self.reader else { return None };
+        Some(inbox::name(&self.topic, group))
+    }
+
+    /// Returns what an operator should know before it gets records.
+    pub fn note(&self, image: &Image) -> Option<String> {
+        let is_held = match &self.reader {
+            Reader::Plugin { name, .. } => image.topic(&self.topic)?.control(name).paused,
+            Reader::Sink { name, .. } => image.connector(name)?.target != TargetState::Running,
+            _ => false,
+        };
+        let topic = image.topic(&self.topic)?;
+        let keeps_last = image.source(topic).has_policy("compact") == Some(true)
+            || match &self.reader {
+                Reader::Plugin { name, .. } => topic.followers().any(|(_, it)| it.name == *name && it.retracts),
+                reader => matches!(reader, Reader::Sink { .. }),
+            };
+        let order =
+            "after later ones, so in a target with one value for each key they replace newer values and deletions";
+        match (is_held, keeps_last) {
+            (true, true) => Some(format!("{self} gets its records when it is resumed, and {order}")),
+            (true, false) => Some(format!("{self} gets its records when it is resumed")),
+            (false, _) => keeps_last.then(|| format!("{self} gets its records {order}")),
+        }
+    }
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let topic = &self.topic;
+        match &self.reader {
+            Reader::All => write!(f, "the topic {topic}, which has not stored them"),
+            Reader::AllInPart => {
+                write!(f, "the topic {topic}, which has stored some parts of each, and gets those a second time")
+            }
+            Reader::AllAgain => write!(f, "the topic {topic}, whose plugins and consumers all get them a second time"),
+            Reader::Source(name) => write!(f, "the topic {topic}, through the transforms of the source {name}"),
+            Reader::Plugin { name, .. } => write!(f, "the plugin {name} of {topic}"),
+            Reader::Sink { name, .. } => write!(f, "the sink {name} of {topic}"),
+        }
+    }
+}
+
+/// Why a letter cannot be sent now.
+#[derive(Clone, Debug)]
+pub(super) struct Obstacle {
+    pub reason: String,
+    /// What a person can do. Without it, the cause ends by itself.
+    pub next: Option<&'static str>,
+}
+
+/// What happens to a letter.
+#[derive(Clone, Debug)]
+pub(super) enum Verdict {
+    /// It is sent. If its record can have several letters, these have the same numbers.
+    Send(Arc<Target>, Option<[i64; 4]>),
+    /// It is passed over for this reason.
+    LeaveOut(Cow<'static, str>),
+    Stop(Obstacle),
+}
+
+impl Verdict {
+    /// Adds a letter with this verdict to a report.
+    pub fn count(&self, report: &mut RedriveReport) {
+        match self {
+            Self::Send(target, _) => {
+                report.records += 1;
+                report.repeated += u64::from(matches!(target.reader, Reader::AllInPart | Reader::AllAgain));
+                *report.to.entry(target.to_string()).or_default() += 1;
+            }
+            Self::LeaveOut(reason) => *report.left_out.entry(reason.to_string()).or_default() += 1,
+            Self::Stop(_) => {}
+        }
+    }
+
+    fn blocked(reason: impl Into<String>, next: &'static str) -> Self {
+        Self::Stop(Obstacle { reason: reason.into(), next: Some(next) })
+    }
+
+    fn waits(reason: String) -> Self {
+        Self::Stop(Obstacle { reason, next: None })
+    }
+}
+
+/// Judges the letters of one topic. It keeps what it has read, so it serves one survey.
+pub(super) struct Judge<'a> {
+    pub io: &'a TopicIo,
+    image: Arc<Image>,
+    /// The name of the dead-letter topic.
+    letters: &'a str,
+    request: &'a RedriveRequest,
+    sink_deadline: Option<Instant>,
+    targets: BTreeSet<Arc<Target>>,
+    /// The positions of readers by their groups.
+    positions: BTreeMap<(String, TopicPartition), Option<GroupOffset>>,
+    /// The last batch that was looked for in each partition.
+    fates: BTreeMap<TopicPartition, (BatchMark, Arc<Fate>)>,
+    incomplete: BTreeMap<TopicPartition, IncompleteBatches>,
+    /// What an operator should know about the letters that are sent.
+    pub notes: BTreeSet<String>,
+}
+
+impl<'a> Judge<'a> {
+    pub fn new(io: &'a TopicIo, letters: &'a str, request: &'a RedriveRequest) -> Self {
+        Self {
+            io,
+            image: io.cluster.image(),
+            letters,
+            request,
+            sink_deadline: None,
+            targets: BTreeSet::new(),
+            positions: BTreeMap::new(),
+            fates: BTreeMap::new(),
+            incomplete: BTreeMap::new(),
+            notes: BTreeSet::new(),
+        }
+    }
+
+    /// Returns the verdict on a letter. `None` stands for a record that is no letter.
+    pub async fn verdict(&mut self, letter: Option<Letter>) -> Result<Verdict, RedriveError> {
+        let Some(letter) = letter else {
+            let reason = "it is not a dead letter: no headers name its topic, partition and offset";
+            return Ok(Verdict::blocked(reason, "check that this is the dead-letter topic"));
+        };
+        let (image, name, partition) = (Arc::clone(&self.image), &letter.topic, letter.partition);
+        let topic = image.topic(name).filter(|_| !is_internal_topic(name) && !is_plugin_topic(name));
+        let Some(topic) = topic.filter(|topic| image.source(topic).partition(partition).is_some()) else {
+            let reason = format!("its record is for partition {partition} of {name:.250}, which does not exist");
+            return Ok(Verdict::blocked(reason, "create the topic"));
+        };
+        let verdict = match &letter.sender {
+            Sender::Produce(mark) => self.of_producer(&letter, topic, *mark).await?,
+            Sender::Follow { mark, plugin, component } => {
+                self.of_plugin(&letter, topic, mark.as_ref(), [plugin, component]).await?
+            }
+            Sender::Sink(connector) => self.of_sink(&letter, topic, connector).await?,
+            Sender::Source { connector, is_unread } => self.of_source(&letter, connector, *is_unread),
+        };
+        let Verdict::Send(target, _) = &verdict else { return Ok(verdict) };
+        if target.inbox().is_none() && (topic.view_of.is_some() || topic.is_mirror()) {
+            let reason = format!("{name} is a view or a mirror topic, to which nothing can be written");
+            return Ok(Verdict::blocked(reason, "make it a topic that accepts records"));
+        }
+        if !letter.is_whole && original(self.io, topic, &letter).await?.is_none() {
+            let reason = format!("the letter does not have the whole record, and {name} cannot supply it");
+            return Ok(Verdict::blocked(reason, "send the record again from where it came"));
+        }
+        Ok(verdict)
+    }
+
+    fn send(&mut self, letter: &Letter, reader: Reader, identity: Option<[i64; 4]>) -> Verdict {
+        let target = Target { topic: letter.topic.clone(), reader };
+        let target = self.targets.get(&target).cloned().unwrap_or_else(|| Arc::new(target));
+        self.targets.insert(Arc::clone(&target));
+        Verdict::Send(target, identity)
+    }
+
+    async fn of_producer(
+        &mut self,
+        letter: &Letter,
+        topic: &Topic,
+        mark: Option<BatchMark>,
+    ) -> Result<Verdict, RedriveError> {
+        let (name, partition) = (&topic.name, i64::from(letter.partition.get()));
+        let index = mark.map(|mark| mark.index);
+        let reader = if mark.is_some_and(|mark| mark.is_partly_kept) { Reader::AllInPart } else { Reader::All };
+        Ok(match &*self.fate(letter, topic, mark).await? {
+            Fate::Committed(_, stored)
+                if reader == Reader::All && index.is_some_and(|index| stored.contains(&index)) =>
+            {
+                Verdict::LeaveOut("another attempt of its producer has stored the record".into())
+            }
+            Fate::Committed(offset, _) => {
+                self.send(letter, reader, index.map(|index| [partition, -1, offset.get(), index.into()]))
+            }
+            Fate::Aborted => Verdict::LeaveOut("its transaction was aborted".into()),
+            Fate::Undecided => {
+                Verdict::waits(format!("a transaction in {name} is open, or its batch is not replicated yet"))
+            }
+            Fate::Awaited if self.io.clock.now().since(letter.written) < APPEND_MS => {
+                Verdict::waits(format!("its batch is not in {name}, but may be appended within {} s", APPEND_MS / 1000))
+            }
+            Fate::Awaited | Fate::NotStored => {
+                Verdict::LeaveOut("its batch was not stored, so its producer got no acknowledgement for it".into())
+            }
+            Fate::Unknown if self.request.unverified || mark.is_some_and(|mark| !mark.is_transactional) => {
+                self.send(letter, reader, mark.and_then(|mark| mark.identity(partition)))
+            }
+            Fate::Unknown => Verdict::blocked(
+                format!("the log of {name} does not show whether the record is of a transaction that was aborted"),
+                "add --unverified if its producer uses no transactions or has committed this one",
+            ),
+        })
+    }
+
+    async fn fate(
+        &mut self,
+        letter: &Letter,
+        topic: &Topic,
+        mark: Option<BatchMark>,
+    ) -> Result<Arc<Fate>, RedriveError> {
+        let at = topic.at(letter.partition);
+        if topic.view_of.is_some() {
+            return Ok(Arc::new(Fate::Unknown));
+        }
+        let Some(mark) = mark.map(|mark| mark.at(0, false)) else {
+            let batches = match self.incomplete.entry(at) {
+                Entry::Occupied(entry) => entry.into_mut(),
+                Entry::Vacant(entry) => entry.insert(IncompleteBatches::read(self.io, topic, at.partition).await?),
+            };
+            return Ok(Arc::new(batches.fate(letter)));
+        };
+        if let Some((_, fate)) = self.fates.get(&at).filter(|(known, _)| *known == mark) {
+            return Ok(Arc::clone(fate));
+        }
+        let fate = Arc::new(batches::fate(self.io, topic, at.partition, mark).await?);
+        self.fates.insert(at, (mark, Arc::clone(&fate)));
+        Ok(fate)
+    }
+
+    async fn of_plugin(
+        &mut self,
+        letter: &Letter,
+        topic: &Topic,
+        mark: Option<&AttachmentMark>,
+        [plugin, component]: [&String; 2],
+    ) -> Result<Verdict, RedriveError> {
+        let named = |name: &String| topic.followers().map(|(_, follow)| follow).find(|follow| follow.name == *name);
+        let found = match mark {
+            Some(mark) => named(&mark.name),
+            None => only_candidate(topic, self.letters, plugin, component),
+        };
+        let Some(follow) = found.or_else(|| named(self.request.to.as_ref()?)) else {
+            let name = mark.map_or(plugin, |mark| &mark.name);
+            return Ok(self.without_reader(
+                letter,
+                format!("{} has no plugin {name:.64} at the stage follow, or several", topic.name),
+                "name the plugin that gets it with --to NAME, or add --reprocess to give it to all readers of the topic again",
+            ));
+        };
+        let (name, group) = (follow.name.clone(), follow.group(&topic.name));
+        let since = topic.followed_since.get(&name).copied().unwrap_or_default();
+        if mark.is_none_or(|mark| mark.topic == topic.id && (mark.since, &mark.name) != (since, &name)) {
+            let saved = self.position(&group, topic, letter).await?;
+            let saved = saved.map(|saved| (Offset::new(saved.offset), VersionHistory::parse(&saved.metadata)));
+            let Some((position, (_, history))) = saved.filter(|(_, (found, _))| *found == Some(since)) else {
+                return Ok(Verdict::waits(format!("the plugin {name} of {} has not started yet", topic.name)));
+            };
+            let start = topic.control(&name).reset.map_or(follow.from, |(start, _)| start);
+            let is_read_again = match mark {
+                Some(_) => history.reads(start, letter.offset),
+                None => {
+                    position <= letter.offset || history.at(letter.offset).is_some_and(|(_, hash)| hash != component)
+                }
+            };
+            if is_read_again {
+                return Ok(Verdict::LeaveOut(READ_AGAIN.into()));
+            }
+            if mark.is_some() {
+                self.notes.insert(format!(
+                    "the plugin {name} of {} has begun anew since some of its letters; if it has done so more than once, it may have processed their records in between",
+                    topic.name
+                ));
+            }
+        }
+        Ok(self.send(letter, Reader::Plugin { name, group, since }, mark.is_none().then(|| identity(letter))))
+    }
+
+    async fn of_sink(&mut self, letter: &Letter, topic: &Topic, name: &str) -> Result<Verdict, RedriveError> {
+        let Some(sink) = self.image.connector(name).filter(|it| is_sink_of(it, &topic.name)).cloned() else {
+            return Ok(self.without_reader(
+                letter,
+                format!("there is no sink {name:.250} that reads {}", topic.name),
+                "apply its file, or add --reprocess to give the record to all readers of the topic again",
+            ));
+        };
+        let group = sink.group();
+        loop {
+            match SinkProgress::of(&sink, self.position(&group, topic, letter).await?.as_ref(), letter.offset) {
+                SinkProgress::Passed => break,
+                SinkProgress::Rewound => {
+                    let next = "it reads the record again, unless its target stores a position; only in that case, resume it first";
+                    return Ok(Verdict::blocked(format!("the sink {name} was set back before the record"), next));
+                }
+                SinkProgress::Unsaved => {}
+            }
+            if Instant::now() >= *self.sink_deadline.get_or_insert_with(|| Instant::now() + SINK_WAIT.0) {
+                return Ok(Verdict::waits(format!("the sink {name} has not saved a position after the record yet")));
+            }
+            sleep(SINK_WAIT.1).await;
+            self.positions.remove(&(group.clone(), topic.at(letter.partition)));
+        }
+        Ok(self.send(letter, Reader::Sink { name: name.to_owned(), group }, Some(identity(letter))))
+    }
+
+    fn of_source(&mut self, letter: &Letter, name: &str, is_unread: bool) -> Verdict {
+        if is_unread {
+            let reason =
+                format!("the source {name:.250} could not read it, and a source takes no records from the broker");
+            return Verdict::blocked(reason, "correct the data where the source reads it");
+        }
+        match self.image.connector(name).filter(|it| it.spec.kind == ConnectorKind::Source) {
+            Some(_) => self.send(letter, Reader::Source(name.to_owned()), None),
+            None => Verdict::blocked(
+                format!("there is no source {name:.250} whose transforms it could pass"),
+                "apply its file",
+            ),
+        }
+    }
+
+    fn without_reader(&mut self, letter: &Letter, reason: String, next: &'static str) -> Verdict {
+        match self.request.reprocess {
+            true => self.send(letter, Reader::AllAgain, Some(identity(letter))),
+            false => Verdict::blocked(reason, next),
+        }
+    }
+
+    /// Returns the position of a group in the partition of a letter's record.
+    async fn position(
+        &mut self,
+        group: &str,
+        topic: &Topic,
+        letter: &Letter,
+    ) -> Result<Option<GroupOffset>, RedriveError> {
+        let (io, wanted) = (self.io, [(topic.name.as_str().into(), letter.partition.get())]);
+        Ok(match self.positions.entry((group.to_owned(), topic.at(letter.partition))) {
+            Entry::Occupied(entry) => entry.get().clone(),
+            Entry::Vacant(entry) => entry
+                .insert(retried(|| io.client.group_offsets(group, Some(&wanted), PendingOffsets::Fail)).await?.pop())
+                .clone(),
+        })
+    }
+}
+
+/// Returns the plugin that has written a letter without a mark, unless several could have.
+fn only_candidate<'t>(topic: &'t Topic, letters: &str, plugin: &str, component: &str) -> Option<&'t Follow> {
+    let mut candidates: Vec<_> =
+        topic.followers().filter(|(it, follow)| it.plugin.name == plugin || follow.name == plugin).collect();
+    let tests: [&dyn Fn(&Attachment) -> bool; 2] =
+        [&|it| it.dead_letters() == Some(letters), &|it| it.plugin.hash.to_string() == component];
+    for test in tests {
+        if candidates.len() > 1 {
+            candidates.retain(|(attachment, _)| test(attachment));
+        }
+    }
+    candidates.pop().filter(|_| candidates.is_empty()).map(|(_, follow)| follow)
+}
+
+/// Returns the numbers that tell a stored record from others, also from one at its offset in an earlier topic of that name.
+fn identity(letter: &Letter) -> [i64; 4] {
+    let Letter { record, partition, offset, .. } = letter;
+    [
+        partition.get().into(),
+        offset.get(),
+        record.timestamp.get(),
+        crc(record.value.as_deref().unwrap_or_default()).into(),
+    ]
+}
+
+/// Reads the record of a letter from its topic. The stored records of a view are not those that its readers got.
+pub(super) async fn original(
+    io: &TopicIo,
+    topic: &Topic,
+    letter: &Letter,
+) -> Result<Option<OwnedRecord>, RedriveError> {
+    let Letter { partition, offset, .. } = *letter;
+    let find = |spec| io.client.offset(topic, partition, spec);
+    let is_other_topic = matches!(&letter.sender, Sender::Follow { mark: Some(mark), .. } if mark.topic != topic.id);
+    if topic.view_of.is_some()
+        || is_other_topic
+        || !(find(OffsetSpec::LogStart).await?..find(OffsetSpec::LastStable).await?).contains(&offset)
+    {
+        return Ok(None);
+    }
+    let chunk = io.fetch(topic, partition, offset..offset.next(), 1).await?;
+    Ok(OwnedRecord::all(&chunk)?.pop().map(|(_, record)| record))
+}

@@ -1,0 +1,98 @@
+//! Gives dead letters back to the plugin or connector that has failed on them, and to nobody else.
+//!
+//! ```text
+//! dead-letter topic ─survey─▶ verdicts ─send─┬─▶ the topic: records that were never stored (stage produce, sources) ─┐
+//!                                            ├─▶ the inbox of a plugin at the stage follow, or of a sink             ├─ one transaction
+//!                                            └─▶ progress: the offsets of the group millrace-redrive/TOPIC ──────────┘
+//! ```
+//!
+//! Invariants:
+//! - Letters are sent in the transaction that moves the progress over them, and a redrive fences the one before it. So none is sent twice.
+//! - A record that a producer has sent is published only if its batch was stored and its transaction was committed (`batches`).
+//! - The progress passes only letters that were sent, or that are counted under a reason.
+
+mod batches;
+mod judge;
+mod send;
+mod survey;
+mod unmarked;
+
+use millrace_api::{RedriveReport, RedriveRequest};
+use millrace_client::{Producer, Retry};
+use millrace_connect::{Connectors, TaskError};
+use millrace_metadata::{Command, Topic, redrive_group};
+use millrace_model::{Offset, PartitionId};
+use millrace_writers::{TopicError, TopicIo};
+use std::time::Duration;
+use survey::Survey;
+use thiserror::Error;
+use tokio::time::{Instant, sleep};
+
+/// How long requests are repeated while leaders or coordinators change, and the pause before each attempt.
+const RETRY: (Duration, Duration) = (Duration::from_secs(15), Duration::from_millis(50));
+
+/// The reason why a redrive has ended early. Another one continues there.
+#[derive(Debug, Error)]
+pub(crate) enum RedriveError {
+    #[error(transparent)]
+    Topic(TopicError),
+    #[error(transparent)]
+    Transform(TaskError),
+    #[error("offset {offset} of {topic}-{partition} is not committed")]
+    Uncommitted { topic: String, partition: PartitionId, offset: Offset },
+    #[error("the record of the letter at offset {0} was deleted meanwhile")]
+    RecordDeleted(Offset),
+    #[error("a record is refused again, and so is its letter: {0}")]
+    LetterRefused(String),
+    #[error("{source} ({sent} records were sent back before)")]
+    Interrupted { sent: u64, source: Box<Self> },
+}
+
+impl<E: Into<TopicError>> From<E> for RedriveError {
+    fn from(error: E) -> Self {
+        Self::Topic(error.into())
+    }
+}
+
+/// Counts what a redrive would do.
+pub(crate) async fn forecast(
+    io: &TopicIo,
+    topic: &Topic,
+    request: &RedriveRequest,
+) -> Result<RedriveReport, RedriveError> {
+    Ok(retried(|| Survey::take(io, topic, request)).await?.forecast())
+}
+
+/// Sends the letters of a dead-letter topic back. If the future is dropped, a transaction may stay open.
+pub(crate) async fn run(
+    io: &TopicIo,
+    connectors: &Connectors,
+    topic: &Topic,
+    request: &RedriveRequest,
+) -> Result<RedriveReport, RedriveError> {
+    let (id, mut report, mut deadline) = (redrive_group(&topic.name), RedriveReport::default(), None);
+    let outcome = loop {
+        let attempt = async {
+            let producer = Producer::transactional(&io.client, &id).await?;
+            let survey = Survey::take(io, topic, request).await?;
+            send::all(io, connectors, topic, producer, &survey, &mut report).await
+        };
+        match attempt.await {
+            Err(_) if Instant::now() < *deadline.get_or_insert_with(|| Instant::now() + RETRY.0) => {
+                sleep(RETRY.1).await;
+            }
+            outcome => break outcome,
+        }
+    };
+    // A new epoch aborts an open transaction, and is granted only when the markers of the last one are written.
+    drop(retried(|| Producer::transactional(&io.client, &id)).await);
+    // New metadata makes tasks look into their inboxes at once.
+    drop(io.cluster.propose(Command::BARRIER).await);
+    let sent = report.records;
+    outcome.map(|()| report).map_err(|error| RedriveError::Interrupted { sent, source: Box::new(error) })
+}
+
+/// Repeats a request until it succeeds or [`RETRY`] is over.
+pub(crate) async fn retried<T, E, F: Future<Output = Result<T, E>>>(request: impl Fn() -> F) -> Result<T, E> {
+    Retry::within(RETRY.0).run(request).await
+}

@@ -1,0 +1,158 @@
+//! Carries out the verdicts of a survey. Each transaction has some letters of one partition, and the progress after them.
+
+use super::RedriveError;
+use super::judge::{self, Reader, Target, Verdict};
+use super::survey::{Survey, Surveyed};
+use millrace_api::RedriveReport;
+use millrace_client::{GroupOffset, Producer};
+use millrace_connect::Connectors;
+use millrace_metadata::{Topic, redrive_group};
+use millrace_model::{Compression, LeaderEpoch, Offset, PartitionId};
+use millrace_plugin_host::RoutePartition;
+use millrace_writers::letter::{Letter, OwnedRecord};
+use millrace_writers::output::{Batches, Output};
+use millrace_writers::{TopicError, TopicIo, inbox};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The most different reasons that a report has for refused records.
+const MOST_REASONS: usize = 20;
+
+/// The records for one recipient, each with the position of its letter among those of the transaction, and with its partition.
+type Parcel = Vec<(usize, PartitionId, OwnedRecord)>;
+
+/// Sends the letters of a survey, and adds those that are committed to a report.
+pub(super) async fn all(
+    io: &TopicIo,
+    connectors: &Connectors,
+    topic: &Topic,
+    mut producer: Producer,
+    survey: &Survey,
+    report: &mut RedriveReport,
+) -> Result<(), RedriveError> {
+    let RedriveReport { topic: name, stops, ends, notes, .. } = survey.outline.clone();
+    *report = RedriveReport { topic: name, stops, ends, notes, ..std::mem::take(report) };
+    let image = io.cluster.image();
+    for target in survey.targets() {
+        let Some((inbox, source)) = target.inbox().zip(image.topic(&target.topic)) else { continue };
+        inbox::prepare(io, &inbox, image.source(source), topic).await?;
+    }
+    // Consumers without `read_committed` would get the records of an aborted transaction twice.
+    producer.set_retry(Producer::DURING_FAILOVER);
+    let mut courier = Courier { io, connectors, topic, producer, report };
+    for (partition, surveyed) in &survey.partitions {
+        let mut next = surveyed.range.start;
+        while next < surveyed.range.end {
+            next = courier.transaction(*partition, surveyed, next).await?;
+        }
+    }
+    Ok(())
+}
+
+struct Courier<'a> {
+    io: &'a TopicIo,
+    connectors: &'a Connectors,
+    /// The dead-letter topic.
+    topic: &'a Topic,
+    producer: Producer,
+    report: &'a mut RedriveReport,
+}
+
+impl Courier<'_> {
+    /// Sends the first letters from an offset on. Returns the offset after them.
+    async fn transaction(
+        &mut self,
+        partition: PartitionId,
+        surveyed: &Surveyed,
+        from: Offset,
+    ) -> Result<Offset, RedriveError> {
+        let image = self.io.cluster.image();
+        let topic = image.topic_by_id(self.topic.id).ok_or(TopicError::Deleted)?;
+        let chunk = self.io.read(topic, partition, from..surveyed.range.end).await?;
+        let letters = OwnedRecord::all(&chunk)?;
+        let (mut batches, mut refused) = (Batches::new(Compression::Lz4), BTreeMap::new());
+        for (target, parcel) in self.parcels(&letters, surveyed).await? {
+            self.pack(&target, parcel, &mut batches, &mut refused).await?;
+        }
+        let by_topics = self.io.produce(&mut self.producer, batches.close()?).await?.into_iter();
+        refused.extend(by_topics.filter_map(|it| Some((usize::try_from(it.index).ok()?, it.reason))));
+
+        let (output, mut again) = (self.output(&topic.name)?, Batches::new(Compression::Lz4));
+        for (_, letter) in refused.keys().filter_map(|position| letters.get(*position)) {
+            letter.lend(|letter| again.append(&output, (partition, RoutePartition::Same), letter, 0))?;
+        }
+        if let Some(refused) = self.io.produce(&mut self.producer, again.close()?).await?.first() {
+            return Err(RedriveError::LetterRefused(refused.reason.clone()));
+        }
+        let progress = GroupOffset {
+            topic: topic.name.as_str().into(),
+            partition: partition.get(),
+            offset: chunk.next.get(),
+            leader_epoch: LeaderEpoch::NONE,
+            metadata: String::new(),
+        };
+        self.producer.commit_with(&redrive_group(&topic.name), &[progress]).await?;
+        for (position, (offset, _)) in letters.iter().enumerate() {
+            match refused.remove(&position) {
+                Some(reason) if self.report.refused.len() < MOST_REASONS => {
+                    *self.report.refused.entry(reason).or_default() += 1
+                }
+                Some(_) => *self.report.refused.entry("other reasons".to_owned()).or_default() += 1,
+                None => surveyed.verdicts.get(offset).into_iter().for_each(|verdict| verdict.count(self.report)),
+            }
+        }
+        Ok(chunk.next)
+    }
+
+    /// Returns the records of the letters that are sent, by their recipients.
+    async fn parcels(
+        &self,
+        letters: &[(Offset, OwnedRecord)],
+        surveyed: &Surveyed,
+    ) -> Result<BTreeMap<Arc<Target>, Parcel>, RedriveError> {
+        let (image, mut parcels) = (self.io.cluster.image(), BTreeMap::<_, Parcel>::new());
+        for (position, (offset, stored)) in letters.iter().enumerate() {
+            let Some(Verdict::Send(target, _)) = surveyed.verdicts.get(offset) else { continue };
+            let gone = || RedriveError::RecordDeleted(*offset);
+            let mut letter = Letter::read(stored.clone()).ok_or_else(gone)?;
+            if !letter.is_whole {
+                let source = image.topic(&letter.topic).ok_or_else(gone)?;
+                letter.record = judge::original(self.io, source, &letter).await?.ok_or_else(gone)?;
+            }
+            let record = match target.reader {
+                Reader::Plugin { since, .. } => inbox::wrap(letter.record, letter.offset, since, self.io.clock.now()),
+                Reader::Sink { .. } => inbox::wrap(letter.record, letter.offset, 0, self.io.clock.now()),
+                Reader::All | Reader::AllInPart | Reader::AllAgain | Reader::Source(_) => letter.record,
+            };
+            parcels.entry(Arc::clone(target)).or_default().push((position, letter.partition, record));
+        }
+        Ok(parcels)
+    }
+
+    /// Adds records to the batches for their recipient. Adds those that a transform refuses to `refused`.
+    async fn pack(
+        &self,
+        target: &Target,
+        mut parcel: Parcel,
+        batches: &mut Batches,
+        refused: &mut BTreeMap<usize, String>,
+    ) -> Result<(), RedriveError> {
+        let (output, mut choice) =
+            (self.output(&target.inbox().unwrap_or(target.topic.clone()))?, RoutePartition::Same);
+        if let Reader::Source(name) = &target.reader {
+            let records = parcel.into_iter().map(|(position, _, record)| (position, record)).collect();
+            let changed = self.connectors.transform(name, records, refused).await.map_err(RedriveError::Transform)?;
+            parcel = changed.into_iter().map(|(position, record)| (position, PartitionId::new(0), record)).collect();
+            choice = RoutePartition::ByKey;
+        }
+        for (position, partition, record) in parcel {
+            let position = i32::try_from(position).unwrap_or(i32::MAX);
+            record.lend(|record| batches.append(&output, (partition, choice), record, position))?;
+        }
+        Ok(())
+    }
+
+    fn output(&self, name: &str) -> Result<Output, TopicError> {
+        self.io.output(&self.io.cluster.image(), name)
+    }
+}

@@ -1,0 +1,270 @@
+//! The state of an aggregate for one partition. It is in memory or in a temporary file, and its changes are in
+//! the partition with the same number of a compacted topic.
+//!
+//! | key | value | header |
+//! |---|---|---|
+//! | `key/` and a key of the state | its value, or null if it was deleted | `millrace.expires`: the stream time, in decimal |
+//! | `checkpoint` | [`Checkpoint`] as JSON | |
+//!
+//! Every transaction of the task writes a checkpoint with its position and the size of the state. So a task notices if the changelog was
+//! deleted or has lost records, and stops instead of continuing with a wrong state.
+
+use crate::{FollowError, StateFiles};
+use millrace_client::{OffsetSpec, Producer};
+use millrace_metadata::{Image, Topic};
+use millrace_model::builder::BatchBuilder;
+use millrace_model::record::RecordView;
+use millrace_model::record::encode::HeaderSource;
+use millrace_model::{Compression, Offset, PartitionId, Timestamp, TopicId};
+use millrace_plugins::{KeyChange, KeyedStore, Route, RoutePartition, StoredValue};
+use millrace_writers::output::{self, Output, OutputBatch};
+use millrace_writers::{TopicError, TopicIo, topic_config};
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+/// What precedes a key of the state in the key of its record.
+pub const ENTRY_PREFIX: &[u8] = b"key/";
+/// The header with the stream time at which an entry is deleted.
+pub const EXPIRES_HEADER: &str = "millrace.expires";
+const CHECKPOINT: &[u8] = b"checkpoint";
+
+/// The configs of a changelog. A restoration reads the active segment, which is not compacted, and the tombstones and markers that are retained. So both
+/// are small.
+const CONFIG: [(&str, &str); 4] = [
+    ("cleanup.policy", "compact"),
+    ("segment.bytes", "16777216"),
+    ("delete.retention.ms", "3600000"),
+    ("max.message.bytes", "1048588"),
+];
+/// The configs that a new changelog takes from the topic of its plugin.
+const INHERITED: [&str; 3] = ["min.insync.replicas", "flush.messages", "flush.ms"];
+/// The size of a batch with several changes, before compression.
+const BATCH_BYTES: usize = 512 << 10;
+/// A state that is being restored may exceed twice its limit by this many bytes, because it has keys that later records delete.
+const SLACK: u64 = 64 << 20;
+
+/// A copy that was not complete within this time is read again, because compaction may have removed tombstones that it lacks.
+const STALE: Duration = Duration::from_secs(600);
+/// The same for a copy that is being read without an interruption. This is `delete.retention.ms`.
+const TOMBSTONES: Duration = Duration::from_secs(3600);
+
+/// How long a new leader waits for the leadership of the changelog.
+const LEADERSHIP: Duration = Duration::from_millis(500);
+
+/// The time between two log lines about a changelog that is still being read.
+const PROGRESS: Duration = Duration::from_secs(5);
+
+/// The position to which the entries before it belong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Checkpoint {
+    position: i64,
+    /// The stream time.
+    time: i64,
+    /// The size of the state, as it counts towards its limit. Earlier releases did not write it.
+    #[serde(default)]
+    bytes: Option<u64>,
+}
+
+/// Returns the changelog with this name for a plugin of `source`. Creates it, or adds partitions to it, if necessary.
+pub(crate) async fn prepare(io: &TopicIo, source: TopicId, name: &str) -> Result<Arc<Topic>, FollowError> {
+    let image = io.cluster.image();
+    let source = image.topic_by_id(source).ok_or(TopicError::Deleted)?;
+    if image.topic(name).is_some_and(|it| it.config.get("cleanup.policy").is_none_or(|policy| policy != "compact")) {
+        return Err(FollowError::ChangelogNotCompacted(name.to_owned()));
+    }
+    let factor = source.replication_factor().min(image.brokers().len());
+    io.ensure_topic(name, source, factor, topic_config(&CONFIG, &INHERITED, source)).await?;
+    Ok(io.cluster.image().topic(name).cloned().ok_or_else(|| TopicError::DeletedAfterCreation(name.to_owned()))?)
+}
+
+/// Gives the controller a moment to make this node the leader of a partition of the changelog, and returns the topic as it is then. If the leader changed
+/// during a transaction, the state would have to be restored again.
+pub(crate) async fn await_leadership(io: &TopicIo, topic: Arc<Topic>, partition: PartitionId) -> Arc<Topic> {
+    let (mut images, at) = (io.cluster.watch(), topic.at(partition));
+    let leads = |image: &Arc<Image>| image.partition(at).is_none_or(|(_, it)| it.leader == io.cluster.node_id());
+    drop(tokio::time::timeout(LEADERSHIP, images.wait_for(leads)).await);
+    io.cluster.image().topic_by_id(topic.id).cloned().unwrap_or(topic)
+}
+
+/// The committed state of a partition, as far as it has been read from the changelog.
+#[derive(Debug)]
+pub(crate) struct StateCopy {
+    pub state: KeyedStore,
+    limit: u64,
+    files: Arc<StateFiles>,
+    checkpoint: Option<Checkpoint>,
+    topic: TopicId,
+    next: Offset,
+    complete_at: Instant,
+    /// Held by the job that applies changes, which continues if its task is dropped.
+    applying: Arc<Mutex<()>>,
+}
+
+impl StateCopy {
+    pub fn new(limit: u64, files: &Arc<StateFiles>) -> Self {
+        Self {
+            state: KeyedStore::new(limit),
+            limit,
+            files: Arc::clone(files),
+            checkpoint: None,
+            topic: TopicId::NIL,
+            next: Offset::ZERO,
+            complete_at: Instant::now(),
+            applying: Arc::default(),
+        }
+    }
+
+    /// Reads the changes of the wanted keys up to a boundary, and returns their offsets. The copy stays valid if this fails or is dropped.
+    pub async fn catch_up(
+        &mut self,
+        io: &TopicIo,
+        topic: &Topic,
+        partition: PartitionId,
+        upto: OffsetSpec,
+        is_wanted: &(dyn Fn(&[u8]) -> bool + Sync),
+    ) -> Result<Range<Offset>, FollowError> {
+        let end = io.client.offset(topic, partition, upto).await?;
+        if self.topic != topic.id || self.next > end || self.complete_at.elapsed() > STALE {
+            let next = io.client.offset(topic, partition, OffsetSpec::LogStart).await?;
+            *self = Self { topic: topic.id, next, ..Self::new(self.limit, &self.files) };
+        }
+        let (from, mut reported) = (self.next, Instant::now());
+        while self.next < end {
+            if self.state.bytes() > 2 * self.limit + SLACK {
+                return Err(FollowError::StateTooLarge(topic.name.clone()));
+            }
+            let chunk = io.read(topic, partition, self.next..end).await?;
+            let mut changes = Vec::new();
+            chunk.for_each(|record| {
+                if record.key() == Some(CHECKPOINT) {
+                    self.checkpoint = serde_json::from_slice(record.value().unwrap_or_default()).ok();
+                } else if let Some(change) = decode(&record).filter(|(key, _)| is_wanted(key)) {
+                    changes.push(change);
+                }
+            })?;
+            let turn = Arc::clone(&self.applying).lock_owned().await;
+            let (state, files) = (self.state.clone(), Arc::clone(&self.files));
+            let apply = move || {
+                let _turn = turn;
+                changes.into_iter().for_each(|change| state.restore(change));
+                files.spill(&state)
+            };
+            let applied = io.compute(apply).await.map_err(FollowError::from).flatten();
+            applied.inspect_err(|_| *self = Self::new(self.limit, &self.files))?;
+            self.next = chunk.next;
+            if reported.elapsed() >= PROGRESS {
+                reported = Instant::now();
+                tracing::info!(changelog = topic.name, %partition, %from, at = %self.next, upto = %end, "a changelog is being read");
+            }
+        }
+        if self.complete_at.elapsed() > TOMBSTONES {
+            return Err(FollowError::RestoreTooSlow(topic.name.clone()));
+        }
+        self.complete_at = Instant::now();
+        Ok(from..end)
+    }
+}
+
+/// The state of a partition. After an error of the task it may be ahead of the committed position, and must be restored again.
+#[derive(Debug)]
+pub(crate) struct Changelog {
+    pub state: KeyedStore,
+    files: Arc<StateFiles>,
+    topic: Arc<Topic>,
+    partition: PartitionId,
+}
+
+impl Changelog {
+    /// Completes a copy, and takes the state at the committed position from it.
+    /// Without a position the plugin begins anew, and the first write deletes the state of its
+    /// predecessor. The caller must have fenced earlier producers.
+    pub async fn restore(
+        io: &TopicIo,
+        topic: Arc<Topic>,
+        partition: PartitionId,
+        copy: &mut StateCopy,
+        position: Option<Offset>,
+    ) -> Result<Self, FollowError> {
+        let began = Instant::now();
+        let read = copy.catch_up(io, &topic, partition, OffsetSpec::HighWatermark, &|_| true).await?;
+        let (StateCopy { state, files, checkpoint, .. }, name) =
+            (std::mem::replace(copy, StateCopy::new(copy.limit, &copy.files)), &topic.name);
+        tracing::info!(
+            changelog = name, %partition, from = %read.start, upto = %read.end, bytes = state.bytes(), took = ?began.elapsed(),
+            "the state of a plugin is restored",
+        );
+        match (position, checkpoint.filter(|found| found.bytes.is_none_or(|bytes| bytes == state.bytes()))) {
+            (None, _) => state.clear(),
+            (Some(position), Some(found)) if found.position == position.get() => state.restore_time(found.time),
+            (Some(position), _) => return Err(FollowError::StateLost { changelog: name.clone(), position }),
+        }
+        Ok(Self { state, files, topic, partition })
+    }
+
+    /// Adds the changes of the state to the open transaction. They are those of all records before `position`.
+    pub async fn write(&self, io: &TopicIo, producer: &mut Producer, position: Offset) -> Result<(), FollowError> {
+        while !self.write_part(io, producer, position).await? {}
+        Ok(())
+    }
+
+    /// Does the same for a few megabytes of them. Returns true if those were the last ones.
+    pub async fn write_part(
+        &self,
+        io: &TopicIo,
+        producer: &mut Producer,
+        position: Offset,
+    ) -> Result<bool, FollowError> {
+        let (state, files) = (self.state.clone(), Arc::clone(&self.files));
+        let (topic, partition, now) = (self.topic.id, self.partition, io.clock.now());
+        let take = move || {
+            files.spill(&state)?;
+            let (time, changes) = state.take_changes().map_err(FollowError::State)?;
+            let checkpoint = time.map(|time| Checkpoint { position: position.get(), time, bytes: Some(state.bytes()) });
+            encode(changes, checkpoint, now, topic, partition).map(|batches| (batches, checkpoint.is_some()))
+        };
+        let (batches, is_last) = io.compute(take).await??;
+        if let Some(refused) = io.produce(producer, batches).await?.first() {
+            return Err(FollowError::StateRefused(refused.reason.clone()));
+        }
+        Ok(is_last)
+    }
+}
+
+fn decode(record: &RecordView<'_>) -> Option<KeyChange> {
+    let expires = record.headers().last(EXPIRES_HEADER.as_bytes());
+    let expires = expires.and_then(|header| str::from_utf8(header.value?).ok()?.parse().ok());
+    let value = record.value().map(|value| StoredValue { bytes: value.into(), expires });
+    Some((record.key()?.strip_prefix(ENTRY_PREFIX)?.into(), value))
+}
+
+/// Returns batches with changes of a state, and with the checkpoint after them.
+fn encode(
+    changes: Vec<KeyChange>,
+    checkpoint: Option<Checkpoint>,
+    now: Timestamp,
+    topic: TopicId,
+    partition: PartitionId,
+) -> Result<Vec<OutputBatch>, FollowError> {
+    let mut records = BatchBuilder::new();
+    for (key, value) in changes {
+        let expires = value.as_ref().and_then(|value| value.expires).map(|expires| expires.to_string());
+        let header = expires.as_ref().map(|expires| (EXPIRES_HEADER.as_bytes(), Some(expires.as_bytes())));
+        let (key, value) = ([ENTRY_PREFIX, &key].concat(), value.as_ref().map(|value| &*value.bytes));
+        records.append(now, Some(&key), value, HeaderSource::Pairs(header.as_slice()))?;
+    }
+    if let Some(checkpoint) = checkpoint {
+        let text = serde_json::to_vec(&checkpoint)?;
+        records.append(now, Some(CHECKPOINT), Some(&text), HeaderSource::None)?;
+    }
+    if records.count() == 0 {
+        return Ok(Vec::new());
+    }
+    let route = |(record, _)| Route { record, output: 0, partition: RoutePartition::Same };
+    let routes: Vec<_> = (0..records.count()).enumerate().map(route).collect();
+    let output = [Output { topic, partitions: i32::MAX, most_bytes: BATCH_BYTES }];
+    Ok(output::distribute(&records.build()?, &routes, partition, Compression::Lz4, &output)?)
+}

@@ -1,0 +1,85 @@
+//! The errors of a task at the stage follow.
+
+use millrace_model::{LeaderEpoch, Offset};
+use millrace_plugin_host::Fault;
+use millrace_plugins::Halt;
+use millrace_writers::TopicError;
+use thiserror::Error;
+
+/// Why records were not processed. The open transaction is aborted, and the task continues at its committed position.
+#[derive(Debug, Error)]
+#[expect(missing_docs, reason = "the text of each variant describes it")]
+pub enum FollowError {
+    #[error(transparent)]
+    Topic(TopicError),
+    #[error(transparent)]
+    State(Fault),
+    #[error(transparent)]
+    Closed(tokio::sync::AcquireError),
+    #[error(transparent)]
+    InboxWatch(tokio::task::JoinError),
+    #[error("the inbox is not watched")]
+    NotWatched,
+    #[error("{reason}")]
+    Halted { reason: String, record: Option<Offset> },
+    #[error(
+        "the redriven record of offset {offset} stops the plugin: {source}; correct that, or discard all redriven \
+         records with `millrace topic delete {inbox}`"
+    )]
+    RedrivenHalted { offset: Offset, inbox: String, source: Box<Self> },
+    #[error("a dead letter is refused: {reason}")]
+    LetterRefused { reason: String, record: Option<Offset> },
+    #[error("there is no dead-letter topic")]
+    NoDeadLetterTopic,
+    #[error("the partition is not open")]
+    NotOpen,
+    #[error("the response to ListOffsets has no partition")]
+    NoStart,
+    #[error("the partition has another leader epoch")]
+    EpochChanged,
+    #[error("the leader with the epoch {0} has taken over")]
+    TakenOver(LeaderEpoch),
+    #[error("the plugin was reset while this node had no controller")]
+    ResetWithoutController,
+    #[error("the state needs cleanup.policy=compact for the topic {0}")]
+    ChangelogNotCompacted(String),
+    #[error("the state in {0} exceeds its limit; raise `state`")]
+    StateTooLarge(String),
+    #[error("reading {0} took more than an hour, so it begins again")]
+    RestoreTooSlow(String),
+    #[error(
+        "{changelog} does not have the state at offset {position}; `millrace plugin reset` computes the state anew"
+    )]
+    StateLost { changelog: String, position: Offset },
+    #[error("the state cannot be stored: {0}")]
+    StateRefused(String),
+    #[error("the table {0} does not exist")]
+    NoTable(String),
+    #[error("the table {table} exceeds {limit} bytes; raise `table.memory`")]
+    TableTooLarge { table: String, limit: u64 },
+}
+
+impl FollowError {
+    /// Returns the error for a plugin that has stopped in records with these offsets.
+    pub(crate) fn halted(Halt { reason, record }: Halt, offsets: &[Offset]) -> Self {
+        Self::Halted { reason, record: record.and_then(|index| offset_at(offsets, index)) }
+    }
+
+    /// Returns the record because of which the task must not advance, if there is one.
+    pub(crate) const fn record(&self) -> Option<Offset> {
+        match self {
+            Self::Halted { record, .. } | Self::LetterRefused { record, .. } => *record,
+            _ => None,
+        }
+    }
+}
+
+pub(crate) fn offset_at(offsets: &[Offset], index: i32) -> Option<Offset> {
+    offsets.get(usize::try_from(index).ok()?).copied()
+}
+
+impl<E: Into<TopicError>> From<E> for FollowError {
+    fn from(error: E) -> Self {
+        Self::Topic(error.into())
+    }
+}

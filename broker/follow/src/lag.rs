@@ -1,0 +1,202 @@
+//! The lag of a plugin at the stage follow, and the problems that it shows. The leader of a partition reports both, because it knows the position
+//! and the end.
+//!
+//! The position is watched from outside, so a task that waits without an error is noticed, too.
+
+use crate::task::Task;
+use millrace_metrics::PartitionLag;
+use millrace_model::{Offset, Timestamp, TopicPartition};
+use millrace_plugins::{Effect, Plugins, TopicStage};
+use millrace_problems::{Code, LagTrend, Probe, Slot};
+use millrace_writers::{SKIPPED_FOR, TopicIo};
+use std::ops::Range;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A position that stands for this long while records wait is a problem: the first if the task has named a reason, else the second.
+const STANDSTILL: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(20));
+/// The period of the trend of the lag.
+const PERIOD: Duration = Duration::from_secs(15);
+
+/// Reports the offsets from the committed position of a task to the last stable offset, until the result is dropped. While the position is
+/// not known, the whole partition counts.
+pub(crate) fn report(task: &Task, stage: &TopicStage) -> (Arc<PartitionLag>, Arc<PositionWatch>) {
+    let (topic, name, problems) = (&task.position.topic, &task.attached.follow.name, task.io.cluster.problems());
+
+    let watch = Arc::new(PositionWatch {
+        io: Arc::clone(&task.io),
+        plugins: task.plugins.clone(),
+        at: task.at,
+        committed: Arc::clone(&task.committed),
+        topic: Arc::clone(topic),
+        name: name.clone(),
+        plugin: task.attached.attachment.plugin.to_string(),
+        is_paused: task.control.paused,
+        halted: problems.slot(Code::PluginHalted, task.subject()),
+        growing: problems.slot(Code::LagGrowing, task.subject()),
+        seen: Mutex::new(Seen {
+            position: Offset::ZERO,
+            since: (Instant::now(), task.io.clock.now()),
+            reason: None,
+            failure: None,
+            open: None,
+            trend: LagTrend::new(PERIOD),
+        }),
+    });
+    let watched = Arc::clone(&watch);
+    let lag: Arc<PartitionLag> =
+        Arc::new(move || watched.offsets().map_or(0, |(position, end)| end.since(position).max(0).unsigned_abs()));
+    let probe: Arc<dyn Probe> = watch.clone();
+    stage.add_lag(&lag);
+    problems.add_probe(&probe);
+    (lag, watch)
+}
+
+/// Reports that the records at these offsets of its topic or its inbox were deleted before the task had read them.
+pub(crate) fn report_skipped(task: &Task, topic: &str, Range { start, end }: Range<Offset>) {
+    let partition = task.position.partition;
+    tracing::warn!(topic, partition, position = %start, from = %end, "the next records of a plugin at the stage follow were deleted");
+    let slot = || task.io.cluster.problems().slot(Code::RecordsSkipped, task.subject());
+    task.attached.skipped.get_or_init(slot).report_for(
+        SKIPPED_FOR,
+        format!("{} offsets from {start} on were deleted from partition {partition} of {topic} before it had read them", end.since(start)),
+        format!("produce these records again if the outputs need them; raise the retention of {topic}, or keep the plugin from falling behind"),
+    );
+}
+
+/// Watches the position of one task.
+pub(crate) struct PositionWatch {
+    io: Arc<TopicIo>,
+    plugins: Plugins,
+    at: TopicPartition,
+    committed: Arc<AtomicI64>,
+    topic: Arc<str>,
+    /// The name of the attachment.
+    name: String,
+    /// The plugin as `name@version`.
+    plugin: String,
+    is_paused: bool,
+    halted: Slot,
+    growing: Slot,
+    seen: Mutex<Seen>,
+}
+
+/// What the earlier checks have found.
+struct Seen {
+    position: Offset,
+    /// The last check at which the position had moved, or no records waited.
+    since: (Instant, Timestamp),
+    /// The last reason for which the task has stopped since then.
+    reason: Option<String>,
+    /// The error with which the attempts of the task end, and the time by which the next one would have failed.
+    failure: Option<(String, Instant)>,
+    /// The first offset of the oldest open transaction, and since when it is that.
+    open: Option<(Offset, Instant)>,
+    trend: LagTrend,
+}
+
+impl PositionWatch {
+    /// Notes an error that the task has again and again, at this interval. The position does not show it if what waits is not in the topic,
+    /// such as a redriven record.
+    pub fn note_failure(&self, error: String, interval: Duration) {
+        let until = Instant::now() + 2 * interval + STANDSTILL.0;
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner).failure = Some((error, until));
+    }
+
+    /// Returns the position and the last stable offset.
+    fn offsets(&self) -> Option<(Offset, Offset)> {
+        let partition = self.io.partitions.get(self.at)?;
+        let position = Offset::new(self.committed.load(Ordering::Relaxed)).max(partition.log_start());
+        Some((position, partition.last_stable_offset()))
+    }
+
+    /// Returns the reason for which the task has stopped, if that happened after a time.
+    fn reason(&self, since: Timestamp) -> Option<String> {
+        let refusals = self.plugins.refusals(&self.topic).into_iter();
+        let halt = refusals.rev().find(|it| {
+            it.effect == Effect::Halted && it.partition == self.at.partition && *it.plugin == *self.plugin
+        })?;
+        // The task can have stopped between two checks, just after it had moved.
+        let is_current = halt.time.get() >= since.get().saturating_sub(1000);
+        is_current.then(|| match halt.offset {
+            Some(offset) => format!("the record at offset {offset} fails: {}", halt.reason),
+            None => halt.reason,
+        })
+    }
+
+    /// Returns the next step if the task has named the reason for which it stands.
+    fn remedy(&self) -> String {
+        let Self { topic, name, .. } = self;
+        format!(
+            "remove the cause, or apply another config or on-fault, and {name} continues by itself; \
+             `millrace plugin refusals {topic}` has more"
+        )
+    }
+
+    /// Reports what holds up a task although no committed record waits at its position.
+    fn report_without_backlog(&self, seen: &Seen, end: Offset) {
+        let (topic, partition) = (&self.topic, self.at.partition);
+        let is_blocked = !self.is_paused && seen.open.is_some_and(|(_, since)| since.elapsed() >= STANDSTILL.1);
+        match &seen.failure {
+            Some((error, _)) => {
+                self.halted.report(format!("it stands in partition {partition}: {error}"), self.remedy())
+            }
+            None if is_blocked => self.halted.report(
+                format!("it waits for the open transaction of a producer at offset {end} of partition {partition}"),
+                format!(
+                    "end that transaction, or wait for its timeout; `kafka-transactions.sh describe-producers \
+                     --topic {topic} --partition {partition}` names the producer"
+                ),
+            ),
+            None => self.halted.clear(),
+        }
+    }
+
+    /// Reports a position that has not moved since the last check, although records wait.
+    fn report_standstill(&self, seen: &mut Seen, position: Offset, end: Offset) {
+        let Self { topic, name, at, .. } = self;
+        let stood = seen.since.0.elapsed();
+        if stood >= STANDSTILL.0 {
+            let failure = seen.failure.as_ref().map(|(error, _)| error.clone());
+            seen.reason = self.reason(seen.since.1).or(failure).or(seen.reason.take());
+        }
+        let place = format!("it stands at offset {position} of {end} in partition {}", at.partition);
+        match &seen.reason {
+            Some(reason) => self.halted.report(format!("{place}: {reason}"), self.remedy()),
+            None if stood >= STANDSTILL.1 => self.halted.report(
+                format!("{place}, and waits for its state, its outputs, a coordinator or a call of the plugin"),
+                format!("mend the other problems of this list; `millrace plugin logs {topic}` shows what {name} does"),
+            ),
+            None => {}
+        }
+    }
+}
+
+impl Probe for PositionWatch {
+    fn check(&self) {
+        let Some((position, end)) = self.offsets() else { return };
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_open = self.io.partitions.get(self.at).is_some_and(|partition| end < partition.high_watermark());
+        seen.open = is_open.then(|| seen.open.filter(|(first, _)| *first == end).unwrap_or((end, Instant::now())));
+        let has_moved = position != seen.position;
+        if self.is_paused || has_moved || position >= end {
+            seen.failure.take_if(|(_, until)| self.is_paused || has_moved || *until <= Instant::now());
+            (seen.position, seen.since, seen.reason) = (position, (Instant::now(), self.io.clock.now()), None);
+            self.report_without_backlog(&seen, end);
+        } else {
+            self.report_standstill(&mut seen, position, end);
+        }
+        let Some(lag) = seen.trend.observe(position.get(), end.get()) else { return self.growing.clear() };
+        let Self { topic, name, at, .. } = self;
+        let next_step = match self.is_paused {
+            true => format!("it is paused; use `millrace plugin resume {topic} --name {name}`"),
+            false => {
+                "`millrace plugin top` shows its cost; raise its rate, or give the topic more partitions".to_owned()
+            }
+        };
+        self.growing
+            .report(format!("its lag in partition {} only grows, and is {lag} offsets", at.partition), next_step);
+    }
+}

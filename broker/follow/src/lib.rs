@@ -1,0 +1,260 @@
+//! Plugins at the stage follow: they read the committed records of a topic and write to other topics, exactly once.
+//!
+//! ```text
+//! committed records ─chunk──▶ plugin ─output─▶ batches for the partitions of the output ─┐
+//!        ▲                                                                              ├─ one transaction
+//!        └────────────────────────── position: the offset of a consumer group ◀──────────┘
+//! ```
+//!
+//! The leader of a partition runs a task for each attachment. It is an ordinary transactional producer, and sends Kafka's requests to the leaders
+//! of the outputs and to the coordinators, which may be this node.
+//!
+//! Invariants:
+//! - The outputs of records and the position after them are committed together, or neither is.
+//! - Each task has a transactional id for its attachment and partition. When a task begins, it fences the one before it, on whichever node that
+//!   is. After any error it begins again at the committed position.
+//! - The position has the leader epoch of its task. A task with a lower one commits nothing more.
+//! - A position is within the records of its leader epoch. So the next task can tell if the log has lost records before it, and goes back.
+//! - Records of aborted transactions are not processed.
+//! - Records for the dead-letter topic and the changes of the state are part of the same transaction.
+//! - The fault policy of the attachment applies to records that its plugin refuses, and to those that an output refuses for good.
+//! - A task waits for its own plugin, outputs and coordinators only.
+
+mod backoff;
+mod changelog;
+mod claim;
+mod error;
+mod history;
+mod lag;
+mod lineage;
+mod portion;
+mod positions;
+mod progress;
+mod retraction;
+mod state_file;
+mod table;
+mod task;
+mod timekeeper;
+mod upstream;
+mod watermark;
+
+pub use changelog::{ENTRY_PREFIX, EXPIRES_HEADER};
+#[cfg(feature = "testing")]
+pub use claim::commit_as_leader;
+pub use error::FollowError;
+pub use history::VersionHistory;
+pub use positions::Positions;
+pub use state_file::StateFiles;
+
+use changelog::StateCopy;
+use claim::PositionKey;
+use millrace_client::OffsetSpec;
+use millrace_metadata::{Change, Delta, FollowControl, Image, Partition, Topic};
+use millrace_model::{LeaderEpoch, PartitionId, TopicId, TopicPartition};
+use millrace_plugins::{Plugins, StoredValue};
+use millrace_writers::TopicIo;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+use task::{AttachedPlugin, Task};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+/// The time between two deletions of processed records. Each syncs a checkpoint file.
+const DELETION_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A partition, and the name of an attachment to its topic.
+type TaskKey = (PartitionId, String);
+
+/// The leader epoch (`None` for a standby), the index of the command that added or reset the attachment, and what operators have set.
+type Leadership = (Option<LeaderEpoch>, u64, FollowControl);
+
+/// Runs the attachments at the stage follow for the partitions that this node leads. Clones refer to the same tasks.
+#[derive(Clone, Debug)]
+pub struct FollowStage {
+    io: Arc<TopicIo>,
+    plugins: Plugins,
+    state_files: Arc<StateFiles>,
+    positions: Positions,
+    /// Held by the call that reads a state.
+    reading: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl FollowStage {
+    /// Creates the stage without tasks.
+    pub fn new(io: Arc<TopicIo>, plugins: Plugins, state_files: Arc<StateFiles>, positions: Positions) -> Self {
+        Self { io, plugins, state_files, positions, reading: Arc::default() }
+    }
+
+    /// Starts and stops tasks as the metadata changes. The tasks end when this is dropped.
+    pub async fn run(self) {
+        let mut images = self.io.cluster.watch();
+        let mut known = Arc::<Image>::default();
+        let mut topics = BTreeMap::<TopicId, FollowedTopic>::new();
+        let mut deletion = Instant::now();
+        loop {
+            let image = Arc::clone(&images.borrow_and_update());
+            self.io.partitions.in_line_with(image.index()).await;
+            for change in Delta::between(&known, &image).topics {
+                self.apply(&mut topics, &change);
+            }
+            self.positions.advance(image.index());
+            known = image;
+            tokio::select! {
+                biased;
+                () = sleep_until(deletion), if topics.values().any(FollowedTopic::deletes_processed) => {
+                    self.delete_processed(&topics).await;
+                    deletion = Instant::now() + DELETION_INTERVAL;
+                }
+                changed = images.changed() => if changed.is_err() {
+                    return;
+                },
+            }
+        }
+    }
+
+    /// Deletes the records that all attachments have processed, from topics with `keep = false`. No task starts meanwhile, so none loses records.
+    async fn delete_processed(&self, topics: &BTreeMap<TopicId, FollowedTopic>) {
+        let mut slowest = BTreeMap::new();
+        for (id, topic) in topics.iter().filter(|(_, topic)| topic.deletes_processed()) {
+            for ((partition, _), task) in &topic.tasks {
+                let position = slowest.entry(TopicPartition { topic: *id, partition: *partition }).or_insert(i64::MAX);
+                *position = task.committed.load(Ordering::Relaxed).min(*position);
+            }
+        }
+        let open = slowest.into_iter().filter_map(|(at, position)| Some((self.io.partitions.get(at)?, position)));
+        let wanted: Vec<_> = open.filter(|(partition, position)| partition.log_start().get() < *position).collect();
+        if wanted.is_empty() {
+            return;
+        }
+        // A deletion survives a power loss, so the outputs, the state and the commit must, too. Those on other nodes rely on their replicas.
+        let attachments =
+            topics.values().filter(|topic| topic.deletes_processed()).flat_map(|topic| &topic.attachments);
+        let outputs: Vec<_> = attachments.flat_map(|attached| attached.attachment.targets()).collect();
+        for partition in self.io.partitions.all() {
+            let topic = &**partition.topic();
+            if (topic.starts_with("__") || outputs.contains(&topic))
+                && let Err(error) = partition.flush().await
+            {
+                return tracing::warn!(topic, %error, "processed records are not deleted, because this topic cannot be synced");
+            }
+        }
+        if let Some(error) = self.io.partitions.delete_records(wanted).await.into_iter().find_map(Result::err) {
+            tracing::warn!(%error, "records that plugins have processed cannot be deleted; it is tried again");
+        }
+    }
+
+    fn apply(&self, topics: &mut BTreeMap<TopicId, FollowedTopic>, change: &Change<Arc<Topic>>) {
+        let Some(id) = change.after().or(change.before()).map(|topic| topic.id) else { return };
+        let before = topics.remove(&id).unwrap_or_default();
+        if let Some(topic) = change.after().filter(|topic| topic.followers().next().is_some()) {
+            topics.insert(id, self.follow(topic, before));
+        }
+    }
+
+    /// Returns the tasks for a topic. Tasks that have not changed continue; the others end.
+    fn follow(&self, topic: &Arc<Topic>, mut before: FollowedTopic) -> FollowedTopic {
+        let mut now = FollowedTopic::default();
+        let node = self.io.cluster.node_id();
+        for (attachment, follow) in topic.followers() {
+            let since = topic.followed_since.get(&follow.name).copied().unwrap_or_default();
+            let known = before.attachments.iter().find(|attached| attached.attachment == *attachment).cloned();
+            let attached = known.unwrap_or_else(|| {
+                let stage = self.plugins.follow_stage(topic, attachment);
+                AttachedPlugin::new(attachment.clone(), follow.clone(), stage)
+            });
+            let has_task = |it: &Partition| it.leader == node || follow.standby && it.replicas.contains(&node);
+            for (index, partition) in topic.numbered().filter(|(_, partition)| has_task(partition)) {
+                let key = (index, follow.name.clone());
+                let leadership =
+                    ((partition.leader == node).then_some(partition.leader_epoch), since, topic.control(&follow.name));
+                let running =
+                    match before.tasks.remove(&key).filter(|running| Arc::ptr_eq(&running.attached, &attached)) {
+                        Some(running) if running.leadership == leadership => running,
+                        former => self.start(topic, index, Arc::clone(&attached), leadership, former),
+                    };
+                now.tasks.insert(key, running);
+            }
+            now.attachments.push(attached);
+        }
+        now
+    }
+
+    /// Starts a task. It takes over the copy of the state from the former one.
+    fn start(
+        &self,
+        topic: &Topic,
+        index: PartitionId,
+        attached: Arc<AttachedPlugin>,
+        leadership @ (epoch, since, control): Leadership,
+        former: Option<RunningTask>,
+    ) -> RunningTask {
+        let limit = attached.follow.state_bytes.unwrap_or(0);
+        let empty = || Arc::new(StateCopy::new(limit, &self.state_files).into());
+        let (copy, committed) = (former.map_or_else(empty, |former| Arc::clone(&former.copy)), Arc::default());
+        let group = attached.follow.group(&topic.name);
+        let task = Task {
+            io: Arc::clone(&self.io),
+            plugins: self.plugins.clone(),
+            attached: Arc::clone(&attached),
+            at: topic.at(index),
+            position: PositionKey {
+                group,
+                topic: topic.name.as_str().into(),
+                partition: index.get(),
+                since,
+                epoch: epoch.unwrap_or(LeaderEpoch::NONE),
+            },
+            control,
+            committed: Arc::clone(&committed),
+            copy: Arc::clone(&copy),
+        };
+        let mut running = JoinSet::new();
+        match epoch.map(|_| self.positions.start(topic.id)) {
+            Some(starting) => running.spawn(async move { task.run(|| starting.has_position()).await }),
+            None => running.spawn(task.stand_by()),
+        };
+        RunningTask { leadership, attached, committed, copy, _task: running }
+    }
+
+    /// Returns the committed entries of one partition of a changelog whose keys are wanted, in order and at most `most`. It reads the whole
+    /// partition, so one call runs at a time. `limit` is that of the state.
+    ///
+    /// # Errors
+    /// Fails if the changelog cannot be read now.
+    pub async fn read_state(
+        &self,
+        (changelog, limit): (&Topic, u64),
+        partition: PartitionId,
+        is_wanted: &(dyn Fn(&[u8]) -> bool + Sync),
+        most: usize,
+    ) -> Result<Vec<(Arc<[u8]>, StoredValue)>, FollowError> {
+        let (_turn, mut copy) = (self.reading.lock().await, StateCopy::new(limit, &self.state_files));
+        copy.catch_up(&self.io, changelog, partition, OffsetSpec::LastStable, is_wanted).await?;
+        self.io.compute(move || copy.state.first(most).map_err(FollowError::State)).await?
+    }
+}
+
+/// The attachments of a topic, and their tasks for the partitions that this node leads.
+#[derive(Debug, Default)]
+struct FollowedTopic {
+    attachments: Vec<Arc<AttachedPlugin>>,
+    tasks: BTreeMap<TaskKey, RunningTask>,
+}
+
+impl FollowedTopic {
+    fn deletes_processed(&self) -> bool {
+        self.attachments.iter().any(|attached| attached.follow.deletes_processed)
+    }
+}
+
+/// A running task, which ends when this is dropped.
+#[derive(Debug)]
+struct RunningTask {
+    leadership: Leadership,
+    copy: Arc<tokio::sync::Mutex<StateCopy>>,
+    attached: Arc<AttachedPlugin>,
+    committed: Arc<AtomicI64>,
+    _task: JoinSet<()>,
+}

@@ -1,0 +1,128 @@
+//! The place of an attachment among the plugins at the stage follow: which of them write to its topic, and which depend on its time.
+
+use crate::progress::Progress;
+use millrace_config::REPARTITION_PREFIX;
+use millrace_metadata::{Follow, Image, MetadataVersion, Stage, Topic};
+use millrace_model::TopicId;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The default of `upstream-idle`.
+const UPSTREAM_IDLE: Duration = Duration::from_secs(2);
+
+/// An attachment that writes to a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Feeder {
+    /// The topic that it reads.
+    pub topic: TopicId,
+    pub follow: Follow,
+    /// Its own [`Lineage::since`].
+    since: u64,
+    /// Whether other plugins write to its topic.
+    is_fed: bool,
+}
+
+impl Feeder {
+    /// Returns the progress in a position of this attachment. Times from before a reset of a plugin upstream of it do not count.
+    pub fn progress(&self, metadata: &str) -> Progress {
+        let progress = Progress::parse(metadata);
+        if progress.lineage >= self.since { progress } else { Progress { waits: self.is_fed, ..Progress::default() } }
+    }
+}
+
+/// The place of an attachment in one image.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Lineage {
+    /// The index of the last command that has added or reset it, or a plugin whose records reach it. It is 0 if the cluster keeps no times.
+    pub since: u64,
+    /// The attachments that write to its topic.
+    pub feeders: Vec<Feeder>,
+    /// Whether its partitions get their records from several upstream partitions, or share one.
+    pub is_mixed: bool,
+    /// Whether its topic has plugins at the stage produce, which may replace the timestamps that the feeders have written.
+    pub may_change_times: bool,
+    /// Whether its records reach an aggregate.
+    pub feeds_aggregate: bool,
+    /// The time without records after which an upstream partition is idle. A plugin without state takes it from the aggregates after it.
+    pub upstream_idle: Duration,
+}
+
+impl Lineage {
+    /// Returns the place of an attachment to a topic.
+    pub fn of(image: &Image, topic: TopicId, follow: &Follow) -> Self {
+        // Nodes that do not know this version cannot read a position that has more than one word.
+        let Some(topic) = image.topic_by_id(topic).filter(|_| image.version() >= MetadataVersion::V8) else {
+            return Self::default();
+        };
+        let feeder = |(source, follow): (&Topic, &Follow)| Feeder {
+            topic: source.id,
+            follow: follow.clone(),
+            since: since(image, source, follow),
+            is_fed: writers(image, source).next().is_some(),
+        };
+        let idle = |follow: &Follow| follow.time.upstream_idle_ms.map_or(UPSTREAM_IDLE, Duration::from_millis);
+        let longest = aggregates_after(image, topic, follow).into_iter().map(idle).max();
+        Self {
+            since: since(image, topic, follow),
+            feeders: writers(image, topic).map(feeder).collect(),
+            is_mixed: is_mixed(image, topic),
+            may_change_times: topic.attachments.iter().any(|it| it.stage == Stage::Produce),
+            feeds_aggregate: longest.is_some(),
+            upstream_idle: longest.filter(|_| follow.state_bytes.is_none()).unwrap_or_else(|| idle(follow)),
+        }
+    }
+}
+
+/// Returns the attachments that have a topic among their outputs.
+fn writers<'a>(image: &'a Image, to: &'a Topic) -> impl Iterator<Item = (&'a Topic, &'a Follow)> {
+    image.topics().flat_map(move |topic| {
+        let writing = topic.followers().filter(|(attachment, _)| attachment.outputs.contains(&to.name));
+        writing.map(move |(_, follow)| (&**topic, follow))
+    })
+}
+
+/// Returns the attachments whose records reach a topic. Earlier releases could store a cycle.
+fn ancestors<'a>(image: &'a Image, of: &'a Topic) -> Vec<(&'a Topic, &'a Follow)> {
+    let (mut found, mut seen, mut next) = (Vec::new(), BTreeSet::from([of.id]), vec![of]);
+    while let Some(topic) = next.pop() {
+        for (source, follow) in writers(image, topic) {
+            found.push((source, follow));
+            next.extend(seen.insert(source.id).then_some(source));
+        }
+    }
+    found
+}
+
+fn since(image: &Image, topic: &Topic, follow: &Follow) -> u64 {
+    let all = ancestors(image, topic).into_iter().chain([(topic, follow)]);
+    all.filter_map(|(topic, follow)| topic.followed_since.get(&follow.name).copied()).fold(1, u64::max)
+}
+
+/// Returns false if the order of each partition is that of its time: only clients write to the topic, it is at the end of a chain of single
+/// partitions, or its leaders set the timestamps.
+fn is_mixed(image: &Image, topic: &Topic) -> bool {
+    if topic.config.get("message.timestamp.type").is_some_and(|kind| kind == "LogAppendTime") {
+        return false;
+    }
+    let ancestors = ancestors(image, topic);
+    if ancestors.is_empty() {
+        // It still has the records of a plugin that was removed.
+        return topic.name.starts_with(REPARTITION_PREFIX);
+    }
+    let mut chain = ancestors.into_iter().map(|(source, _)| source).chain([topic]);
+    chain.any(|topic| topic.partitions.len() > 1 || writers(image, topic).count() > 1)
+}
+
+/// Returns the aggregates that the records of an attachment reach.
+fn aggregates_after<'a>(image: &'a Image, topic: &'a Topic, follow: &Follow) -> Vec<&'a Follow> {
+    let own = topic.followers().filter(|(_, it)| it.name == follow.name);
+    let (mut next, mut seen, mut found) = (Vec::from_iter(own), BTreeSet::new(), Vec::new());
+    while let Some((attachment, _)) = next.pop() {
+        let outputs = attachment.outputs.iter().filter(|name| seen.insert(*name)).filter_map(|name| image.topic(name));
+        for reader @ (_, follow) in outputs.flat_map(|topic| topic.followers()) {
+            found.extend(follow.state_bytes.map(|_| follow));
+            next.push(reader);
+        }
+    }
+    found
+}

@@ -1,0 +1,51 @@
+//! How many offsets a transaction at the stage follow may cover.
+//!
+//! The plugins of an output run while the task waits for the response to its batch. If they are slow, the request times out, and the same
+//! backlog would time out again for ever, although each of its records passes alone.
+
+use std::time::Duration;
+
+/// A transaction that fails after this time may have been too large. Requests time out after ten seconds.
+const TOO_LONG: Duration = Duration::from_secs(8);
+
+/// The most offsets of the next transaction.
+#[derive(Debug)]
+pub(crate) struct Portion(u32);
+
+impl Portion {
+    pub const fn new() -> Self {
+        Self(u32::MAX)
+    }
+
+    pub const fn offsets(&self) -> u32 {
+        self.0
+    }
+
+    /// Notes the end of a transaction. After a timeout the task begins with one offset, and doubles that as long as there is time for it.
+    pub fn after(&mut self, took: Duration, is_committed: bool) {
+        if !is_committed && took >= TOO_LONG {
+            self.0 = 1;
+        } else if is_committed && 2 * took < TOO_LONG {
+            self.0 = self.0.saturating_mul(2);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backlog_for_a_slow_output_times_out_only_once() {
+        let (mut portion, mut backlog, mut timeouts, mut transactions) = (Portion::new(), 100_000, 0, 0);
+        while backlog > 0 && timeouts < 2 {
+            let records = portion.offsets().min(backlog);
+            let took = records * Duration::from_millis(5);
+            let is_committed = took < Duration::from_secs(10);
+            portion.after(took, is_committed);
+            backlog -= if is_committed { records } else { 0 };
+            (timeouts, transactions) = (timeouts + u32::from(!is_committed), transactions + 1);
+        }
+        assert!(timeouts == 1 && transactions < 120, "{timeouts} timeouts in {transactions} transactions");
+    }
+}

@@ -1,0 +1,99 @@
+//! Which tasks have a position. A change of topic files is in force when all of them have one.
+
+use millrace_model::TopicId;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How long a change of topic files waits for the positions.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default)]
+struct Progress {
+    /// The index of the last metadata for which tasks were started.
+    index: u64,
+    /// The tasks without a position: their topics and numbers.
+    starting: BTreeSet<(TopicId, u64)>,
+    /// The number of the next task.
+    next: u64,
+}
+
+/// The progress of the tasks of this node. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct Positions(Arc<watch::Sender<Progress>>);
+
+impl Positions {
+    /// Waits until the plugins at the stage follow have a position in each partition of the topic that this node leads. They process every
+    /// record that is produced later. Metadata up to this index is taken into account.
+    ///
+    /// # Errors
+    /// Fails with the reason if that takes too long.
+    pub async fn ready(&self, topic: TopicId, index: u64) -> Result<(), String> {
+        let mut progress = self.0.subscribe();
+        let is_ready = |progress: &Progress| {
+            progress.index >= index && !progress.starting.iter().any(|(starting, _)| *starting == topic)
+        };
+        let waited = tokio::time::timeout(TIMEOUT, progress.wait_for(is_ready)).await;
+        waited.map(drop).map_err(|_| {
+            let limit = TIMEOUT.as_secs();
+            format!("its plugins at the stage follow have not started within {limit} s; the broker tries it again")
+        })
+    }
+
+    /// Records that the tasks for the metadata up to this index were started.
+    pub(crate) fn advance(&self, index: u64) {
+        self.0.send_modify(|progress| progress.index = index);
+    }
+
+    /// Adds a task without a position.
+    pub(crate) fn start(&self, topic: TopicId) -> StartingTask {
+        let mut task = (topic, 0);
+        self.0.send_modify(|progress| {
+            task.1 = progress.next;
+            progress.next += 1;
+            progress.starting.insert(task);
+        });
+        StartingTask { task, positions: self.clone() }
+    }
+}
+
+/// A task that may have no position yet. Nobody waits for it after it was dropped.
+#[derive(Debug)]
+pub(crate) struct StartingTask {
+    task: (TopicId, u64),
+    positions: Positions,
+}
+
+impl StartingTask {
+    /// Records that the task has a position.
+    pub fn has_position(&self) {
+        self.positions.0.send_if_modified(|progress| progress.starting.remove(&self.task));
+    }
+}
+
+impl Drop for StartingTask {
+    fn drop(&mut self) {
+        self.has_position();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+
+    #[tokio::test]
+    async fn a_change_waits_for_the_tasks_of_its_topic_until_they_have_a_position_or_end() {
+        let positions = Positions::default();
+        let [one, other] = [1, 2].map(|number| TopicId::new(uuid::Uuid::from_u128(number)));
+        assert!(positions.ready(one, 1).now_or_never().is_none(), "the metadata was not applied");
+        let (first, second) = (positions.start(one), positions.start(one));
+        positions.advance(1);
+        assert_eq!(positions.ready(other, 1).now_or_never(), Some(Ok(())));
+        first.has_position();
+        assert!(positions.ready(one, 1).now_or_never().is_none());
+        drop(second);
+        assert_eq!(positions.ready(one, 1).now_or_never(), Some(Ok(())));
+    }
+}

@@ -1,0 +1,122 @@
+//! How far a task at the stage follow has come in the time of its records. The tasks that read its outputs take their stream time from this.
+//!
+//! It is part of the metadata of the committed position, so it is committed with the outputs that it describes. Readers skip words that they do not know.
+//!
+//! ```text
+//! 17 0:set-key@1.0.4:HASH lineage=17 read=1700000060000 written=1700000060000 time=1700000060000
+//! ```
+
+use crate::FollowError;
+use millrace_model::Batch;
+use millrace_model::record::Records;
+use std::fmt;
+
+/// Times are milliseconds since 1970, and 0 stands for none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Progress {
+    /// The [`Lineage::since`](super::lineage::Lineage::since) under which the times were taken, or 0 if none are kept.
+    pub lineage: u64,
+    /// The largest timestamp that the task has read.
+    pub read: i64,
+    /// The largest one that it has written.
+    pub written: i64,
+    /// Its watermark: the records that it writes later have at least this timestamp, unless they are out of order in their source.
+    pub time: i64,
+    /// Whether the plugin sets timestamps, so that those which it reads say nothing about its outputs.
+    pub sets_times: bool,
+    /// Whether other plugins write to its topic and are not idle.
+    pub waits: bool,
+}
+
+impl Progress {
+    /// Reads the metadata of a position.
+    pub fn parse(metadata: &str) -> Self {
+        let mut progress = Self::default();
+        for word in metadata.split(' ') {
+            match word.split_once('=').unwrap_or((word, "")) {
+                ("lineage", number) => progress.lineage = number.parse().unwrap_or(0),
+                ("read", time) => progress.read = time.parse().unwrap_or(0),
+                ("written", time) => progress.written = time.parse().unwrap_or(0),
+                ("time", time) => progress.time = time.parse().unwrap_or(0),
+                ("sets-times", _) => progress.sets_times = true,
+                ("waits", _) => progress.waits = true,
+                _ => {}
+            }
+        }
+        progress
+    }
+
+    /// Notes that a plugin has handled the first `handled` records of a batch. `results` is `None` if it has returned them unchanged.
+    pub fn note(
+        &mut self,
+        records: &Batch,
+        handled: Option<usize>,
+        results: Option<&Batch>,
+    ) -> Result<(), FollowError> {
+        let read = match handled {
+            None => records.header().max_timestamp.get(),
+            Some(handled) => timestamps(records)?.into_iter().take(handled).max().unwrap_or(0),
+        };
+        self.read = self.read.max(read);
+        let results = results.unwrap_or(records).header();
+        if results.records_count > 0 {
+            let written = results.max_timestamp.get();
+            self.written = self.written.max(written);
+            self.sets_times = self.sets_times || written != read && !timestamps(records)?.contains(&written);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the timestamps of the records in an uncompressed batch.
+pub(crate) fn timestamps(records: &Batch) -> Result<Vec<i64>, FollowError> {
+    let (header, section) = (records.header(), records.records_section());
+    let deltas = Records::new(&section, header.records_count).map(|record| record.map(|it| it.timestamp_delta()));
+    deltas.map(|delta| Ok(header.base_timestamp.plus_ms(delta?).get())).collect()
+}
+
+impl fmt::Display for Progress {
+    /// Writes each word after a space.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { lineage, read, written, time, sets_times, waits } = *self;
+        if lineage == 0 {
+            return Ok(());
+        }
+        write!(f, " lineage={lineage} read={read} written={written} time={time}")?;
+        let flags = [(sets_times, " sets-times"), (waits, " waits")];
+        flags.into_iter().filter(|(is_set, _)| *is_set).try_for_each(|(_, word)| f.write_str(word))
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::VersionHistory;
+    use millrace_model::Timestamp;
+    use millrace_model::builder::BatchBuilder;
+    use millrace_model::record::encode::HeaderSource;
+
+    pub fn batch(times: &[i64]) -> Batch {
+        let mut batch = BatchBuilder::new();
+        times.iter().for_each(|time| batch.append(Timestamp::new(*time), None, None, HeaderSource::None).unwrap());
+        batch.build().unwrap()
+    }
+
+    #[test]
+    fn the_text_stays_readable_and_leaves_the_versions_as_they_are() {
+        let progress = Progress { lineage: 17, read: 9, written: 8, time: 7, sets_times: true, waits: true };
+        let text = "17 0:p@1:00 lineage=17 read=9 written=8 time=7 sets-times waits";
+        assert_eq!((format!("17 0:p@1:00{progress}").as_str(), Progress::parse(text)), (text, progress));
+        assert_eq!(VersionHistory::parse(text), VersionHistory::parse("17 0:p@1:00"));
+        assert_eq!(Progress::parse("17 0:p@1:00"), Progress::default());
+    }
+
+    #[test]
+    fn deferred_records_do_not_count_and_a_new_timestamp_is_noticed() {
+        let mut progress = Progress::default();
+        progress.note(&batch(&[10, 20, 30]), Some(2), Some(&batch(&[10]))).unwrap();
+        assert_eq!((progress.read, progress.written, progress.sets_times), (20, 10, false));
+        progress.note(&batch(&[30]), None, Some(&batch(&[15]))).unwrap();
+        assert_eq!((progress.read, progress.written, progress.sets_times), (30, 15, true));
+    }
+}

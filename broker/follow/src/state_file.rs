@@ -1,0 +1,172 @@
+//! The file of a state that is too large for memory: a B-tree of redb.
+//!
+//! The changelog is the only durable copy of a state. So the file has one transaction that is never committed, which lets redb change pages in
+//! place. It is never synced, and it is removed when its task ends or the node starts.
+
+use crate::FollowError;
+use millrace_model::Offload;
+use millrace_plugins::{KeyedStore, StoredValue, Values};
+use millrace_storage::io::{Disk, DiskFile, Open};
+use redb::{AccessGuard, ReadableTable, StorageBackend, Table, TableDefinition, WriteTransaction};
+use std::io::{self, IoSlice};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The expiry and the bytes of a value.
+type Stored = (Option<i64>, &'static [u8]);
+
+/// The directory of the files.
+#[derive(Debug)]
+pub struct StateFiles {
+    disk: Arc<dyn Disk>,
+    offload: Arc<dyn Offload>,
+    dir: PathBuf,
+    /// The size from which a state is in a file. The cache of the file has this size, too.
+    memory: u64,
+    next: AtomicU64,
+}
+
+impl StateFiles {
+    /// Removes the files of an earlier process.
+    pub fn open(disk: Arc<dyn Disk>, offload: Arc<dyn Offload>, dir: PathBuf, memory: u64) -> Arc<Self> {
+        if disk.stat(&dir).is_ok()
+            && let Err(error) = disk.remove_dir_all(&dir)
+        {
+            tracing::warn!(directory = %dir.display(), %error, "unused files with the state of plugins remain");
+        }
+        Arc::new(Self { disk, offload, dir, memory, next: AtomicU64::new(0) })
+    }
+
+    /// Moves a state to a file if it has become too large. Fails if its file has failed. Blocks.
+    pub(crate) fn spill(&self, state: &KeyedStore) -> Result<(), FollowError> {
+        state.spill(self.memory, || Ok(Box::new(self.create().map_err(io::Error::other)?))).map_err(FollowError::State)
+    }
+
+    fn create(&self) -> Result<StateFile, redb::Error> {
+        self.disk.create_dir_all(&self.dir)?;
+        let path = self.dir.join(format!("{}.redb", self.next.fetch_add(1, Ordering::Relaxed)));
+        let file = TemporaryFile { file: self.disk.open(&path, Open::Truncate)?, disk: Arc::clone(&self.disk), path };
+        let cache = usize::try_from(self.memory).unwrap_or(usize::MAX);
+        let database = redb::Builder::new().set_cache_size(cache).create_with_backend(file)?;
+        let tree = Tree::try_new((database.begin_write()?, database), |(transaction, _)| {
+            let values = transaction.open_table(TableDefinition::new("values"))?;
+            transaction.open_table(TableDefinition::new("expiry")).map(|expiry| Tables { values, expiry })
+        })?;
+        Ok(StateFile { tree: Some(tree), offload: Arc::clone(&self.offload) })
+    }
+}
+
+struct Tables<'a> {
+    values: Table<'a, &'static [u8], Stored>,
+    expiry: Table<'a, (i64, &'static [u8]), ()>,
+}
+
+self_cell::self_cell! {
+    struct Tree {
+        owner: (WriteTransaction, redb::Database),
+        #[covariant]
+        dependent: Tables,
+    }
+}
+
+struct StateFile {
+    /// `None` only during the drop.
+    tree: Option<Tree>,
+    offload: Arc<dyn Offload>,
+}
+
+impl StateFile {
+    fn read<T>(&self, read: impl FnOnce(&Tables<'_>) -> redb::Result<T>) -> io::Result<T> {
+        read(self.tree.as_ref().ok_or(io::ErrorKind::NotFound)?.borrow_dependent()).map_err(io::Error::other)
+    }
+}
+
+fn decode(stored: AccessGuard<'_, Stored>) -> StoredValue {
+    let (expires, bytes) = stored.value();
+    StoredValue { bytes: bytes.into(), expires }
+}
+
+impl Values for StateFile {
+    fn get(&self, key: &[u8]) -> io::Result<Option<StoredValue>> {
+        self.read(|tables| Ok(tables.values.get(key)?.map(decode)))
+    }
+
+    fn replace(&mut self, key: &Arc<[u8]>, value: Option<StoredValue>) -> io::Result<Option<StoredValue>> {
+        let (key, tree) = (&**key, self.tree.as_mut().ok_or(io::ErrorKind::NotFound)?);
+        let replaced: redb::Result<_> = tree.with_dependent_mut(|_, Tables { values, expiry }| {
+            let before = match &value {
+                Some(value) => values.insert(key, (value.expires, &*value.bytes))?.map(decode),
+                None => values.remove(key)?.map(decode),
+            };
+            if let Some(expires) = before.as_ref().and_then(|before| before.expires) {
+                expiry.remove((expires, key))?;
+            }
+            if let Some(expires) = value.and_then(|value| value.expires) {
+                expiry.insert((expires, key), ())?;
+            }
+            Ok(before)
+        });
+        replaced.map_err(io::Error::other)
+    }
+
+    fn scan(&self, start: &[u8], visit: &mut dyn FnMut(&[u8], &StoredValue) -> bool) -> io::Result<()> {
+        self.read(|tables| {
+            for entry in tables.values.range(start..)? {
+                let (key, value) = entry?;
+                if !visit(key.value(), &decode(value)) {
+                    break;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    fn first_to_expire(&self) -> io::Result<Option<(i64, Arc<[u8]>)>> {
+        self.read(|tables| Ok(tables.expiry.first()?.map(|(entry, _)| (entry.value().0, entry.value().1.into()))))
+    }
+}
+
+/// Closing and removing a large file takes a while.
+impl Drop for StateFile {
+    fn drop(&mut self) {
+        let tree = self.tree.take();
+        self.offload.run(Box::new(move || drop(tree)));
+    }
+}
+
+#[derive(Debug)]
+struct TemporaryFile {
+    file: Arc<dyn DiskFile>,
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+}
+
+impl StorageBackend for TemporaryFile {
+    fn len(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        if self.file.read_at(offset, out)? == out.len() { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.file.set_len(len)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.file.write_all_at(offset, &mut [IoSlice::new(data)])
+    }
+}
+
+impl Drop for TemporaryFile {
+    fn drop(&mut self) {
+        // Otherwise the next start removes it.
+        drop(self.disk.remove_file(&self.path));
+    }
+}

@@ -1,0 +1,332 @@
+//! The time of a task at the stage follow: when it has work without records, which stream time its aggregate gets, and which time it commits for
+//! the tasks after it.
+//!
+//! Invariants:
+//! - The committed time of a task is not later than that of any record that it still writes, unless that is out of order in its source.
+//! - The stream time never passes an upstream partition that has unread records, is paused or has no leader.
+//! - The results of closed windows are committed with the state from which they are removed.
+
+use crate::FollowError;
+use crate::lineage::Lineage;
+use crate::progress::{Progress, timestamps};
+use crate::task::Task;
+use crate::upstream::{Survey, Surveys, Watcher};
+use crate::watermark::Watermark;
+use millrace_metadata::Follow;
+use millrace_model::{Batch, Offset, TopicId};
+use millrace_partition::{PartitionHandle, Waiter};
+use millrace_plugins::{KeyedStore, Processed};
+use millrace_problems::{Code, Slot};
+use millrace_writers::TopicIo;
+use millrace_writers::chunk::{self, Chunk};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+/// How long an aggregate waits for its first survey. Without one, its state only grows.
+const FIRST_SURVEY: Duration = Duration::from_secs(1);
+/// How often a task with open windows checks its `idle-timeout`.
+const IDLE_CHECK: Duration = Duration::from_millis(200);
+/// How long the last record waits for its time, in addition to `upstream-idle`, and at most.
+const LAST_RECORD: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(60));
+/// How long a failure in a call without records is listed. The task repeats the call sooner.
+const FAILURE_LISTED: Duration = Duration::from_secs(30);
+/// How long late records stay in the list of problems.
+const LATE_LISTED: Duration = Duration::from_secs(300);
+
+/// What the tasks of an attachment share.
+#[derive(Debug, Default)]
+pub(crate) struct SharedTime {
+    /// The lineage in the metadata with this index.
+    lineage: Mutex<(u64, Arc<Lineage>)>,
+    watcher: Mutex<Weak<Watcher>>,
+}
+
+impl SharedTime {
+    fn lineage(&self, io: &TopicIo, topic: TopicId, follow: &Follow) -> Arc<Lineage> {
+        let (image, mut known) = (io.cluster.image(), self.lineage.lock().unwrap_or_else(PoisonError::into_inner));
+        if known.0 != image.index() {
+            *known = (image.index(), Arc::new(Lineage::of(&image, topic, follow)));
+        }
+        Arc::clone(&known.1)
+    }
+
+    fn watcher(&self, task: &Task) -> Arc<Watcher> {
+        let mut known = self.watcher.lock().unwrap_or_else(PoisonError::into_inner);
+        let start =
+            || Watcher::start(Arc::clone(&task.io), task.at.topic, task.attached.follow.clone(), task.subject());
+        let watcher = known.upgrade().unwrap_or_else(|| Arc::new(start()));
+        *known = Arc::downgrade(&watcher);
+        watcher
+    }
+}
+
+/// The last record of the log, which waits for its time.
+#[derive(Clone, Copy, Debug)]
+struct LastRecord {
+    offset: Offset,
+    timestamp: i64,
+    /// The last stable offset when it was found.
+    stable: Offset,
+    deadline: Instant,
+}
+
+/// The time of one task. It remains when the task begins again after an error.
+#[derive(Debug)]
+pub(crate) struct Timekeeper {
+    lineage: Arc<Lineage>,
+    /// The watcher of the upstream partitions, if their times are needed.
+    watcher: Option<(Arc<Watcher>, Surveys)>,
+    /// The last survey for the current lineage.
+    survey: Option<Arc<Survey>>,
+    first_survey_by: Instant,
+    watermark: Watermark,
+    /// The progress, including the open transaction.
+    progress: Progress,
+    last_read: Instant,
+    /// The time up to which `idle-timeout` closes windows.
+    timed_out: i64,
+    last_record: Option<LastRecord>,
+    late: Slot,
+    late_records: u64,
+    halted: Slot,
+    /// Whether the plugin has failed in a call without records, since the task has last begun.
+    pub has_failed: bool,
+}
+
+impl Timekeeper {
+    pub fn new(task: &Task) -> Self {
+        Self {
+            lineage: Arc::default(),
+            watcher: None,
+            survey: None,
+            first_survey_by: Instant::now(),
+            watermark: Watermark::default(),
+            progress: Progress::default(),
+            last_read: Instant::now(),
+            timed_out: 0,
+            last_record: None,
+            late: task.io.cluster.problems().slot(Code::RecordsLate, task.subject()),
+            late_records: 0,
+            halted: task.io.cluster.problems().slot(Code::PluginHalted, task.subject()),
+            has_failed: false,
+        }
+    }
+
+    /// Waits until a transaction has something to do: records to process, windows to close, or a new time to commit. `position` and `committed`
+    /// are those of the last transaction. The future can be dropped at any point.
+    pub async fn wait(
+        &mut self,
+        task: &Task,
+        partition: &PartitionHandle,
+        (position, committed): (Offset, Progress),
+        state: Option<&KeyedStore>,
+    ) -> Result<(), FollowError> {
+        let (waiter, mut images) = (Waiter::new(), task.io.cluster.watch());
+        let _waiting = partition.wait(&waiter);
+        loop {
+            self.follow_lineage(task, committed, state);
+            self.read_upstream(task, partition, position, committed).await?;
+            self.timed_out = self.time_out(task, partition, position).unwrap_or(0);
+            let stable = partition.last_stable_offset();
+            let postponed = self.postponed(position, stable, state);
+            // The time of a plugin that only clients write to changes only with its records.
+            let is_news = self.lineage.feeds_aggregate
+                && (committed.lineage != 0 || !self.lineage.feeders.is_empty())
+                && self.progress(position, state) != committed;
+            let is_due = state.is_some_and(|state| state.is_due(self.wake_until(position)));
+            if stable > position && postponed.is_none() || is_news || is_due {
+                return Ok(());
+            }
+            let may_time_out =
+                task.attached.follow.time.idle_timeout_ms.is_some() && state.is_some_and(|it| it.is_due(i64::MAX));
+            let timer = postponed.into_iter().chain(may_time_out.then(|| Instant::now() + IDLE_CHECK)).min();
+            let surveyed = async { self.watcher.as_mut()?.1.changed().await.ok() };
+            tokio::select! {
+                biased;
+                () = waiter.woken() => {}
+                Some(()) = surveyed => {}
+                Ok(()) = images.changed() => {}
+                () = sleep_until(timer.unwrap_or_else(Instant::now)), if timer.is_some() => {}
+            }
+        }
+    }
+
+    /// Takes the current lineage. After a reset upstream, the earlier times say nothing about the next records.
+    fn follow_lineage(&mut self, task: &Task, committed: Progress, state: Option<&KeyedStore>) {
+        let follow = &task.attached.follow;
+        let lineage = task.attached.time.lineage(&task.io, task.at.topic, follow);
+        if lineage.since != self.lineage.since {
+            (self.watermark, self.first_survey_by) = (Watermark::default(), Instant::now() + FIRST_SURVEY);
+        }
+        let anew = Progress { lineage: lineage.since, ..Progress::default() };
+        self.progress = if committed.lineage >= lineage.since { committed } else { anew };
+        state.inspect(|state| state.hold_time(lineage.is_mixed));
+        let needs_time = lineage.is_mixed && (state.is_some() || lineage.feeds_aggregate);
+        let needs_idleness = lineage.feeds_aggregate || follow.time.idle_timeout_ms.is_some();
+        if !needs_time && (lineage.feeders.is_empty() || !needs_idleness) {
+            self.watcher = None;
+        } else if self.watcher.is_none() {
+            let watcher = task.attached.time.watcher(task);
+            self.watcher = Some((Arc::clone(&watcher), watcher.surveys.clone()));
+        }
+        self.lineage = lineage;
+    }
+
+    /// Brings the watermark up to date.
+    async fn read_upstream(
+        &mut self,
+        task: &Task,
+        partition: &PartitionHandle,
+        position: Offset,
+        committed: Progress,
+    ) -> Result<(), FollowError> {
+        let survey = self.watcher.as_mut().and_then(|(_, surveys)| surveys.borrow_and_update().clone());
+        // A node that is cut off may have been replaced, so its log may lack records that the survey includes.
+        self.survey =
+            survey.filter(|it| it.lineage == self.lineage.since && task.io.cluster.live_controller().is_some());
+        if !self.lineage.is_mixed {
+            return Ok(());
+        }
+        self.watermark.pass(position, if committed == self.progress { committed.time } else { 0 });
+        if let Some((survey, (watcher, _))) = self.survey.as_ref().zip(self.watcher.as_ref()) {
+            watcher.note_read(self.progress.read);
+            let read = self.progress.read.max(self.last_record.map_or(0, |last| last.timestamp));
+            let most = if self.lineage.may_change_times { read } else { i64::MAX };
+            self.watermark.update(survey, self.lineage.upstream_idle, [read, most], partition.log_end());
+        }
+        loop {
+            let (stable, range) = (partition.last_stable_offset(), self.watermark.unscanned());
+            let range = range.start.max(partition.log_start())..range.end.min(stable);
+            if range.is_empty() {
+                return Ok(());
+            }
+            let from = range.start;
+            let chunk = chunk::read(&task.io, partition, range, usize::MAX).await?;
+            if chunk.next <= from && chunk.unreadable.is_none() {
+                return Ok(());
+            }
+            self.watermark.scan(&chunk)?;
+        }
+    }
+
+    /// Returns the time up to which `idle-timeout` closes windows now.
+    fn time_out(&self, task: &Task, partition: &PartitionHandle, position: Offset) -> Option<i64> {
+        let timeout = Duration::from_millis(task.attached.follow.time.idle_timeout_ms?);
+        if self.last_read.elapsed() < timeout || position < partition.log_end() {
+            return None;
+        }
+        let upstream = if self.lineage.feeders.is_empty() { None } else { self.survey.as_ref()?.slowest(timeout).0 };
+        // A window that has not ended by the clock still gets records that are on time.
+        Some(task.io.clock.earliest().get().min(upstream.unwrap_or(i64::MAX)))
+    }
+
+    /// Returns the moment until which the records at a position wait for their time, if they do.
+    fn postponed(&self, position: Offset, stable: Offset, state: Option<&KeyedStore>) -> Option<Instant> {
+        let for_survey = self.lineage.is_mixed && state.is_some() && self.survey.is_none();
+        let last = self.last_record.filter(|last| (last.offset, last.stable) == (position, stable));
+        let for_time = last.filter(|last| self.lineage.is_mixed && self.watermark.at(position) < last.timestamp);
+        let deadlines = for_survey.then_some(self.first_survey_by).into_iter().chain(for_time.map(|it| it.deadline));
+        deadlines.max().filter(|deadline| *deadline > Instant::now())
+    }
+
+    /// Returns true if the stream time comes from the upstream partitions.
+    pub fn is_mixed(&self) -> bool {
+        self.lineage.is_mixed
+    }
+
+    /// Returns the stream time for the records from a position on, or 0 if they set it themselves.
+    pub fn stream_time(&self, position: Offset) -> i64 {
+        if self.lineage.is_mixed { self.watermark.at(position) } else { 0 }
+    }
+
+    /// Returns the time up to which windows close before the record at a position.
+    pub fn wake_until(&self, position: Offset) -> i64 {
+        self.stream_time(position).max(self.timed_out)
+    }
+
+    /// Returns the offset of the last record of the log, if a chunk has it and must end before it. The caller's plugin cannot be woken, so it closes
+    /// windows only when it gets a record. If it got the last one before the stream time has reached that, they would stay open.
+    pub fn hold_back(
+        &mut self,
+        chunk: &Chunk,
+        stable: Offset,
+        state: &KeyedStore,
+    ) -> Result<Option<Offset>, FollowError> {
+        let Some(records) = chunk.records.as_ref().filter(|_| chunk.next >= stable && state.may_have_windows()) else {
+            return Ok(None);
+        };
+        let Some((&offset, timestamp)) = chunk.offsets.last().zip(timestamps(records)?.pop()) else { return Ok(None) };
+        let known = self.last_record.filter(|last| last.offset == offset).map(|last| last.deadline);
+        let wait = (self.lineage.upstream_idle + LAST_RECORD.0).min(LAST_RECORD.1);
+        let deadline = known.unwrap_or_else(|| Instant::now() + wait);
+        let is_first = chunk.offsets.len() == 1 && state.bytes() == 0;
+        // All records of a chunk get the time of its first one.
+        let time = self.watermark.at(chunk.offsets.first().copied().unwrap_or(offset));
+        if is_first || time >= timestamp || deadline <= Instant::now() {
+            return Ok(None);
+        }
+        self.last_record = Some(LastRecord { offset, timestamp, stable, deadline });
+        Ok(Some(offset))
+    }
+
+    /// Notes records that the plugin has got in the open transaction.
+    pub fn note_records(&mut self, records: &Batch, processed: &Processed) -> Result<(), FollowError> {
+        (self.last_read, self.timed_out) = (Instant::now(), 0);
+        self.progress.note(records, processed.deferred, processed.batch.as_ref())
+    }
+
+    /// Notes results that it has emitted without a record.
+    pub fn note_results(&mut self, results: &Batch) {
+        self.progress.written = self.progress.written.max(results.header().max_timestamp.get());
+    }
+
+    /// Returns the progress that is committed with a position.
+    pub fn progress(&self, position: Offset, state: Option<&KeyedStore>) -> Progress {
+        let Progress { read, written, time, sets_times, lineage, .. } = self.progress;
+        if lineage == 0 {
+            return Progress::default();
+        }
+        let input = if self.lineage.is_mixed { self.watermark.at(position) } else { read };
+        let time = match (sets_times, self.lineage.is_mixed) {
+            // The results of earlier windows are still to come.
+            _ if state.is_some_and(|state| state.is_due(input)) => time,
+            (true, true) => written.min(input),
+            (true, false) => written,
+            (false, _) => input,
+        };
+        let is_idle = self.survey.as_ref().is_some_and(|it| it.slowest(self.lineage.upstream_idle).0.is_none());
+        Progress { time, waits: !self.lineage.feeders.is_empty() && !is_idle, ..self.progress }
+    }
+
+    /// Lists a failure in a call without records, and returns it as the error of the task. No lag shows it, because no record waits.
+    pub fn fail(&mut self, task: &Task, reason: String) -> FollowError {
+        self.has_failed = true;
+        let cause = format!("no window of partition {} closes: {reason}", task.at.partition);
+        self.halted.report_for(FAILURE_LISTED, cause, "remove the cause, and the plugin continues by itself");
+        FollowError::Halted { reason, record: None }
+    }
+
+    /// Lists late records whose transaction is committed.
+    pub fn list_late(&mut self, task: &Task, records: u64) {
+        if records == 0 {
+            return;
+        }
+        self.late_records += records;
+        let total = self.late_records;
+        let (topic, partition, follow) = (&task.position.topic, task.at.partition, &task.attached.follow);
+        let fate = match follow.dead_letter_topic.as_ref().filter(|_| follow.time.keeps_late) {
+            Some(letters) => format!("they are in {letters}"),
+            None => "they are left out, because `late` is not \"dead-letter\"".to_owned(),
+        };
+        let cause =
+            format!("records of partition {partition} came after their windows had closed, so far {total}; {fate}");
+        let keys = match (self.lineage.since, self.lineage.is_mixed) {
+            (0, _) => "the grace period, or the metadata version if other plugins write to the topic",
+            (_, true) => "the grace period or `upstream-idle`",
+            (_, false) => "the grace period",
+        };
+        let next_step = format!("`millrace plugin refusals {topic}` shows how late they are; raise {keys}");
+        self.late.report_for(LATE_LISTED, cause, next_step);
+    }
+}

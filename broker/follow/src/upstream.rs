@@ -1,0 +1,267 @@
+//! Watches the partitions whose plugins write to the topic of an attachment: their committed times, and whether they have records left.
+//!
+//! The times are asked for instead of being sent with the records. So they also reach a partition that gets no records, and outputs have nothing but
+//! the records of their plugins. All tasks of an attachment on a node share one watcher.
+
+use crate::lineage::{Feeder, Lineage};
+use crate::progress::Progress;
+use crate::{FollowError, VersionHistory};
+use millrace_client::{OffsetSpec, PendingOffsets};
+use millrace_metadata::{Follow, Image};
+use millrace_model::{LeaderEpoch, PartitionId, TopicId};
+use millrace_problems::{Code, Slot};
+use millrace_writers::TopicIo;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+/// The pause after a survey that has found a change, and after one that has found none.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(250));
+/// How long a partition holds the time before that is a problem, if its plugin stands still, and otherwise.
+const HELD: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
+
+/// What the plugin of an upstream partition does. Only one that has caught up can become idle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Activity {
+    /// It has processed all records.
+    CaughtUp,
+    /// It has records left, or that is not known.
+    Reading,
+    /// The plugins that write to its own topic are not idle.
+    Waiting,
+    Paused,
+    Leaderless,
+}
+
+/// An upstream partition, as one attachment reads it.
+#[derive(Clone, Debug)]
+pub(crate) struct UpstreamPartition {
+    pub progress: Progress,
+    pub activity: Activity,
+    /// The committed position, and the epoch of the partition's leader.
+    position: (Option<i64>, LeaderEpoch),
+    /// Since when it has had this activity and this position.
+    pub unchanged_since: Instant,
+    /// Since when it has had this time.
+    time_since: Instant,
+}
+
+/// The upstream partitions at one moment. The records that their progress describes were in the outputs when the survey ended.
+#[derive(Clone, Debug)]
+pub(crate) struct Survey {
+    /// The [`Lineage::since`] for which it was taken.
+    pub lineage: u64,
+    pub began: Instant,
+    /// The partitions, by their topic, the name of the attachment, and their number.
+    pub partitions: BTreeMap<(Arc<str>, Arc<str>, PartitionId), UpstreamPartition>,
+}
+
+impl Survey {
+    /// Returns the time of the slowest partition that has not been caught up for `idle`, and that of the slowest one that has.
+    pub fn slowest(&self, idle: Duration) -> (Option<i64>, Option<i64>) {
+        let is_idle = |it: &UpstreamPartition| {
+            it.activity == Activity::CaughtUp && self.began.saturating_duration_since(it.unchanged_since) >= idle
+        };
+        let of = |wanted| self.partitions.values().filter(|it| is_idle(it) == wanted).map(|it| it.progress.time).min();
+        (of(false), of(true))
+    }
+
+    /// Returns the largest timestamp that any partition has written.
+    pub fn latest(&self) -> i64 {
+        self.partitions.values().map(|it| it.progress.written).max().unwrap_or(0)
+    }
+
+    /// Returns the cause and the next step if a partition that is not idle has long kept the time behind that of the others, or behind
+    /// the timestamp `read`.
+    fn holder(&self, idle: Duration, read: i64) -> Option<(String, String)> {
+        let (slowest, latest) = (self.slowest(idle).0?, self.latest().max(read));
+        let mut holders = self.partitions.iter().filter(|(_, it)| it.progress.time == slowest && slowest < latest);
+        holders.find_map(|((topic, name, partition), it)| {
+            let stands = it.activity != Activity::CaughtUp && it.unchanged_since.elapsed() >= HELD.0;
+            let (state, next_step) = match it.activity {
+                _ if it.time_since.elapsed() < if stands { HELD.0 } else { HELD.1 } => return None,
+                Activity::CaughtUp if it.unchanged_since.elapsed() >= idle => return None,
+                Activity::Paused => ("is paused".into(), format!("run `millrace plugin resume {topic} --name {name}`")),
+                Activity::Leaderless => ("has no leader".into(), "start a node that has a replica of it".into()),
+                Activity::Waiting => {
+                    (format!("waits for the plugins that write to {topic}"), "see the problems of those".into())
+                }
+                Activity::Reading if stands => {
+                    ("does not read its records".into(), format!("`millrace plugin refusals {topic}` shows why"))
+                }
+                Activity::CaughtUp if it.unchanged_since.elapsed() >= HELD.0 => {
+                    ("has no records, but is not idle yet".into(), "lower `upstream-idle` in the topic file".into())
+                }
+                Activity::Reading | Activity::CaughtUp => {
+                    ("gets only records with old timestamps".into(), format!("check the producers of {topic}"))
+                }
+            };
+            let lag = match slowest {
+                0 => "has no time yet".to_owned(),
+                _ => format!("is {} ms behind the newest record", latest - slowest),
+            };
+            Some((
+                format!("no window closes: {name} in partition {partition} of {topic} {state}, and {lag}"),
+                next_step,
+            ))
+        })
+    }
+}
+
+/// The last survey of a watcher, if it has taken one.
+pub(crate) type Surveys = watch::Receiver<Option<Arc<Survey>>>;
+
+/// Takes surveys until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Watcher {
+    pub surveys: Surveys,
+    /// The largest timestamp that the tasks have read. Clients may write later ones than any plugin.
+    read: Arc<AtomicI64>,
+    _task: JoinSet<()>,
+}
+
+impl Watcher {
+    /// Starts to watch the upstream partitions of an attachment to a topic. `subject` names the attachment in the list of problems.
+    pub fn start(io: Arc<TopicIo>, topic: TopicId, follow: Follow, subject: String) -> Self {
+        let (sender, surveys) = watch::channel(None);
+        let held = io.cluster.problems().slot(Code::TimeHeld, subject);
+        let read = Arc::<AtomicI64>::default();
+        let shared = Arc::clone(&read);
+        let mut task = JoinSet::new();
+        task.spawn(async move { run(&io, (topic, &follow), &sender, &held, &shared).await });
+        Self { surveys, read, _task: task }
+    }
+
+    /// Notes the largest timestamp that a task has read.
+    pub fn note_read(&self, timestamp: i64) {
+        self.read.fetch_max(timestamp, Ordering::Relaxed);
+    }
+}
+
+async fn run(
+    io: &TopicIo,
+    (topic, follow): (TopicId, &Follow),
+    surveys: &watch::Sender<Option<Arc<Survey>>>,
+    held: &Slot,
+    read: &AtomicI64,
+) {
+    let (mut index, mut lineage, mut succeeded) = (0, Lineage::default(), Instant::now());
+    loop {
+        let (image, began, last) = (io.cluster.image(), Instant::now(), surveys.borrow().clone());
+        if index != image.index() {
+            (index, lineage) = (image.index(), Lineage::of(&image, topic, follow));
+        }
+        if last.as_ref().is_some_and(|last| last.lineage != lineage.since) {
+            read.store(0, Ordering::Relaxed);
+        }
+        let mut survey = Survey { lineage: lineage.since, began, partitions: BTreeMap::new() };
+        let mut taken = Ok(());
+        for feeder in &lineage.feeders {
+            taken = taken.and(add(io, &image, feeder, last.as_deref(), &mut survey).await);
+        }
+        let is_changed = survey.partitions.values().any(|it| it.unchanged_since >= began || it.time_since >= began);
+        let problem = match taken {
+            Ok(()) => {
+                succeeded = Instant::now();
+                let holder =
+                    survey.holder(lineage.upstream_idle, read.load(Ordering::Relaxed)).filter(|_| lineage.is_mixed);
+                surveys.send_replace(Some(Arc::new(survey)));
+                holder
+            }
+            Err(error) => (succeeded.elapsed() >= HELD.0).then(|| {
+                let cause = format!("no window closes: the times of the plugins before it cannot be read: {error}");
+                (cause, "see the problems of the nodes and of the topic __consumer_offsets".to_owned())
+            }),
+        };
+        match problem {
+            Some((cause, next_step)) => held.report(cause, next_step),
+            None => held.clear(),
+        }
+        // A survey of thousands of partitions takes long, and must leave time for other work.
+        let pause = if is_changed { PAUSE.0 } else { PAUSE.1 };
+        sleep(pause.max(began.elapsed().min(Duration::from_secs(1)))).await;
+    }
+}
+
+/// Adds the partitions of a feeder to a survey.
+async fn add(
+    io: &TopicIo,
+    image: &Image,
+    feeder: &Feeder,
+    last: Option<&Survey>,
+    survey: &mut Survey,
+) -> Result<(), FollowError> {
+    let Some(topic) = image.topic_by_id(feeder.topic) else { return Ok(()) };
+    let (topic_name, name): (Arc<str>, Arc<str>) = (topic.name.as_str().into(), feeder.follow.name.as_str().into());
+    let wanted: Vec<_> = topic.numbered().map(|(index, _)| (Arc::clone(&topic_name), index.get())).collect();
+    let positions =
+        io.client.group_offsets(&feeder.follow.group(&topic.name), Some(&wanted), PendingOffsets::Ignore).await?;
+    let since = topic.followed_since.get(&*name).copied();
+    let positions = positions.into_iter().filter(|it| VersionHistory::parse(&it.metadata).0 == since);
+    let positions: BTreeMap<_, _> = positions.map(|it| (PartitionId::new(it.partition), it)).collect();
+    // The ends are read after the positions, so a partition that has caught up had no records left during the survey.
+    let led: Vec<_> = topic.numbered().filter(|(_, it)| it.leader.get() >= 0).map(|(index, _)| index).collect();
+    let ends = io.client.offsets(topic, &led, OffsetSpec::HighWatermark).await.unwrap_or_default();
+    let now = Instant::now();
+    for (index, partition) in topic.numbered() {
+        let found = positions.get(&index);
+        let progress = feeder.progress(found.map_or("", |it| &it.metadata));
+        let activity = match found.zip(ends.get(&index)) {
+            _ if topic.control(&name).paused => Activity::Paused,
+            _ if partition.leader.get() < 0 => Activity::Leaderless,
+            Some((found, end)) if found.offset >= end.get() && progress.waits => Activity::Waiting,
+            Some((found, end)) if found.offset >= end.get() => Activity::CaughtUp,
+            _ => Activity::Reading,
+        };
+        let key = (Arc::clone(&topic_name), Arc::clone(&name), index);
+        let before = last.filter(|last| last.lineage == survey.lineage).and_then(|last| last.partitions.get(&key));
+        let position = (found.map(|it| it.offset), partition.leader_epoch);
+        let unchanged = before.filter(|it| (it.position, it.activity) == (position, activity));
+        let unchanged_since = unchanged.map_or(now, |it| it.unchanged_since);
+        let time_since = before.filter(|it| it.progress.time == progress.time).map_or(now, |it| it.time_since);
+        survey.partitions.insert(key, UpstreamPartition { progress, activity, position, unchanged_since, time_since });
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// Returns a survey of partitions, each with its time, its activity, and the seconds for which it has had both.
+    pub fn survey(partitions: &[(i64, Activity, u64)]) -> Survey {
+        let began = Instant::now();
+        let partition = |(index, (time, activity, seconds)): (i32, &(i64, Activity, u64))| {
+            let progress = Progress { time: *time, written: *time, ..Progress::default() };
+            let (since, position) = (began - Duration::from_secs(*seconds), (Some(0), LeaderEpoch::NONE));
+            let partition = UpstreamPartition {
+                progress,
+                activity: *activity,
+                position,
+                unchanged_since: since,
+                time_since: since,
+            };
+            (("in".into(), "p".into(), PartitionId::new(index)), partition)
+        };
+        Survey { lineage: 1, began, partitions: (0..).zip(partitions).map(partition).collect() }
+    }
+
+    #[test]
+    fn only_a_partition_that_stands_behind_the_others_is_a_problem() {
+        let cause = |slow| {
+            let survey = survey(&[(900, Activity::CaughtUp, 0), slow]);
+            survey.holder(Duration::from_secs(2), 0).map(|(cause, _)| cause)
+        };
+        let paused = "no window closes: p in partition 1 of in is paused, and is 800 ms behind the newest record";
+        assert_eq!(cause((100, Activity::Paused, 6)).as_deref(), Some(paused));
+        assert!(cause((0, Activity::Leaderless, 6)).unwrap().ends_with("has no leader, and has no time yet"));
+        assert!(cause((100, Activity::Reading, 6)).unwrap().contains("does not read its records"));
+        for harmless in [(100, Activity::Reading, 1), (900, Activity::Paused, 6), (100, Activity::CaughtUp, 90)] {
+            assert_eq!(cause(harmless), None, "{harmless:?}");
+        }
+    }
+}

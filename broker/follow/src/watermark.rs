@@ -1,0 +1,169 @@
+//! The watermark of a partition to which other plugins write: the time before which no further record is expected.
+//!
+//! ```text
+//! survey ─slowest partition that is not idle─▶ mark: (time, end of the log) ─earliest record before that end─▶ watermark at a position
+//! ```
+//!
+//! As in Apache Flink, the watermark is the minimum over the upstream partitions that are not idle, and the maximum if all are. There are two
+//! differences:
+//! - An idle partition follows the others with a delay, instead of being ignored. If a producer begins to send to all partitions, the one that
+//!   is processed first would otherwise make the records of the others late.
+//! - A task that is behind reads ahead in its log. So it has an exact watermark for stored records, whichever release has written them.
+
+use crate::FollowError;
+use crate::progress::timestamps;
+use crate::upstream::Survey;
+use millrace_model::Offset;
+use millrace_writers::chunk::Chunk;
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The records that share an entry of the look-ahead.
+const STRIDE: usize = 1024;
+/// The number of samples of the largest timestamp within the delay of idle partitions.
+const SAMPLES: u32 = 20;
+
+/// A time that holds for all records from an offset on.
+#[derive(Clone, Copy, Debug)]
+struct Mark {
+    time: i64,
+    from: Offset,
+}
+
+/// What a task knows about the times of its further records.
+#[derive(Debug)]
+pub(crate) struct Watermark {
+    /// The time that holds at the committed position.
+    reached: i64,
+    mark: Mark,
+    /// The offset up to which the log was read ahead.
+    scanned: Offset,
+    /// Offsets, each with the smallest timestamp from the one before it up to `scanned`. Both ascend.
+    earliest: VecDeque<(Offset, i64)>,
+    /// The largest timestamp upstream at recent moments.
+    samples: VecDeque<(Instant, i64)>,
+    /// The same before the delay of idle partitions.
+    delayed: i64,
+}
+
+impl Default for Watermark {
+    fn default() -> Self {
+        let (mark, earliest, samples) = (Mark { time: 0, from: Offset::ZERO }, VecDeque::new(), VecDeque::new());
+        Self { reached: 0, mark, scanned: Offset::ZERO, earliest, samples, delayed: 0 }
+    }
+}
+
+impl Watermark {
+    /// Returns the watermark for the records from a position on.
+    pub fn at(&self, position: Offset) -> i64 {
+        let Mark { time, from } = self.mark;
+        if position >= from {
+            return self.reached.max(time);
+        }
+        if self.scanned < from {
+            return self.reached;
+        }
+        let next = self.earliest.get(self.earliest.partition_point(|(end, _)| *end <= position));
+        self.reached.max(next.map_or(time, |(_, earliest)| time.min(*earliest)))
+    }
+
+    /// Notes a committed position, and a time that is known to hold there.
+    pub fn pass(&mut self, position: Offset, known: i64) {
+        self.reached = self.at(position).max(known);
+        self.scanned = self.scanned.max(position);
+        self.earliest.drain(..self.earliest.partition_point(|(end, _)| *end <= position));
+    }
+
+    /// Takes the time from a survey that has ended before the log had this end. `read` is the largest timestamp that the task has read itself,
+    /// which counts if clients write to the topic. The time is at most `most`.
+    pub fn update(&mut self, survey: &Survey, idle: Duration, [read, most]: [i64; 2], end: Offset) {
+        let latest = survey.latest().max(read);
+        let is_new = |(at, time): &(Instant, i64)| *time < latest && at.elapsed() >= idle / SAMPLES;
+        if self.samples.back().map_or(self.delayed < latest, is_new) {
+            self.samples.push_back((Instant::now(), latest));
+        }
+        while let Some((_, time)) = self.samples.pop_front_if(|(at, _)| *at + idle <= survey.began) {
+            self.delayed = time;
+        }
+        // With a new mark for each survey, a few very old records in a long backlog would hold the time for ever.
+        if self.reached < self.mark.time {
+            return;
+        }
+        let (active, idle) = survey.slowest(idle);
+        // Records that a plugin has left out release the time, but do not advance it.
+        let written = survey.latest().max(self.delayed).min(most);
+        let time = active.into_iter().chain(idle.map(|time| time.max(self.delayed))).fold(written, i64::min);
+        if time > self.reached {
+            self.mark = Mark { time, from: end };
+        }
+    }
+
+    /// Returns the offsets that have to be read ahead before the mark says anything about earlier positions.
+    pub fn unscanned(&self) -> Range<Offset> {
+        self.scanned..self.mark.from
+    }
+
+    /// Notes the first records of [`Self::unscanned`].
+    pub fn scan(&mut self, chunk: &Chunk) -> Result<(), FollowError> {
+        let times = chunk.records.as_ref().map(timestamps).transpose()?.unwrap_or_default();
+        let records: Vec<_> = chunk.offsets.iter().zip(times).collect();
+        // The last record has an entry of its own, because it may wait for its time.
+        let (others, last) = records.split_at(records.len().saturating_sub(1));
+        for group in others.chunks(STRIDE).chain([last]) {
+            // A record without a timestamp is in no window.
+            let earliest = group.iter().map(|(_, time)| *time).filter(|time| *time >= 0).min();
+            let Some(((offset, _), earliest)) = group.last().zip(earliest) else { continue };
+            self.earliest.truncate(self.earliest.partition_point(|(_, time)| *time < earliest));
+            self.earliest.push_back((offset.next(), earliest));
+        }
+        self.scanned = chunk.unreadable.as_ref().map_or(chunk.next, |(_, after)| *after);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::progress::tests::batch;
+    use crate::upstream::Activity::{self, CaughtUp, Leaderless, Paused, Reading, Waiting};
+    use crate::upstream::tests::survey;
+
+    const IDLE: Duration = Duration::from_secs(2);
+
+    /// Returns the watermark of a task without a backlog at once, and after the delay of idle partitions.
+    async fn times(partitions: &[(i64, Activity, u64)]) -> [i64; 2] {
+        let (mut watermark, mut times) = (Watermark::default(), [0; 2]);
+        for time in &mut times {
+            watermark.update(&survey(partitions), IDLE, [0, i64::MAX], Offset::ZERO);
+            watermark.pass(Offset::ZERO, 0);
+            *time = watermark.at(Offset::ZERO);
+            tokio::time::advance(IDLE).await;
+        }
+        times
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_partition_that_has_caught_up_is_idle_and_it_follows_with_a_delay() {
+        for activity in [Reading, Waiting, Paused, Leaderless] {
+            assert_eq!(times(&[(900, CaughtUp, 9), (100, activity, 9)]).await, [100, 100], "{activity:?}");
+        }
+        assert_eq!(times(&[(900, CaughtUp, 9), (100, CaughtUp, 1)]).await, [100, 100]);
+        assert_eq!(times(&[(900, CaughtUp, 9), (100, CaughtUp, 9)]).await, [100, 900]);
+        assert_eq!(times(&[(900, Reading, 0), (500, Reading, 0), (0, CaughtUp, 9)]).await, [0, 500]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_time_in_a_backlog_is_that_of_its_earliest_unread_record() {
+        let stride = STRIDE as i64;
+        let times: Vec<_> = (5000..5000 + stride).chain(1000..1000 + stride).chain(7000..=7000 + stride).collect();
+        let (end, mut watermark) = (Offset::new(times.len() as i64), Watermark::default());
+        watermark.update(&survey(&[(9000, Reading, 0)]), IDLE, [0, i64::MAX], end);
+        assert_eq!((watermark.at(Offset::new(stride)), watermark.unscanned()), (0, Offset::ZERO..end));
+        let offsets = (0..end.get()).map(Offset::new).collect();
+        watermark.scan(&Chunk { records: Some(batch(&times)), offsets, ..Chunk::empty(end) }).unwrap();
+        let found = [0, stride, 2 * stride, 3 * stride, end.get()].map(|at| watermark.at(Offset::new(at)));
+        assert_eq!(found, [1000, 1000, 7000, 7000 + stride, 9000]);
+    }
+}

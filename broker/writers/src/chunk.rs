@@ -1,0 +1,177 @@
+//! Reads the committed records of a partition.
+
+use crate::{TopicError, TopicIo};
+use millrace_client::AbortedProducers;
+use millrace_model::builder::BatchBuilder;
+use millrace_model::codec::Compression;
+use millrace_model::record::{RecordView, Records};
+use millrace_model::validate::DECOMPRESSED_LIMIT;
+use millrace_model::{Batch, BatchError, BatchHeader, Offset, Timestamp, rewrite};
+use millrace_partition::{Batches, PartitionHandle, ReadRequest};
+use std::ops::Range;
+
+/// The most bytes that one read takes from the log, unless the first batch is larger.
+pub const READ: u32 = 1 << 20;
+/// No batch is added to records that have this many bytes when they are decompressed.
+const ENOUGH: usize = 1 << 20;
+/// The most records of a chunk. A small compressed batch can have millions, and each needs an index and perhaps a dead letter.
+const MOST_RECORDS: usize = 1 << 16;
+
+/// Committed records of a partition.
+#[derive(Debug)]
+pub struct Chunk {
+    /// The records of several batches in one uncompressed batch, numbered from 0. `None` if there are none.
+    pub records: Option<Batch>,
+    /// The offset of each record.
+    pub offsets: Vec<Offset>,
+    /// The codec of the last batch.
+    pub codec: Compression,
+    /// The offset at which the next records begin.
+    pub next: Offset,
+    /// Why the records at `next` cannot be read, and the offset after their batch. The broker stores compressed batches without reading their records.
+    pub unreadable: Option<(TopicError, Offset)>,
+}
+
+impl Chunk {
+    /// Returns no records, after which the next ones begin at an offset.
+    pub const fn empty(next: Offset) -> Self {
+        Self { records: None, offsets: Vec::new(), codec: Compression::None, next, unreadable: None }
+    }
+
+    /// Calls `visit` with each record.
+    pub fn for_each(&self, mut visit: impl FnMut(RecordView<'_>)) -> Result<(), TopicError> {
+        let Some(batch) = &self.records else { return Ok(()) };
+        let section = batch.records_section();
+        let mut records = Records::new(&section, batch.header().records_count);
+        Ok(records.try_for_each(|record| record.map(&mut visit))?)
+    }
+}
+
+/// Reads at most `most` committed records with offsets in `range`, whose end may be within a batch.
+pub async fn read(
+    io: &TopicIo,
+    partition: &PartitionHandle,
+    range: Range<Offset>,
+    most: usize,
+) -> Result<Chunk, TopicError> {
+    let request = ReadRequest::new(range.start, partition.last_stable_offset(), READ);
+    let read = partition.read(ReadRequest { lists_aborted: true, ..request });
+    let Batches { slice, aborted, .. } = read.batches().await?;
+    let aborted = AbortedProducers::new(aborted.iter().map(|it| (it.first_offset, it.producer_id)).collect());
+    let decode = move || {
+        let batches: Result<_, BatchError> = Batch::all(slice.to_bytes()?).collect();
+        merge(batches?, aborted, range, most)
+    };
+    io.compute(decode).await?
+}
+
+/// Returns at most `most` committed records with offsets in `range`, from consecutive batches of a log.
+pub fn merge(
+    batches: Vec<Batch>,
+    mut aborted: AbortedProducers,
+    range: Range<Offset>,
+    most: usize,
+) -> Result<Chunk, TopicError> {
+    let (mut records, mut offsets) = (BatchBuilder::new(), Vec::new());
+    let (mut codec, mut next, mut unreadable) = (Compression::None, range.start, None);
+    for batch in batches {
+        let header = batch.header();
+        if records.len() >= ENOUGH || next >= range.end {
+            break;
+        }
+        if aborted.admits(&batch) && !header.attributes.is_control() && header.records_count > 0 {
+            codec = Compression::of(header.attributes).unwrap_or(codec);
+            let appended = append(&mut records, &mut offsets, &batch, &range, most.min(MOST_RECORDS));
+            if let Some(rest) = appended.transpose() {
+                next = rest
+                    .as_ref()
+                    .copied()
+                    .unwrap_or_else(|_| offsets.last().map_or(next, |last| next.max(last.next())));
+                unreadable = rest.err().map(|error| (error, header.next_offset()));
+                break;
+            }
+        }
+        next = header.next_offset().min(range.end);
+    }
+    let records = if records.is_empty() { None } else { Some(records.build()?) };
+    Ok(Chunk { records, offsets, codec, next, unreadable })
+}
+
+/// Appends the records of a batch with offsets in `range` until there are `most`. Returns the offset of the first one that is left.
+fn append(
+    records: &mut BatchBuilder,
+    offsets: &mut Vec<Offset>,
+    batch: &Batch,
+    range: &Range<Offset>,
+    most: usize,
+) -> Result<Option<Offset>, TopicError> {
+    let header = batch.header();
+    let plain = rewrite::plain_records(batch, DECOMPRESSED_LIMIT)?;
+    let mut possible = header.base_offset..header.next_offset();
+    for record in Records::new(&plain, header.records_count) {
+        let record = record?;
+        let offset = header.base_offset.plus(record.offset_delta().into());
+        if !possible.contains(&offset) {
+            return Err(TopicError::OffsetsOutOfOrder);
+        }
+        possible.start = offset.next();
+        if !range.contains(&offset) {
+            continue;
+        }
+        if offsets.len() >= most {
+            return Ok(Some(offset));
+        }
+        records.append(timestamp(header, &record), record.key(), record.value(), record.headers().into())?;
+        offsets.push(offset);
+    }
+    Ok(None)
+}
+
+/// Returns the timestamp of a record. Of a compressed batch, only the largest timestamp in the header was validated, so no record counts as
+/// later. One far in the future would close all windows and expire all state.
+fn timestamp(header: &BatchHeader, record: &RecordView<'_>) -> Timestamp {
+    let own = header.base_timestamp.plus_ms(record.timestamp_delta());
+    match header.attributes.is_log_append_time() {
+        true => header.max_timestamp,
+        // Some old producers did not set it, and earlier releases stored their batches as they were.
+        false if header.max_timestamp < header.base_timestamp => own,
+        false => own.min(header.max_timestamp),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millrace_model::record::encode::HeaderSource;
+
+    fn batch(times: impl IntoIterator<Item = i64>, value: &[u8]) -> Batch {
+        let mut batch = BatchBuilder::new().compression(Compression::Zstd, None);
+        for time in times {
+            batch.append(Timestamp::new(time), None, Some(value), HeaderSource::None).unwrap();
+        }
+        batch.build().unwrap()
+    }
+
+    fn merged(batch: Batch) -> Chunk {
+        merge(vec![batch], AbortedProducers::new(Vec::new()), Offset::ZERO..Offset::new(i64::MAX), usize::MAX).unwrap()
+    }
+
+    #[test]
+    fn no_record_is_later_than_the_header_of_its_batch_says() {
+        let forged = rewrite::stamp_create_time(batch([10, i64::MAX / 2, 15], b""), Timestamp::new(20));
+        let mut times = Vec::new();
+        merged(forged).for_each(|record| times.push(10 + record.timestamp_delta())).unwrap();
+        assert_eq!(times, [10, 20, 15]);
+    }
+
+    #[test]
+    fn a_batch_with_very_many_records_is_read_in_parts() {
+        let chunk = merged(batch(std::iter::repeat_n(0, MOST_RECORDS + 1), b""));
+        assert_eq!((chunk.offsets.len(), chunk.next.get()), (MOST_RECORDS, MOST_RECORDS as i64));
+    }
+
+    #[test]
+    fn a_batch_that_a_compacted_topic_accepts_can_be_read() {
+        assert_eq!(merged(batch([0], &vec![0; 129 << 20])).offsets.len(), 1);
+    }
+}

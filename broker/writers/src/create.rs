@@ -1,0 +1,51 @@
+//! Creates the topics that the broker needs for itself.
+
+use crate::{TopicError, TopicIo};
+use millrace_metadata::{Command, NewPartitions, NewTopic, Placement, Settings, Topic};
+use millrace_model::TopicId;
+
+/// Returns fixed configs, and those that a topic has for the `inherited` keys.
+pub fn topic_config(fixed: &[(&str, &str)], inherited: &[&str], from: &Topic) -> Settings {
+    let mut config = from.config.clone();
+    config.retain(|key, _| inherited.contains(&key.as_str()));
+    config.extend(fixed.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+    config
+}
+
+impl TopicIo {
+    /// Returns a topic that is to be created, with its replicas spread over the brokers.
+    pub fn new_topic(&self, name: &str, partitions: i32, factor: i16, config: Settings) -> NewTopic {
+        let placement = Placement::Spread { partitions, factor, seed: self.random.u64() };
+        NewTopic {
+            id: TopicId::random(&*self.random),
+            name: name.to_owned(),
+            placement,
+            config,
+            attachments: Vec::new(),
+        }
+    }
+
+    /// Creates a topic with the partitions of `source`, or adds the missing ones. Returns false if it has them all.
+    pub async fn ensure_topic(
+        &self,
+        name: &str,
+        source: &Topic,
+        factor: usize,
+        config: Settings,
+    ) -> Result<bool, TopicError> {
+        let total = i32::try_from(source.partitions.len()).unwrap_or(i32::MAX);
+        let command = match self.cluster.image().topic(name) {
+            Some(topic) if topic.partitions.len() >= source.partitions.len() => return Ok(false),
+            Some(topic) => {
+                let more = NewPartitions { topic: topic.id, total, assignment: None, seed: self.random.u64() };
+                Command::CreatePartitions { topics: vec![more] }
+            }
+            None => {
+                let factor = i16::try_from(factor).unwrap_or(i16::MAX);
+                Command::CreateTopics { topics: vec![self.new_topic(name, total, factor, config)] }
+            }
+        };
+        let proposed = self.cluster.propose(Command::All(vec![command])).await;
+        proposed.map(|_| true).map_err(|source| TopicError::NotCreated { topic: name.to_owned(), source })
+    }
+}

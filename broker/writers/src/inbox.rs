@@ -1,0 +1,96 @@
+//! The inbox of a plugin at the stage follow or of a sink: a topic with the records that only this reader of a topic gets again.
+//!
+//! The first redrive creates it with the partitions of the source. The reader commits its position there in its own consumer group. A record has
+//! the time of the redrive, so that retention counts from then, and one more header:
+//!
+//! ```text
+//! millrace.redriven: OFFSET TIMESTAMP SINCE
+//! ```
+//!
+//! These are its offset and its timestamp in the source, and the index of the command that had last added or reset the plugin.
+
+use crate::chunk::Chunk;
+use crate::letter::OwnedRecord;
+use crate::{TopicError, TopicIo, topic_config};
+use millrace_client::{OffsetSpec, Retry};
+use millrace_metadata::{INBOXES, Topic};
+use millrace_model::builder::BatchBuilder;
+use millrace_model::{ContentHash, Offset, Timestamp};
+use std::time::Duration;
+
+/// How long the leaders of new partitions may take to answer.
+const OPENING: Duration = Duration::from_secs(15);
+pub(crate) const HEADER: &str = "millrace.redriven";
+/// The configs that an inbox has whatever the defaults are. It must accept every record that its source has stored.
+const CONFIG: [(&str, &str); 3] =
+    [("cleanup.policy", "delete"), ("max.message.bytes", "67108864"), ("segment.bytes", "134217728")];
+/// The configs that it takes from the dead-letter topic.
+const INHERITED: [&str; 4] = ["min.insync.replicas", "flush.messages", "flush.ms", "retention.ms"];
+
+/// Returns the name of the inbox for a reader of a topic. `group` is the consumer group with the reader's positions.
+pub fn name(topic: &str, group: &str) -> String {
+    let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
+    let reader: String = group.rsplit('/').next().unwrap_or(group).chars().map(plain).collect();
+    let hash = ContentHash::of(format!("{topic}/{group}").as_bytes()).to_string();
+    format!("{INBOXES}{topic:.140}.{reader:.64}.{hash:.12}")
+}
+
+/// Creates an inbox or adds partitions to it, if necessary. Returns when their leaders answer.
+pub async fn prepare(io: &TopicIo, name: &str, source: &Topic, letters: &Topic) -> Result<(), TopicError> {
+    let running = io.cluster.image().brokers().filter(|broker| !broker.fenced && !broker.drained).count();
+    let factor = letters.replication_factor().min(running.max(1));
+    if !io.ensure_topic(name, source, factor, topic_config(&CONFIG, &INHERITED, letters)).await? {
+        return Ok(());
+    }
+    let is_open = || async {
+        let image = io.cluster.image();
+        let topic = image.topic(name).ok_or_else(|| TopicError::DeletedAfterCreation(name.to_owned()))?;
+        io.offsets(topic, OffsetSpec::HighWatermark).await.map(drop)
+    };
+    Retry::within(OPENING).run(is_open).await
+}
+
+/// Returns a record with an offset in its source as the inbox stores it.
+pub fn wrap(mut record: OwnedRecord, offset: Offset, since: u64, now: Timestamp) -> OwnedRecord {
+    let text = format!("{offset} {} {since}", std::mem::replace(&mut record.timestamp, now).get());
+    record.headers.push((HEADER.into(), Some(text.into())));
+    record
+}
+
+/// Restores the records of an inbox for which `is_wanted` returns true, given their offset in the source and `SINCE`. Returns them with their
+/// offsets in the inbox, and the offset of each in the source.
+pub fn restore(chunk: Chunk, is_wanted: impl Fn(Offset, u64) -> bool) -> Result<(Chunk, Vec<Offset>), TopicError> {
+    let (mut records, mut offsets, mut origins) = (BatchBuilder::new(), Vec::new(), Vec::new());
+    for (at, mut record) in OwnedRecord::all(&chunk)? {
+        let header = record.headers.pop().filter(|(key, _)| key == HEADER.as_bytes());
+        let (origin, timestamp, since) =
+            header.and_then(|(_, text)| parse(&text?)).ok_or(TopicError::NotRedriven(at))?;
+        if is_wanted(origin, since) {
+            OwnedRecord { timestamp, ..record }.lend(|record| record.append_to(&mut records))?;
+            offsets.push(at);
+            origins.push(origin);
+        }
+    }
+    let records = (!records.is_empty()).then(|| records.build()).transpose()?;
+    Ok((Chunk { records, offsets, ..chunk }, origins))
+}
+
+fn parse(text: &[u8]) -> Option<(Offset, Timestamp, u64)> {
+    let mut words = str::from_utf8(text).ok()?.split(' ');
+    let (offset, timestamp) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+    Some((Offset::new(offset), Timestamp::new(timestamp), words.next()?.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millrace_metadata::check_topic_name;
+
+    #[test]
+    fn every_reader_has_an_inbox_of_its_own_with_a_valid_name() {
+        let long = "t".repeat(249);
+        let names = [name(&long, "connect-a b"), name(&long, "connect-a/b"), name(&long, &"ü".repeat(300))];
+        assert!(names.iter().all(|name| check_topic_name(name).is_ok()) && names[0] != names[1], "{names:?}");
+        assert!(name("orders", "millrace-follow/orders/route").starts_with("__redrive.orders.route."));
+    }
+}

@@ -1,0 +1,64 @@
+//! What writes to topics on behalf of a node, and what plugins at the stage follow, connectors and redrives share.
+//!
+//! [`TopicIo`] reads committed records in [`chunk`]s, produces the batches of an [`output`], and creates internal
+//! topics. It also stores the records of the HTTP port, the [`logs`] of plugins and the [`dead_letters`] of the stage
+//! produce.
+//!
+//! This crate knows no task and no connector.
+
+pub mod chunk;
+mod create;
+pub mod dead_letters;
+mod error;
+pub mod inbox;
+mod ingest;
+pub mod letter;
+pub mod logs;
+pub mod marks;
+pub mod output;
+mod reader;
+
+pub use create::topic_config;
+pub use error::TopicError;
+pub use ingest::IngestError;
+
+use millrace_client::Client;
+use millrace_cluster::ClusterHandle;
+use millrace_config::kafka_keys::BrokerKeys;
+use millrace_metadata::Image;
+use millrace_model::{Clock, Random};
+use millrace_partition::Partitions;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The time for which records that were deleted before their reader got them stay in the list of problems.
+pub const SKIPPED_FOR: Duration = Duration::from_secs(3600);
+
+/// Reads, writes and creates the topics of this node's cluster.
+#[derive(Debug)]
+pub struct TopicIo {
+    /// The cluster metadata.
+    pub cluster: ClusterHandle,
+    /// The partitions of this node, which are read without a request.
+    pub partitions: Partitions,
+    /// Sends requests to all brokers.
+    pub client: Client,
+    /// The broker's static configs, which are the defaults for topics.
+    pub keys: BrokerKeys,
+    /// The wall clock.
+    pub clock: Arc<dyn Clock>,
+    /// Chooses the ids and the brokers of new topics.
+    pub random: Arc<dyn Random>,
+}
+
+impl TopicIo {
+    /// Runs a job that reads the disk or decompresses records on another thread.
+    pub async fn compute<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Result<T, TopicError> {
+        self.partitions.heavy().call(job).await.ok_or(TopicError::Stopped)
+    }
+
+    /// Returns the broker's configs with the dynamic ones of an image.
+    pub fn broker_keys(&self, image: &Image) -> BrokerKeys {
+        self.keys.with_dynamic(image.cluster_config(), image.broker_config(self.cluster.node_id()))
+    }
+}

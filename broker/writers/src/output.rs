@@ -1,0 +1,390 @@
+//! Divides records among the partitions of the output topics.
+//!
+//! Unless a router chooses the partition, a record with a key gets the one that Kafka's producers choose for it, and a record without a key gets the
+//! one with the number of its source, modulo the number of partitions. So the records of a source partition stay in order in each partition of an
+//! output.
+
+use crate::{TopicError, TopicIo};
+use millrace_client::{ClientError, ErrorResponse, GroupOffset, PartitionRef, Producer, RefusedBatch};
+use millrace_config::kafka_keys::TopicSettings;
+use millrace_metadata::Image;
+use millrace_model::builder::BatchBuilder;
+use millrace_model::codec::Compression;
+use millrace_model::record::encode::{HeaderSource, RecordParts, encoded_len};
+use millrace_model::record::{RecordView, Records};
+use millrace_model::validate::DECOMPRESSED_LIMIT;
+use millrace_model::{Batch, BatchHeader, PartitionId, Timestamp, TopicId, TopicPartition, partition_of_key, rewrite};
+use millrace_partition::RecordRejection;
+use millrace_plugins::{Route, RoutePartition};
+use millrace_protocol::ErrorCode;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+/// The most bytes that a record has in addition to its key, value and headers.
+const RECORD_OVERHEAD: usize = 40;
+
+/// The largest output batch before compression.
+const LARGEST_BATCH: usize = 1 << 20;
+
+/// A topic that gets records.
+#[derive(Clone, Debug)]
+pub struct Output {
+    /// Its id.
+    pub topic: TopicId,
+    /// The number of its partitions.
+    pub partitions: i32,
+    /// Its `max.message.bytes`.
+    pub most_bytes: usize,
+}
+
+impl Output {
+    /// Returns the size that a batch has at most when it is not compressed, unless it has only one record.
+    pub fn batch_bytes(&self) -> usize {
+        self.most_bytes.min(LARGEST_BATCH)
+    }
+
+    fn partition_of(&self, key: Option<&[u8]>, source: PartitionId, choice: RoutePartition) -> TopicPartition {
+        let same = source.get() % self.partitions.max(1);
+        let partition = match (choice, key) {
+            (RoutePartition::ByKey, Some(key)) => partition_of_key(key, self.partitions),
+            (RoutePartition::ByKey, None) | (RoutePartition::Same, _) => same,
+            (RoutePartition::Number(number), _) => {
+                i32::try_from(number % self.partitions.max(1).unsigned_abs()).unwrap_or(same)
+            }
+        };
+        TopicPartition { topic: self.topic, partition: PartitionId::new(partition) }
+    }
+}
+
+/// The parts of a record for an output.
+#[derive(Clone, Copy, Debug)]
+#[expect(missing_docs, reason = "the fields need no explanation")]
+pub struct NewRecord<'a> {
+    pub timestamp: Timestamp,
+    pub key: Option<&'a [u8]>,
+    pub value: Option<&'a [u8]>,
+    pub headers: HeaderSource<'a>,
+}
+
+impl<'a> NewRecord<'a> {
+    /// Returns the parts of a record in a batch with this header.
+    pub fn of(header: &BatchHeader, record: &RecordView<'a>) -> Self {
+        let timestamp = header.base_timestamp.plus_ms(record.timestamp_delta());
+        Self { timestamp, key: record.key(), value: record.value(), headers: record.headers().into() }
+    }
+
+    /// Appends it to a batch.
+    pub fn append_to(self, batch: &mut BatchBuilder) -> Result<(), TopicError> {
+        Ok(batch.append(self.timestamp, self.key, self.value, self.headers)?)
+    }
+
+    /// Returns the most bytes that it takes in a batch.
+    pub fn bytes(&self) -> usize {
+        let Self { key, value, headers, .. } = *self;
+        RECORD_OVERHEAD + encoded_len(&RecordParts { offset_delta: 0, timestamp_delta: 0, key, value, headers })
+    }
+}
+
+/// A batch for a partition of an output. Its producer is set when it is sent.
+#[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "the other fields need no explanation")]
+pub struct OutputBatch {
+    pub at: TopicPartition,
+    pub batch: Batch,
+    /// The position of each record among the records that the plugin got.
+    sources: Vec<i32>,
+}
+
+/// The route of all records of a filter or a transform.
+pub const ONLY_OUTPUT: [Route; 1] = [Route { record: 0, output: 0, partition: RoutePartition::ByKey }];
+
+/// Returns the batches for the outputs. Those for the same partition are in order. `routes` has the outputs of each record if a router has chosen
+/// them; otherwise there is only one.
+pub fn distribute(
+    records: &Batch,
+    routes: &[Route],
+    source: PartitionId,
+    codec: Compression,
+    outputs: &[Output],
+) -> Result<Vec<OutputBatch>, TopicError> {
+    let header = records.header();
+    let mut routes = routes.chunk_by(|one, next| one.record == next.record);
+    let mut batches = Batches::new(codec);
+    for record in Records::new(&records.records_section(), header.records_count) {
+        let record = record?;
+        for route in routes.next().unwrap_or(&ONLY_OUTPUT) {
+            let output = outputs.get(route.output).ok_or(TopicError::NoOutput)?;
+            batches.append(output, (source, route.partition), NewRecord::of(header, &record), record.offset_delta())?;
+        }
+    }
+    batches.close()
+}
+
+/// Collects records in batches for the partitions of outputs.
+pub struct Batches {
+    codec: Compression,
+    open: BTreeMap<TopicPartition, OpenBatch>,
+    closed: Vec<OutputBatch>,
+}
+
+impl Batches {
+    /// Returns a collection without records, whose batches get this codec.
+    pub const fn new(codec: Compression) -> Self {
+        Self { codec, open: BTreeMap::new(), closed: Vec::new() }
+    }
+
+    /// Appends a record that comes from a partition. If the output refuses the record, it is named by `position`.
+    pub fn append(
+        &mut self,
+        output: &Output,
+        (from, choice): (PartitionId, RoutePartition),
+        record: NewRecord<'_>,
+        position: i32,
+    ) -> Result<(), TopicError> {
+        let at = output.partition_of(record.key, from, choice);
+        let batch = self.open.entry(at).or_insert_with(|| OpenBatch::new(self.codec));
+        if batch.records.len() + record.bytes() > output.batch_bytes() && !batch.sources.is_empty() {
+            self.closed.push(std::mem::replace(batch, OpenBatch::new(self.codec)).close(at)?);
+        }
+        batch.append(record, position)
+    }
+
+    /// Returns the batches. Those for the same partition are in order.
+    pub fn close(mut self) -> Result<Vec<OutputBatch>, TopicError> {
+        for (at, batch) in self.open {
+            self.closed.push(batch.close(at)?);
+        }
+        Ok(self.closed)
+    }
+}
+
+/// A batch that gets more records.
+struct OpenBatch {
+    records: BatchBuilder,
+    sources: Vec<i32>,
+}
+
+impl OpenBatch {
+    fn new(codec: Compression) -> Self {
+        Self { records: BatchBuilder::new().transactional().compression(codec, None), sources: Vec::new() }
+    }
+
+    fn append(&mut self, record: NewRecord<'_>, source: i32) -> Result<(), TopicError> {
+        record.append_to(&mut self.records)?;
+        self.sources.push(source);
+        Ok(())
+    }
+
+    fn close(self, at: TopicPartition) -> Result<OutputBatch, TopicError> {
+        Ok(OutputBatch { at, batch: self.records.build()?, sources: self.sources })
+    }
+}
+
+/// Why a partition refuses a batch for good.
+#[derive(Debug)]
+pub(crate) struct Refusal {
+    /// The reason for the whole batch.
+    pub reason: String,
+    /// The records because of which it is refused, by their positions in the batch, if they are known.
+    pub records: Vec<RecordRejection>,
+}
+
+impl Refusal {
+    pub fn new(topic: &str, response: &ErrorResponse) -> Self {
+        let reason = |message: &Option<String>| match message {
+            Some(message) => format!("the topic {topic} refuses the record: {message}"),
+            None => {
+                format!("the topic {topic} refuses the record with {}", response.code().map_or("", ErrorCode::name))
+            }
+        };
+        let records = response.records.iter().map(|(index, it)| RecordRejection { index: *index, reason: reason(it) });
+        Self { records: records.collect(), reason: reason(&response.message) }
+    }
+}
+
+/// Returns the error of a produce that may succeed later.
+pub(crate) fn not_accepted(error: ClientError) -> TopicError {
+    match error.response().and_then(|response| response.message.as_ref()) {
+        Some(message) => TopicError::NotAccepted(message.clone()),
+        None => error.into(),
+    }
+}
+
+impl TopicIo {
+    /// Returns the topic with this name as it is in an image.
+    pub fn output(&self, image: &Image, name: &str) -> Result<Output, TopicError> {
+        let topic = image.topic(name).ok_or_else(|| TopicError::Missing(name.to_owned()))?;
+        let settings = TopicSettings::resolve(&topic.config, &self.broker_keys(image))?;
+        Ok(Output {
+            topic: topic.id,
+            partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+            most_bytes: usize::try_from(settings.max_message_bytes).unwrap_or(usize::MAX),
+        })
+    }
+
+    /// Appends batches as part of the producer's transaction, those of a partition in order. Returns the records that
+    /// the partitions refuse for good. All others are appended.
+    pub async fn produce(
+        &self,
+        producer: &mut Producer,
+        mut batches: Vec<OutputBatch>,
+    ) -> Result<Vec<RecordRejection>, TopicError> {
+        let mut refused = Vec::new();
+        while !batches.is_empty() {
+            // A request has one batch for each partition.
+            let (image, mut first, mut later) = (self.cluster.image(), BTreeMap::new(), Vec::new());
+            for batch in std::mem::take(&mut batches) {
+                match first.entry(batch.at) {
+                    Entry::Vacant(entry) => drop(entry.insert(batch)),
+                    Entry::Occupied(_) => later.push(batch),
+                }
+            }
+            let (mut sent, mut origins) = (Vec::new(), Vec::new());
+            for OutputBatch { at, batch, sources } in first.into_values() {
+                let topic = image.topic_by_id(at.topic).ok_or(TopicError::NoLeader)?;
+                sent.push((PartitionRef::of(topic, at.partition), batch));
+                origins.push((topic, at, sources));
+            }
+            let outcomes = producer.send(sent).await.map_err(not_accepted)?;
+            for ((topic, at, sources), outcome) in origins.into_iter().zip(outcomes) {
+                let Err(RefusedBatch { batch, response }) = outcome else { continue };
+                let (batch, refusal) = (OutputBatch { at, batch, sources }, Refusal::new(&topic.name, &response));
+                let (records, others) = self.compute(move || batch.without_refused(refusal)).await??;
+                refused.extend(records);
+                batches.extend(others);
+            }
+            batches.append(&mut later);
+        }
+        Ok(refused)
+    }
+
+    /// Commits batches with offsets of a group. Fails with [`TopicError::Refused`] if a record is refused for good, and
+    /// leaves the transaction open after any error.
+    pub async fn commit(
+        &self,
+        producer: &mut Producer,
+        batches: Vec<OutputBatch>,
+        group: &str,
+        offsets: &[GroupOffset],
+    ) -> Result<(), TopicError> {
+        match self.produce(producer, batches).await?.into_iter().next() {
+            Some(refused) => Err(TopicError::Refused(refused.reason)),
+            None => Ok(producer.commit_with(group, offsets).await?),
+        }
+    }
+}
+
+impl OutputBatch {
+    /// Returns the refused records, by their positions among the records that the plugin got, and batches with the others. If it is not known
+    /// which records are refused, there are two smaller batches, of which at least one will be refused as well.
+    fn without_refused(&self, refusal: Refusal) -> Result<(Vec<RecordRejection>, Vec<Self>), TopicError> {
+        let mut reasons = BTreeMap::new();
+        for RecordRejection { index, reason } in refusal.records {
+            if let Some(at) = usize::try_from(index).ok().filter(|at| *at < self.sources.len()) {
+                reasons.insert(at, reason);
+            }
+        }
+        if reasons.is_empty() && self.sources.len() > 1 {
+            let middle = self.sources.len() / 2;
+            return Ok((Vec::new(), vec![self.select(|at| at < middle)?, self.select(|at| at >= middle)?]));
+        }
+        if reasons.is_empty() {
+            reasons.insert(0, refusal.reason);
+        }
+        let others = if reasons.len() < self.sources.len() {
+            vec![self.select(|at| !reasons.contains_key(&at))?]
+        } else {
+            Vec::new()
+        };
+        let refused = reasons
+            .into_iter()
+            .filter_map(|(at, reason)| Some(RecordRejection { index: *self.sources.get(at)?, reason }));
+        Ok((refused.collect(), others))
+    }
+
+    /// Returns a batch with some of the records, given their positions.
+    fn select(&self, is_selected: impl Fn(usize) -> bool) -> Result<Self, TopicError> {
+        let header = self.batch.header();
+        let plain = rewrite::plain_records(&self.batch, DECOMPRESSED_LIMIT)?;
+        let mut selected = OpenBatch::new(Compression::of(header.attributes)?);
+        let records = Records::new(&plain, header.records_count).zip(&self.sources).enumerate();
+        for (_, (record, source)) in records.filter(|(at, _)| is_selected(*at)) {
+            selected.append(NewRecord::of(header, &record?), *source)?;
+        }
+        selected.close(self.at)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn batch(records: &[(Option<&str>, &str)]) -> Batch {
+        let mut builder = BatchBuilder::new();
+        for (key, value) in records {
+            let key = key.map(str::as_bytes);
+            builder.append(Timestamp::new(7), key, Some(value.as_bytes()), HeaderSource::None).unwrap();
+        }
+        builder.build().unwrap()
+    }
+
+    fn output(number: u128, partitions: i32) -> Output {
+        Output { topic: TopicId::new(uuid::Uuid::from_u128(number)), partitions, most_bytes: 200 }
+    }
+
+    /// Returns the topic, the partition and the values of each batch.
+    fn values(batches: &[OutputBatch]) -> Vec<(u128, i32, String)> {
+        let one = |batch: &OutputBatch| {
+            let plain = rewrite::plain_records(&batch.batch, 1 << 20).unwrap();
+            let records = Records::new(&plain, batch.batch.header().records_count).map(Result::unwrap);
+            let values = records.map(|record| String::from_utf8(record.value().unwrap().to_vec()).unwrap());
+            (batch.at.topic.get().as_u128(), batch.at.partition.get(), values.collect())
+        };
+        batches.iter().map(one).collect()
+    }
+
+    #[test]
+    fn a_router_chooses_the_outputs_and_the_partitions() {
+        let records = batch(&[(Some("key"), "a"), (None, "b"), (Some("key"), "c")]);
+        let route = |record, output, partition| Route { record, output, partition };
+        let routes = [
+            route(0, 1, RoutePartition::ByKey),
+            route(0, 0, RoutePartition::Same),
+            route(1, 0, RoutePartition::ByKey),
+            route(1, 0, RoutePartition::Number(u32::MAX - 2)),
+            route(2, 1, RoutePartition::Number(3)),
+        ];
+        let outputs = [output(1, 2), output(2, 5)];
+        let batches = distribute(&records, &routes, PartitionId::new(3), Compression::Lz4, &outputs).unwrap();
+        let by_key = partition_of_key(b"key", 5);
+        let mut expected = vec![(1, 1, "abb"), (2, 3, "c"), (2, by_key, "a")];
+        expected.sort_unstable();
+        let expected: Vec<_> = expected.into_iter().map(|(topic, at, values)| (topic, at, values.to_owned())).collect();
+        assert_eq!(values(&batches), expected);
+    }
+
+    #[test]
+    fn what_an_output_accepts_of_a_refused_batch_stays_in_order() {
+        let records = batch(&["a", "b", "c", "d", "e"].map(|value| (None, value)));
+        let batches = distribute(&records, &[], PartitionId::new(0), Compression::Zstd, &[output(1, 1)]).unwrap();
+        let [whole] = &batches[..] else { panic!("{batches:?}") };
+        let refusal = |records: &[i32]| Refusal {
+            reason: "too large".to_owned(),
+            records: records
+                .iter()
+                .map(|index| RecordRejection { index: *index, reason: "no key".to_owned() })
+                .collect(),
+        };
+        let (refused, others) = whole.without_refused(refusal(&[1, 3])).unwrap();
+        let positions = |refused: &[RecordRejection]| refused.iter().map(|record| record.index).collect::<Vec<_>>();
+        assert_eq!((positions(&refused), values(&others)), (vec![1, 3], vec![(1, 0, "ace".to_owned())]));
+
+        // If the output does not say which record it refuses, the batch is halved until there is only one.
+        let (refused, halves) = others[0].without_refused(refusal(&[])).unwrap();
+        assert_eq!((refused.len(), values(&halves)), (0, vec![(1, 0, "a".to_owned()), (1, 0, "ce".to_owned())]));
+        let (refused, others) = halves[0].without_refused(refusal(&[])).unwrap();
+        assert_eq!((positions(&refused), refused[0].reason.as_str(), others.len()), (vec![0], "too large", 0));
+        let (refused, others) = halves[1].without_refused(refusal(&[1])).unwrap();
+        assert_eq!((positions(&refused), values(&others)), (vec![4], vec![(1, 0, "c".to_owned())]));
+    }
+}
