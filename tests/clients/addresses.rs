@@ -194,12 +194,12 @@ fn a_paused_leader_that_is_also_the_controller_is_replaced_after_its_short_sessi
     let began = Instant::now();
     write(cluster.address(paused % 3 + 1), "t", &[0], NodeId::new(paused.try_into().unwrap()));
     eprintln!("the partition took writes again after {:?}", began.elapsed());
-    // The aim is three seconds, which `.ci/campaign failover` measures. Here other tests take the processors.
+    // The aim is three seconds, which `.ci/campaign measure failover` measures. Here other tests take the processors.
     assert!(began.elapsed() < Duration::from_secs(7), "{:?}", began.elapsed());
 }
 
 #[test]
-#[ignore = "a campaign: .ci/campaign saturated"]
+#[ignore = "a campaign: .ci/campaign measure saturated"]
 fn no_leader_and_no_controller_changes_while_all_processors_are_saturated() {
     let number = |name, default| std::env::var(name).map_or(default, |text: String| text.parse::<usize>().unwrap());
     let burners = number("MILLRACE_BURNERS", 2 * std::thread::available_parallelism().unwrap().get());

@@ -1,6 +1,6 @@
 //! A compacted topic under load while the broker is killed: it keeps the last record of each key.
 //!
-//! The tests include a short run; `.ci/campaign compaction --seconds N` runs longer. `MILLRACE_SEED` repeats the keys
+//! The tests include a short run; `.ci/campaign kills compaction --seconds N` runs longer. `MILLRACE_SEED` repeats the keys
 //! and the times of the kills, but not the scheduling of the processes.
 
 use std::collections::BTreeMap;

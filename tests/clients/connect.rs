@@ -3,7 +3,7 @@
 //! A standalone worker stores its state in a file. A distributed worker stores it in three compacted topics that it
 //! creates. Its source connector uses exactly-once support, so the offsets are part of its transactions. The tests kill
 //! the worker and the broker: no line may be lost, and the topic must contain each line once. The tests include a short
-//! run; `.ci/campaign connect` kills more often. `MILLRACE_SEED` repeats the times of the kills, but not the scheduling
+//! run; `.ci/campaign kills connect` kills more often. `MILLRACE_SEED` repeats the times of the kills, but not the scheduling
 //! of the processes.
 //!
 //! A race in Kafka's producer (4.3.1) affects one of several thousand transactions: it sends EndTxn before the last

@@ -113,7 +113,7 @@ fn plugins_give_the_results_of_the_transforms_of_connect() {
 }
 
 #[test]
-#[ignore = "takes a minute and needs Debezium's jars: .ci/campaign connect-transforms"]
+#[ignore = "takes a minute and needs Debezium's jars: .ci/campaign kafka transforms"]
 fn on_awkward_values_plugins_differ_from_the_transforms_only_as_recorded() {
     let Some(java) = tools::transforms() else { return };
     let time = "yyyy-MM-dd'T'HH:mm:ss.SSSX";
@@ -190,7 +190,7 @@ fn on_awkward_values_plugins_differ_from_the_transforms_only_as_recorded() {
 }
 
 #[test]
-#[ignore = "needs Debezium's jars: .ci/campaign connect-transforms"]
+#[ignore = "needs Debezium's jars: .ci/campaign kafka transforms"]
 fn unwrap_debezium_gives_the_results_of_the_transform_of_debezium() {
     let Some(java) = tools::transforms() else { return };
     let field = |name: &str, kind: &str| json!({"field": name, "type": kind, "optional": true});

@@ -1,6 +1,6 @@
 //! Kills the broker under load: every acknowledged record must be in the log once, in order, and at its offset.
 //!
-//! The tests include a short run; `.ci/campaign crash --seconds N` runs longer. `MILLRACE_SEED` repeats the times of
+//! The tests include a short run; `.ci/campaign kills crash --seconds N` runs longer. `MILLRACE_SEED` repeats the times of
 //! the kills, but not the scheduling of the processes.
 
 use std::time::{Duration, Instant};

@@ -187,7 +187,7 @@ fn start(rate: u32) -> (Cluster, Workload) {
 }
 
 #[test]
-#[ignore = "a benchmark: .ci/campaign stalls"]
+#[ignore = "a benchmark: .ci/campaign measure stalls"]
 fn the_longest_stalls_of_clients_while_a_cluster_is_operated() {
     let (mut cluster, work) = start(30);
     create_with(cluster.address(1), "timed", PARTITIONS, 3).unwrap();

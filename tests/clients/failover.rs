@@ -201,7 +201,7 @@ fn measure(
 }
 
 #[test]
-#[ignore = "a benchmark: .ci/campaign failover"]
+#[ignore = "a benchmark: .ci/campaign measure failover"]
 fn the_time_until_the_partitions_of_a_failed_node_take_writes_again() {
     let rounds = std::env::var("MILLRACE_ROUNDS").map_or(20, |text| text.parse().expect("a number of rounds"));
     let only = std::env::var("MILLRACE_CASE").unwrap_or_default();

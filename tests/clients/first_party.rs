@@ -71,7 +71,7 @@ fn a_key_that_is_too_long_for_the_state_is_no_fault() {
 }
 
 #[test]
-#[ignore = "compiles for minutes: .ci/campaign optional-plugins"]
+#[ignore = "compiles for minutes: .ci/campaign plugins optional"]
 fn the_optional_plugins_are_built_pushed_and_attached_as_their_pages_say() {
     let Some(author) = Author::new() else { return };
     let page = |path: &str| std::fs::read_to_string(paths::root().join("plugins").join(path)).expect("a page");

@@ -117,7 +117,7 @@ fn latency(broker: &Broker, producer: &BaseProducer) -> [Duration; 2] {
 }
 
 #[test]
-#[ignore = "a benchmark: .ci/campaign jobs"]
+#[ignore = "a benchmark: .ci/campaign measure jobs"]
 fn the_cost_of_exactly_once_jobs_from_topic_to_topic() {
     for (job, plugin) in JOBS {
         let (mut broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());

@@ -78,7 +78,7 @@ impl Worker {
 }
 
 #[test]
-#[ignore = "needs a quiet machine: .ci/campaign operate"]
+#[ignore = "needs a quiet machine: .ci/campaign cluster"]
 fn rolling_restarts_show_no_error_to_clients_of_any_language() {
     let mut cluster = Cluster::launch(&options(), Layout { kind: Kind::from_environment(), ..Layout::default() });
     let (bootstrap, stop) = (cluster.bootstrap(), AtomicBool::new(false));

@@ -161,7 +161,7 @@ fn apply(broker: &Broker, dir: &Path, topic: &str, plugins: &str) {
 }
 
 #[test]
-#[ignore = "a benchmark: .ci/campaign neighbours"]
+#[ignore = "a benchmark: .ci/campaign measure neighbours"]
 fn latencies_beside_a_plugin_that_never_returns() {
     const PLUGIN: &str = "[[plugin]]\npath = \"dynamic.wasm\"\nstage = \"produce\"\nlimits = { time = \"60s\" }\n";
     let rounds = std::env::var("MILLRACE_ROUNDS").ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(5);
@@ -227,7 +227,7 @@ fn beside(broker: &mut Broker, topic: &'static str, batches: &[&[&str]]) -> (Vec
 }
 
 #[test]
-#[ignore = "a benchmark: .ci/campaign neighbours"]
+#[ignore = "a benchmark: .ci/campaign measure neighbours"]
 fn latencies_beside_a_plugin_with_all_faults_at_each_stage() {
     const KEEP: &str = "[[plugin]]\npath = 'dynamic.wasm'\nstage = 'produce'";
     // Both sides then get a short batch and one of about 200 ms, and wait equally often for the clients.

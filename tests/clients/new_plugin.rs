@@ -137,7 +137,7 @@ fn a_new_plugin_processes_records_after_the_commands_of_its_readme_in_every_lang
 }
 
 #[test]
-#[ignore = "takes minutes: .ci/campaign languages"]
+#[ignore = "takes minutes: .ci/campaign plugins"]
 fn every_kind_of_new_plugin_works_in_every_language() {
     for (language, _) in LANGUAGES {
         let Some(author) = Author::new() else { return };
@@ -154,13 +154,13 @@ fn every_kind_of_new_plugin_works_in_every_language() {
 }
 
 #[test]
-#[ignore = "takes a minute: .ci/campaign languages"]
+#[ignore = "takes a minute: .ci/campaign plugins"]
 fn the_sdk_for_python_changes_all_parts_of_a_record_and_rejects_mistakes() {
     check_sdk("python");
 }
 
 #[test]
-#[ignore = "takes minutes: .ci/campaign languages"]
+#[ignore = "takes minutes: .ci/campaign plugins"]
 fn every_kind_of_new_plugin_with_state_can_scan_and_delete() {
     let entries = Vec::from_iter((0..250).map(|at| json!({"key": format!("k{at:03}"), "value": "x".repeat(at * 40)})));
     let others = [json!({"key": "z", "value": "stays"}), json!({"key": "k001"}), json!({"key": ""})];

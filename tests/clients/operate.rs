@@ -1,7 +1,7 @@
 //! An operator restarts, grows, shrinks and repairs a cluster while the clients of `faults.rs` work. No producer may fail, and a transaction
 //! only because its group has rebalanced. A client that starts may have to try another bootstrap address.
 //!
-//! `.ci/campaign operate` runs several rounds.
+//! `.ci/campaign cluster` runs several rounds.
 
 use crate::cluster_admin::{run, tool};
 use crate::events::fail_directory;

@@ -27,7 +27,7 @@ pub fn costs(printed: &str) -> Vec<[f64; 2]> {
 }
 
 #[test]
-#[ignore = "a measurement: .ci/campaign plugin-cost"]
+#[ignore = "a measurement: .ci/campaign measure plugin-cost"]
 fn the_cost_of_a_record_in_each_language() {
     let built = Mutex::new(Vec::new());
     at_once(&[&LANGUAGES[..4], &LANGUAGES[4..]], |languages| {

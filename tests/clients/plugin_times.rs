@@ -9,7 +9,7 @@ use std::fs;
 use std::time::Instant;
 
 #[test]
-#[ignore = "a measurement: .ci/campaign plugin-times"]
+#[ignore = "a measurement: .ci/campaign measure plugin-times"]
 fn the_time_from_new_to_live_with_empty_caches_and_the_tools_of_one_language() {
     for (language, programs) in LANGUAGES {
         let Some(mut author) = Author::new() else { return };
@@ -22,7 +22,7 @@ fn the_time_from_new_to_live_with_empty_caches_and_the_tools_of_one_language() {
 }
 
 #[test]
-#[ignore = "a measurement: .ci/campaign plugin-times"]
+#[ignore = "a measurement: .ci/campaign measure plugin-times"]
 fn the_time_to_deploy_a_changed_plugin_on_three_nodes() {
     let Some(author) = Author::new() else { return };
     let project = author.creates("changed", "rust", "transform");

@@ -16,7 +16,7 @@ fn timed(what: &str, act: impl FnOnce()) {
 }
 
 #[test]
-#[ignore = "a benchmark: .ci/campaign scale"]
+#[ignore = "a benchmark: .ci/campaign measure scale"]
 fn three_nodes_with_ten_thousand_partitions() {
     let count: i32 = std::env::var("MILLRACE_PARTITIONS").map_or(10_000, |text| text.parse().expect("a number")) / 10;
     let mut cluster =

@@ -60,7 +60,7 @@ fn cost(pid: u32, act: impl FnOnce()) -> f64 {
 }
 
 #[test]
-#[ignore = "a benchmark: .ci/campaign stages"]
+#[ignore = "a benchmark: .ci/campaign measure stages"]
 fn the_cost_of_a_filter_at_each_stage() {
     eprintln!(
         "| value | batch | produce | with the filter | fetch | from a view | follow |\n|--:|--:|--:|--:|--:|--:|--:|"
@@ -85,7 +85,7 @@ fn the_cost_of_a_filter_at_each_stage() {
 }
 
 #[test]
-#[ignore = "a benchmark: .ci/campaign stages"]
+#[ignore = "a benchmark: .ci/campaign measure stages"]
 fn three_clients_read_a_cached_view_and_a_plain_topic() {
     const RECORDS: usize = 50_000;
     let mut broker = Broker::start();
@@ -133,7 +133,7 @@ fn three_clients_read_a_cached_view_and_a_plain_topic() {
 }
 
 #[test]
-#[ignore = "a benchmark: .ci/campaign stages"]
+#[ignore = "a benchmark: .ci/campaign measure stages"]
 fn a_state_of_a_million_keys_is_restored() {
     const KEYS: usize = 1_000_000;
     let mut broker = Broker::start();

@@ -2,7 +2,7 @@
 //! Apache Kafka. The clients are Java's performance tool and librdkafka. This is a benchmark: it prints a table, and
 //! fails only if a record is not acknowledged.
 //!
-//! `.ci/campaign stock` runs it. Each round runs every load with both brokers, and the rounds alternate which broker is
+//! `.ci/campaign measure stock` runs it. Each round runs every load with both brokers, and the rounds alternate which broker is
 //! first. A warm-up round for the JVM is not counted. The results are user and system seconds of the broker process.
 
 use std::process::Command;
@@ -138,7 +138,7 @@ fn median(mut values: Vec<f64>) -> f64 {
 }
 
 #[test]
-#[ignore = "a benchmark: .ci/campaign stock"]
+#[ignore = "a benchmark: .ci/campaign measure stock"]
 fn the_cpu_time_that_stock_producers_cost_compared_with_kafka() {
     let rounds = std::env::var("MILLRACE_ROUNDS").ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(3);
     let mut brokers = [Judged::start(Kind::Kafka), Judged::start(Kind::Millrace)];

@@ -3,7 +3,7 @@
 //!
 //! The application (`java/Counts.java`) counts flights by carrier while they are produced. It and the broker are killed
 //! alternately, and after each kill it must catch up. The counts of a carrier must increase by one and end with the
-//! right number. The tests include a short run; `.ci/campaign streams` uses ten kills. `MILLRACE_SEED` repeats the
+//! right number. The tests include a short run; `.ci/campaign kills streams` uses ten kills. `MILLRACE_SEED` repeats the
 //! random choices, but not the scheduling of the processes.
 
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 //!
 //! Producers commit and abort transactions, and sometimes a new instance fences the old one in the middle of a
 //! transaction. Meanwhile the broker is killed and restarted. One consumer reads committed records all the time, and
-//! another one reads everything in the end; the results must be equal. The tests include a short run; `.ci/campaign txn
+//! another one reads everything in the end; the results must be equal. The tests include a short run; `.ci/campaign kills transactions
 //! --seconds N` runs longer. `MILLRACE_SEED` repeats the random choices, but not the scheduling of the processes.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -74,7 +74,7 @@ fn the_commands_of_the_tutorial_print_what_it_shows() {
 }
 
 #[test]
-#[ignore = "takes a minute: .ci/campaign languages"]
+#[ignore = "takes a minute: .ci/campaign plugins"]
 fn the_plugin_of_the_tutorial_masks_the_same_digits_in_every_language() {
     let large = "é 4111111111111111 ".repeat(10_000);
     let (records, expected): (Vec<_>, Vec<_>) = [
@@ -103,7 +103,7 @@ fn the_plugin_of_the_tutorial_masks_the_same_digits_in_every_language() {
 }
 
 #[test]
-#[ignore = "installs jco: .ci/campaign languages"]
+#[ignore = "installs jco: .ci/campaign plugins"]
 fn the_page_of_the_interface_builds_a_filter_without_an_sdk() {
     let Some(author) = Author::new() else { return };
     assert!(follow(&author, &read("wit/README.md")) > 4);

@@ -44,7 +44,7 @@ fn a_converter_without_its_schemas_or_its_plugin_says_how_to_get_them() {
 }
 
 #[test]
-#[ignore = "needs a plugin that is not built in: .ci/campaign optional-connectors"]
+#[ignore = "needs a plugin that is not built in: .ci/campaign plugins optional"]
 fn avro_and_protobuf_are_converted_as_other_implementations_write_and_read_them() {
     let (broker, temporary) = (broker(), tempfile::tempdir().unwrap());
     let (http, dir) = (broker.http(), temporary.path());

@@ -39,7 +39,7 @@ pub fn worker(broker: &Broker, dir: &Path, port: u16, more: &str) -> Application
 }
 
 #[test]
-#[ignore = "a benchmark: .ci/campaign connector-cost"]
+#[ignore = "a benchmark: .ci/campaign measure connectors"]
 fn the_cost_of_copying_a_file_through_a_topic() {
     let (mut broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let port = if broker.kind() == Kind::Kafka { ports::free() } else { broker.http() };
@@ -76,7 +76,7 @@ fn the_cost_of_copying_a_file_through_a_topic() {
 }
 
 #[test]
-#[ignore = "a benchmark: .ci/campaign connector-cost"]
+#[ignore = "a benchmark: .ci/campaign measure connectors"]
 fn the_cost_of_a_thousand_connectors() {
     let (mut broker, dir) = (Broker::of(Kind::Millrace, Options::default()), tempfile::tempdir().unwrap());
     let (http, file) = (broker.http(), |name: &str, number: usize| dir.path().join(format!("{name}-{number}")));

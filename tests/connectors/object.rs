@@ -123,7 +123,7 @@ fn round_trip_with_kills(storage: &Value, format: &str, mut in_round: impl FnMut
 }
 
 #[test]
-#[ignore = "needs the optional plugins: .ci/campaign optional-connectors"]
+#[ignore = "needs the optional plugins: .ci/campaign plugins optional"]
 fn json_passes_through_a_directory_exactly_once_while_the_broker_is_killed() {
     let directory = tempfile::tempdir().unwrap();
     round_trip_with_kills(&directory_settings(directory.path()), "json", |_| {});
@@ -132,7 +132,7 @@ fn json_passes_through_a_directory_exactly_once_while_the_broker_is_killed() {
 }
 
 #[test]
-#[ignore = "needs the optional plugins: .ci/campaign optional-connectors"]
+#[ignore = "needs the optional plugins: .ci/campaign plugins optional"]
 fn parquet_passes_through_s3_exactly_once_while_the_broker_and_the_server_are_killed() {
     let mut server = Seaweed::start();
     round_trip_with_kills(&server.settings(), "parquet", |round| {
@@ -145,7 +145,7 @@ fn parquet_passes_through_s3_exactly_once_while_the_broker_and_the_server_are_ki
 }
 
 #[test]
-#[ignore = "needs the optional plugins: .ci/campaign optional-connectors"]
+#[ignore = "needs the optional plugins: .ci/campaign plugins optional"]
 fn s3_errors_name_the_setting_and_a_late_object_is_found_on_the_second_page() {
     let (server, broker) = (Seaweed::start(), start());
     for (name, wrong, advice) in [
@@ -173,7 +173,7 @@ fn s3_errors_name_the_setting_and_a_late_object_is_found_on_the_second_page() {
 }
 
 #[test]
-#[ignore = "needs the optional plugins: .ci/campaign optional-connectors"]
+#[ignore = "needs the optional plugins: .ci/campaign plugins optional"]
 fn pyarrow_reads_what_the_sink_writes_and_a_rejected_record_is_not_passed_over() {
     let (directory, broker) = (tempfile::tempdir().unwrap(), start());
     let values = [r#"{"i":1,"d":2,"s":"é\n","b":true,"j":{"a":[1]}}"#, r#"{"i":"x"}"#, r#"{"i":null,"d":0.5}"#];
@@ -213,7 +213,7 @@ fn pyarrow_reads_what_the_sink_writes_and_a_rejected_record_is_not_passed_over()
 }
 
 #[test]
-#[ignore = "needs the optional plugins: .ci/campaign optional-connectors"]
+#[ignore = "needs the optional plugins: .ci/campaign plugins optional"]
 fn the_source_reads_what_pyarrow_writes() {
     let (directory, broker) = (tempfile::tempdir().unwrap(), start());
     pyarrow("write", directory.path());
@@ -236,7 +236,7 @@ fn the_source_reads_what_pyarrow_writes() {
 }
 
 #[test]
-#[ignore = "needs the optional plugins: .ci/campaign optional-connectors"]
+#[ignore = "needs the optional plugins: .ci/campaign plugins optional"]
 fn a_backlog_of_tiny_objects_is_written_in_order_within_the_memory_limit() {
     let (directory, broker) = (tempfile::tempdir().unwrap(), start());
     produce(&broker.bootstrap(), "in", &Vec::from_iter((0..100_000).map(|n| record(&n.to_string()))));
@@ -250,7 +250,7 @@ fn a_backlog_of_tiny_objects_is_written_in_order_within_the_memory_limit() {
 }
 
 #[test]
-#[ignore = "needs the optional plugins: .ci/campaign optional-connectors"]
+#[ignore = "needs the optional plugins: .ci/campaign plugins optional"]
 fn more_records_than_the_memory_limit_pass_with_the_default_sizes() {
     const COUNT: u64 = 8000;
     let (directory, broker) = (tempfile::tempdir().unwrap(), start());

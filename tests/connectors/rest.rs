@@ -8,7 +8,7 @@
 //! | `until PATH TEXT` | waits until the answer to a GET contains the text |
 //!
 //! `rest-kafka.txt` has Kafka's answers, and `rest-millrace.txt` those of Millrace that differ. The tests compare Millrace with these
-//! files, and `.ci/campaign connect-rest` also compares Kafka with them. With `MILLRACE_BLESS=1`, the files are written instead.
+//! files, and `.ci/campaign kafka rest` also compares Kafka with them. With `MILLRACE_BLESS=1`, the files are written instead.
 
 use crate::support::{produce, rest};
 use millrace_tests::application::Application;
@@ -239,7 +239,7 @@ fn millrace_gives_the_recorded_answers_of_kafka_connect_except_for_the_listed_di
 }
 
 #[test]
-#[ignore = "starts Kafka and a Connect worker; see .ci/campaign connect-rest"]
+#[ignore = "starts Kafka and a Connect worker; see .ci/campaign kafka rest"]
 fn kafka_connect_gives_the_recorded_answers() {
     let config = vec![("group.initial.rebalance.delay.ms".to_owned(), "0".to_owned())];
     let (kafka, port) = (Broker::of(Kind::Kafka, Options { config, ..Options::default() }), ports::free());

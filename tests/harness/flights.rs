@@ -4,7 +4,7 @@ use std::io::Read as _;
 
 use crate::paths;
 
-/// Returns the lines of the file `MILLRACE_FLIGHTS`, which `.ci/campaign main-job` creates with all 336,776 flights.
+/// Returns the lines of the file `MILLRACE_FLIGHTS`, which `.ci/campaign kills main_job` creates with all 336,776 flights.
 /// Without it, returns the part in `examples/quickstart` four times.
 pub fn lines() -> Vec<String> {
     if let Some(path) = std::env::var_os("MILLRACE_FLIGHTS") {

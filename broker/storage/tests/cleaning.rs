@@ -613,7 +613,7 @@ fn concurrent_readers_see_every_key_while_segments_are_replaced() {
 }
 
 /// Compacts fifty million keys with an offset map of 128 MB, and checks the memory of the process. Needs several minutes and
-/// 4 GB of disk: run it with `.ci/campaign compaction-memory`.
+/// 4 GB of disk: run it with `.ci/campaign measure compaction`.
 #[test]
 #[ignore = "needs minutes and gigabytes; run by .ci/campaign"]
 fn fifty_million_keys_are_cleaned_in_bounded_memory() {

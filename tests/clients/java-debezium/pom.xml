@@ -10,7 +10,7 @@
     <!-- The worker has these. A second Jackson could not load the modules of the first. -->
     <excludeGroupIds>com.fasterxml.jackson.core,org.apache.kafka</excludeGroupIds>
   </properties>
-  <!-- The plugins of the Connect worker beside which `.ci/campaign connector-cost` measures the connectors for PostgreSQL. -->
+  <!-- The plugins of the Connect worker beside which `.ci/campaign measure connectors` measures the connectors for PostgreSQL. -->
   <dependencies>
     <dependency>
       <groupId>io.debezium</groupId>

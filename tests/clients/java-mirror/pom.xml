@@ -7,7 +7,7 @@
   <properties>
     <excludeTransitive>true</excludeTransitive>
   </properties>
-  <!-- The plugins of the Connect worker beside which `.ci/campaign connector-cost` measures the connector mirror. -->
+  <!-- The plugins of the Connect worker beside which `.ci/campaign measure connectors` measures the connector mirror. -->
   <dependencies>
     <dependency>
       <groupId>org.apache.kafka</groupId>

@@ -212,7 +212,7 @@ impl Script {
 }
 
 #[test]
-#[ignore = "run by .ci/campaign probe: it needs Apache Kafka"]
+#[ignore = "run by .ci/campaign kafka probe: it needs Apache Kafka"]
 fn three_nodes_answer_as_three_of_kafka_do_field_by_field() {
     let [kafkas, ours] = [Kind::Kafka, Kind::Millrace].map(Script::run);
     let mut comparison = Comparison::new(include_str!("known-cluster.md"));

@@ -313,7 +313,7 @@ fn differing(ours: &str, kafkas: &str) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "run by .ci/campaign probe: it needs Apache Kafka"]
+#[ignore = "run by .ci/campaign kafka probe: it needs Apache Kafka"]
 fn millrace_answers_as_kafka_does_field_by_field() {
     let Some(mut pair) = Pair::start(&[]) else { return };
     topics::versions(&mut pair);
@@ -343,7 +343,7 @@ fn millrace_answers_as_kafka_does_field_by_field() {
 
 /// This takes 90 seconds, because the shortest retention of offsets is one minute.
 #[test]
-#[ignore = "run by .ci/campaign probe: it needs Apache Kafka"]
+#[ignore = "run by .ci/campaign kafka probe: it needs Apache Kafka"]
 fn overdue_offsets_expire_as_in_kafka_field_by_field() {
     let config = [("offsets.retention.minutes", "1"), ("offsets.retention.check.interval.ms", "500")];
     let Some(mut pair) = Pair::start(&config) else { return };

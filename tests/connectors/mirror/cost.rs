@@ -53,7 +53,7 @@ fn measure(title: &str, (http, mut config): (u16, Value), [from, to]: [&str; 2],
 }
 
 #[test]
-#[ignore = "a benchmark: .ci/campaign connector-cost"]
+#[ignore = "a benchmark: .ci/campaign measure connectors"]
 fn the_cost_of_a_mirror_beside_mirror_maker() {
     let kafka = || Broker::of(Kind::Kafka, Options::default());
     let (mut source, mut target, mut ours, dir) = (kafka(), kafka(), millrace(), tempfile::tempdir().unwrap());

@@ -143,7 +143,7 @@ fn converters(has_schemas: bool) -> Value {
 }
 
 #[test]
-#[ignore = "a benchmark: .ci/campaign connector-cost"]
+#[ignore = "a benchmark: .ci/campaign measure connectors"]
 fn the_cost_of_the_connectors_for_postgres() {
     let rows: u32 = std::env::var("MILLRACE_CONNECTOR_ROWS").map_or(200_000, |rows| rows.parse().unwrap());
     let (Some(server), kind) = (Postgres::start(), Kind::from_environment()) else { return };
