@@ -34,4 +34,5 @@ mod redrive;
 mod rest;
 mod runtime;
 mod secrets;
+mod slow_topic;
 mod syslog;
