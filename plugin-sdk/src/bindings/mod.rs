@@ -1,33 +1,15 @@
-//! The bindings of the plugin interface in `wit/`, one module for each world. wit-bindgen generated them, and a test compares
-//! them with the interface: see `tests/bindings.rs`.
+//! The bindings of the plugin interface in `wit/`: the code of each interface, and a module for each world with its
+//! macro `export!`. wit-bindgen generated them, and `tests/bindings.rs` compares them with the interface.
 //!
 //! They are part of the source code because their generator takes ten times longer to compile than the rest of the SDK.
 
 #[rustfmt::skip]
-mod additions;
+mod interfaces;
 #[rustfmt::skip]
-pub mod aggregate_plugin;
-#[rustfmt::skip]
-mod basics;
-#[rustfmt::skip]
-pub mod filter_plugin;
-#[rustfmt::skip]
-mod grants;
-#[rustfmt::skip]
-pub mod router_plugin;
-#[rustfmt::skip]
-pub mod sink_connector;
-#[rustfmt::skip]
-pub mod source_connector;
-#[rustfmt::skip]
-pub mod transform_plugin;
+mod worlds;
 
-pub use additions::millrace::plugin::{connector_types, reads, waiting};
-pub use aggregate_plugin::exports::millrace::plugin::aggregate;
-pub use basics::millrace::plugin::{clock, logging, random, types};
-pub use filter_plugin::exports::millrace::plugin::filter;
-pub use grants::millrace::plugin::{event_time, state, table};
-pub use router_plugin::exports::millrace::plugin::route;
-pub use sink_connector::exports::millrace::plugin::sink;
-pub use source_connector::exports::millrace::plugin::source;
-pub use transform_plugin::exports::millrace::plugin::transform;
+pub use interfaces::exports::millrace::plugin::{aggregate, filter, route, sink, source, transform};
+pub use interfaces::millrace::plugin::{
+    clock, connector_types, event_time, logging, random, reads, state, table, types, waiting,
+};
+pub use worlds::*;
