@@ -23,26 +23,30 @@ impl<T> ConfigCell<T> {
 impl<T: DeserializeOwned> ConfigCell<T> {
     /// Deserializes the config, which may name outputs, and installs a panic hook that writes to the broker's log.
     pub fn set(&self, config: &str, context: &[(String, String)]) -> Result<(), String> {
-        let outputs = context.iter().filter(|(name, _)| name == "outputs");
-        crate::route::set_outputs(outputs.flat_map(|(_, topics)| topics.split(',').map(str::to_owned)));
-        context.iter().filter(|(name, _)| name == "stage").for_each(|(_, stage)| crate::host::set_stage(stage));
-        std::panic::set_hook(Box::new(|info| crate::log(crate::Level::Error, &info.to_string())));
+        prepare(context);
         self.0.set(read_config(config)?).map_err(|_| "the host called `configure` twice".to_owned())
     }
+}
+
+fn prepare(context: &[(String, String)]) {
+    let outputs = context.iter().filter(|(name, _)| name == "outputs");
+    crate::route::set_outputs(outputs.flat_map(|(_, topics)| topics.split(',').map(str::to_owned)));
+    context.iter().filter(|(name, _)| name == "stage").for_each(|(_, stage)| crate::host::set_stage(stage));
+    std::panic::set_hook(Box::new(|info| crate::log(crate::Level::Error, &info.to_string())));
 }
 
 /// Deserializes a config. An error names the key. It does not name the place in the JSON text, because the operator wrote
 /// TOML and never sees that text.
 fn read_config<T: DeserializeOwned>(config: &str) -> Result<T, String> {
-    let mut json = serde_json::Deserializer::from_str(config);
-    serde_path_to_error::deserialize(&mut json).map_err(|error| {
-        let path = error.path().to_string();
-        let error = error.into_inner();
-        let place = format!(" at line {} column {}", error.line(), error.column());
-        let message = error.to_string();
-        let message = message.strip_suffix(&place).unwrap_or(&message);
-        if path == "." { message.to_owned() } else { format!("`{path}`: {message}") }
-    })
+    serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_str(config)).map_err(describe)
+}
+
+fn describe(error: serde_path_to_error::Error<serde_json::Error>) -> String {
+    let (path, error) = (error.path().to_string(), error.into_inner());
+    let place = format!(" at line {} column {}", error.line(), error.column());
+    let message = error.to_string();
+    let message = message.strip_suffix(&place).unwrap_or(&message);
+    if path == "." { message.to_owned() } else { format!("`{path}`: {message}") }
 }
 
 pub fn filter_each<R: IntoKeep>(batch: &types::Batch, each: impl Fn(Record<'_>) -> R) -> filter::Selection {

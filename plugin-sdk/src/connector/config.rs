@@ -129,21 +129,29 @@ pub fn read_config<C: DeserializeOwned>(
     fields: &[Field],
     settings: &[(impl AsRef<str>, impl AsRef<str>)],
 ) -> Result<C, Problem> {
+    let settings: Vec<_> = settings.iter().map(|(name, text)| (name.as_ref(), text.as_ref())).collect();
+    serde_path_to_error::deserialize(object(fields, &settings)).map_err(|error| problem(fields, &error))
+}
+
+/// Returns the settings with their types and defaults. It is not generic, so that it is compiled only once.
+fn object(fields: &[Field], settings: &[(&str, &str)]) -> Value {
     let prefixes = fields.iter().filter(|field| field.is_prefix());
     let mut config: Map<_, _> = prefixes.clone().map(|field| (identifier(field.name), Map::new().into())).collect();
     let defaults = fields.iter().filter_map(|field| Some((field.name, field.default?)));
-    for (name, text) in defaults.chain(settings.iter().map(|(name, text)| (name.as_ref(), text.as_ref()))) {
+    for (name, text) in defaults.chain(settings.iter().copied()) {
         let exact = fields.iter().find(|field| field.name == name && !field.is_prefix());
         match prefixes.clone().find_map(|field| Some((field, name.strip_prefix(field.name)?))) {
             Some((field, rest)) if exact.is_none() => config[&identifier(field.name)][rest] = field.value(text),
             _ => drop(config.insert(identifier(name), exact.map_or_else(|| text.into(), |field| field.value(text)))),
         }
     }
-    serde_path_to_error::deserialize(Value::Object(config)).map_err(|error| {
-        let first = error.path().iter().next().map(ToString::to_string);
-        let field = fields.iter().find(|field| Some(identifier(field.name)) == first);
-        Problem::new(field.map_or("", |field| field.name), error.inner())
-    })
+    Value::Object(config)
+}
+
+fn problem(fields: &[Field], error: &serde_path_to_error::Error<serde_json::Error>) -> Problem {
+    let first = error.path().iter().next().map(ToString::to_string);
+    let field = fields.iter().find(|field| Some(identifier(field.name)) == first);
+    Problem::new(field.map_or("", |field| field.name), error.inner())
 }
 
 #[cfg(test)]
