@@ -46,16 +46,21 @@
 //! ```
 //!
 //! A connector uses `std::net`, `std::fs`, `std::env` and `std::thread::sleep` as usual, within the grants of its config. It has one
-//! thread, and it may block. The feature `http` adds a client for HTTP and HTTPS.
+//! thread, and it may block. The feature `http` adds a client for HTTP and HTTPS, and the feature `socket` adds
+//! `Socket`, a TCP connection with timeouts.
 
 mod config;
 #[cfg(feature = "http")]
 pub mod http;
 mod sink;
+#[cfg(feature = "socket")]
+mod socket;
 mod source;
 
 pub use config::{Field, Problem, Settings, read_config};
 pub use sink::{Position, Sink, SinkRecords, Unconfirmed};
+#[cfg(feature = "socket")]
+pub use socket::Socket;
 pub use source::{Offsets, Polled, Source, SourceRecord};
 #[doc(hidden)]
 pub use {sink::SinkCell, source::SourceCell};
