@@ -25,11 +25,8 @@ fn build() -> Result<(), String> {
     list_sources(root, &out.join("sources.rs")).map_err(|error| format!("the sources cannot be listed: {error}"))?;
     // OUT_DIR is <target>/<profile>/build/<package>/out. All profiles share one build of the plugins.
     let target = out.ancestors().nth(4).unwrap_or(&out);
-    for (workspace, name) in [(workspace.join("connectors"), "connectors"), (workspace, "plugins")] {
-        let built = components::build(&workspace, &target.join(name))?;
-        copy_components(&built, &out).map_err(|error| format!("{}: {error}", built.display()))?;
-    }
-    Ok(())
+    let built = components::build(&workspace, target, &[])?;
+    copy_components(&built, &out).map_err(|error| format!("{}: {error}", built.display()))
 }
 
 /// Copies the components, so that the crate finds them after the target directory was moved, and writes their hashes.

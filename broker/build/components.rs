@@ -1,4 +1,4 @@
-//! Compiles a workspace of plugins to WebAssembly components with cargo, from within a build script or a test.
+//! Compiles the workspace `plugins/` to WebAssembly components with cargo, from within a build script or a test.
 //!
 //! The inner cargo has a target directory of its own, so that it does not wait for the lock that the outer one holds. It
 //! shares the outer cargo's jobserver and ignores the other settings of the outer build.
@@ -7,14 +7,17 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Compiles all components of `workspace` and returns the directory that contains them.
-pub fn build(workspace: &Path, target_dir: &Path) -> Result<PathBuf, String> {
+/// Compiles components in a folder of the outer build's target directory, and returns the directory that contains them.
+/// `packages` are cargo's arguments that select them; without any, these are the built-in plugins and connectors.
+pub fn build(workspace: &Path, outer_target_dir: &Path, packages: &[&str]) -> Result<PathBuf, String> {
+    let target_dir = outer_target_dir.join("guests");
     let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
     command
         .current_dir(workspace)
         .args(["build", "--release", "--locked", "--target", "wasm32-wasip2", "--target-dir"])
-        .arg(target_dir);
+        .arg(&target_dir)
+        .args(packages);
     for (name, _) in env::vars_os() {
         if is_of_the_outer_build(&name.to_string_lossy()) {
             command.env_remove(name);

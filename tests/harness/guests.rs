@@ -1,4 +1,5 @@
-//! The WebAssembly components that tests load. They are built from `tests/guests` on first use.
+//! The WebAssembly components that tests load. They are built on first use, in the directory in which the
+//! broker's build has already compiled the first-party plugins and all libraries.
 
 #[path = "../../broker/build/components.rs"]
 mod components;
@@ -10,31 +11,20 @@ use std::sync::OnceLock;
 ///
 /// # Panics
 /// Panics if the build fails.
+#[allow(clippy::panic, reason = "called by tests only")]
 pub fn guest(name: &str) -> Vec<u8> {
     static BUILT: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    read(BUILT.get_or_init(|| build("tests/guests", "guests")), name)
-}
-
-/// Returns the component of a first-party plugin.
-///
-/// # Panics
-/// Panics if the build fails.
-#[allow(dead_code, reason = "not every test needs it")]
-pub fn plugin(name: &str) -> Vec<u8> {
-    static BUILT: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    read(BUILT.get_or_init(|| build("plugins", "plugins")), name)
-}
-
-fn build(workspace: &str, target: &str) -> Result<PathBuf, String> {
     let root = repository();
-    components::build(&root.join(workspace), &target_dir(&root).join(target))
-}
-
-#[allow(clippy::panic, reason = "called by tests only")]
-fn read(built: &Result<PathBuf, String>, name: &str) -> Vec<u8> {
+    let built = BUILT.get_or_init(|| components::build(&root.join("plugins"), &target_dir(&root), &["--workspace"]));
     let dir = built.as_ref().unwrap_or_else(|error| panic!("{error}"));
     let path = dir.join(name.replace('-', "_")).with_extension("wasm");
     std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+/// Returns the component of a first-party plugin. It panics like [`guest`].
+#[allow(dead_code, reason = "not every test needs it")]
+pub fn plugin(name: &str) -> Vec<u8> {
+    guest(name)
 }
 
 /// Returns the root of the repository: the nearest parent directory that contains `wit/`.

@@ -11,6 +11,7 @@ pub mod action;
 mod names;
 pub mod number;
 pub mod path;
+pub mod tree;
 
 pub use names::check_names;
 

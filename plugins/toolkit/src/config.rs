@@ -14,6 +14,14 @@ pub struct Table {
     prefix: String,
 }
 
+/// Instantiates the SDK's deserialization of a [`Table`] in this crate. rustc shares instances among crates that are
+/// optimized for size, so the plugins do not each compile it.
+#[doc(hidden)]
+#[inline(never)]
+pub fn instantiate(cell: &millrace::__private::ConfigCell<Table>, config: &str) -> Result<(), String> {
+    cell.set(config, &[])
+}
+
 impl Table {
     /// Fails if the table has a key that is not one of these.
     pub fn allow(&self, keys: &[&str]) -> Result<(), String> {

@@ -9,12 +9,13 @@ mod paths;
 #[cfg(feature = "testing")]
 pub mod testing;
 
-pub use config::{Setting, Table};
+pub use config::{Setting, Table, instantiate};
 pub use json::{Json, Name, Reader, push_name, push_string, separate};
 pub use json_scan::{JsonError, Kind, check, check_names};
 pub use paths::{Node, Path, Paths};
 
 use json_scan::action::{Action, TOMBSTONE};
+use json_scan::tree::{self, TreeError};
 use millrace::{Change, Record};
 
 /// The reason why a value cannot be processed. It never contains a part of the value, because it is logged.
@@ -115,8 +116,10 @@ impl Fallbacks {
 
 /// Parses a value into a tree, for plugins that need one. It accepts no text that the other plugins refuse.
 pub fn parse_tree(value: &[u8]) -> Result<serde_json::Value, ValueError> {
-    check(value)?;
-    serde_json::from_slice(value).map_err(|error| ValueError::Rejected(format!("unsupported JSON: {error}")))
+    tree::parse(value).map_err(|error| match error {
+        TreeError::Refused(error) => error.into(),
+        TreeError::Unsupported(reason) => ValueError::Rejected(reason),
+    })
 }
 
 /// Converts the answer of a [`Fallbacks`] method to that of a filter.

@@ -6,6 +6,7 @@ mod readme;
 mod reason;
 
 use json_scan::action::{self, Action, TOMBSTONE};
+use json_scan::tree::{self, TreeError};
 use jsonschema::Validator;
 use millrace::Record;
 use reason::{mistake, violation};
@@ -60,11 +61,16 @@ impl TryFrom<Config> for Schema {
 #[millrace::filter]
 fn validate(record: &Record, schema: &Schema) -> Result<bool, String> {
     let Some(value) = record.value() else { return schema.tombstones.apply(TOMBSTONE.to_owned()) };
-    if let Err(error) = json_scan::check(value) {
-        return schema.invalid.for_error(error).apply(error.to_string());
+    let value = match tree::parse(value) {
+        Ok(value) => value,
+        Err(TreeError::Refused(error)) => return schema.invalid.for_error(error).apply(error.to_string()),
+        // The other plugins read this value, so `invalid` must not let it pass unchecked.
+        Err(TreeError::Unsupported(reason)) => return Err(reason),
+    };
+    // This is faster than `validate`, which keeps track of the place in the value.
+    if schema.validator.is_valid(&value) {
+        return Ok(true);
     }
-    // The other plugins read this value, so `invalid` must not let it pass unchecked.
-    let value: Value = serde_json::from_slice(value).map_err(|error| format!("unsupported JSON: {error}"))?;
     schema.validator.validate(&value).map(|()| true).map_err(|error| violation(&error, &value))
 }
 
@@ -93,6 +99,7 @@ mod tests {
             (r"{}", "\"id\" is a required property"),
             (r#"{"id":0}"#, "at /id: the value is less than the minimum of 1"),
             (r#"{"id":1,"tags":["a","long"]}"#, "at /tags/1: the value is longer than 3 characters"),
+            (r#"{"$serde_json::private::RawValue":"{\"id\":1}"}"#, "\"id\" is a required property"),
             ("[]", "the value is not of type \"object\""),
             ("{", "invalid JSON"),
         ] {

@@ -2,9 +2,10 @@
 
 use crate::Options;
 use crate::packet::{Incoming, Outgoing, decode};
-use crate::socket::Socket;
-use millrace::connector::Error;
+use millrace::connector::{Error, Socket};
 use std::fmt::Display;
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::ToSocketAddrs as _;
 use std::time::{Duration, Instant};
 
 /// The most bytes of one read.
@@ -43,7 +44,7 @@ impl Connection {
     /// # Errors
     /// The error is fatal if the server refuses the credentials, the client identifier or the protocol.
     pub fn open(options: &Options, session: Session) -> Result<Self, Error> {
-        let socket = Socket::connect(&options.address, options.timeout).map_err(|error| failure(options, error))?;
+        let socket = connect(options).map_err(|reason| failure(options, reason))?;
         let now = Instant::now();
         let mut connection = Self {
             outgoing: Outgoing::default(),
@@ -114,7 +115,11 @@ impl Connection {
     /// Fails if the connection is broken, or if the server stops reading.
     pub fn send(&mut self) -> Result<(), Error> {
         if self.outgoing.size() > 0 {
-            self.socket.write(&self.outgoing.0, self.options.timeout).map_err(|error| self.error(error))?;
+            let timeout = self.options.timeout;
+            self.socket.set_timeout(timeout).write_all(&self.outgoing.0).map_err(|error| match error.kind() {
+                ErrorKind::WouldBlock => self.error(format!("the server has taken no data for {timeout:?}")),
+                _ => self.error(error),
+            })?;
             self.outgoing.0.clear();
             self.last_sent = Instant::now();
         }
@@ -157,12 +162,14 @@ impl Connection {
         let consumed = self.next_packet.min(self.received.len());
         self.received.drain(..consumed);
         self.next_packet -= consumed;
-        let length = self.socket.read(&mut self.chunk, wait).map_err(|error| self.error(error))?;
-        self.received.extend_from_slice(self.chunk.split_at(length).0);
-        if length > 0 {
-            self.last_received = Instant::now();
+        match self.socket.set_timeout(wait).read(&mut self.chunk) {
+            Ok(0) => return Err(self.error("the server has closed the connection")),
+            Ok(length) => self.received.extend_from_slice(self.chunk.split_at(length).0),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
+            Err(error) => return Err(self.error(error)),
         }
-        Ok(length > 0)
+        self.last_received = Instant::now();
+        Ok(true)
     }
 
     /// Returns the next packet that has arrived.
@@ -184,12 +191,23 @@ impl Connection {
     pub fn close(mut self) {
         self.outgoing.disconnect();
         // The server ends a broken connection by itself.
-        drop(self.socket.write(&self.outgoing.0, Duration::from_secs(1)));
+        drop(self.socket.set_timeout(Duration::from_secs(1)).write_all(&self.outgoing.0));
     }
 
     fn keep_alive(&self) -> Duration {
         Duration::from_secs(self.options.keep_alive_seconds.into())
     }
+}
+
+/// Connects to the first address of the server that accepts. The addresses share the timeout.
+fn connect(options: &Options) -> Result<Socket, String> {
+    const ADVICE: &str = "check `mqtt.server.uri`, and that `grants.network` has this address";
+    let unresolved = |error| format!("the name cannot be resolved ({error}); {ADVICE}");
+    let addresses: Vec<_> = options.address.to_socket_addrs().map_err(unresolved)?.take(8).collect();
+    Socket::connect(&addresses, options.timeout / addresses.len().max(1) as u32).map_err(|error| match error.kind() {
+        ErrorKind::PermissionDenied => format!("the connection is not allowed; {ADVICE}"),
+        _ => format!("cannot connect: {error}"),
+    })
 }
 
 fn failure(options: &Options, reason: impl Display) -> Error {

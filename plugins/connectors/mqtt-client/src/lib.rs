@@ -6,7 +6,6 @@
 mod config;
 mod connection;
 pub mod packet;
-mod socket;
 
 pub use config::{CLIENT_ID, ClientConfig, KEEP_ALIVE, MAX_BYTES, Options, PASSWORD, QOS, TIMEOUT, URI, USER, within};
 pub use connection::{Connection, Session};

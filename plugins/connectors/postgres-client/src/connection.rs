@@ -1,14 +1,19 @@
 //! A session with the server. It has at most one request under way.
 
 use crate::authentication::authenticate;
-use crate::socket::{self, Socket};
 use crate::{Cells, Message, PostgresError};
 use bytes::BytesMut;
-use millrace::connector::Error;
+use millrace::connector::{Error, Socket};
 use postgres_protocol::IsNull;
 use postgres_protocol::message::frontend;
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::ToSocketAddrs as _;
 use std::str::FromStr;
 use std::time::{Duration, Instant};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The most bytes of one read.
+const READ_BYTES: usize = 64 << 10;
 
 /// The settings of every session. They make the text of a value independent of the defaults of the server and of the user.
 const SESSION: &[(&str, &str)] = &[
@@ -96,6 +101,8 @@ impl Response {
 #[derive(Debug)]
 pub struct Connection {
     socket: Socket,
+    /// The target of reads.
+    chunk: Vec<u8>,
     input: BytesMut,
     pub(crate) output: BytesMut,
     timeout: Duration,
@@ -106,14 +113,15 @@ pub struct Connection {
 impl Connection {
     /// Connects and logs in. The error names the server.
     pub fn open(options: &Options, protocol: Protocol) -> Result<Self, Error> {
-        let Options { user, host, port, database, .. } = options;
-        let subject = format!("PostgreSQL at {user}@{}/{database}", socket::address(host, *port));
+        let Options { user, database, .. } = options;
+        let subject = format!("PostgreSQL at {user}@{}/{database}", address(options));
         Self::log_in(options, protocol).map_err(|error| Error::from(error).about(subject))
     }
 
     fn log_in(options: &Options, protocol: Protocol) -> Result<Self, PostgresError> {
-        let (socket, timeout) = (Socket::connect(&options.host, options.port)?, options.timeout);
-        let mut connection = Self { socket, input: BytesMut::new(), output: BytesMut::new(), timeout, is_busy: true };
+        let (socket, chunk, timeout) = (connect(options)?, vec![0; READ_BYTES], options.timeout);
+        let mut connection =
+            Self { socket, chunk, input: BytesMut::new(), output: BytesMut::new(), timeout, is_busy: true };
         let identity =
             [("user", &options.user), ("database", &options.database), ("application_name", &options.application)];
         let replication = (protocol == Protocol::Replication).then_some(("replication", "database"));
@@ -207,16 +215,27 @@ impl Connection {
                     self.is_busy &= message.tag != Message::READY;
                     return Ok(Some(message));
                 }
-                None if self.socket.read(&mut self.input)? => {}
+                None if self.read()? => {}
                 None => return Ok(None),
             }
         }
     }
 
+    /// Appends the bytes that have arrived to the input. Returns false if there are none.
+    fn read(&mut self) -> Result<bool, PostgresError> {
+        match self.socket.set_timeout(Duration::ZERO).read(&mut self.chunk) {
+            Ok(0) => return Err(PostgresError::Network("PostgreSQL has closed the connection".into())),
+            Ok(length) => self.input.extend_from_slice(self.chunk.split_at(length).0),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
+            Err(error) => return Err(error.into()),
+        }
+        Ok(true)
+    }
+
     /// Waits until bytes arrive on one of the connections, at most until `deadline`. The caller must have called
     /// [`Self::try_receive`] on each until it returned `None`.
     pub fn wait_for_any<'a>(all: impl IntoIterator<Item = &'a Self>, deadline: Instant) -> Result<(), PostgresError> {
-        Ok(socket::wait(all.into_iter().map(|connection| &connection.socket), libc::POLLIN, deadline)?)
+        Ok(Socket::wait_for_any(all.into_iter().map(|connection| &connection.socket), deadline)?)
     }
 
     /// Fails if the server has been silent for too long since this time.
@@ -239,9 +258,14 @@ impl Connection {
     }
 
     pub(crate) fn flush(&mut self) -> Result<(), PostgresError> {
-        let written = self.socket.write(&self.output, self.timeout);
+        let written = self.socket.set_timeout(self.timeout).write_all(&self.output);
         self.output.clear();
-        written
+        written.map_err(|error| match error.kind() {
+            ErrorKind::WouldBlock => {
+                PostgresError::Network(format!("PostgreSQL has not read a request within {:?}", self.timeout))
+            }
+            _ => error.into(),
+        })
     }
 
     /// Discards what a failed request has left.
@@ -265,14 +289,28 @@ impl Drop for Connection {
     fn drop(&mut self) {
         self.output.clear();
         frontend::terminate(&mut self.output);
-        drop(self.socket.write(&self.output, Duration::ZERO));
+        drop(self.socket.set_timeout(Duration::ZERO).write_all(&self.output));
     }
+}
+
+/// Returns the address in the form that `grants.network` has.
+fn address(Options { host, port, .. }: &Options) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+fn connect(options: &Options) -> Result<Socket, PostgresError> {
+    let grant = format!("`grants.network` must contain {}", address(options));
+    let unresolved = |error| PostgresError::Network(format!("the name cannot be resolved ({error}); {grant}"));
+    let addresses = (options.host.as_str(), options.port).to_socket_addrs().map_err(unresolved)?;
+    Socket::connect(addresses.as_slice(), CONNECT_TIMEOUT).map_err(|error| match error.kind() {
+        ErrorKind::PermissionDenied => PostgresError::Unusable(format!("the connection is not allowed; {grant}")),
+        _ => PostgresError::Network(format!("cannot connect: {error}")),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::io::{Read as _, Write as _};
     use std::net::TcpListener;
 
     /// Returns the error of a login to a server that answers with these bytes and is then silent.

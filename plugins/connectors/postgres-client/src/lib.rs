@@ -5,7 +5,6 @@ mod authentication;
 mod connection;
 mod error;
 mod message;
-mod socket;
 pub mod sql;
 
 pub use connection::{Connection, Options, Protocol, Response, Row};

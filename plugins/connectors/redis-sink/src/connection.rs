@@ -2,9 +2,9 @@
 
 use crate::config::Config;
 use crate::resp::{self, Pipeline, Reply};
-use millrace::connector::Error;
+use millrace::connector::{Error, Socket};
 use std::io::{self, BufReader, ErrorKind, Read as _, Write as _};
-use std::net::{TcpStream, ToSocketAddrs as _};
+use std::net::ToSocketAddrs as _;
 use std::time::Duration;
 
 /// The reason why the records of a call are not confirmed.
@@ -52,39 +52,29 @@ fn reason(error: io::Error) -> String {
     }
 }
 
-fn connect(config: &Config) -> Result<TcpStream, Failure> {
+fn connect(config: &Config, timeout: Duration) -> Result<Socket, Failure> {
     let addresses = (config.redis_host.as_str(), config.redis_port).to_socket_addrs().map_err(|error| {
         Failure::NotWritten(format!("cannot resolve the name ({error}); check `redis.host` and `grants.network`"))
     })?;
-    let (timeout, mut errors) = (Duration::from_secs(config.redis_timeout), Vec::new());
-    for address in addresses {
-        let connected = TcpStream::connect_timeout(&address, timeout).and_then(|stream| {
-            // On this target `connect_timeout` also succeeds if the attempt fails while it waits.
-            stream.take_error()?.map_or_else(|| stream.peer_addr(), Err)?;
-            stream.set_read_timeout(Some(timeout))?;
-            stream.set_write_timeout(Some(timeout))?;
-            stream.set_nodelay(true)?;
-            Ok(stream)
-        });
-        match connected {
-            Ok(stream) => return Ok(stream),
-            Err(error) => errors.push(error),
+    Socket::connect(addresses.as_slice(), timeout).map_err(|error| match error.kind() {
+        ErrorKind::PermissionDenied => {
+            Failure::Task(Error::fatal("access denied; add the address to `grants.network`"))
         }
-    }
-    Err(match errors.into_iter().find(|error| error.kind() != ErrorKind::PermissionDenied) {
-        Some(error) => Failure::NotWritten(format!("cannot connect: {}", reason(error))),
-        None => Failure::Task(Error::fatal("access denied; add the address to `grants.network`")),
+        _ => Failure::NotWritten(format!("cannot connect: {}", reason(error))),
     })
 }
 
 pub struct Connection {
-    stream: BufReader<TcpStream>,
+    stream: BufReader<Socket>,
+    timeout: Duration,
     reply: Vec<u8>,
 }
 
 impl Connection {
     pub fn open(config: &Config) -> Result<Self, Failure> {
-        let mut connection = Self { stream: BufReader::with_capacity(32 << 10, connect(config)?), reply: Vec::new() };
+        let timeout = Duration::from_secs(config.redis_timeout);
+        let stream = BufReader::with_capacity(32 << 10, connect(config, timeout)?);
+        let mut connection = Self { stream, timeout, reply: Vec::new() };
         if let Some(password) = &config.redis_password {
             let words = ["AUTH"].into_iter().chain(config.redis_username.as_deref()).chain([password.as_str()]);
             connection.call(&words.map(str::as_bytes).collect::<Vec<_>>())?;
@@ -100,9 +90,9 @@ impl Connection {
 
     /// Returns `None` if the server has closed the connection, as it may with an idle one. Records that were sent over it would be uncertain.
     pub fn if_alive(mut self) -> Option<Self> {
-        self.stream.get_ref().set_nonblocking(true).ok()?;
+        self.stream.get_mut().set_timeout(Duration::ZERO);
         let is_silent = self.stream.read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
-        self.stream.get_ref().set_nonblocking(false).ok()?;
+        self.stream.get_mut().set_timeout(self.timeout);
         is_silent.then_some(self)
     }
 
