@@ -1,10 +1,13 @@
 //! Reads and writes times. A time is a number of nanoseconds since 1970-01-01 UTC.
-//!
-//! A library for dates would add more to the build of the broker than several plugins together.
+
+use chrono::{Datelike as _, NaiveDate};
+use std::ops::Range;
 
 pub const MILLISECOND: i128 = 1_000_000;
 pub const SECOND: i128 = 1000 * MILLISECOND;
 const DAY: i128 = 86_400 * SECOND;
+/// The years 1 to 9999.
+const YEARS: Range<i128> = -719_162 * DAY..2_932_897 * DAY;
 
 /// A notation of times.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -54,33 +57,13 @@ impl Format {
 }
 
 fn in_range(time: i128) -> Result<i128, &'static str> {
-    let years = i128::from(first_day(1)) * DAY..i128::from(first_day(10_000)) * DAY;
-    if years.contains(&time) { Ok(time) } else { Err("is not in the years 1 to 9999") }
+    if YEARS.contains(&time) { Ok(time) } else { Err("is not in the years 1 to 9999") }
 }
 
-/// Returns the number of days from 1970-01-01 to the beginning of a year.
-fn first_day(year: i32) -> i32 {
-    let since_year_one = |years: i32| years * 365 + years.div_euclid(4) - years.div_euclid(100) + years.div_euclid(400);
-    since_year_one(year - 1) - since_year_one(1969)
-}
-
-fn month_lengths(year: i32) -> [i32; 12] {
-    let leap_days = first_day(year + 1) - first_day(year) - 365;
-    [31, 28 + leap_days, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31]
-}
-
+/// Writes the date of a day in [`YEARS`].
 fn show_date(days: i32) -> String {
-    // 400 years have 146,097 days. The estimate is never too low.
-    let mut year = 1971 + days * 400 / 146_097;
-    while first_day(year) > days {
-        year -= 1;
-    }
-    let (lengths, mut month, mut day) = (month_lengths(year), 0, days - first_day(year));
-    while day >= lengths[month] {
-        day -= lengths[month];
-        month += 1;
-    }
-    format!("{year:04}-{:02}-{:02}", month + 1, day + 1)
+    let date = NaiveDate::from_epoch_days(days).unwrap_or_default();
+    format!("{:04}-{:02}-{:02}", date.year(), date.month(), date.day())
 }
 
 /// Returns true if a text equals `shape`, in which `0` stands for any digit.
@@ -90,11 +73,8 @@ fn has_shape(text: &str, shape: &str) -> bool {
 
 fn date(text: &str) -> Option<i128> {
     has_shape(text, "0000-00-00").then_some(())?;
-    let (year, month, day): (i32, usize, i32) =
-        (text[..4].parse().ok()?, text[5..7].parse().ok()?, text[8..].parse().ok()?);
-    let lengths = month_lengths(year);
-    let (length, before) = lengths.get(..month)?.split_last()?;
-    (1..=*length).contains(&day).then(|| i128::from(first_day(year) + before.iter().sum::<i32>() + day - 1) * DAY)
+    let date = NaiveDate::from_ymd_opt(text[..4].parse().ok()?, text[5..7].parse().ok()?, text[8..].parse().ok()?)?;
+    Some(i128::from(date.to_epoch_days()) * DAY)
 }
 
 fn hours_and_minutes(text: &str) -> Option<i128> {
@@ -142,8 +122,7 @@ mod tests {
             [-719_162, -25_508, 11_016, 2_932_896].map(show_date),
             ["0001-01-01", "1900-03-01", "2000-02-29", "9999-12-31"]
         );
-        let year_ends = (1..10_000).flat_map(|year| [first_day(year), first_day(year + 1) - 1]);
-        for days in year_ends.chain(-1500..1500) {
+        for days in -1500..1500 {
             assert_eq!(date(&show_date(days)), Some(i128::from(days) * DAY));
         }
     }

@@ -1,6 +1,8 @@
 //! The subdirectory of a record.
 
+use chrono::{DateTime, Datelike as _, Timelike as _};
 use millrace::Record;
+use percent_encoding::percent_encode_byte;
 
 /// The most bytes of a name before it is shortened. File systems allow 255.
 const LONGEST_NAME: usize = 160;
@@ -80,39 +82,27 @@ pub fn escape(out: &mut String, bytes: &[u8]) {
         if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_') || (byte == b'.' && index > 0) {
             out.push(byte.into());
         } else {
-            out.push('%');
-            let digits = [byte >> 4, byte & 15].map(|digit| char::from_digit(digit.into(), 16));
-            out.extend(digits.iter().flatten().map(char::to_ascii_uppercase));
+            out.push_str(percent_encode_byte(byte));
         }
     }
 }
 
 fn write_time(out: &mut String, tokens: &[Token], milliseconds: i64) {
-    let minutes = milliseconds / 60_000;
-    let (year, month, day) = date(minutes / 1440);
+    let time = DateTime::from_timestamp_millis(milliseconds).unwrap_or_default().naive_utc();
     for token in tokens {
-        let (number, divisors): (i64, &[i64]) = match *token {
+        let (number, divisors): (u32, &[u32]) = match *token {
             Token::Literal(literal) => {
                 out.push(literal);
                 continue;
             }
-            Token::Year => (year, &[1000, 100, 10, 1]),
-            Token::Month => (month, &[10, 1]),
-            Token::Day => (day, &[10, 1]),
-            Token::Hour => (minutes / 60 % 24, &[10, 1]),
-            Token::Minute => (minutes % 60, &[10, 1]),
+            Token::Year => (time.year().unsigned_abs(), &[1000, 100, 10, 1]),
+            Token::Month => (time.month(), &[10, 1]),
+            Token::Day => (time.day(), &[10, 1]),
+            Token::Hour => (time.hour(), &[10, 1]),
+            Token::Minute => (time.minute(), &[10, 1]),
         };
         out.extend(divisors.iter().map(|divisor| char::from(b'0' + (number / divisor % 10) as u8)));
     }
-}
-
-/// Returns the year, month and day for a number of days since 1970. It counts in years that begin in March, so that a leap day is last.
-fn date(days: i64) -> (i64, i64, i64) {
-    let quarter_days = 4 * (days + 719_468) + 3;
-    let (century, in_century) = (quarter_days / 146_097, (quarter_days % 146_097) | 3);
-    let (year, in_year) = (100 * century + in_century / 1461, in_century % 1461 / 4);
-    let (month, day) = ((5 * in_year + 2) / 153, (5 * in_year + 2) % 153 / 5 + 1);
-    if month < 10 { (year, month + 3, day) } else { (year + 1, month - 9, day) }
 }
 
 #[cfg(test)]
@@ -124,21 +114,6 @@ mod tests {
         let mut out = String::new();
         layout.subdirectory(&mut out, TestBatch::from([record]).record(0));
         out
-    }
-
-    #[test]
-    fn dates_agree_with_counting_the_days() {
-        let (mut year, mut month, mut day) = (1970, 1, 1);
-        for days in 0..200_000 {
-            assert_eq!(date(days), (year, month, day));
-            let is_leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
-            let length = [31, 28 + i64::from(is_leap), 31, 30, 31, 30, 31, 31, 30, 31, 30, 31][month as usize - 1];
-            (year, month, day) = match (month, day == length) {
-                (12, true) => (year + 1, 1, 1),
-                (_, true) => (year, month + 1, 1),
-                _ => (year, month, day + 1),
-            };
-        }
     }
 
     #[test]

@@ -1,10 +1,15 @@
 //! Absolute HTTP URLs (RFC 3986).
 
 use fluent_uri::{Uri, UriRef};
-use std::fmt::{self, Write as _};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use std::fmt;
 
 /// The most bytes of a URL. Servers commonly refuse longer ones.
 const LONGEST: usize = 8192;
+// The bytes that are encoded in a parameter, before the query, and in the query.
+const IN_PARAMETER: AsciiSet = without(NON_ALPHANUMERIC, b"-._~");
+const BEFORE_QUERY: AsciiSet = without(&IN_PARAMETER, b"%:/@!$&'()*+,;=[]");
+const IN_QUERY: AsciiSet = without(&IN_PARAMETER, b"%:/@!$&'()*+,;=?");
 
 /// A URL with the scheme `http` or `https`, a host, and neither credentials nor a fragment.
 ///
@@ -80,7 +85,7 @@ impl fmt::Display for Url {
 
 /// Encodes all bytes of a text that could have a meaning in a URL.
 pub fn percent_encoded(text: &str) -> String {
-    encoded(text, b"")
+    utf8_percent_encode(text, &IN_PARAMETER).collect()
 }
 
 /// Removes the fragment, and encodes the bytes that people and servers write although RFC 3986 forbids them, as in
@@ -88,20 +93,14 @@ pub fn percent_encoded(text: &str) -> String {
 fn escaped(text: &str) -> String {
     let text = text.trim().split('#').next().unwrap_or_default();
     let (start, query) = text.split_at(text.find('?').unwrap_or(text.len()));
-    encoded(start, b"%:/@!$&'()*+,;=[]") + &encoded(query, b"%:/@!$&'()*+,;=?")
+    utf8_percent_encode(start, &BEFORE_QUERY).chain(utf8_percent_encode(query, &IN_QUERY)).collect()
 }
 
-fn encoded(text: &str, kept: &[u8]) -> String {
-    let mut result = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) || kept.contains(&byte) {
-            result.push(byte.into());
-        } else {
-            // Writing to a String cannot fail.
-            let _ = write!(result, "%{byte:02X}");
-        }
+const fn without(set: &AsciiSet, bytes: &[u8]) -> AsciiSet {
+    match bytes {
+        [] => set.union(AsciiSet::EMPTY),
+        [first, rest @ ..] => without(set, rest).remove(*first),
     }
-    result
 }
 
 #[cfg(test)]

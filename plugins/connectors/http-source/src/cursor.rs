@@ -3,6 +3,7 @@
 //! Several records can have the same cursor, such as a time in seconds, and the server may get another one later. So the
 //! cursor comes with fingerprints of the written records that have it.
 
+use chrono::NaiveDate;
 use std::cmp::Ordering;
 
 /// The most bytes of a cursor or of a page token.
@@ -80,7 +81,7 @@ fn decimal(text: &str) -> Option<i128> {
     Some(sign * digits(whole)?.checked_mul(NANOS)?.checked_add(billionths)?)
 }
 
-/// Returns a time of RFC 3339 in nanoseconds since a day in the year 0. A time without a zone counts as UTC.
+/// Returns a time of RFC 3339 in nanoseconds since 1970. A time without a zone counts as UTC.
 fn time(text: &str) -> Option<i128> {
     let part = |start: usize, length: usize, ends: &[u8]| {
         ends.contains(text.as_bytes().get(start + length)?).then(|| digits(text.get(start..start + length)?))?
@@ -96,9 +97,8 @@ fn time(text: &str) -> Option<i128> {
             if zone.starts_with('-') { -minutes } else { minutes }
         }
     };
-    // In a year that begins in March, the leap day is the last day.
-    let (year, month) = if month <= 2 { (year - 1, month + 9) } else { (year, month - 3) };
-    let days = year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day;
+    let first = NaiveDate::from_ymd_opt(year.try_into().ok()?, month.try_into().ok()?, 1)?;
+    let days = i128::from(first.to_epoch_days()) + day - 1;
     decimal(seconds)?.checked_add(((days * 24 + hour) * 60 + minute - zone_minutes) * 60 * NANOS)
 }
 
