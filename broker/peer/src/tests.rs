@@ -133,7 +133,8 @@ async fn the_pool_grows_with_slow_requests_and_shrinks_while_few_are_left() {
     for _ in 0..=2 * IDLE.as_secs() {
         ask(&peers, "slow").await.unwrap();
     }
-    assert_eq!((counts.accepted.load(Ordering::Relaxed), counts.open.load(Ordering::Relaxed)), (1000, KEPT));
+    // One was in use whenever the unused ones were counted.
+    assert_eq!((counts.accepted.load(Ordering::Relaxed), counts.open.load(Ordering::Relaxed)), (1000, KEPT + 1));
 }
 
 #[tokio::test(start_paused = true)]

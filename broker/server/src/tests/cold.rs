@@ -1,6 +1,6 @@
 //! A read that waits for the disk does not delay other requests.
 
-use super::node::{Machine, Node, Stages};
+use super::node::{Machine, Node, Stages, Threads};
 use super::requests::{append, create, fetch, only, read};
 use crate::net::Tcp;
 use crate::service::{Answer, Call, Service};
@@ -18,9 +18,11 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-/// Holds blocking jobs back until the test releases them.
+type Job = Box<dyn FnOnce() + Send>;
+
+/// Holds the blocking jobs of partitions back until the test releases them. Before [`Held::begin`], it runs them.
 #[derive(Default)]
-struct Held(Mutex<Vec<Box<dyn FnOnce() + Send>>>);
+struct Held(Mutex<Option<Vec<Job>>>);
 
 impl fmt::Debug for Held {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -29,19 +31,26 @@ impl fmt::Debug for Held {
 }
 
 impl Offload for Held {
-    fn run(&self, job: Box<dyn FnOnce() + Send>) {
-        self.0.lock().unwrap().push(job);
+    fn run(&self, job: Job) {
+        match &mut *self.0.lock().unwrap() {
+            Some(held) => held.push(job),
+            None => Threads.run(job),
+        }
     }
 }
 
 impl Held {
-    fn is_empty(&self) -> bool {
-        self.0.lock().unwrap().is_empty()
+    fn begin(&self) {
+        *self.0.lock().unwrap() = Some(Vec::new());
+    }
+
+    fn len(&self) -> usize {
+        self.0.lock().unwrap().as_ref().map_or(0, Vec::len)
     }
 
     fn let_go(&self) {
-        let jobs = std::mem::take(&mut *self.0.lock().unwrap());
-        jobs.into_iter().for_each(|job| job());
+        let jobs = self.0.lock().unwrap().replace(Vec::new());
+        jobs.into_iter().flatten().for_each(|job| job());
     }
 }
 
@@ -61,6 +70,7 @@ async fn cold_reads_do_not_stall_hot_ones() {
     for _ in 0..500 {
         append(&mut hot, "orders", id, 0, &many).await;
     }
+    held.begin();
     for isolation in [0, 1] {
         let waited = disk.waits();
         disk.drop_cached(Path::new("/data/orders-0"));
@@ -68,7 +78,7 @@ async fn cold_reads_do_not_stall_hot_ones() {
         request.isolation_level = isolation;
         let sent = cold.send_version(12, &request).await.unwrap();
         let left_to_others = async {
-            while held.is_empty() {
+            while held.len() == 0 {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
@@ -111,7 +121,7 @@ async fn a_consumer_reads_its_cold_partitions_with_one_thread() {
         }
         disk.drop_cached(Path::new(&format!("/data/orders-{partition}")));
     }
-    held.let_go();
+    held.begin();
     let mut request = fetch("orders", id, &[(0, 1000), (1, 1000), (2, 1000)]);
     request.topics[0].partitions.iter_mut().for_each(|partition| partition.partition_max_bytes = 10_000);
     let threads = async {
@@ -119,7 +129,7 @@ async fn a_consumer_reads_its_cold_partitions_with_one_thread() {
             let waits = disk.waits();
             tokio::time::sleep(Duration::from_millis(1)).await;
             assert_eq!(disk.waits(), waits, "the I/O worker has waited");
-            assert!(held.0.lock().unwrap().len() <= 1);
+            assert!(held.len() <= 1);
             held.let_go();
         }
     };
@@ -151,6 +161,7 @@ async fn a_follower_gets_its_hot_partitions_while_a_cold_one_is_read_from_the_di
     }
     append(&mut producer, "orders", id, 1, &["hot"]).await;
     disk.drop_cached(Path::new("/data/orders-0"));
+    held.begin();
 
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, (_stop, stopped)) = (listener.local_addr().unwrap(), watch::channel(false));

@@ -65,7 +65,7 @@ impl StageProvider for Stages {
 pub(super) struct Machine {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) dir: PathBuf,
-    /// Runs the blocking work of handlers.
+    /// Runs the blocking work of partitions.
     pub(super) offload: Arc<dyn Offload>,
 }
 
@@ -124,7 +124,7 @@ async fn context(
     let keys = BrokerKeys::new(keys).unwrap();
     let settings = BrokerSettings::resolve(&keys).unwrap();
     let (clock, random, offload) = (Arc::new(SystemClock::default()), Arc::new(SystemRandom), Arc::new(Threads));
-    let Machine { disk, dir, offload: readers } = machine;
+    let Machine { disk, dir, offload: of_partitions } = machine;
     let mut cluster = ClusterOptions::new(NODE, dir.join("cluster"));
     cluster.broker = Some(BrokerRegistration {
         id: NODE,
@@ -141,7 +141,7 @@ async fn context(
         disk: disk.clone(),
         dirs: Arc::new(DataDirs::open(disk, dir.join("data"), &[]).unwrap()),
         clock: clock.clone(),
-        offload: offload.clone(),
+        offload: of_partitions,
         keys: keys.clone(),
         defaults: TopicSettings::resolve(&BTreeMap::new(), &keys).unwrap(),
         counts,
@@ -164,7 +164,7 @@ async fn context(
         }
     });
     Context::new(Subsystems {
-        node_context: NodeContext { offload: readers, ..node_context },
+        node_context,
         groups,
         transactions,
         keys,
