@@ -294,7 +294,7 @@ fn node_toml(dir: &Path, config: &[(String, String)]) -> PathBuf {
 }
 
 /// The binary under test: `MILLRACE_BIN`, or the one that cargo has built with the tests. That one is defined in this
-/// package and only calls `millrace::cli::main`, so that `cargo test` always rebuilds it.
+/// package and calls `millrace::cli::main`, so that `cargo test` always rebuilds it.
 pub fn millrace() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| match std::env::var_os("MILLRACE_BIN") {

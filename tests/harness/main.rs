@@ -1,5 +1,53 @@
 //! The `millrace` binary, built with the tests.
+//!
+//! A broker compiles each component in a child process of its own binary. Hundreds of brokers would compile the same
+//! few, so these children keep their results beside the binary.
 
-fn main() -> std::process::ExitCode {
-    millrace::cli::main()
+use millrace_model::ContentHash;
+use std::fs::{self, File};
+use std::io::{self, Read as _, Seek as _, Write as _};
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::{self, Command, ExitCode};
+use std::{env, ffi};
+
+/// The file in which a child keeps its result. It is set when the child has found none.
+const RESULT: &str = "MILLRACE_TEST_COMPILED";
+
+fn main() -> io::Result<ExitCode> {
+    if let Some(result) = env::var_os(RESULT) {
+        let code = millrace::cli::main();
+        if code == ExitCode::SUCCESS {
+            // Without the copy, the next broker compiles again.
+            drop(keep(Path::new(&result)));
+        }
+        return Ok(code);
+    }
+    match &Vec::from_iter(env::args_os().skip(1))[..] {
+        [command, layout] if command == "compile-component" => reuse_or_compile(command, layout),
+        _ => Ok(millrace::cli::main()),
+    }
+}
+
+fn reuse_or_compile(command: &ffi::OsStr, layout: &ffi::OsStr) -> io::Result<ExitCode> {
+    let mut component = Vec::new();
+    io::stdin().read_to_end(&mut component)?;
+    let results = env::current_exe()?.with_extension("compiled");
+    let result = results.join(format!("{}-{}", ContentHash::of(&component), layout.display()));
+    if let Ok(mut code) = File::open(&result) {
+        return io::copy(&mut code, &mut io::stdout()).map(|_| ExitCode::SUCCESS);
+    }
+    let mut stdin = tempfile::tempfile()?;
+    stdin.write_all(&component)?;
+    stdin.rewind()?;
+    // The process stays the same, so the broker sees the limits and signals of the real compiler.
+    Err(Command::new("/proc/self/exe").args([command, layout]).env(RESULT, result).stdin(stdin).exec())
+}
+
+/// Copies the file that is the standard output.
+fn keep(result: &Path) -> io::Result<()> {
+    let part = result.with_extension(process::id().to_string());
+    result.parent().map_or(Ok(()), fs::create_dir_all)?;
+    fs::copy("/proc/self/fd/1", &part)?;
+    fs::rename(part, result)
 }
