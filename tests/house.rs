@@ -59,6 +59,7 @@ const NONDETERMINISM: [(&str, &[&str], &[&str]); 8] = [
         &["fs"],
         &[
             "storage/src/io/os.rs",
+            "storage/src/io/mapping.rs",
             "plugin-host/src/cache.rs",
             "plugin-host/src/compiler.rs",
             "config/src/",
@@ -104,15 +105,18 @@ fn crates() -> BTreeMap<String, BTreeSet<String>> {
     packages.filter(|(name, _)| !["fuzz", "tests", "replication-model", "wasm-target"].contains(&&**name)).collect()
 }
 
+fn architecture() -> String {
+    fs::read_to_string(root().join("broker/docs/internals/architecture.md")).unwrap()
+}
+
 /// Returns the floor of each crate from the table on the architecture page.
 fn floors() -> BTreeMap<String, u8> {
-    let page = fs::read_to_string(root().join("broker/docs/internals/architecture.md")).unwrap();
     let row = |line: &str| {
         let mut cells = line.split('|').map(str::trim).skip(1);
         let floor = cells.next()?.parse().ok()?;
         Some((cells.next()?.trim_matches('`').to_owned(), floor))
     };
-    page.lines().filter_map(row).collect()
+    architecture().lines().filter_map(row).collect()
 }
 
 /// Returns the Rust files below a folder: their paths from the root, and their text without comments and string literals.
@@ -212,6 +216,15 @@ fn crates_depend_only_on_crates_of_lower_floors() {
         for (other, there) in floors.iter().filter(|(other, _)| dependencies.contains(*other)) {
             assert!(*there < floors[name], "{name} (floor {}) depends on {other} (floor {there})", floors[name]);
         }
+    }
+}
+
+#[test]
+fn the_files_on_the_architecture_page_exist() {
+    let (page, floors) = (architecture(), floors());
+    let paths = page.split('`').skip(1).step_by(2).filter_map(|code| code.split_once('/'));
+    for (name, path) in paths.filter(|(name, path)| floors.contains_key(*name) && !path.is_empty()) {
+        assert!(root().join(format!("broker/{name}/src/{path}")).exists(), "architecture.md names {name}/{path}");
     }
 }
 
