@@ -184,7 +184,7 @@ pub fn build(simulation: &Path) -> PathBuf {
     // The dependencies are reused from the target directory. The next build of the repository restores the program
     // without variants.
     let target = simulation.ancestors().nth(2).unwrap();
-    let arguments = "--config tests/sim/optimized.toml test --workspace --test sim --no-run --target-dir";
+    let arguments = "--config tests/sim/optimized.toml test --profile dev --workspace --test sim --no-run --target-dir";
     run(Command::new(env!("CARGO")).args(arguments.split(' ')).arg(target).current_dir(&copy));
     let program = copy.join("simulation");
     fs::copy(simulation, &program).unwrap();
