@@ -9,6 +9,7 @@ use super::network::{CallError, ask_over};
 use super::node_plugins::PART;
 use bytes::{Bytes, BytesMut};
 use futures::future::{join_all, try_join_all};
+use millrace_api::{RefusalInfo, ShadowReport};
 use millrace_config::component::MAX_COMPONENT;
 use millrace_metadata::{Attachment, Broker, ContentHash, MetadataVersion, Topic};
 use millrace_metrics::PluginUsage;
@@ -112,8 +113,7 @@ impl ClusterHandle {
     }
 
     /// Waits until the metadata that this node knows is in force for these topics on every other running broker that has replicas of them. Returns the
-    /// topics for which it is not: their plugins do not start, or a broker has not confirmed it within [`CONFIRMATION_TIMEOUT`]. Without topics, waits
-    /// until all of them know this metadata.
+    /// topics for which it is not: their plugins do not start, or a broker has not confirmed it within [`CONFIRMATION_TIMEOUT`].
     pub async fn in_force(&self, topics: &[TopicId]) -> Vec<(TopicId, PluginError)> {
         let image = self.image();
         let has_replica = |node: NodeId, topic: TopicId| {
@@ -122,9 +122,15 @@ impl ClusterHandle {
         };
         let asked = self.other_brokers().into_iter().filter_map(|node| {
             let there: Vec<_> = topics.iter().copied().filter(|topic| has_replica(node, *topic)).collect();
-            (topics.is_empty() || !there.is_empty()).then(|| self.in_force_on(node, there, image.index()))
+            (!there.is_empty()).then(|| self.in_force_on(node, there, image.index()))
         });
         join_all(asked).await.concat()
+    }
+
+    /// Waits until the other running brokers have the metadata that this node has, for at most [`CONFIRMATION_TIMEOUT`].
+    pub async fn metadata_propagated(&self) {
+        let index = self.image().index();
+        join_all(self.other_brokers().into_iter().map(|node| self.in_force_on(node, Vec::new(), index))).await;
     }
 
     async fn in_force_on(&self, node: NodeId, topics: Vec<TopicId>, index: u64) -> Vec<(TopicId, PluginError)> {
@@ -146,7 +152,7 @@ impl ClusterHandle {
 
     /// Asks the other brokers with replicas of a topic for the last records that its plugins refused there. Each of them may have led partitions of the
     /// topic. Returns the response of each broker, or the reason why there is none.
-    pub async fn refusals<T: DeserializeOwned>(&self, topic: &str) -> Vec<(NodeId, Result<T, String>)> {
+    pub async fn refusals(&self, topic: &str) -> Vec<(NodeId, Result<Vec<RefusalInfo>, String>)> {
         let image = self.image();
         let partitions = image.topic(topic).map_or(&[][..], |topic| &image.source(topic).partitions);
         let brokers: BTreeSet<_> = partitions.iter().flat_map(|partition| partition.replicas.iter().copied()).collect();
@@ -163,12 +169,12 @@ impl ClusterHandle {
     ///
     /// # Errors
     /// Fails if one of them cannot run it.
-    pub async fn shadow<T: DeserializeOwned + Default>(
+    pub async fn shadow(
         &self,
         topic: &Topic,
         attachments: Vec<Attachment>,
         time: Duration,
-    ) -> Result<Vec<T>, PluginError> {
+    ) -> Result<Vec<ShadowReport>, PluginError> {
         let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let request = PluginRequest::Shadow { topic: topic.id, attachments, time_ms };
         let has_replica = |node: &NodeId| topic.partitions.iter().any(|partition| partition.replicas.contains(node));

@@ -80,5 +80,5 @@ pub use recovery::{Recovery, RecoveryError, recover};
 pub use requests::{NodeConnection, NodeRequests};
 pub use spreading::{move_changelogs, spread_replicas};
 pub use start::Cluster;
-pub use versions::{NodeVersion, UpgradeError};
+pub use versions::UpgradeError;
 pub use voters::VoterError;

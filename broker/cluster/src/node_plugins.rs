@@ -3,6 +3,7 @@
 use super::messages::{PluginError, PluginRequest, encode};
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use millrace_api::{RefusalInfo, ShadowReport};
 use millrace_metadata::{Attachment, ContentHash};
 use millrace_metrics::PluginUsage;
 use millrace_model::TopicId;
@@ -28,19 +29,19 @@ pub trait NodePlugins: Send + Sync + fmt::Debug {
     /// topics whose plugins do not start.
     fn in_force(&self, topics: Vec<TopicId>, index: u64) -> BoxFuture<'_, Vec<(TopicId, PluginError)>>;
 
-    /// Returns the last records of a topic that its plugins refused on this node, as JSON.
-    fn refusals(&self, topic: &str) -> serde_json::Value;
+    /// Returns the last records of a topic that its plugins refused on this node.
+    fn refusals(&self, topic: &str) -> Vec<RefusalInfo>;
 
     /// Returns what each attachment has done on this node.
     fn usage(&self) -> Vec<PluginUsage>;
 
-    /// Compares plugins at the stage produce with those in force, over the batches that this node gets within a time. Returns the report as JSON.
+    /// Compares plugins at the stage produce with those in force, over the batches that this node gets within a time.
     fn shadow(
         &self,
         topic: TopicId,
         attachments: Vec<Attachment>,
         time: Duration,
-    ) -> BoxFuture<'_, Result<serde_json::Value, PluginError>>;
+    ) -> BoxFuture<'_, Result<ShadowReport, PluginError>>;
 }
 
 /// Answers a request of another node.

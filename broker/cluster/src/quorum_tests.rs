@@ -472,8 +472,8 @@ impl NodePlugins for OneComponent {
         Box::pin(ready(topics.into_iter().map(failed).collect()))
     }
 
-    fn refusals(&self, topic: &str) -> serde_json::Value {
-        topic.into()
+    fn refusals(&self, _: &str) -> Vec<millrace_api::RefusalInfo> {
+        Vec::new()
     }
 
     fn usage(&self) -> Vec<millrace_metrics::PluginUsage> {
@@ -485,7 +485,7 @@ impl NodePlugins for OneComponent {
         _: TopicId,
         _: Vec<millrace_metadata::Attachment>,
         _: Duration,
-    ) -> BoxFuture<'_, Result<serde_json::Value, PluginError>> {
+    ) -> BoxFuture<'_, Result<millrace_api::ShadowReport, PluginError>> {
         Box::pin(pending())
     }
 }
@@ -541,8 +541,8 @@ impl NodePlugins for Hanging {
         Box::pin(pending())
     }
 
-    fn refusals(&self, _: &str) -> serde_json::Value {
-        serde_json::Value::Null
+    fn refusals(&self, _: &str) -> Vec<millrace_api::RefusalInfo> {
+        Vec::new()
     }
 
     fn usage(&self) -> Vec<millrace_metrics::PluginUsage> {
@@ -554,7 +554,7 @@ impl NodePlugins for Hanging {
         _: TopicId,
         _: Vec<millrace_metadata::Attachment>,
         _: Duration,
-    ) -> BoxFuture<'_, Result<serde_json::Value, PluginError>> {
+    ) -> BoxFuture<'_, Result<millrace_api::ShadowReport, PluginError>> {
         Box::pin(pending())
     }
 }

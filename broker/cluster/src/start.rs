@@ -22,6 +22,7 @@ use super::sessions::Sessions;
 use super::snapshot::SnapshotFile;
 use super::types::{Entry, LogId, Member, Proposal, Raft, Vote};
 use super::{controller, heartbeats, lease, probes};
+use futures::future::BoxFuture;
 use millrace_metadata::{ApplyError, BrokerEpoch, BrokerRegistration, Command, MetadataVersion, Response};
 use millrace_model::{LogLimiter, NodeId, Random};
 use millrace_peer::{Introduction, NoDial, PeerError, Peers};
@@ -67,84 +68,93 @@ impl Cluster {
     /// must call [`ClusterHandle::unfence`] as soon as the broker can serve requests.
     ///
     /// The files of a new cluster of one voter are synced with its first proposal.
-    pub async fn start(options: ClusterOptions, seams: Seams) -> Result<ClusterHandle, ClusterError> {
-        let node = u64::try_from(options.node_id.get()).map_err(|_| ClusterError::NodeId { id: options.node_id })?;
-        make_dir(&options, &seams)?;
-        let file = SnapshotFile::new(Arc::clone(&seams.disk), &options.dir);
-        let snapshot = file.read()?;
-        let opened = open_journal(&options, &seams, node, snapshot.is_some().then(|| file.path())).await?;
-        let Opened { journal, mut state, is_founder } = opened;
-        if state.node != node {
-            let (path, found) = (options.dir.clone(), state.node);
-            return Err(ClusterError::OtherNode { path, found, asked: options.node_id });
-        }
-        if options.others.is_none()
-            && let Some(cluster) = state.cluster
-        {
-            return Err(ClusterError::NoOtherNodes { path: options.dir, cluster });
-        }
-        if let Some(vote) =
-            state.vote.as_mut().filter(|vote| options.others.is_some() && vote.leader_id().voted_for() == Some(node))
-        {
-            // openraft would continue as the leader of this term. If the journal is an old copy, new entries would get the ids of committed ones.
-            vote.committed = false;
-        }
-        let (committed, last) = (state.vote.is_some_and(|vote| vote.is_committed()), state.last());
-        let cluster = state.cluster.clone().or_else(|| options.cluster_id.clone()).unwrap_or_default();
-        let closing = Arc::new(AtomicBool::new(false));
-        let log = LogStore::new(journal, state, Arc::clone(&seams.offload), Arc::clone(&closing));
-        let machine = Machine::restore(snapshot, file, Arc::clone(&seams.offload), Arc::clone(&closing));
-        let (published, newest_snapshot) = (machine.published(), machine.newest_snapshot());
-        let stored_index = last.map_or(0, |last| last.index).max(published.current.load().index());
-        let marker = options.dir.join(RESTORED);
-        let is_restored = options.others.is_some() && seams.disk.stat(&marker).is_ok();
-        let links = Arc::<Links>::default();
-        let network = Network(options.others.as_ref().map(|others| {
-            others.peers.join(&cluster);
-            NodeClient { peers: others.peers.separate(), published: Arc::clone(&published), links: Arc::clone(&links) }
-        }));
-        let raft = Raft::new(node, Arc::new(config(&options)), network, log.clone(), machine);
-        let raft = with_random(Arc::clone(&seams.random), raft).await.map_err(raft_failed)?;
-        let group = Group { raft, log, published, links, problems: Problems::default() };
-        let (queue, waiting) = mpsc::channel(QUEUE);
-        let quorum = options.others.as_ref().map(|others| {
-            let (group, queue, random) = (group.clone(), queue.clone(), Arc::clone(&seams.random));
-            let stored = Some(stored_index).filter(|_| !is_restored);
-            Arc::new(Quorum::new(options.node_id, others, stored, cluster, group, queue, random))
-        });
-        let handle = ClusterHandle::new(ClusterNode {
-            node_id: options.node_id,
-            timeout: options.propose_timeout,
-            queue,
-            closing,
-            newest_snapshot,
-            peers: options.others.as_ref().map_or_else(|| no_peers(options.node_id), |others| others.peers.clone()),
-            broker: OnceLock::new(),
-            stored_index,
-            admission: tokio::sync::Semaphore::new(QUEUE / 4),
-            tasks: Tasks::start(&group, quorum.as_ref(), options.others.as_ref(), waiting),
-            group,
-            quorum,
-        });
-        if options.others.is_none() {
-            if !committed {
-                handle.group().raft.trigger().elect().await.map_err(raft_failed)?;
+    pub fn start(options: ClusterOptions, seams: Seams) -> BoxFuture<'static, Result<ClusterHandle, ClusterError>> {
+        Box::pin(async move {
+            let node =
+                u64::try_from(options.node_id.get()).map_err(|_| ClusterError::NodeId { id: options.node_id })?;
+            make_dir(&options, &seams)?;
+            let file = SnapshotFile::new(Arc::clone(&seams.disk), &options.dir);
+            let snapshot = file.read()?;
+            let opened = open_journal(&options, &seams, node, snapshot.is_some().then(|| file.path())).await?;
+            let Opened { journal, mut state, is_founder } = opened;
+            if state.node != node {
+                let (path, found) = (options.dir.clone(), state.node);
+                return Err(ClusterError::OtherNode { path, found, asked: options.node_id });
             }
-            // With one voter all entries of the journal are committed.
-            handle.catch_up(last).await?;
-        }
-        tokio::select! {
-            biased;
-            error = handle.refused_version() => return Err(error),
-            error = handle.duplicate() => return Err(error),
-            error = handle.other_cluster(options.dir.clone()) => return Err(error),
-            settled = handle.settle(options, is_founder) => settled?,
-        }
-        if is_restored {
-            let removed = seams.disk.remove_file(&marker);
-            removed.map_err(|source| ClusterError::Io { operation: "remove", path: marker, source })?;
-        }
-        Ok(handle)
+            if options.others.is_none()
+                && let Some(cluster) = state.cluster
+            {
+                return Err(ClusterError::NoOtherNodes { path: options.dir, cluster });
+            }
+            if let Some(vote) = state
+                .vote
+                .as_mut()
+                .filter(|vote| options.others.is_some() && vote.leader_id().voted_for() == Some(node))
+            {
+                // openraft would continue as the leader of this term. If the journal is an old copy, new entries would get the ids of committed ones.
+                vote.committed = false;
+            }
+            let (committed, last) = (state.vote.is_some_and(|vote| vote.is_committed()), state.last());
+            let cluster = state.cluster.clone().or_else(|| options.cluster_id.clone()).unwrap_or_default();
+            let closing = Arc::new(AtomicBool::new(false));
+            let log = LogStore::new(journal, state, Arc::clone(&seams.offload), Arc::clone(&closing));
+            let machine = Machine::restore(snapshot, file, Arc::clone(&seams.offload), Arc::clone(&closing));
+            let (published, newest_snapshot) = (machine.published(), machine.newest_snapshot());
+            let stored_index = last.map_or(0, |last| last.index).max(published.current.load().index());
+            let marker = options.dir.join(RESTORED);
+            let is_restored = options.others.is_some() && seams.disk.stat(&marker).is_ok();
+            let links = Arc::<Links>::default();
+            let network = Network(options.others.as_ref().map(|others| {
+                others.peers.join(&cluster);
+                NodeClient {
+                    peers: others.peers.separate(),
+                    published: Arc::clone(&published),
+                    links: Arc::clone(&links),
+                }
+            }));
+            let raft = Raft::new(node, Arc::new(config(&options)), network, log.clone(), machine);
+            let raft = with_random(Arc::clone(&seams.random), raft).await.map_err(raft_failed)?;
+            let group = Group { raft, log, published, links, problems: Problems::default() };
+            let (queue, waiting) = mpsc::channel(QUEUE);
+            let quorum = options.others.as_ref().map(|others| {
+                let (group, queue, random) = (group.clone(), queue.clone(), Arc::clone(&seams.random));
+                let stored = Some(stored_index).filter(|_| !is_restored);
+                Arc::new(Quorum::new(options.node_id, others, stored, cluster, group, queue, random))
+            });
+            let handle = ClusterHandle::new(ClusterNode {
+                node_id: options.node_id,
+                timeout: options.propose_timeout,
+                queue,
+                closing,
+                newest_snapshot,
+                peers: options.others.as_ref().map_or_else(|| no_peers(options.node_id), |others| others.peers.clone()),
+                broker: OnceLock::new(),
+                stored_index,
+                admission: tokio::sync::Semaphore::new(QUEUE / 4),
+                tasks: Tasks::start(&group, quorum.as_ref(), options.others.as_ref(), waiting),
+                group,
+                quorum,
+            });
+            if options.others.is_none() {
+                if !committed {
+                    handle.group().raft.trigger().elect().await.map_err(raft_failed)?;
+                }
+                // With one voter all entries of the journal are committed.
+                handle.catch_up(last).await?;
+            }
+            tokio::select! {
+                biased;
+                error = handle.refused_version() => return Err(error),
+                error = handle.duplicate() => return Err(error),
+                error = handle.other_cluster(options.dir.clone()) => return Err(error),
+                settled = handle.settle(options, is_founder) => settled?,
+            }
+            if is_restored {
+                let removed = seams.disk.remove_file(&marker);
+                removed.map_err(|source| ClusterError::Io { operation: "remove", path: marker, source })?;
+            }
+            Ok(handle)
+        })
     }
 }
 

@@ -8,24 +8,15 @@ use super::handle::ClusterHandle;
 use super::messages::{NodeRequest, NodeStatus, RELEASE, max_level};
 use super::quorum::Quorum;
 use futures::future::join_all;
+use millrace_api::VersionInfo;
 use millrace_metadata::{Command, MetadataVersion};
 use millrace_model::NodeId;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use thiserror::Error;
 
 /// The time in which a node must say which versions it knows.
 const LIMIT: Duration = Duration::from_secs(3);
-
-/// The versions of a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeVersion {
-    /// The version of its program, if it states that.
-    pub release: Option<String>,
-    /// The newest metadata version that it accepts.
-    pub max_metadata_version: i16,
-}
 
 /// Why the metadata version cannot be raised.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -60,15 +51,15 @@ impl ClusterHandle {
     }
 
     /// Asks all voters and brokers for their versions. `None` stands for a node that does not answer.
-    pub async fn versions(&self) -> BTreeMap<NodeId, Option<NodeVersion>> {
+    pub async fn versions(&self) -> BTreeMap<NodeId, Option<VersionInfo>> {
         let nodes: BTreeSet<_> = self.image().brokers().map(|broker| broker.id()).chain(self.voters()).collect();
         let asked: Vec<_> = nodes.iter().map(|node| self.version_of(*node)).collect();
         nodes.into_iter().zip(join_all(asked).await).collect()
     }
 
-    async fn version_of(&self, node: NodeId) -> Option<NodeVersion> {
+    async fn version_of(&self, node: NodeId) -> Option<VersionInfo> {
         if node == self.node_id() {
-            return Some(NodeVersion {
+            return Some(VersionInfo {
                 release: Some(RELEASE.to_owned()),
                 max_metadata_version: self.max_version().level(),
             });
@@ -79,7 +70,7 @@ impl ClusterHandle {
             .ask::<NodeStatus>((node, &quorum.address(node)?), &NodeRequest::Status, LIMIT)
             .await
             .ok()?;
-        Some(NodeVersion { release: status.release, max_metadata_version: max_level(status.max_version) })
+        Some(VersionInfo { release: status.release, max_metadata_version: max_level(status.max_version) })
     }
 
     /// Returns when this node learns that it does not accept the version of its cluster.

@@ -36,6 +36,7 @@ pub use error::{ConnectError, TaskError};
 pub use mirror::MirrorError;
 pub use redrive::{SinkProgress, is_sink_of};
 
+use futures::future::BoxFuture;
 use millrace_config::connector::Resolved;
 use millrace_metadata::{Connector, Delta, Image, RunId, Settings};
 use millrace_metrics::Metrics;
@@ -71,23 +72,25 @@ impl Connectors {
     }
 
     /// Starts and stops workers as the metadata changes. They end when this is dropped.
-    pub async fn run(self) {
-        let mut images = self.io.cluster.watch();
-        let (mut known, mut all) = (Arc::<Image>::default(), BTreeMap::new());
-        loop {
-            let image = Arc::clone(&images.borrow_and_update());
-            for change in Delta::between(&known, &image).connectors {
-                let before = change.before().and_then(|before| all.remove(&before.name));
-                match change.after().and_then(|after| Some((after.name.clone(), self.update(after, before)?))) {
-                    Some((name, workers)) => drop(all.insert(name, workers)),
-                    None => change.before().into_iter().for_each(|it| self.metrics.forget_connector(&it.name)),
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut images = self.io.cluster.watch();
+            let (mut known, mut all) = (Arc::<Image>::default(), BTreeMap::new());
+            loop {
+                let image = Arc::clone(&images.borrow_and_update());
+                for change in Delta::between(&known, &image).connectors {
+                    let before = change.before().and_then(|before| all.remove(&before.name));
+                    match change.after().and_then(|after| Some((after.name.clone(), self.update(after, before)?))) {
+                        Some((name, workers)) => drop(all.insert(name, workers)),
+                        None => change.before().into_iter().for_each(|it| self.metrics.forget_connector(&it.name)),
+                    }
+                }
+                known = image;
+                if images.changed().await.is_err() {
+                    return;
                 }
             }
-            known = image;
-            if images.changed().await.is_err() {
-                return;
-            }
-        }
+        })
     }
 
     /// Returns the workers for the runs of a connector on this node, including those that still have to report their end.

@@ -2,8 +2,7 @@
 
 use crate::{Control, ControlError, Operation, Resource};
 use millrace_access::Caller;
-use millrace_api::{BrokerInfo, RefusalsAnswer, StatusAnswer, TopicInfo, VersionInfo, VersionsAnswer};
-use millrace_cluster::NodeVersion;
+use millrace_api::{BrokerInfo, RefusalsAnswer, StatusAnswer, TopicInfo, VersionsAnswer};
 use millrace_config::connector::shown;
 use millrace_config::{HostPort, secrets};
 use millrace_metadata::Broker;
@@ -52,8 +51,7 @@ impl Control {
     /// Asks all nodes for their versions.
     pub async fn versions(&self, caller: &Caller) -> Result<VersionsAnswer, ControlError> {
         self.authorize(caller, Operation::Read, Resource::Cluster)?;
-        let info = |NodeVersion { release, max_metadata_version }| VersionInfo { release, max_metadata_version };
-        let nodes = self.metadata.versions().await.into_iter().map(|(node, it)| (node, it.map(info))).collect();
+        let nodes = self.metadata.versions().await;
         Ok(VersionsAnswer { nodes, metadata_version: self.image().version().level() })
     }
 

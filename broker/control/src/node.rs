@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use millrace_api::{GenerationInfo, RefusalsAnswer, ShadowReport};
-use millrace_cluster::{NodeVersion, PluginError, ProposeError};
+use millrace_api::{GenerationInfo, RefusalsAnswer, ShadowReport, VersionInfo};
+use millrace_cluster::{PluginError, ProposeError};
 use millrace_metadata::{Attachment, Command, ContentHash, HostGrants, Image, Topic};
 use millrace_model::{NodeId, TopicId};
 use millrace_plugins::{AttachmentError, ComponentError};
@@ -32,7 +32,7 @@ pub trait ClusterMetadata: Send + Sync + fmt::Debug {
     fn generations(&self, topic: TopicId) -> Vec<GenerationInfo>;
 
     /// Asks all nodes for their versions.
-    fn versions(&self) -> BoxFuture<'_, BTreeMap<NodeId, Option<NodeVersion>>>;
+    fn versions(&self) -> BoxFuture<'_, BTreeMap<NodeId, Option<VersionInfo>>>;
 
     /// Proposes a command. Returns when this node has applied the command and updated its partitions.
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), ProposeError>>;

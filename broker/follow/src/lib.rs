@@ -48,6 +48,7 @@ pub use state_file::StateFiles;
 
 use changelog::StateCopy;
 use claim::PositionKey;
+use futures::future::BoxFuture;
 use millrace_client::OffsetSpec;
 use millrace_metadata::{Change, Delta, FollowControl, Image, Partition, Topic};
 use millrace_model::{LeaderEpoch, PartitionId, TopicId, TopicPartition};
@@ -88,30 +89,32 @@ impl FollowStage {
     }
 
     /// Starts and stops tasks as the metadata changes. The tasks end when this is dropped.
-    pub async fn run(self) {
-        let mut images = self.io.cluster.watch();
-        let mut known = Arc::<Image>::default();
-        let mut topics = BTreeMap::<TopicId, FollowedTopic>::new();
-        let mut deletion = Instant::now();
-        loop {
-            let image = Arc::clone(&images.borrow_and_update());
-            self.io.partitions.in_line_with(image.index()).await;
-            for change in Delta::between(&known, &image).topics {
-                self.apply(&mut topics, &change);
-            }
-            self.positions.advance(image.index());
-            known = image;
-            tokio::select! {
-                biased;
-                () = sleep_until(deletion), if topics.values().any(FollowedTopic::deletes_processed) => {
-                    self.delete_processed(&topics).await;
-                    deletion = Instant::now() + DELETION_INTERVAL;
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut images = self.io.cluster.watch();
+            let mut known = Arc::<Image>::default();
+            let mut topics = BTreeMap::<TopicId, FollowedTopic>::new();
+            let mut deletion = Instant::now();
+            loop {
+                let image = Arc::clone(&images.borrow_and_update());
+                self.io.partitions.in_line_with(image.index()).await;
+                for change in Delta::between(&known, &image).topics {
+                    self.apply(&mut topics, &change);
                 }
-                changed = images.changed() => if changed.is_err() {
-                    return;
-                },
+                self.positions.advance(image.index());
+                known = image;
+                tokio::select! {
+                    biased;
+                    () = sleep_until(deletion), if topics.values().any(FollowedTopic::deletes_processed) => {
+                        self.delete_processed(&topics).await;
+                        deletion = Instant::now() + DELETION_INTERVAL;
+                    }
+                    changed = images.changed() => if changed.is_err() {
+                        return;
+                    },
+                }
             }
-        }
+        })
     }
 
     /// Deletes the records that all attachments have processed, from topics with `keep = false`. No task starts meanwhile, so none loses records.

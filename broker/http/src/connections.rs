@@ -20,7 +20,6 @@ use hyper_util::service::TowerToHyperService;
 use millrace_cluster::StartProgress;
 use millrace_model::lock;
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::io;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -133,30 +132,32 @@ impl HttpPort {
 }
 
 /// Serves until `stop` is done. Requests that are being handled are then finished.
-pub async fn serve(listener: Arc<TcpListener>, port: Arc<HttpPort>, stop: impl Future<Output = ()> + Send + 'static) {
-    let stop: Stop = stop.boxed().shared();
-    let (places, idle) = (Arc::new(Semaphore::new(MOST_CONNECTIONS)), Arc::<IdleConnections>::default());
-    loop {
-        let next = async {
-            let (stream, _) = listener.accept().await?;
-            Ok::<_, io::Error>((stream, place(&places, &idle).await))
-        };
-        let accepted = tokio::select! {
-            biased;
-            () = stop.clone() => return,
-            next = next => next,
-        };
-        match accepted {
-            Ok((stream, place)) => {
-                let connection = serve_connection(stream, Arc::clone(&port), stop.clone(), Arc::clone(&idle));
-                tokio::spawn(connection.map(|()| drop(place)));
-            }
-            Err(error) => {
-                tracing::warn!(%error, "a connection to the HTTP port could not be accepted");
-                tokio::time::sleep(ACCEPT_AGAIN).await;
+pub fn serve(listener: Arc<TcpListener>, port: Arc<HttpPort>, stop: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let stop: Stop = stop.shared();
+        let (places, idle) = (Arc::new(Semaphore::new(MOST_CONNECTIONS)), Arc::<IdleConnections>::default());
+        loop {
+            let next = async {
+                let (stream, _) = listener.accept().await?;
+                Ok::<_, io::Error>((stream, place(&places, &idle).await))
+            };
+            let accepted = tokio::select! {
+                biased;
+                () = stop.clone() => return,
+                next = next => next,
+            };
+            match accepted {
+                Ok((stream, place)) => {
+                    let connection = serve_connection(stream, Arc::clone(&port), stop.clone(), Arc::clone(&idle));
+                    tokio::spawn(connection.map(|()| drop(place)));
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "a connection to the HTTP port could not be accepted");
+                    tokio::time::sleep(ACCEPT_AGAIN).await;
+                }
             }
         }
-    }
+    })
 }
 
 /// Returns a place for a new connection. If there is none, closes the connections that have been idle for the longest time.
@@ -272,7 +273,7 @@ mod tests {
             [(None, "starting: all seeds must answer: b:1 is down\n"), (Some("secret"), "starting\n")]
         {
             let port = HttpPort::new(token.map(Arc::from), progress.clone());
-            let serving = tokio::spawn(serve(Arc::clone(&listener), port, std::future::pending()));
+            let serving = tokio::spawn(serve(Arc::clone(&listener), port, Box::pin(std::future::pending())));
             let get = async |path: &str| {
                 let mut stream = TcpStream::connect(address).await.unwrap();
                 let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
@@ -355,7 +356,7 @@ mod tests {
         port.started.send_replace(Some(Router::new().fallback(async || vec![b'x'; LENGTH])));
         let listener = Arc::new(TcpListener::bind("127.0.0.1:0").await.unwrap());
         let address = listener.local_addr().unwrap();
-        let serving = tokio::spawn(serve(listener, port, std::future::pending()));
+        let serving = tokio::spawn(serve(listener, port, Box::pin(std::future::pending())));
         let mut reader = TcpStream::connect(address).await.unwrap();
         reader.write_all(b"GET /large HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").await.unwrap();
         let mut answer = vec![0];

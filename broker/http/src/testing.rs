@@ -47,7 +47,7 @@ impl ClusterMetadata for Memory {
         Vec::new()
     }
 
-    fn versions(&self) -> BoxFuture<'_, std::collections::BTreeMap<NodeId, Option<millrace_cluster::NodeVersion>>> {
+    fn versions(&self) -> BoxFuture<'_, std::collections::BTreeMap<NodeId, Option<millrace_api::VersionInfo>>> {
         Box::pin(async { [].into() })
     }
 
@@ -221,7 +221,7 @@ impl Port {
         let base = format!("http://{}", listener.local_addr().unwrap());
         let port = HttpPort::new(context.token.clone(), StartProgress::default());
         port.open(context);
-        tokio::spawn(serve(Arc::new(listener), port, std::future::pending()));
+        tokio::spawn(serve(Arc::new(listener), port, Box::pin(std::future::pending())));
         Self { base, metadata, store, control, token }
     }
 

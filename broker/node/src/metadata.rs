@@ -4,7 +4,8 @@
 
 use futures::future::BoxFuture;
 use millrace_api::GenerationInfo;
-use millrace_cluster::{ClusterHandle, NodeVersion, ProposeError};
+use millrace_api::VersionInfo;
+use millrace_cluster::{ClusterHandle, ProposeError};
 use millrace_control::ClusterMetadata;
 use millrace_metadata::{Command, Image, InternalFactors, Response};
 use millrace_model::{NodeId, TopicId};
@@ -53,7 +54,7 @@ impl ClusterMetadata for AppliedMetadata {
         topic.iter().flat_map(of).collect()
     }
 
-    fn versions(&self) -> BoxFuture<'_, BTreeMap<NodeId, Option<NodeVersion>>> {
+    fn versions(&self) -> BoxFuture<'_, BTreeMap<NodeId, Option<VersionInfo>>> {
         Box::pin(self.cluster.versions())
     }
 

@@ -58,10 +58,6 @@ impl Drop for Upload<'_> {
 }
 
 impl SharedPlugins {
-    fn refusals_here(&self, topic: &str) -> Vec<RefusalInfo> {
-        self.plugins.refusals(topic).into_iter().map(RefusalInfo::from).collect()
-    }
-
     /// Waits until the plugins of these topics run on this node. Returns the topics whose plugins do not start.
     async fn start_plugins(&self, topics: &[TopicId]) -> Vec<(TopicId, PluginError)> {
         let index = self.cluster.image().index();
@@ -133,13 +129,13 @@ impl PluginStore for SharedPlugins {
     }
 
     fn metadata_propagated(&self) -> BoxFuture<'_, ()> {
-        self.cluster.in_force(&[]).map(drop).boxed()
+        self.cluster.metadata_propagated().boxed()
     }
 
     fn refusals<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, RefusalsAnswer> {
         async move {
-            let mut answer = RefusalsAnswer { refusals: self.refusals_here(topic), unanswered: Vec::new() };
-            for (node, refusals) in self.cluster.refusals::<Vec<RefusalInfo>>(topic).await {
+            let mut answer = RefusalsAnswer { refusals: NodePlugins::refusals(self, topic), unanswered: Vec::new() };
+            for (node, refusals) in self.cluster.refusals(topic).await {
                 match refusals {
                     Ok(refusals) => answer.refusals.extend(refusals),
                     Err(reason) => answer.unanswered.push(UnansweredBroker { id: node.get(), reason }),
@@ -158,7 +154,7 @@ impl PluginStore for SharedPlugins {
         time: Duration,
     ) -> BoxFuture<'a, Result<ShadowReport, PluginError>> {
         async move {
-            let elsewhere = self.cluster.shadow::<ShadowReport>(topic, attachments.to_vec(), time);
+            let elsewhere = self.cluster.shadow(topic, attachments.to_vec(), time);
             let (mut report, others) = try_join(self.plugins.shadow(topic, attachments, time), elsewhere).await?;
             others.into_iter().for_each(|other| report.add(other));
             Ok(report)
@@ -196,8 +192,8 @@ impl NodePlugins for SharedPlugins {
         .boxed()
     }
 
-    fn refusals(&self, topic: &str) -> serde_json::Value {
-        serde_json::json!(self.refusals_here(topic))
+    fn refusals(&self, topic: &str) -> Vec<RefusalInfo> {
+        self.plugins.refusals(topic).into_iter().map(RefusalInfo::from).collect()
     }
 
     fn usage(&self) -> Vec<PluginUsage> {
@@ -209,11 +205,11 @@ impl NodePlugins for SharedPlugins {
         topic: TopicId,
         attachments: Vec<Attachment>,
         time: Duration,
-    ) -> BoxFuture<'_, Result<serde_json::Value, PluginError>> {
+    ) -> BoxFuture<'_, Result<ShadowReport, PluginError>> {
         async move {
             let topic = self.cluster.image().topic_by_id(topic).cloned();
             let topic = topic.ok_or_else(|| PluginError::failed("it does not know the topic"))?;
-            Ok(serde_json::json!(self.plugins.shadow(&topic, &attachments, time).await?))
+            self.plugins.shadow(&topic, &attachments, time).await
         }
         .boxed()
     }

@@ -4,6 +4,7 @@ use super::tasks::{keep_running, once};
 use super::watchdog::Watchdog;
 use super::{CLUSTER_DIR, Listeners, Node, Seams, StartError, descriptors};
 use futures::FutureExt;
+use futures::future::{BoxFuture, LocalBoxFuture};
 use millrace_api::Scope;
 use millrace_cluster::ClusterHandle;
 use millrace_config::paths::read_token;
@@ -39,70 +40,76 @@ impl Running {
     ///
     /// # Errors
     /// Returns the reason if the node cannot start.
-    pub async fn start(options: &NodeOptions) -> Result<Self, StartError> {
-        descriptors::raise_limit();
-        allocator::limit_free_memory();
-        let settings = &options.settings;
-        let listener = match options.roles().broker {
-            true => Some(listen("--listen", &options.listen, settings.listen_backlog)?),
-            false => None,
-        };
-        let kafka = listener.as_ref().map(|listener| bound("--listen", &options.listen, listener)).transpose()?;
-        let http_listener = match listen("--http", &options.http, 128) {
-            Ok(listener) => Some(listener),
-            Err(error) if options.http_required => return Err(error),
-            Err(error) => {
-                tracing::warn!(
-                    %error,
-                    "the HTTP port cannot be opened, so metrics, plan, apply and push are not available; choose another address \
-                     with --http",
-                );
-                None
+    pub fn start(options: &NodeOptions) -> LocalBoxFuture<'_, Result<Self, StartError>> {
+        Box::pin(async move {
+            descriptors::raise_limit();
+            allocator::limit_free_memory();
+            let settings = &options.settings;
+            let listener = match options.roles().broker {
+                true => Some(listen("--listen", &options.listen, settings.listen_backlog)?),
+                false => None,
+            };
+            let kafka = listener.as_ref().map(|listener| bound("--listen", &options.listen, listener)).transpose()?;
+            let http_listener = match listen("--http", &options.http, 128) {
+                Ok(listener) => Some(listener),
+                Err(error) if options.http_required => return Err(error),
+                Err(error) => {
+                    tracing::warn!(
+                        %error,
+                        "the HTTP port cannot be opened, so metrics, plan, apply and push are not available; choose another address \
+                         with --http",
+                    );
+                    None
+                }
+            };
+            let http = http_listener.as_ref().map(|listener| bound("--http", &options.http, listener)).transpose()?;
+            let token = options.http_token_file.as_deref().map(read_token).transpose().map_err(StartError::Config)?;
+            let token = token.map(Arc::from);
+            let mut advertised = options.advertised.clone();
+            if let Some(kafka) = kafka.filter(|_| advertised.port == 0) {
+                advertised.port = kafka.port();
             }
-        };
-        let http = http_listener.as_ref().map(|listener| bound("--http", &options.http, listener)).transpose()?;
-        let token = options.http_token_file.as_deref().map(read_token).transpose().map_err(StartError::Config)?;
-        let token = token.map(Arc::from);
-        let mut advertised = options.advertised.clone();
-        if let Some(kafka) = kafka.filter(|_| advertised.port == 0) {
-            advertised.port = kafka.port();
-        }
-        let gated = |listener, opened| {
-            let tcp = Tcp::new(listener, settings.socket_send_buffer, settings.socket_receive_buffer);
-            GatedListener { tcp, opened }
-        };
-        let nodes = options.cluster.as_ref().map(|cluster| {
-            let listener = listen("[cluster] listen", &cluster.listen, settings.listen_backlog)?;
-            Ok::<_, StartError>(gated(listener, watch::Sender::new(true).subscribe()))
-        });
-        let (open, opened) = watch::channel(false);
-        let clients = listener.map(|listener| gated(listener, opened.clone()));
-        let listeners = Listeners { clients, advertised, nodes: nodes.transpose()? };
-        let seams = Seams::of_this_machine(options.plugins.threads);
-        let offload = Arc::clone(&seams.offload);
-        let (stop, stopped) = watch::channel(false);
-        // The HTTP port answers before the node has started, because the start may wait for other nodes.
-        let port = HttpPort::new(token.clone(), seams.progress.clone());
-        let serving = http_listener.map(|listener| {
-            let (listener, port, stopped) = (Arc::new(listener), Arc::clone(&port), stopped.clone());
-            keep_running("HTTP port", move || {
-                once(millrace_http::serve(Arc::clone(&listener), Arc::clone(&port), until_true(stopped.clone())))
-            })
-        });
-        let node = Node::start_on(options, seams, listeners).await;
-        let node = node.inspect_err(|_| serving.iter().for_each(JoinHandle::abort))?;
-        port.open(context(&node, token, options, (opened, stopped)));
-        let topics = (node.cluster().clone(), Arc::clone(node.control()));
-        let mut tasks = vec![
-            keep_running("topic files", move || watch_topics(topics.0.clone(), Arc::clone(&topics.1))),
-            keep_running("file descriptors", || once(descriptors::watch())),
-            keep_running("free memory", move || give_back_memory(Arc::clone(&offload))),
-        ];
-        tasks.extend(serving);
-        let watchdog = Watchdog::start(node.cluster().clone(), node.partitions().clone())
-            .inspect_err(|error| tracing::warn!(%error, "no thread can be started to notice disks that block"))
-            .ok();
-        Ok(Self { node, kafka, http, stop, open, tasks, watchdog })
+            let gated = |listener, opened| {
+                let tcp = Tcp::new(listener, settings.socket_send_buffer, settings.socket_receive_buffer);
+                GatedListener { tcp, opened }
+            };
+            let nodes = options.cluster.as_ref().map(|cluster| {
+                let listener = listen("[cluster] listen", &cluster.listen, settings.listen_backlog)?;
+                Ok::<_, StartError>(gated(listener, watch::Sender::new(true).subscribe()))
+            });
+            let (open, opened) = watch::channel(false);
+            let clients = listener.map(|listener| gated(listener, opened.clone()));
+            let listeners = Listeners { clients, advertised, nodes: nodes.transpose()? };
+            let seams = Seams::of_this_machine(options.plugins.threads);
+            let offload = Arc::clone(&seams.offload);
+            let (stop, stopped) = watch::channel(false);
+            // The HTTP port answers before the node has started, because the start may wait for other nodes.
+            let port = HttpPort::new(token.clone(), seams.progress.clone());
+            let serving = http_listener.map(|listener| {
+                let (listener, port, stopped) = (Arc::new(listener), Arc::clone(&port), stopped.clone());
+                keep_running("HTTP port", move || {
+                    once(millrace_http::serve(
+                        Arc::clone(&listener),
+                        Arc::clone(&port),
+                        Box::pin(until_true(stopped.clone())),
+                    ))
+                })
+            });
+            let node = Node::start_on(options, seams, listeners).await;
+            let node = node.inspect_err(|_| serving.iter().for_each(JoinHandle::abort))?;
+            port.open(context(&node, token, options, (opened, stopped)));
+            let topics = (node.cluster().clone(), Arc::clone(node.control()));
+            let mut tasks = vec![
+                keep_running("topic files", move || watch_topics(topics.0.clone(), Arc::clone(&topics.1))),
+                keep_running("file descriptors", || once(descriptors::watch())),
+                keep_running("free memory", move || give_back_memory(Arc::clone(&offload))),
+            ];
+            tasks.extend(serving);
+            let watchdog = Watchdog::start(node.cluster().clone(), node.partitions().clone())
+                .inspect_err(|error| tracing::warn!(%error, "no thread can be started to notice disks that block"))
+                .ok();
+            Ok(Self { node, kafka, http, stop, open, tasks, watchdog })
+        })
     }
 
     /// Returns true if a node was started with this data directory before.
@@ -134,13 +141,15 @@ impl Running {
     ///
     /// # Errors
     /// Fails if a log cannot be closed. The next start then checks the logs.
-    pub async fn shutdown(self) -> Result<(), StorageError> {
-        self.stop.send_replace(true);
-        for task in self.tasks {
-            task.abort();
-        }
-        drop(self.watchdog);
-        self.node.shutdown().await
+    pub fn shutdown(self) -> BoxFuture<'static, Result<(), StorageError>> {
+        Box::pin(async move {
+            self.stop.send_replace(true);
+            for task in self.tasks {
+                task.abort();
+            }
+            drop(self.watchdog);
+            self.node.shutdown().await
+        })
     }
 }
 

@@ -23,6 +23,7 @@ mod session;
 pub use lost_records::report_lost_records;
 
 use fetcher::{Fetcher, Throttles};
+use futures::future::BoxFuture;
 use millrace_cluster::ClusterHandle;
 use millrace_config::kafka_keys::BrokerSettings;
 use millrace_metadata::{Change, Delta, Image, Partition, Topic};
@@ -67,12 +68,19 @@ impl From<&BrokerSettings> for ReplicationOptions {
 type FollowedChanges = Vec<(TopicPartition, bool)>;
 
 /// Runs the replication of a node until it is dropped.
-pub async fn run(cluster: ClusterHandle, partitions: Partitions, options: ReplicationOptions, metrics: InSyncMetrics) {
-    let in_sync = in_sync::keep(cluster.clone(), partitions.clone(), options.lag, metrics);
-    let failed_disk = failed_disk::watch(cluster.clone(), partitions.clone());
-    let log_ends = lost_records::report_log_ends(cluster.clone(), partitions.clone());
-    let deletions = offline_deletions::follow(cluster.clone(), partitions.clone());
-    tokio::join!(follow(cluster, partitions, options), in_sync, failed_disk, log_ends, deletions);
+pub fn run(
+    cluster: ClusterHandle,
+    partitions: Partitions,
+    options: ReplicationOptions,
+    metrics: InSyncMetrics,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let in_sync = in_sync::keep(cluster.clone(), partitions.clone(), options.lag, metrics);
+        let failed_disk = failed_disk::watch(cluster.clone(), partitions.clone());
+        let log_ends = lost_records::report_log_ends(cluster.clone(), partitions.clone());
+        let deletions = offline_deletions::follow(cluster.clone(), partitions.clone());
+        tokio::join!(follow(cluster, partitions, options), in_sync, failed_disk, log_ends, deletions);
+    })
 }
 
 /// Keeps one fetcher for each leader of a partition with a replica on this node.
