@@ -237,7 +237,11 @@ impl Kafka {
             let taken = answer.and_then(|results| {
                 led.iter().zip(results).try_for_each(|(FetchPosition { partition, offset, .. }, result)| {
                     let position = positions.entry(partition.index.get()).or_insert(*offset);
-                    take(result?, partition.index, position, &mut found)
+                    match result {
+                        // Kafka answers a fetch beyond a quota without partitions (KIP-219).
+                        Err(ClientError::Incomplete { .. }) => Ok(()),
+                        result => take(result?, partition.index, position, &mut found),
+                    }
                 })
             });
             failed = failed.or(taken.err());
