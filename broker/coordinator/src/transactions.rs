@@ -17,14 +17,17 @@ use super::txn::{
 use millrace_cluster::ProposeError;
 use millrace_metadata::TRANSACTION_STATE;
 use millrace_model::control::Marker;
-use millrace_model::{LeaderEpoch, NodeId, PartitionId, ProducerId};
-use std::sync::Arc;
+use millrace_model::{LeaderEpoch, NodeId, PartitionId, ProducerId, lock};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 
 /// The timeout of a request to the coordinator on another node.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
+/// The most such requests to one node at a time. Each takes a connection, and any number of producers can cause them.
+const MOST_ADMISSIONS: usize = 64;
 
 /// A handle to the transaction coordinator. Clones refer to the same coordinator.
 #[derive(Clone, Debug)]
@@ -36,6 +39,7 @@ struct TxnRuntime {
     writer: MarkerWriter,
     producer_ids: ProducerIdBlocks,
     max_timeout_ms: i32,
+    admissions: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
 }
 
 /// Fails with [`TxnError::InvalidRequest`] if the id is empty or too long. Every broker checks this, not only the
@@ -62,8 +66,13 @@ impl TxnCoordinator {
         let setup = Setup { options, append_timeout, work: Some(work) };
         let writer = MarkerWriter::new(node.clone(), groups);
         let shards = Shards::start(node, topic, setup);
-        let runtime =
-            Arc::new(TxnRuntime { shards, writer, producer_ids: ProducerIdBlocks::default(), max_timeout_ms });
+        let runtime = Arc::new(TxnRuntime {
+            shards,
+            writer,
+            producer_ids: ProducerIdBlocks::default(),
+            max_timeout_ms,
+            admissions: Mutex::default(),
+        });
         runtime.shards.run(Arc::clone(&runtime).write_markers(to_do));
         Self(runtime)
     }
@@ -144,6 +153,10 @@ impl TxnCoordinator {
         let coordinator = self.coordinator_of(&request.id).await?;
         let node = self.0.shards.node_context();
         if coordinator != node.node {
+            let new = || Arc::new(Semaphore::new(MOST_ADMISSIONS));
+            let turns = Arc::clone(lock(&self.0.admissions).entry(coordinator).or_insert_with(new));
+            let turn = tokio::time::timeout(ADMISSION_TIMEOUT, turns.acquire()).await;
+            let _turn = turn.map_err(|_| TxnError::NotAvailable)?;
             let wire = admission::request(&request, adds);
             let response = nodes::ask(&node.cluster, coordinator, &wire, ADMISSION_TIMEOUT).await.map_err(|error| {
                 tracing::warn!(transactional_id = ?request.id, %coordinator, error, "a transaction could not be verified");

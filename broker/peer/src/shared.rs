@@ -112,6 +112,8 @@ impl SharedConnection {
             Ok(received) => received.unwrap_or_else(|_| Err(closed(true, "another request timed out"))),
             Err(_) => {
                 self.inner.task.abort();
+                // The pool must see that the connection has failed.
+                self.closed().await;
                 Err(PeerError::TimedOut { limit })
             }
         }

@@ -125,6 +125,16 @@ async fn a_request_does_not_wait_behind_one_whose_caller_has_gone() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn after_a_timeout_the_pool_closes_the_connections_that_may_be_as_stale() {
+    let network = MemoryNetwork::default();
+    let (counts, peers) = (serve(&network, Some("ours")), peers(&network));
+    join_all((0..100).map(|_| ask(&peers, "slow"))).await;
+    peers.ask_node("two", Some(NodeId::new(2)), (b"slow", b""), SECOND / 10).await.unwrap_err();
+    tokio::time::sleep(2 * SECOND).await;
+    assert_eq!(counts.open.load(Ordering::Relaxed), KEPT - 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_pool_grows_with_slow_requests_and_shrinks_while_few_are_left() {
     let network = MemoryNetwork::default();
     let (counts, peers) = (serve(&network, Some("ours")), peers(&network));

@@ -100,6 +100,8 @@ impl Listener for Tcp {
         let (stream, peer) = self.listener.accept().await?;
         stream.set_nodelay(true)?;
         let socket = socket2::SockRef::from(&stream);
+        // Connections of other nodes have no idle time, so those of a machine that has lost power would stay for ever.
+        socket.set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(std::time::Duration::from_secs(60)))?;
         if stream.local_addr()?.ip() == peer.ip() {
             avoid_pacing(&stream);
         }
