@@ -337,6 +337,8 @@ impl FetchOperation {
             let result = match topic.as_ref().and_then(|topic| self.replica(topic, entry.partition)) {
                 Some(handle) => {
                     results.is_early |= is_early(handle);
+                    let is_sent_away = self.closer_follower(handle, entry).is_some();
+                    let limits = if is_sent_away { ReadLimits { left: 0, is_first: false, ..limits } } else { limits };
                     let result = self.read_partition(handle, entry, limits, deferred).await;
                     self.throttle_or_redirect(handle, entry, result)
                 }

@@ -81,12 +81,12 @@ impl FetchOperation {
                 PartitionResult { rate: Some(rate), ..result }
             };
         }
-        let ServedBy::Rack(brokers) = &self.served_by else { return result };
+        let ServedBy::Rack(_) = &self.served_by else { return result };
         let is_served = result.head.error.is_none() && result.head.diverging.is_none();
         let head = match (handle.is_leader(), is_served) {
             (false, false) => Some(PartitionHead::error(entry.partition, ErrorCode::NotLeaderOrFollower)),
             (true, true) => {
-                let follower = self.closer_follower(handle, entry, brokers);
+                let follower = self.closer_follower(handle, entry);
                 follower.map(|follower| PartitionHead { preferred_replica: Some(follower), ..result.head })
             }
             _ => None,
@@ -94,8 +94,9 @@ impl FetchOperation {
         head.map_or(result, PartitionResult::empty)
     }
 
-    /// Returns the follower to which the leader sends a consumer in the rack of these brokers.
-    fn closer_follower(&self, handle: &PartitionHandle, entry: &Entry, brokers: &[NodeId]) -> Option<NodeId> {
+    /// Returns the follower to which the leader sends a consumer in another rack.
+    pub(super) fn closer_follower(&self, handle: &PartitionHandle, entry: &Entry) -> Option<NodeId> {
+        let ServedBy::Rack(brokers) = &self.served_by else { return None };
         let redirects = lock(&self.connection.redirects);
         if brokers.contains(&self.context.node) || redirects.get(&handle.id()) == Some(&entry.offset) {
             return None;
