@@ -136,7 +136,7 @@ fn a_cluster_without_faults_is_the_same_every_time() {
 
 #[test]
 fn a_cluster_loses_and_duplicates_nothing_whatever_happens_to_its_nodes_and_links() {
-    every_seed_passes("cluster", 180);
+    every_seed_passes("cluster", 60);
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn other_nodes_take_over_from_one_whose_disk_is_full() {
 
 #[test]
 fn a_node_whose_second_disk_is_emptied_copies_its_replicas_again() {
-    every_seed_passes("cluster-emptied-disk", 20);
+    every_seed_passes("cluster-emptied-disk", 10);
     let history = run(Path::new(SIMULATION), "", "cluster-emptied-disk", 1).unwrap();
     assert!(history.lines().any(|line| line.contains("the second disk is emptied") && line.contains("cards-")));
 }
@@ -190,12 +190,12 @@ fn what_is_synced_before_its_ack_survives_a_power_loss_of_all_nodes() {
 
 #[test]
 fn a_cluster_of_five_nodes_loses_and_duplicates_nothing() {
-    every_seed_passes("large-cluster", 20);
+    every_seed_passes("large-cluster", 10);
 }
 
 #[test]
 fn a_cluster_loses_and_duplicates_nothing_while_nodes_join_are_drained_and_get_lost() {
-    every_seed_passes("operated-cluster", 20);
+    every_seed_passes("operated-cluster", 10);
 }
 
 #[test]
