@@ -102,7 +102,9 @@ fn crates() -> BTreeMap<String, BTreeSet<String>> {
     };
     let metadata: Value = serde_json::from_str(&cargo("metadata --locked --no-deps --format-version 1")).unwrap();
     let packages = metadata["packages"].as_array().unwrap().iter().map(|it| (name(it), dependencies(it)));
-    packages.filter(|(name, _)| !["fuzz", "tests", "replication-model", "wasm-target"].contains(&&**name)).collect()
+    packages
+        .filter(|(name, _)| !["features", "fuzz", "tests", "replication-model", "wasm-target"].contains(&&**name))
+        .collect()
 }
 
 fn architecture() -> String {

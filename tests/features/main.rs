@@ -1,0 +1,3 @@
+//! A package needs a target. See `Cargo.toml`.
+
+fn main() {}
