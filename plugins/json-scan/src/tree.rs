@@ -1,6 +1,6 @@
 //! Parses a text into a tree, for the plugins that need one.
 
-use crate::{JsonError, check};
+use super::{JsonError, check};
 use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 use std::fmt;
