@@ -129,7 +129,7 @@ async fn after_a_timeout_the_pool_closes_the_connections_that_may_be_as_stale() 
     let network = MemoryNetwork::default();
     let (counts, peers) = (serve(&network, Some("ours")), peers(&network));
     join_all((0..100).map(|_| ask(&peers, "slow"))).await;
-    peers.ask_node("two", Some(NodeId::new(2)), (b"slow", b""), SECOND / 10).await.unwrap_err();
+    peers.ask_node("two", None, (b"slow", b""), SECOND / 10).await.unwrap_err();
     tokio::time::sleep(2 * SECOND).await;
     assert_eq!(counts.open.load(Ordering::Relaxed), KEPT - 1);
 }

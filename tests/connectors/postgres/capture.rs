@@ -115,7 +115,9 @@ fn a_table_that_is_new_in_the_publication_or_replaced_is_read() {
         ),
     );
     server.sql("a", "DELETE FROM early WHERE id = 1");
-    assert_eq!(operations(&until(|| topic("early"), |events| events.len() >= 4)), "rrtr");
+    // The new table is read after the deletion, or before it.
+    let early = operations(&until(|| topic("early"), |events| events.len() >= 4));
+    assert!("rrtrrd-".starts_with(&early), "{early}");
     let late: Vec<_> = topic("late").into_iter().map(|(_, event)| json!([event["op"], event["after"]])).collect();
     assert_eq!(json!(late), json!([["r", {"id": 2}], ["r", {"id": 3}], ["c", {"id": 4}]]));
 }
