@@ -107,17 +107,13 @@ fn a_table_that_is_new_in_the_publication_or_replaced_is_read() {
     server.wait_for("a", "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'", "1");
     server.shut_down();
     server.restart();
+    // One transaction, so that the source cannot read the new table before the deletion.
+    let replace = format!("DROP TABLE early; {}; ALTER PUBLICATION own ADD TABLE early", create("early"));
     server.sql(
         "a",
-        &format!(
-            "INSERT INTO late VALUES (0), (4); DROP TABLE early; {}; ALTER PUBLICATION own ADD TABLE early",
-            create("early")
-        ),
+        &format!("BEGIN; INSERT INTO late VALUES (0), (4); {replace}; DELETE FROM early WHERE id = 1; COMMIT"),
     );
-    server.sql("a", "DELETE FROM early WHERE id = 1");
-    // The new table is read after the deletion, or before it.
-    let early = operations(&until(|| topic("early"), |events| events.len() >= 4));
-    assert!("rrtrrd-".starts_with(&early), "{early}");
+    assert_eq!(operations(&until(|| topic("early"), |events| events.len() >= 4)), "rrtr");
     let late: Vec<_> = topic("late").into_iter().map(|(_, event)| json!([event["op"], event["after"]])).collect();
     assert_eq!(json!(late), json!([["r", {"id": 2}], ["r", {"id": 3}], ["c", {"id": 4}]]));
 }
