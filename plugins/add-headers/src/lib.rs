@@ -39,7 +39,7 @@ fn add_headers(record: &Record, config: &Config) -> Change {
     let change = if config.fields.is_empty() {
         config.fallbacks.with_value(record, &|_| Ok(Change::Keep))
     } else {
-        config.fallbacks.with_object(record, &|reader| Ok(config.headers(record, Some(reader.value()?))))
+        config.fallbacks.with_object(record, &|scanner| Ok(config.headers(record, Some(scanner.value()?))))
     };
     // Records without fields get the other changes, too.
     if change == Change::Keep { config.headers(record, None) } else { change }

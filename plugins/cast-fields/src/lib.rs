@@ -28,8 +28,8 @@ impl TryFrom<Table> for Config {
 
 #[millrace::transform]
 fn cast(record: &Record, config: &Config) -> Change {
-    config.fallbacks.with_object(record, &|reader| {
-        config.fields.replace(reader, &|at, value, out| config.casts[at](value, out)).map(Change::Value)
+    config.fallbacks.with_object(record, &|scanner| {
+        config.fields.replace(scanner, &|at, value, out| config.casts[at](value, out)).map(Change::Value)
     })
 }
 

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use std::borrow::Cow;
 use std::time::Duration;
-use toolkit::{Json, Path, ValueError};
+use toolkit::{Json, Path};
 
 /// The most bytes of an entry of the state.
 const LONGEST_ID: usize = 512 << 10;
@@ -26,11 +26,7 @@ enum Id {
     Key,
     Value,
     Header(String),
-    Field(#[serde(deserialize_with = "parse_path")] Path),
-}
-
-fn parse_path<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Path, D::Error> {
-    Path::parse(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+    Field(Path),
 }
 
 #[millrace::aggregate]
@@ -43,10 +39,9 @@ fn dedupe(record: &Record, state: &mut State, config: &Config) -> Result<Option<
             let header = record.header(name).and_then(|header| header.value);
             header.ok_or_else(|| format!("the header {name} is missing or null"))?.into()
         }
-        Id::Field(path) => match Json::parse(value).and_then(|json| path.require(json)) {
-            Ok(field) => field.content().into_owned().into_bytes().into(),
-            Err(ValueError::Invalid(reason) | ValueError::Rejected(reason)) => return Err(reason),
-        },
+        Id::Field(path) => {
+            Json::parse(value).and_then(|json| path.require(json)).map_err(|error| error.to_string())?.content_bytes()
+        }
     };
     let id = if id.len() > LONGEST_ID { Sha256::digest(id).to_vec().into() } else { id };
     let within = i64::try_from(Duration::from(config.within).as_millis()).unwrap_or(i64::MAX);

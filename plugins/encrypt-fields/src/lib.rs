@@ -5,7 +5,7 @@ use aes_gcm::aead::{Aead, Payload};
 use aes_gcm::{Aes256Gcm, KeyInit};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use millrace::{Change, Record};
-use toolkit::{Fallbacks, Json, JsonError, Paths, Table, check};
+use toolkit::{Fallbacks, Json, Paths, Table, ValueError};
 
 const PREFIX: &str = "enc:v1:";
 /// The bytes of a nonce.
@@ -50,8 +50,8 @@ impl TryFrom<Table> for Config {
 
 #[millrace::transform]
 fn process(record: &Record, config: &Config) -> Change {
-    config.fallbacks.with_fields(record, &config.fields, &|reader| {
-        let replaced = config.fields.replace(reader, &|at, value, out| {
+    config.fallbacks.with_fields(record, &config.fields, &|scanner| {
+        let replaced = config.fields.replace(scanner, &|at, value, out| {
             let path = config.fields.list[at].names.join(".");
             if config.decrypts { config.decrypt(&path, value, out) } else { config.encrypt(&path, value, out) }
         });
@@ -83,7 +83,7 @@ impl Config {
         let (nonce, encrypted) = bytes.split_at_checked(NONCE).ok_or(FAILED)?;
         let plain = cipher.decrypt(nonce.into(), Payload { msg: encrypted, aad: path.as_bytes() }).or(Err(FAILED))?;
         // Another program may have encrypted it. A repeated name is restored, because nothing else could get the content back.
-        if let Err(JsonError::Syntax { .. }) = check(&plain) {
+        if let Err(ValueError::Invalid(_)) = Json::parse(&plain) {
             return Err("does not contain JSON");
         }
         out.extend_from_slice(plain.trim_ascii());

@@ -1,7 +1,7 @@
 //! The plugin `enrich`: adds the value that a key has in a compacted topic to a record. `README.md` is its reference.
 
 use millrace::{Change, Record};
-use toolkit::{Fallbacks, Json, Kind, Path, Reader, Table, ValueError};
+use toolkit::{Fallbacks, Json, Kind, Path, Scanner, Table, ValueError, add_fields};
 
 #[derive(serde::Deserialize)]
 #[serde(try_from = "Table")]
@@ -32,8 +32,8 @@ impl TryFrom<Table> for Config {
 
 #[millrace::transform]
 fn enrich(record: &Record, config: &Config) -> Change {
-    config.fallbacks.with_object(record, &|reader| {
-        let object = reader.value()?;
+    config.fallbacks.with_object(record, &|scanner| {
+        let object = scanner.value()?;
         let found = match &config.field {
             Some(path) => {
                 let key = path.find(object).filter(|key| key.kind != Kind::Null);
@@ -48,7 +48,7 @@ fn enrich(record: &Record, config: &Config) -> Change {
                 ValueError::Rejected(reason) => format!("the value in the table is {reason}"),
             })
         })?;
-        Ok(Change::Value(Reader::new(object.text)?.with_fields(&[(&config.into, found.text)])?))
+        Ok(Change::Value(add_fields(&mut Scanner::new(object.text)?, &[(&config.into, found.text)])?))
     })
 }
 

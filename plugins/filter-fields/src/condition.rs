@@ -1,6 +1,6 @@
 //! A condition as a tree of tests, and the values that tests compare.
 
-use crate::scan::{Kind, unescape};
+use crate::scan::{Json, Kind};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -18,7 +18,7 @@ pub(crate) enum Condition {
 /// The part of a record that a test examines.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Operand {
-    Field(Vec<Vec<u8>>),
+    Field(Vec<String>),
     Key,
     Value,
     Timestamp,
@@ -53,8 +53,8 @@ pub(crate) enum Check {
 pub(crate) enum Literal {
     Text(Vec<u8>),
     Number(Number),
-    Bool(bool),
-    Null,
+    /// `true`, `false` or `null`.
+    Word(Kind),
 }
 
 /// A number: exact if it is an integer of up to 128 bits, otherwise the nearest double.
@@ -95,7 +95,7 @@ impl Number {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Value<'a> {
     /// A value of the JSON text.
-    Json(Kind, &'a [u8]),
+    Json(Json<'a>),
     /// A key, a header or the whole value: a text, or a number if it is compared with one.
     Bytes(&'a [u8]),
     Number(Number),
@@ -125,14 +125,12 @@ impl Check {
 fn compare(value: Value<'_>, literal: &Literal) -> Option<Ordering> {
     match (literal, value) {
         (Literal::Text(other), value) => Some(text(value)?.as_ref().cmp(other)),
-        (Literal::Number(other), Value::Json(Kind::Number, text) | Value::Bytes(text)) => {
+        (Literal::Number(other), Value::Json(Json { kind: Kind::Number, text }) | Value::Bytes(text)) => {
             Number::parse(text)?.compare(*other)
         }
         (Literal::Number(other), Value::Number(number)) => number.compare(*other),
-        (Literal::Bool(true), Value::Json(Kind::True, _)) | (Literal::Bool(false), Value::Json(Kind::False, _)) => {
-            Some(Ordering::Equal)
-        }
-        (Literal::Null, Value::Json(Kind::Null, _) | Value::Null | Value::NoKey) => Some(Ordering::Equal),
+        (Literal::Word(kind), Value::Json(json)) if json.kind == *kind => Some(Ordering::Equal),
+        (Literal::Word(Kind::Null), Value::Null | Value::NoKey) => Some(Ordering::Equal),
         _ => None,
     }
 }
@@ -140,10 +138,7 @@ fn compare(value: Value<'_>, literal: &Literal) -> Option<Ordering> {
 /// Returns the text of a value, or `None` if it is not a text.
 fn text(value: Value<'_>) -> Option<Cow<'_, [u8]>> {
     match value {
-        Value::Json(Kind::String, raw) => {
-            let raw = &raw[1..raw.len() - 1];
-            Some(if raw.contains(&b'\\') { unescape(raw).into() } else { raw.into() })
-        }
+        Value::Json(json) if json.kind == Kind::String => Some(json.content_bytes()),
         Value::Bytes(bytes) => Some(bytes.into()),
         _ => None,
     }

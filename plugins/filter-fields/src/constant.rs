@@ -6,7 +6,7 @@
 
 use crate::condition::{Check, Condition, Literal, Number, Operand, Test, Value};
 use crate::parse::{ParseError, error};
-use crate::scan::Kind;
+use crate::scan::{Json, Kind};
 
 /// The number of tests of one operand, and of combinations of their results, up to which the search is exact. Beyond it,
 /// and where `ends-with` or `contains` meets another test of the same text, every combination counts as possible.
@@ -150,7 +150,9 @@ fn combinations(operand: &Operand, checks: &[&Check]) -> Option<Vec<u32>> {
         Operand::Key => add(Value::NoKey),
         Operand::Header(_) => add(Value::Null),
         Operand::Field(_) => {
-            [Kind::Null, Kind::True, Kind::False, Kind::Object].into_iter().for_each(|kind| add(Value::Json(kind, b"")))
+            for kind in [Kind::Null, Kind::True, Kind::False, Kind::Object] {
+                add(Value::Json(Json { kind, text: b"" }));
+            }
         }
         Operand::Value | Operand::Timestamp => {}
     }

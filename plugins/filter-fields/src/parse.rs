@@ -12,7 +12,7 @@
 //! ```
 
 use crate::condition::{Check, Condition, Literal, Number, Operand, Test};
-use crate::scan::path;
+use crate::scan::{Kind, path};
 use std::fmt;
 
 /// The maximum depth of nested parentheses and `not`.
@@ -212,9 +212,9 @@ impl Parser<'_> {
         let literal = match self.peek() {
             Token::Text(text) => Literal::Text(text.clone()),
             Token::Number(number) => Literal::Number(*number),
-            Token::Word(word) if word == "true" => Literal::Bool(true),
-            Token::Word(word) if word == "false" => Literal::Bool(false),
-            Token::Word(word) if word == "null" => Literal::Null,
+            Token::Word(word) if word == "true" => Literal::Word(Kind::True),
+            Token::Word(word) if word == "false" => Literal::Word(Kind::False),
+            Token::Word(word) if word == "null" => Literal::Word(Kind::Null),
             _ => return Err(self.expected("a text in quotes, a number, `true`, `false` or `null`")),
         };
         self.at += 1;

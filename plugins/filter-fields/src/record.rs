@@ -4,7 +4,7 @@ use crate::condition::{Number, Operand, Value};
 use crate::config::Filter;
 use crate::scan::action::TOMBSTONE;
 use crate::scan::path::Fields;
-use crate::scan::{JsonError, Kind, Scanner};
+use crate::scan::{Json, Kind, Scanner, ValueError};
 use millrace::Record;
 
 impl Filter {
@@ -13,7 +13,7 @@ impl Filter {
     /// # Errors
     /// Fails if the config rejects the record because it has no value, or because its value is not JSON or is ambiguous.
     pub fn keeps(&self, record: &Record<'_>) -> Result<bool, String> {
-        let Some(json) = record.value() else { return self.tombstones.apply(TOMBSTONE.to_owned()) };
+        let Some(json) = record.value() else { return self.tombstones.apply(TOMBSTONE) };
         let mut results = vec![false; self.tests.len()];
         for (test, result) in self.tests.iter().zip(&mut results) {
             *result = match &test.operand {
@@ -30,55 +30,43 @@ impl Filter {
         if !self.fields.is_leaf()
             && let Err(error) = self.test_fields(json, &mut results)
         {
-            return self.invalid.for_error(error).apply(error.to_string());
+            return self.invalid.on_error(error);
         }
         Ok(self.condition.holds(&results))
     }
 
-    fn test_fields(&self, json: &[u8], results: &mut [bool]) -> Result<(), JsonError> {
+    fn test_fields(&self, json: &[u8], results: &mut [bool]) -> Result<(), ValueError> {
         let mut scanner = Scanner::new(json)?;
-        self.test_value(json, &mut scanner, &self.fields, 0, results)?;
+        self.test_value(&mut scanner, &self.fields, results)?;
         scanner.end()
     }
 
     fn test_value(
         &self,
-        json: &[u8],
-        scanner: &mut Scanner<'_>,
+        scanner: &mut Scanner,
         fields: &Fields<Vec<usize>>,
-        depth: u32,
         results: &mut [bool],
-    ) -> Result<(), JsonError> {
-        let kind = scanner.kind()?;
-        let from = scanner.offset();
+    ) -> Result<(), ValueError> {
+        let (kind, from) = (scanner.kind()?, scanner.offset());
         match kind {
             Kind::Array => {
-                scanner.check_depth(depth)?;
-                let mut more = scanner.enter()?;
-                while more {
-                    self.test_value(json, scanner, fields, depth + 1, results)?;
-                    more = scanner.more(b']')?;
+                scanner.enter()?;
+                while scanner.next_element()? {
+                    self.test_value(scanner, fields, results)?;
                 }
             }
             Kind::Object if !fields.is_leaf() => {
-                scanner.check_depth(depth)?;
-                let mut more = scanner.enter()?;
-                while more {
-                    let key = scanner.key()?;
-                    match fields.child(&key) {
-                        Some(field) => self.test_value(json, scanner, field, depth + 1, results)?,
-                        None => {
-                            scanner.skip(depth + 1)?;
-                        }
+                scanner.enter()?;
+                while let Some(name) = scanner.next_field()? {
+                    match fields.child(&name.plain) {
+                        Some(field) => self.test_value(scanner, field, results)?,
+                        None => scanner.skip()?,
                     }
-                    more = scanner.more(b'}')?;
                 }
             }
-            _ => {
-                scanner.skip(depth)?;
-            }
+            _ => scanner.skip()?,
         }
-        let value = Value::Json(kind, &json[from..scanner.offset()]);
+        let value = Value::Json(Json { kind, text: &scanner.text()[from..scanner.offset()] });
         for test in &fields.entry {
             results[*test] |= self.tests[*test].check.holds(value);
         }

@@ -1,7 +1,7 @@
 //! The plugin `flatten`: moves the fields of nested JSON objects to the top level. `README.md` is its reference.
 
 use millrace::{Change, Record};
-use toolkit::{Fallbacks, Kind, Reader, Table, ValueError, check_growth, check_names, push_name, push_string};
+use toolkit::{Fallbacks, Kind, Scanner, Table, ValueError, check_growth, check_names, push_name, push_string};
 
 #[derive(serde::Deserialize)]
 #[serde(try_from = "Table")]
@@ -24,10 +24,10 @@ impl TryFrom<Table> for Config {
 
 #[millrace::transform]
 fn flatten(record: &Record, config: &Config) -> Change {
-    config.fallbacks.with_object(record, &|reader| {
-        let mut out = Vec::with_capacity(reader.text().len() + 64);
+    config.fallbacks.with_object(record, &|scanner| {
+        let mut out = Vec::with_capacity(scanner.text().len() + 64);
         out.push(b'{');
-        write_fields(reader, &config.delimiter, &mut Vec::new(), &mut out)?;
+        write_fields(scanner, &config.delimiter, &mut Vec::new(), &mut out)?;
         out.push(b'}');
         let collision = "two fields would get the same name; choose a delimiter that no name contains";
         check_names(&out).map_err(|_| ValueError::Rejected(collision.to_owned()))?;
@@ -37,23 +37,26 @@ fn flatten(record: &Record, config: &Config) -> Change {
 
 /// Appends the fields of an object. `path` has the names that lead to the object, each followed by the delimiter.
 fn write_fields(
-    reader: &mut Reader,
+    scanner: &mut Scanner,
     delimiter: &[u8],
     path: &mut Vec<u8>,
     out: &mut Vec<u8>,
 ) -> Result<(), ValueError> {
     let prefix = path.len();
-    reader.fields(&mut |reader, name| {
+    scanner.enter()?;
+    while let Some(name) = scanner.next_field()? {
         path.truncate(prefix);
         path.extend_from_slice(name.written);
-        if reader.kind()? == Kind::Object {
+        if scanner.kind()? == Kind::Object {
             path.extend_from_slice(delimiter);
-            return write_fields(reader, delimiter, path, out);
+            write_fields(scanner, delimiter, path, out)?;
+        } else {
+            push_name(out, path);
+            out.extend_from_slice(scanner.value()?.text);
+            check_growth(scanner.text(), out)?;
         }
-        push_name(out, path);
-        reader.copy(out)?;
-        check_growth(reader.text(), out)
-    })
+    }
+    Ok(())
 }
 
 #[cfg(test)]

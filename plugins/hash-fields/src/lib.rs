@@ -42,8 +42,8 @@ impl TryFrom<Table> for Config {
 #[millrace::transform]
 fn hash(record: &Record, config: &Config) -> Change {
     let change = match &config.fields {
-        Some(fields) => config.fallbacks.with_fields(record, fields, &|reader| {
-            let hashed = fields.replace(reader, &|_, value, out| {
+        Some(fields) => config.fallbacks.with_fields(record, fields, &|scanner| {
+            let hashed = fields.replace(scanner, &|_, value, out| {
                 push_string(out, &config.hash(value.content().as_bytes()));
                 Ok(())
             });

@@ -1,6 +1,6 @@
 //! The config of all first-party plugins for records that they cannot examine.
 
-use super::JsonError;
+use super::ValueError;
 use serde::Deserialize;
 
 /// The answer for a record without a JSON value: a tombstone, or a value that is not JSON.
@@ -20,21 +20,19 @@ impl Action {
     ///
     /// # Errors
     /// Fails for [`Action::Reject`].
-    pub fn apply<E>(self, reason: E) -> Result<bool, E> {
+    pub fn apply(self, reason: impl Into<String>) -> Result<bool, String> {
         match self {
             Self::Keep => Ok(true),
             Self::Drop => Ok(false),
-            Self::Reject => Err(reason),
+            Self::Reject => Err(reason.into()),
         }
     }
 
-    /// Returns the action for a value with this error, if `self` is the config's `invalid`. That applies only to values which are not JSON:
-    /// consumers can read one with a repeated name, so it must not pass unmasked or unchecked.
-    #[must_use]
-    pub fn for_error(self, error: JsonError) -> Self {
+    /// Like [`Self::apply`] for a value with this error, if `self` is the config's `invalid`.
+    pub fn on_error(self, error: ValueError) -> Result<bool, String> {
         match error {
-            JsonError::Syntax { .. } => self,
-            JsonError::RepeatedName { .. } => Self::Reject,
+            ValueError::Invalid(reason) => self.apply(reason),
+            ValueError::Rejected(reason) => Err(reason),
         }
     }
 }

@@ -4,7 +4,9 @@
 //! no tree and copies nothing. The caller decides for each value whether to enter it or to skip it:
 //!
 //! ```text
-//! scanner.kind()?  Object ─▶ enter, then key / (value) / more …   String, Number, … ─▶ skip
+//! scanner.kind()?  Object ─▶ enter, then next_field / (value) …
+//!                  Array  ─▶ enter, then next_element / (value) …
+//!                  any    ─▶ skip or value
 //! ```
 
 pub mod action;
@@ -18,40 +20,26 @@ pub use names::check_names;
 use names::Names;
 use std::borrow::Cow;
 use std::fmt;
-use std::ops::Range;
 
 /// The maximum depth of nested objects and arrays. It bounds the stack that a recursive walk needs.
 pub const MAX_DEPTH: u32 = 128;
 
-/// The reason why a text is refused. It has no part of the text, because it is logged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum JsonError {
-    /// The text is not JSON.
-    Syntax {
-        /// The offset of the byte at which the text stops being JSON.
-        offset: usize,
-        /// The reason.
-        reason: &'static str,
-    },
-    /// The text is JSON, but an object has a name twice. No config of a plugin lets such a record pass.
-    RepeatedName {
-        /// The offset of the second one.
-        offset: usize,
-    },
+/// The reason why a value cannot be processed. It never contains a part of the value, because it is logged.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ValueError {
+    /// The value does not have the format that the plugin reads. The config's `invalid` decides about the record.
+    Invalid(String),
+    /// The record is rejected whatever the config says. Consumers can read an object that has a name twice, for
+    /// example, so it must not pass unmasked or unchecked.
+    Rejected(String),
 }
 
-impl fmt::Display for JsonError {
+impl fmt::Display for ValueError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Syntax { offset, reason } => write!(f, "invalid JSON at byte {offset}: {reason}"),
-            Self::RepeatedName { offset } => {
-                write!(f, "ambiguous JSON at byte {offset}: the object has this name twice; send each name once")
-            }
-        }
+        let (Self::Invalid(reason) | Self::Rejected(reason)) = self;
+        f.write_str(reason)
     }
 }
-
-impl std::error::Error for JsonError {}
 
 /// The kind of a JSON value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,21 +60,65 @@ pub enum Kind {
     Null,
 }
 
-/// Checks a whole text.
-///
-/// # Errors
-/// Fails if it is not JSON, or if an object has a name twice.
-pub fn check(text: &[u8]) -> Result<(), JsonError> {
-    let mut scanner = Scanner::new(text)?;
-    scanner.skip(0)?;
-    scanner.end()
+/// A valid JSON value.
+#[derive(Clone, Copy, Debug)]
+pub struct Json<'a> {
+    /// Its kind.
+    pub kind: Kind,
+    /// Its text as it was written.
+    pub text: &'a [u8],
 }
 
-/// A cursor in a JSON text. What it has read counts only after [`Scanner::end`] has succeeded.
-#[derive(Clone, Debug)]
+impl<'a> Json<'a> {
+    /// Validates a whole text. An object must not have a name twice.
+    pub fn parse(text: &'a [u8]) -> Result<Self, ValueError> {
+        let mut scanner = Scanner::new(text)?;
+        let value = scanner.value()?;
+        scanner.end().map(|()| value)
+    }
+
+    /// Returns the content of a string without its escapes, or the text of any other value.
+    #[inline]
+    pub fn content_bytes(self) -> Cow<'a, [u8]> {
+        match self.text {
+            [b'"', raw @ .., _] if raw.contains(&b'\\') => unescape(raw).into(),
+            [b'"', raw @ .., _] | raw => raw.into(),
+        }
+    }
+
+    /// Returns [`Self::content_bytes`] as a text.
+    pub fn content(self) -> Cow<'a, str> {
+        match self.content_bytes() {
+            Cow::Borrowed(bytes) => str::from_utf8(bytes).unwrap_or_default().into(),
+            Cow::Owned(bytes) => String::from_utf8(bytes).unwrap_or_default().into(),
+        }
+    }
+
+    /// Returns the field with this name, if this value is an object.
+    pub fn field(self, name: &str) -> Option<Self> {
+        Scanner::at(self.text, 0).find(&[name]).ok()?
+    }
+}
+
+/// The name of a field.
+#[derive(Debug)]
+pub struct Name<'a> {
+    /// The name without escapes.
+    pub plain: Cow<'a, [u8]>,
+    /// The text between its quotes.
+    pub written: &'a [u8],
+}
+
+/// A cursor in a JSON text. Its methods fail with [`ValueError::Invalid`] at a syntax error. What it has read counts
+/// only after [`Scanner::end`] has succeeded.
+#[derive(Debug)]
 pub struct Scanner<'a> {
     text: &'a [u8],
     at: usize,
+    /// The number of objects and arrays that have begun and not ended.
+    depth: u32,
+    /// True if the innermost of them has just begun, so that no comma comes next.
+    has_entered: bool,
     names: Names,
 }
 
@@ -95,15 +127,21 @@ impl<'a> Scanner<'a> {
     ///
     /// # Errors
     /// Fails if the text is not valid UTF-8.
-    pub fn new(text: &'a [u8]) -> Result<Self, JsonError> {
+    #[inline]
+    pub fn new(text: &'a [u8]) -> Result<Self, ValueError> {
         match str::from_utf8(text) {
             Ok(_) => Ok(Self::at(text, 0)),
-            Err(error) => Err(JsonError::Syntax { offset: error.valid_up_to(), reason: "not valid UTF-8" }),
+            Err(error) => Err(Self::at(text, error.valid_up_to()).error("not valid UTF-8")),
         }
     }
 
     fn at(text: &'a [u8], at: usize) -> Self {
-        Self { text, at, names: Names::new() }
+        Self { text, at, depth: 0, has_entered: false, names: Names::new() }
+    }
+
+    /// Returns the whole text.
+    pub fn text(&self) -> &'a [u8] {
+        self.text
     }
 
     /// Returns the offset of the next byte.
@@ -112,7 +150,8 @@ impl<'a> Scanner<'a> {
     }
 
     /// Skips white space and returns the kind of the next value.
-    pub fn kind(&mut self) -> Result<Kind, JsonError> {
+    #[inline(always)]
+    pub fn kind(&mut self) -> Result<Kind, ValueError> {
         self.space();
         Ok(match self.peek() {
             Some(b'{') => Kind::Object,
@@ -130,87 +169,107 @@ impl<'a> Scanner<'a> {
         })
     }
 
-    /// Enters an object or an array. Returns false if it is empty; then the scanner is behind it.
-    pub fn enter(&mut self) -> Result<bool, JsonError> {
-        let close = if self.peek() == Some(b'{') { b'}' } else { b']' };
-        self.at += 1;
-        self.space();
-        if self.peek() == Some(close) {
-            self.at += 1;
-            return Ok(false);
+    /// Enters the object or the array that begins at the next byte, as it does after [`Self::kind`].
+    #[inline]
+    pub fn enter(&mut self) -> Result<(), ValueError> {
+        if self.depth == MAX_DEPTH {
+            return Err(self.error("nested deeper than 128 objects and arrays"));
         }
-        if close == b'}' {
+        if self.peek() == Some(b'{') {
             self.names.begin_object();
+        }
+        (self.at, self.depth, self.has_entered) = (self.at + 1, self.depth + 1, true);
+        Ok(())
+    }
+
+    /// Reads the name of the next field, or leaves the object at its end. The caller must read the field's value.
+    #[inline(always)]
+    pub fn next_field(&mut self) -> Result<Option<Name<'a>>, ValueError> {
+        if !self.more(b'}')? {
+            return Ok(None);
+        }
+        let (written, escaped) = self.key()?;
+        Ok(Some(Name { plain: if escaped { unescape(written).into() } else { written.into() }, written }))
+    }
+
+    /// Returns true if an element follows, which the caller must read. Otherwise leaves the array.
+    #[inline]
+    pub fn next_element(&mut self) -> Result<bool, ValueError> {
+        self.more(b']')
+    }
+
+    #[inline(always)]
+    fn more(&mut self, close: u8) -> Result<bool, ValueError> {
+        self.space();
+        match self.peek() {
+            Some(b',') if !self.has_entered => self.at += 1,
+            Some(byte) if byte == close => {
+                (self.at, self.depth, self.has_entered) = (self.at + 1, self.depth - 1, false);
+                if close == b'}' {
+                    self.names.end_object(self.text);
+                }
+                return Ok(false);
+            }
+            _ if self.has_entered => self.has_entered = false,
+            _ => return Err(self.error("expected a comma or the end of the object or array")),
         }
         Ok(true)
     }
 
-    /// Reads the next key of an object and the colon. Escapes in the key are resolved.
+    /// Reads the next value.
     #[inline]
-    pub fn key(&mut self) -> Result<Cow<'a, [u8]>, JsonError> {
-        self.written_key().map(|(raw, escaped)| if escaped { Cow::Owned(unescape(raw)) } else { Cow::Borrowed(raw) })
+    pub fn value(&mut self) -> Result<Json<'a>, ValueError> {
+        let (kind, from) = (self.kind()?, self.at);
+        self.skip()?;
+        Ok(Json { kind, text: &self.text[from..self.at] })
     }
 
-    /// Returns true if another value follows in an object (`close` is `}`) or in an array (`close` is `]`).
-    #[inline]
-    pub fn more(&mut self, close: u8) -> Result<bool, JsonError> {
-        self.space();
-        match self.peek() {
-            Some(b',') => {
-                self.at += 1;
-                Ok(true)
-            }
-            Some(byte) if byte == close => {
-                self.at += 1;
-                if close == b'}' {
-                    self.names.end_object(self.text);
-                }
-                Ok(false)
-            }
-            _ => Err(self.error("expected a comma or the end of the object or array")),
+    /// Reads the next value, and returns the part of it to which these names lead. They do not pass through arrays.
+    pub fn find(&mut self, names: &[impl AsRef<str>]) -> Result<Option<Json<'a>>, ValueError> {
+        let Some((wanted, rest)) = names.split_first() else { return self.value().map(Some) };
+        if self.kind()? != Kind::Object {
+            return self.skip().map(|()| None);
         }
+        let mut found = None;
+        self.enter()?;
+        while let Some(name) = self.next_field()? {
+            if *name.plain == *wanted.as_ref().as_bytes() {
+                found = self.find(rest)?;
+            } else {
+                self.skip()?;
+            }
+        }
+        Ok(found)
     }
 
-    /// Skips a value and returns its range. `depth` is the number of objects and arrays around the value.
-    pub fn skip(&mut self, depth: u32) -> Result<Range<usize>, JsonError> {
-        let kind = self.kind()?;
-        let from = self.at;
-        match kind {
+    /// Skips the next value.
+    pub fn skip(&mut self) -> Result<(), ValueError> {
+        match self.kind()? {
             Kind::Object => {
-                self.check_depth(depth)?;
-                let mut more = self.enter()?;
-                while more {
-                    self.written_key()?;
-                    self.skip(depth + 1)?;
-                    more = self.more(b'}')?;
+                self.enter()?;
+                while self.more(b'}')? {
+                    self.key()?;
+                    self.skip()?;
                 }
             }
             Kind::Array => {
-                self.check_depth(depth)?;
-                let mut more = self.enter()?;
-                while more {
-                    self.skip(depth + 1)?;
-                    more = self.more(b']')?;
+                self.enter()?;
+                while self.next_element()? {
+                    self.skip()?;
                 }
             }
-            Kind::String => {
-                self.string()?;
-            }
+            Kind::String => self.string().map(drop)?,
             Kind::Number => self.number()?,
             Kind::True => self.word(b"true")?,
             Kind::False => self.word(b"false")?,
             Kind::Null => self.word(b"null")?,
         }
-        Ok(from..self.at)
-    }
-
-    /// Fails if an object or array at this depth is nested too deeply.
-    pub fn check_depth(&self, depth: u32) -> Result<(), JsonError> {
-        if depth < MAX_DEPTH { Ok(()) } else { Err(self.error("nested deeper than 128 objects and arrays")) }
+        Ok(())
     }
 
     /// Fails if anything but white space is left, or if an object had a name twice.
-    pub fn end(mut self) -> Result<(), JsonError> {
+    #[inline]
+    pub fn end(mut self) -> Result<(), ValueError> {
         self.space();
         if self.at == self.text.len() {
             self.names.check()
@@ -221,7 +280,7 @@ impl<'a> Scanner<'a> {
 
     /// Reads a key and the colon. Returns the text between its quotes, and whether that has escapes.
     #[inline(always)]
-    fn written_key(&mut self) -> Result<(&'a [u8], bool), JsonError> {
+    fn key(&mut self) -> Result<(&'a [u8], bool), ValueError> {
         self.space();
         if self.peek() != Some(b'"') {
             return Err(self.error("expected a key in quotes"));
@@ -252,7 +311,7 @@ impl<'a> Scanner<'a> {
 
     /// Skips a string. Returns true if it contains escapes.
     #[inline(always)]
-    fn string(&mut self) -> Result<bool, JsonError> {
+    fn string(&mut self) -> Result<bool, ValueError> {
         self.at += 1;
         let mut escaped = false;
         loop {
@@ -272,7 +331,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    fn escape(&mut self) -> Result<(), JsonError> {
+    fn escape(&mut self) -> Result<(), ValueError> {
         match self.text.get(self.at + 1) {
             Some(b'"' | b'\\' | b'/' | b'b' | b'f' | b'n' | b'r' | b't') => {
                 self.at += 2;
@@ -289,7 +348,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    fn number(&mut self) -> Result<(), JsonError> {
+    fn number(&mut self) -> Result<(), ValueError> {
         if self.peek() == Some(b'-') {
             self.at += 1;
         }
@@ -318,13 +377,13 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    fn some_digits(&mut self) -> Result<(), JsonError> {
+    fn some_digits(&mut self) -> Result<(), ValueError> {
         let from = self.at;
         self.digits();
         if self.at > from { Ok(()) } else { Err(self.error("expected a digit")) }
     }
 
-    fn word(&mut self, word: &[u8]) -> Result<(), JsonError> {
+    fn word(&mut self, word: &[u8]) -> Result<(), ValueError> {
         if self.text[self.at..].starts_with(word) {
             self.at += word.len();
             Ok(())
@@ -333,8 +392,9 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    fn error(&self, reason: &'static str) -> JsonError {
-        JsonError::Syntax { offset: self.at, reason }
+    #[cold]
+    fn error(&self, reason: &str) -> ValueError {
+        ValueError::Invalid(format!("invalid JSON at byte {}: {reason}", self.at))
     }
 }
 
@@ -360,7 +420,7 @@ fn plain_prefix(text: &[u8]) -> usize {
 }
 
 /// Resolves the escapes in the text between a string's quotes. A lone surrogate becomes U+FFFD.
-pub fn unescape(raw: &[u8]) -> Vec<u8> {
+fn unescape(raw: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(raw.len());
     let mut units = Vec::new();
     let mut at = 0;
@@ -403,8 +463,8 @@ fn flush(units: &mut Vec<u16>, out: &mut Vec<u8>) {
 mod tests {
     use super::*;
 
-    fn check(text: &str) -> Result<(), JsonError> {
-        super::check(text.as_bytes())
+    fn check(text: &str) -> Result<(), ValueError> {
+        Json::parse(text.as_bytes()).map(drop)
     }
 
     #[test]
@@ -432,6 +492,9 @@ mod tests {
             ("", 0),
             ("{", 1),
             ("[1,]", 3),
+            ("[,1]", 1),
+            ("[[]1]", 3),
+            ("{,}", 1),
             ("{\"a\"}", 4),
             ("{\"a\":}", 5),
             ("01", 1),
@@ -453,7 +516,8 @@ mod tests {
             ("{/**/}", 1),
             ("\0\0\0\0\u{1}{}", 0),
         ] {
-            assert!(matches!(check(bad), Err(JsonError::Syntax { offset, .. }) if offset == at), "{bad}");
+            let start = format!("invalid JSON at byte {at}: ");
+            assert!(matches!(check(bad), Err(ValueError::Invalid(reason)) if reason.starts_with(&start)), "{bad}");
         }
     }
 

@@ -5,7 +5,7 @@
 //!
 //! Each name costs a hash and eight bytes on a stack. Texts are compared only if their hashes are equal.
 
-use super::{JsonError, Scanner, unescape};
+use super::{Scanner, ValueError, unescape};
 use std::cell::Cell;
 use std::cmp::Ordering;
 
@@ -26,7 +26,7 @@ struct Name {
 }
 
 /// The names of the objects that have begun and not ended.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct Names {
     /// The names of each object follow an entry whose offset is `first` of the object around it.
     stack: Vec<Name>,
@@ -65,8 +65,10 @@ impl Names {
     }
 
     /// Fails if an object that has ended had a name twice.
-    pub(super) fn check(&self) -> Result<(), JsonError> {
-        self.repeated.map_or(Ok(()), |offset| Err(JsonError::RepeatedName { offset: offset as usize }))
+    pub(super) fn check(&self) -> Result<(), ValueError> {
+        let Some(offset) = self.repeated else { return Ok(()) };
+        let advice = "the object has this name twice; send each name once";
+        Err(ValueError::Rejected(format!("ambiguous JSON at byte {offset}: {advice}")))
     }
 }
 
@@ -103,7 +105,7 @@ fn compare(one: Name, other: Name, text: &[u8]) -> Ordering {
 
 #[cold]
 fn plain(name: Name, text: &[u8]) -> Vec<u8> {
-    Scanner::at(text, name.offset as usize).key().unwrap_or_default().into_owned()
+    Scanner::at(text, name.offset as usize).key().map(|(written, _)| unescape(written)).unwrap_or_default()
 }
 
 #[cold]
@@ -131,7 +133,7 @@ fn hash(name: &[u8]) -> u32 {
 ///
 /// # Errors
 /// Fails if an object has a name twice.
-pub fn check_names(json: &[u8]) -> Result<(), JsonError> {
+pub fn check_names(json: &[u8]) -> Result<(), ValueError> {
     let mut scanner = Scanner::at(json, 0);
     while let Some(byte) = scanner.peek() {
         let offset = scanner.at;
@@ -141,7 +143,7 @@ pub fn check_names(json: &[u8]) -> Result<(), JsonError> {
                 scanner.space();
                 if scanner.peek() == Some(b':') {
                     scanner.at = offset;
-                    scanner.written_key()?;
+                    scanner.key()?;
                 }
                 continue;
             }
@@ -156,13 +158,15 @@ pub fn check_names(json: &[u8]) -> Result<(), JsonError> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::check;
+    use super::super::Json;
     use super::*;
 
     #[track_caller]
     fn repeats_at(text: &str, offset: Option<usize>) {
-        let expected = offset.map_or(Ok(()), |offset| Err(JsonError::RepeatedName { offset }));
-        assert_eq!([check(text.as_bytes()), check_names(text.as_bytes())], [expected; 2], "{text:.200}");
+        let reason = |at| format!("ambiguous JSON at byte {at}: the object has this name twice; send each name once");
+        let expected = offset.map(reason).map(ValueError::Rejected);
+        assert_eq!(Json::parse(text.as_bytes()).err(), expected, "{text:.200}");
+        assert_eq!(check_names(text.as_bytes()).err(), expected, "{text:.200}");
     }
 
     #[test]
@@ -203,7 +207,8 @@ mod tests {
 
     #[test]
     fn a_syntax_error_comes_before_a_repetition_and_leaves_no_names_behind() {
-        assert!(matches!(check(br#"{"b":{"a":1,"a":2},"#), Err(JsonError::Syntax { offset: 19, .. })));
+        let error = Json::parse(br#"{"b":{"a":1,"a":2},"#).unwrap_err();
+        assert_eq!(error, ValueError::Invalid("invalid JSON at byte 19: expected a key in quotes".to_owned()));
         repeats_at(r#"{"b":1}"#, None);
     }
 }

@@ -8,13 +8,53 @@
 //! Every other character needs a backslash, and so does a name of digits only. So a path of another language, such as
 //! `$.items[*].sku` or `items.0.sku`, is an error instead of the name of a field that no value has.
 
-use super::{JsonError, Kind, MAX_DEPTH, Scanner};
+use super::{Json, Kind, MAX_DEPTH, Scanner, ValueError};
+
+/// The path of a field.
+#[derive(Clone, Debug, serde::Deserialize)]
+#[serde(try_from = "String")]
+pub struct Path {
+    /// The path as the config has it.
+    pub text: String,
+    /// Its names. There is at least one.
+    pub names: Vec<String>,
+}
+
+impl TryFrom<String> for Path {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        Ok(Self { names: parse(&text)?, text })
+    }
+}
+
+impl Path {
+    /// Returns the last name.
+    pub fn name(&self) -> &str {
+        self.names.last().map_or("", String::as_str)
+    }
+
+    /// Returns the value at this path, which does not pass through arrays.
+    pub fn find<'a>(&self, value: Json<'a>) -> Option<Json<'a>> {
+        Scanner::at(value.text, 0).find(&self.names).ok()?
+    }
+
+    /// Like [`Self::find`], but rejects the record if the field is missing or null.
+    pub fn require<'a>(&self, value: Json<'a>) -> Result<Json<'a>, ValueError> {
+        self.find(value).filter(|found| found.kind != Kind::Null).ok_or_else(|| self.rejects("is missing or null"))
+    }
+
+    /// Returns a rejection that names the field.
+    pub fn rejects(&self, reason: &str) -> ValueError {
+        ValueError::Rejected(format!("the field {} {reason}", self.text))
+    }
+}
 
 /// Parses a path into its names.
 ///
 /// # Errors
 /// Fails if the path can match no field. The message quotes the path.
-pub fn parse(path: &str) -> Result<Vec<Vec<u8>>, String> {
+pub fn parse(path: &str) -> Result<Vec<String>, String> {
     // Each name, and whether it has only digits without a backslash.
     let mut names = vec![(String::new(), true)];
     let mut characters = path.chars();
@@ -45,7 +85,7 @@ pub fn parse(path: &str) -> Result<Vec<Vec<u8>>, String> {
     if names.len() > MAX_DEPTH as usize {
         return Err(format!("a path has {} names, but values may be nested {MAX_DEPTH} deep at most", names.len()));
     }
-    Ok(names.into_iter().map(|(name, _)| name.into_bytes()).collect())
+    Ok(names.into_iter().map(|(name, _)| name).collect())
 }
 
 fn unexpected(path: &str, character: char) -> String {
@@ -62,14 +102,14 @@ fn unexpected(path: &str, character: char) -> String {
 /// A tree of fields. Each node has an entry of type `T`.
 #[derive(Debug, Default)]
 pub struct Fields<T> {
-    children: Vec<(Vec<u8>, Self)>,
+    children: Vec<(String, Self)>,
     /// The entry of the field itself.
     pub entry: T,
 }
 
 impl<T: Default> Fields<T> {
     /// Returns the entry of the field at `path`, and adds the field if it is not in the tree.
-    pub fn entry_at(&mut self, path: &[Vec<u8>]) -> &mut T {
+    pub fn entry_at(&mut self, path: &[String]) -> &mut T {
         let Some((name, rest)) = path.split_first() else { return &mut self.entry };
         let found = self.children.iter().position(|(child, _)| child == name);
         let index = found.unwrap_or_else(|| {
@@ -82,7 +122,7 @@ impl<T: Default> Fields<T> {
     /// Returns the field with this name below this one.
     #[inline]
     pub fn child(&self, name: &[u8]) -> Option<&Self> {
-        self.children.iter().find(|(child, _)| child == name).map(|(_, field)| field)
+        self.children.iter().find(|(child, _)| child.as_bytes() == name).map(|(_, field)| field)
     }
 
     /// Returns true if there are no fields below this one.
@@ -96,41 +136,39 @@ impl<T: Default> Fields<T> {
     ///
     /// # Errors
     /// Fails if the text is not JSON.
-    pub fn missing_in(&self, text: &[u8]) -> Result<Option<String>, JsonError> {
-        Ok(self.first_missing(&mut Scanner::new(text)?, 0)?.map(|path| format!("the field {path} is missing")))
+    pub fn missing_in(&self, text: &[u8]) -> Result<Option<String>, ValueError> {
+        Ok(self.first_missing(&mut Scanner::new(text)?)?.map(|path| format!("the field {path} is missing")))
     }
 
-    fn first_missing(&self, scanner: &mut Scanner<'_>, depth: u32) -> Result<Option<String>, JsonError> {
+    fn first_missing(&self, scanner: &mut Scanner<'_>) -> Result<Option<String>, ValueError> {
         let kind = scanner.kind()?;
         if self.is_leaf() || kind == Kind::Null {
-            return scanner.skip(depth).map(|_| None);
+            return scanner.skip().map(|()| None);
         }
-        scanner.check_depth(depth)?;
         if kind == Kind::Array {
-            let mut more = scanner.enter()?;
-            while more {
-                if let Some(path) = self.first_missing(scanner, depth + 1)? {
+            scanner.enter()?;
+            while scanner.next_element()? {
+                if let Some(path) = self.first_missing(scanner)? {
                     return Ok(Some(path));
                 }
-                more = scanner.more(b']')?;
             }
             return Ok(None);
         }
-        let mut unseen: Vec<&[u8]> = self.children.iter().map(|(name, _)| name.as_slice()).collect();
-        let mut more = kind == Kind::Object && scanner.enter()?;
-        while more {
-            let name = scanner.key()?;
-            unseen.retain(|other| **other != *name);
-            let below = match self.child(&name) {
-                Some(child) => child.first_missing(scanner, depth + 1)?,
-                None => scanner.skip(depth + 1).map(|_| None)?,
-            };
-            if let Some(path) = below {
-                return Ok(Some(format!("{}.{path}", String::from_utf8_lossy(&name))));
+        let mut unseen: Vec<_> = self.children.iter().collect();
+        if kind == Kind::Object {
+            scanner.enter()?;
+            while let Some(name) = scanner.next_field()? {
+                match unseen.extract_if(.., |(other, _)| *other.as_bytes() == *name.plain).next() {
+                    Some((name, child)) => {
+                        if let Some(path) = child.first_missing(scanner)? {
+                            return Ok(Some(format!("{name}.{path}")));
+                        }
+                    }
+                    None => scanner.skip()?,
+                }
             }
-            more = scanner.more(b'}')?;
         }
-        Ok(unseen.first().map(|name| String::from_utf8_lossy(name).into_owned()))
+        Ok(unseen.first().map(|(name, _)| name.clone()))
     }
 }
 
@@ -140,9 +178,7 @@ mod tests {
 
     #[test]
     fn a_path_is_split_into_names() {
-        let names = |path: &str| -> Vec<String> {
-            parse(path).unwrap().into_iter().map(|name| String::from_utf8(name).unwrap()).collect()
-        };
+        let names = |path| parse(path).unwrap();
         assert_eq!(names("email"), ["email"]);
         assert_eq!(names("a.b-1._c.größe"), ["a", "b-1", "_c", "größe"]);
         assert_eq!(names(r"a\.b\ c.\$d\\.\*"), ["a.b c", r"$d\", "*"]);
@@ -167,6 +203,14 @@ mod tests {
             let reason = missing.map(|path| format!("the field {path} is missing"));
             assert_eq!(fields.missing_in(text.as_bytes()), Ok(reason), "{text}");
         }
+    }
+
+    #[test]
+    fn a_field_is_missing_at_the_greatest_depth_too() {
+        let mut fields = Fields::<()>::default();
+        fields.entry_at(&parse("id").unwrap());
+        let text = format!("{}1{}", "[".repeat(128), "]".repeat(128));
+        assert_eq!(fields.missing_in(text.as_bytes()), Ok(Some("the field id is missing".to_owned())));
     }
 
     #[test]

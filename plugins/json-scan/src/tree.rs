@@ -1,6 +1,6 @@
 //! Parses a text into a tree, for the plugins that need one.
 
-use super::{JsonError, check};
+use super::{Json, ValueError};
 use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 use std::fmt;
@@ -8,27 +8,19 @@ use std::fmt;
 /// The most bytes of a text whose tree is built before it is known to be JSON. A tree takes many times their size.
 const SMALL: usize = 4096;
 
-/// The reason why a text has no tree.
-#[derive(Debug)]
-pub enum TreeError {
-    /// [`check`] refuses the text.
-    Refused(JsonError),
-    /// The text is JSON, but a tree cannot hold it. This is the reason for the producer.
-    Unsupported(String),
-}
-
 /// Parses a text. Use this for the value of a record instead of `serde_json::from_slice`.
 ///
 /// The connectors turn on the feature `raw_value` of serde_json for the whole workspace. With it, serde_json replaces
 /// `{"$serde_json::private::RawValue":"1"}` by `1`, so a plugin would check another value than the consumers get.
-pub fn parse(text: &[u8]) -> Result<Value, TreeError> {
+pub fn parse(text: &[u8]) -> Result<Value, ValueError> {
     if text.len() > SMALL {
-        check(text).map_err(TreeError::Refused)?;
+        Json::parse(text)?;
     }
     // The parser refuses all that the scanner refuses, so a small text that is valid is read only once.
-    build(text).map_err(|error| match check(text) {
-        Ok(()) => TreeError::Unsupported(format!("unsupported JSON: {error}")),
-        Err(error) => TreeError::Refused(error),
+    build(text).map_err(|error| match Json::parse(text) {
+        // The other plugins read this value, so `invalid` must not let it pass unchecked.
+        Ok(_) => ValueError::Rejected(format!("unsupported JSON: {error}")),
+        Err(error) => error,
     })
 }
 
@@ -99,7 +91,7 @@ mod tests {
         for (at, byte) in (0..text.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
             let mut changed = *text;
             changed[at] = byte;
-            assert!(check(&changed).is_ok() || build(&changed).is_err(), "{}", changed.escape_ascii());
+            assert!(Json::parse(&changed).is_ok() || build(&changed).is_err(), "{}", changed.escape_ascii());
         }
     }
 }

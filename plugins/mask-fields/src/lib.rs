@@ -9,29 +9,23 @@ mod readme;
 use json_scan as scan;
 use mask::Masker;
 use millrace::{Batch, Change, Changes};
-use scan::action::{Action, TOMBSTONE};
+use scan::action::TOMBSTONE;
 
 #[millrace::transform(batch)]
 fn mask(batch: &Batch, changes: &mut Changes, masker: &Masker) {
     for record in batch.records() {
         match record.value() {
             Some(value) => changes.try_value_with(|out| {
-                let masked = masker
-                    .mask(value, out)
-                    .map_err(|error| change(masker.invalid.for_error(error), &error.to_string()))?;
-                masker.missing_in(value).map_or(Ok(masked), |reason| Err(change(masker.missing, &reason)))
+                let masked = masker.mask(value, out).map_err(|error| change(masker.invalid.on_error(error)))?;
+                masker.missing_in(value).map_or(Ok(masked), |reason| Err(change(masker.missing.apply(reason))))
             }),
-            None => changes.push(change(masker.tombstones, TOMBSTONE)),
+            None => changes.push(change(masker.tombstones.apply(TOMBSTONE))),
         }
     }
 }
 
-fn change(action: Action, reason: &str) -> Change {
-    match action.apply(reason) {
-        Ok(true) => Change::Keep,
-        Ok(false) => Change::Drop,
-        Err(reason) => Change::Reject(reason.to_owned()),
-    }
+fn change(is_kept: Result<bool, String>) -> Change {
+    is_kept.map_or_else(Change::Reject, |is_kept| if is_kept { Change::Keep } else { Change::Drop })
 }
 
 #[cfg(test)]
@@ -81,8 +75,7 @@ mod tests {
         fn every_accepted_path_masks_a_field_of_some_value(path in r"[a-cé0 .$*\[\]\\/:'-]{1,8}") {
             let Ok(masker) = serde_json::from_value::<Masker>(json!({ "fields": [path] })) else { return Ok(()) };
             let names = scan::path::parse(&path).unwrap();
-            let names = names.into_iter().rev().map(|name| String::from_utf8(name).unwrap());
-            let value = names.fold(json!("secret"), |value, name| json!({ name: value })).to_string();
+            let value = names.into_iter().rev().fold(json!("secret"), |value, name| json!({ name: value })).to_string();
             let mut out = Vec::new();
             prop_assert_eq!(masker.mask(value.as_bytes(), &mut out), Ok(true));
             prop_assert_eq!(String::from_utf8(out).unwrap(), value.replace("secret", "***"));

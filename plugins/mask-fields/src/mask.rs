@@ -2,12 +2,11 @@
 
 use crate::config::{Config, Mask};
 use crate::scan::action::Action;
-use crate::scan::path::{self, Fields};
-use crate::scan::{self, JsonError, Kind, Scanner};
+use crate::scan::path::{Fields, Path};
+use crate::scan::{Json, Kind, Scanner, ValueError};
 use hmac::{Hmac, Mac};
 use serde::Deserialize;
 use sha2::Sha256;
-use std::borrow::Cow;
 use std::cmp::Ordering;
 
 /// The shortest key for a hash, in bytes. A guessed key gives away every value that can be guessed.
@@ -44,21 +43,20 @@ impl TryFrom<Config> for Masker {
         }
         let default = replacement(&config.with).map_err(|error| format!("`with`: {error}"))?;
         let mut fields: Fields<Option<Replacement>> = Fields::default();
-        let mut seen: Vec<(String, Vec<Vec<u8>>)> = Vec::new();
+        let mut seen: Vec<Path> = Vec::new();
         for field in config.fields {
-            let path = path::parse(&field.path).map_err(|error| format!("`fields`: {error}"))?;
-            let same_branch = |(_, other): &&(String, Vec<Vec<u8>>)| other.iter().zip(&path).all(|(a, b)| a == b);
-            if let Some((other, names)) = seen.iter().find(same_branch) {
-                return Err(match names.len().cmp(&path.len()) {
-                    Ordering::Equal => format!("`fields`: `{other}` is named twice"),
-                    Ordering::Less => covered(&field.path, other),
-                    Ordering::Greater => covered(other, &field.path),
+            let path = Path::try_from(field.path).map_err(|error| format!("`fields`: {error}"))?;
+            if let Some(other) = seen.iter().find(|other| other.names.iter().zip(&path.names).all(|(a, b)| a == b)) {
+                return Err(match other.names.len().cmp(&path.names.len()) {
+                    Ordering::Equal => format!("`fields`: `{}` is named twice", other.text),
+                    Ordering::Less => covered(&path.text, &other.text),
+                    Ordering::Greater => covered(&other.text, &path.text),
                 });
             }
             let mask = field.with.as_ref().map(replacement).transpose();
-            let mask = mask.map_err(|error| format!("`fields`: the mask of `{}`: {error}", field.path))?;
-            *fields.entry_at(&path) = Some(mask.unwrap_or_else(|| default.clone()));
-            seen.push((field.path, path));
+            let mask = mask.map_err(|error| format!("`fields`: the mask of `{}`: {error}", path.text))?;
+            *fields.entry_at(&path.names) = Some(mask.unwrap_or_else(|| default.clone()));
+            seen.push(path);
         }
         Ok(Self { fields, invalid: config.invalid, tombstones: config.tombstones, missing: config.missing })
     }
@@ -94,12 +92,11 @@ impl Masker {
     ///
     /// # Errors
     /// Fails if the text is not JSON, or has a repeated name.
-    pub fn mask(&self, text: &[u8], out: &mut Vec<u8>) -> Result<bool, JsonError> {
+    pub fn mask(&self, text: &[u8], out: &mut Vec<u8>) -> Result<bool, ValueError> {
         let begin = out.len();
-        let mut scanner = Scanner::new(text)?;
-        let mut walk = Walk { text, copied: 0, out };
-        walk.value(&mut scanner, &self.fields, 0)?;
-        scanner.end()?;
+        let mut walk = Walk { scanner: Scanner::new(text)?, copied: 0, out };
+        walk.value(&self.fields)?;
+        walk.scanner.end()?;
         let masked = walk.out.len() > begin;
         if masked {
             walk.out.extend_from_slice(&text[walk.copied..]);
@@ -114,85 +111,57 @@ impl Masker {
 }
 
 struct Walk<'a> {
-    text: &'a [u8],
-    /// The length of the prefix of `text` that is in `out`, masked where necessary.
+    scanner: Scanner<'a>,
+    /// The length of the prefix of the text that is in `out`, masked where necessary.
     copied: usize,
     out: &'a mut Vec<u8>,
 }
 
 impl Walk<'_> {
-    /// Walks over a value that is not masked itself.
-    fn value(
-        &mut self,
-        scanner: &mut Scanner<'_>,
-        fields: &Fields<Option<Replacement>>,
-        depth: u32,
-    ) -> Result<(), JsonError> {
-        match scanner.kind()? {
-            Kind::Object if !fields.is_leaf() => {
-                scanner.check_depth(depth)?;
-                let mut more = scanner.enter()?;
-                while more {
-                    let key = scanner.key()?;
-                    match fields.child(&key) {
-                        Some(field) => self.field(scanner, field, depth + 1)?,
-                        None => {
-                            scanner.skip(depth + 1)?;
-                        }
+    /// Walks over a value that is on the way to a masked field, or is one.
+    fn value(&mut self, field: &Fields<Option<Replacement>>) -> Result<(), ValueError> {
+        match (self.scanner.kind()?, &field.entry) {
+            (Kind::Object, None) => {
+                self.scanner.enter()?;
+                while let Some(name) = self.scanner.next_field()? {
+                    match field.child(&name.plain) {
+                        Some(child) => self.value(child)?,
+                        None => self.scanner.skip()?,
                     }
-                    more = scanner.more(b'}')?;
                 }
             }
-            Kind::Array if !fields.is_leaf() => {
-                scanner.check_depth(depth)?;
-                let mut more = scanner.enter()?;
-                while more {
-                    self.value(scanner, fields, depth + 1)?;
-                    more = scanner.more(b']')?;
+            (Kind::Array, None) => {
+                self.scanner.enter()?;
+                while self.scanner.next_element()? {
+                    self.value(field)?;
                 }
             }
-            _ => {
-                scanner.skip(depth)?;
+            (Kind::Null, _) | (_, None) => self.scanner.skip()?,
+            (_, Some(mask)) => {
+                self.out.extend_from_slice(&self.scanner.text()[self.copied..self.scanner.offset()]);
+                mask.write(self.scanner.value()?, self.out);
+                self.copied = self.scanner.offset();
             }
-        }
-        Ok(())
-    }
-
-    /// Walks over the value of a field that is part of a path.
-    fn field(
-        &mut self,
-        scanner: &mut Scanner<'_>,
-        field: &Fields<Option<Replacement>>,
-        depth: u32,
-    ) -> Result<(), JsonError> {
-        let Some(mask) = &field.entry else { return self.value(scanner, field, depth) };
-        let kind = scanner.kind()?;
-        let range = scanner.skip(depth)?;
-        if kind != Kind::Null {
-            self.out.extend_from_slice(&self.text[self.copied..range.start]);
-            self.copied = range.end;
-            mask.write(kind, &self.text[range], self.out);
         }
         Ok(())
     }
 }
 
 impl Replacement {
-    fn write(&self, kind: Kind, value: &[u8], out: &mut Vec<u8>) {
+    fn write(&self, value: Json, out: &mut Vec<u8>) {
         match self {
             Self::Json(json) => out.extend_from_slice(json),
             Self::Hash(mac) => {
                 let mut mac = mac.clone();
-                mac.update(&content(kind, value));
+                mac.update(&value.content_bytes());
                 out.push(b'"');
                 for byte in mac.finalize().into_bytes().iter().take(16) {
                     out.extend_from_slice(&[hex(byte >> 4), hex(byte & 15)]);
                 }
                 out.push(b'"');
             }
-            Self::KeepLast(count) if matches!(kind, Kind::String | Kind::Number) => {
-                let content = content(kind, value);
-                let text = String::from_utf8_lossy(&content);
+            Self::KeepLast(count) if matches!(value.kind, Kind::String | Kind::Number) => {
+                let text = value.content();
                 let length = text.chars().count();
                 // At most half of the value is shown, so that a short value is not shown as a whole.
                 let masked = length - (*count).min(length / 2);
@@ -202,17 +171,6 @@ impl Replacement {
             // The end of `true` or of an object says too much about the value.
             Self::KeepLast(_) => out.extend_from_slice(b"\"***\""),
         }
-    }
-}
-
-/// Returns the text of a string without quotes and escapes, or the JSON text of another value.
-fn content(kind: Kind, value: &[u8]) -> Cow<'_, [u8]> {
-    match kind {
-        Kind::String => {
-            let raw = &value[1..value.len() - 1];
-            if raw.contains(&b'\\') { scan::unescape(raw).into() } else { raw.into() }
-        }
-        _ => value.into(),
     }
 }
 

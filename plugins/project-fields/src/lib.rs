@@ -1,7 +1,7 @@
 //! The plugin `project-fields`: keeps or removes fields of JSON objects. `README.md` is its reference.
 
 use millrace::{Change, Record};
-use toolkit::{Fallbacks, Kind, Node, Paths, Reader, Table, ValueError, push_name, separate};
+use toolkit::{Fallbacks, Kind, Node, Paths, Scanner, Table, ValueError, push_name, separate};
 
 #[derive(serde::Deserialize)]
 #[serde(try_from = "Table")]
@@ -28,9 +28,9 @@ impl TryFrom<Table> for Config {
 
 #[millrace::transform]
 fn project(record: &Record, config: &Config) -> Change {
-    config.fallbacks.with_fields(record, &config.fields, &|reader| {
-        let mut out = Vec::with_capacity(reader.text().len());
-        config.write(reader, Some(&config.fields.root), &mut out)?;
+    config.fallbacks.with_fields(record, &config.fields, &|scanner| {
+        let mut out = Vec::with_capacity(scanner.text().len());
+        config.write(scanner, Some(&config.fields.root), &mut out)?;
         Ok(Change::Value(out))
     })
 }
@@ -45,32 +45,36 @@ impl Config {
         }
     }
 
-    fn write(&self, reader: &mut Reader, node: Option<&Node>, out: &mut Vec<u8>) -> Result<(), ValueError> {
-        match (reader.kind()?, node.filter(|node| !node.is_leaf())) {
+    fn write(&self, scanner: &mut Scanner, node: Option<&Node>, out: &mut Vec<u8>) -> Result<(), ValueError> {
+        match (scanner.kind()?, node.filter(|node| !node.is_leaf())) {
             (Kind::Object, Some(node)) => {
                 out.push(b'{');
-                reader.fields(&mut |reader, name| {
-                    let child = node.child(name.plain);
-                    if !self.remains(reader.kind()?, child) {
-                        return reader.value().map(drop);
+                scanner.enter()?;
+                while let Some(name) = scanner.next_field()? {
+                    let child = node.child(&name.plain);
+                    if self.remains(scanner.kind()?, child) {
+                        push_name(out, name.written);
+                        self.write(scanner, child, out)?;
+                    } else {
+                        scanner.skip()?;
                     }
-                    push_name(out, name.written);
-                    self.write(reader, child, out)
-                })?;
+                }
                 out.push(b'}');
             }
             (Kind::Array, Some(_)) => {
                 out.push(b'[');
-                reader.elements(&mut |reader| {
-                    if !self.remains(reader.kind()?, node) {
-                        return reader.value().map(drop);
+                scanner.enter()?;
+                while scanner.next_element()? {
+                    if self.remains(scanner.kind()?, node) {
+                        separate(out);
+                        self.write(scanner, node, out)?;
+                    } else {
+                        scanner.skip()?;
                     }
-                    separate(out);
-                    self.write(reader, node, out)
-                })?;
+                }
                 out.push(b']');
             }
-            _ => reader.copy(out)?,
+            _ => out.extend_from_slice(scanner.value()?.text),
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use millrace::{Change, Record};
 use toolkit::{
-    Fallbacks, Kind, Node, Paths, Reader, Table, ValueError, check_growth, push_name, push_string, separate,
+    Fallbacks, Kind, Node, Paths, Scanner, Table, ValueError, check_growth, push_name, push_plain_name, separate,
 };
 
 #[derive(serde::Deserialize)]
@@ -41,49 +41,49 @@ impl TryFrom<Table> for Config {
 
 #[millrace::transform]
 fn rename(record: &Record, config: &Config) -> Change {
-    config.fallbacks.with_object(record, &|reader| {
-        let mut out = Vec::with_capacity(reader.text().len() + 64);
-        config.write(reader, Some(&config.fields.root), &mut out)?;
+    config.fallbacks.with_object(record, &|scanner| {
+        let mut out = Vec::with_capacity(scanner.text().len() + 64);
+        config.write(scanner, Some(&config.fields.root), &mut out)?;
         Ok(Change::Value(out))
     })
 }
 
 impl Config {
-    fn write(&self, reader: &mut Reader, node: Option<&Node>, out: &mut Vec<u8>) -> Result<(), ValueError> {
-        match (reader.kind()?, node.filter(|node| !node.is_leaf())) {
-            (Kind::Object, Some(node)) => self.write_object(reader, node, out)?,
+    fn write(&self, scanner: &mut Scanner, node: Option<&Node>, out: &mut Vec<u8>) -> Result<(), ValueError> {
+        match (scanner.kind()?, node.filter(|node| !node.is_leaf())) {
+            (Kind::Object, Some(node)) => self.write_object(scanner, node, out)?,
             (Kind::Array, Some(_)) => {
                 out.push(b'[');
-                reader.elements(&mut |reader| {
+                scanner.enter()?;
+                while scanner.next_element()? {
                     separate(out);
-                    self.write(reader, node, out)
-                })?;
+                    self.write(scanner, node, out)?;
+                }
                 out.push(b']');
             }
-            _ => reader.copy(out)?,
+            _ => out.extend_from_slice(scanner.value()?.text),
         }
-        check_growth(reader.text(), out)
+        check_growth(scanner.text(), out)
     }
 
-    fn write_object(&self, reader: &mut Reader, node: &Node, out: &mut Vec<u8>) -> Result<(), ValueError> {
+    fn write_object(&self, scanner: &mut Scanner, node: &Node, out: &mut Vec<u8>) -> Result<(), ValueError> {
         // For each new name: whether a field gets it, and whether a field keeps it.
         let mut uses = vec![(false, false); self.names.len()];
         out.push(b'{');
-        reader.fields(&mut |reader, name| {
-            let child = node.child(name.plain);
+        scanner.enter()?;
+        while let Some(name) = scanner.next_field()? {
+            let child = node.child(&name.plain);
             if let Some(at) = child.and_then(|child| child.entry) {
                 uses[at].0 = true;
-                separate(out);
-                push_string(out, &self.names[at]);
-                out.push(b':');
+                push_plain_name(out, &self.names[at]);
             } else {
                 for (new, (_, is_kept)) in self.names.iter().zip(&mut uses) {
-                    *is_kept |= new.as_bytes() == name.plain;
+                    *is_kept |= *new.as_bytes() == *name.plain;
                 }
                 push_name(out, name.written);
             }
-            self.write(reader, child, out)
-        })?;
+            self.write(scanner, child, out)?;
+        }
         out.push(b'}');
         match uses.iter().position(|uses| *uses == (true, true)) {
             Some(at) => Err(self.fields.list[at].rejects("cannot be renamed: another field has the new name")),

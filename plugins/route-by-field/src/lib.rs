@@ -6,10 +6,10 @@ mod readme;
 
 use json_scan::action::{self, Action, TOMBSTONE};
 use json_scan::number::Decimal;
-use json_scan::{JsonError, Kind, Scanner, path, unescape};
+use json_scan::path::Path;
+use json_scan::{Json, Kind, Scanner, ValueError};
 use millrace::{Batch, Output, Record, Routes};
-use serde::{Deserialize, Deserializer, de::Error};
-use std::borrow::Cow;
+use serde::Deserialize;
 use std::collections::BTreeMap;
 
 /// The config as it is in the topic file.
@@ -17,8 +17,7 @@ use std::collections::BTreeMap;
 #[serde(deny_unknown_fields)]
 struct Config {
     /// The path of the field.
-    #[serde(deserialize_with = "parse_path")]
-    field: Vec<Vec<u8>>,
+    field: Path,
     /// The topics by the value of the field.
     routes: BTreeMap<String, Output>,
     /// The topic for all other records.
@@ -26,10 +25,6 @@ struct Config {
     /// The answer for a record without a value.
     #[serde(default = "action::keep")]
     tombstones: Action,
-}
-
-fn parse_path<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Vec<u8>>, D::Error> {
-    path::parse(&String::deserialize(deserializer)?).map_err(D::Error::custom)
 }
 
 #[derive(Debug, Deserialize)]
@@ -69,16 +64,16 @@ fn route(batch: &Batch, routes: &mut Routes, router: &Router) {
 impl Router {
     fn route_value(&self, json: &[u8]) -> Result<Output, String> {
         let found = Scanner::new(json).and_then(|mut scanner| {
-            let found = find(json, &mut scanner, &self.config.field, 0)?;
+            let found = scanner.find(&self.config.field.names)?;
             scanner.end().map(|()| found)
         });
         match found {
-            Ok(Some((kind, text))) => self
-                .topic_of(kind, text)
-                .map_or_else(|| self.otherwise("no topic belongs to the value of the field"), Ok),
+            Ok(Some(value)) => {
+                self.topic_of(value).map_or_else(|| self.otherwise("no topic belongs to the value of the field"), Ok)
+            }
             Ok(None) => self.otherwise("the field does not exist"),
-            Err(error @ JsonError::Syntax { .. }) => self.otherwise(&error.to_string()),
-            Err(error @ JsonError::RepeatedName { .. }) => Err(error.to_string()),
+            Err(ValueError::Invalid(reason)) => self.otherwise(&reason),
+            Err(ValueError::Rejected(reason)) => Err(reason),
         }
     }
 
@@ -91,15 +86,10 @@ impl Router {
         }
     }
 
-    fn topic_of(&self, kind: Kind, written: &[u8]) -> Option<Output> {
-        let content = match kind {
-            Kind::String if written.contains(&b'\\') => Cow::Owned(unescape(&written[1..written.len() - 1])),
-            Kind::String => Cow::Borrowed(&written[1..written.len() - 1]),
-            _ => Cow::Borrowed(written),
-        };
-        let content = str::from_utf8(&content).ok()?;
-        self.config.routes.get(content).copied().or_else(|| {
-            let number = (kind == Kind::Number).then(|| Decimal::parse(content))??;
+    fn topic_of(&self, value: Json) -> Option<Output> {
+        let content = value.content();
+        self.config.routes.get(&*content).copied().or_else(|| {
+            let number = (value.kind == Kind::Number).then(|| Decimal::parse(&content))??;
             self.numbers.iter().find(|(other, _)| *other == number).map(|(_, output)| *output)
         })
     }
@@ -107,33 +97,6 @@ impl Router {
     fn otherwise(&self, reason: &str) -> Result<Output, String> {
         self.config.otherwise.ok_or_else(|| reason.to_owned())
     }
-}
-
-/// Returns the kind and the text of the value at a path. Reads to the end of the value at the scanner.
-fn find<'a>(
-    json: &'a [u8],
-    scanner: &mut Scanner<'a>,
-    path: &[Vec<u8>],
-    depth: u32,
-) -> Result<Option<(Kind, &'a [u8])>, JsonError> {
-    let kind = scanner.kind()?;
-    let Some((name, rest)) = path.split_first() else { return Ok(Some((kind, &json[scanner.skip(depth)?]))) };
-    if kind != Kind::Object {
-        scanner.skip(depth)?;
-        return Ok(None);
-    }
-    scanner.check_depth(depth)?;
-    let (mut found, mut more) = (None, scanner.enter()?);
-    while more {
-        let key = scanner.key()?;
-        if *key == **name {
-            found = find(json, scanner, rest, depth + 1)?;
-        } else {
-            scanner.skip(depth + 1)?;
-        }
-        more = scanner.more(b'}')?;
-    }
-    Ok(found)
 }
 
 #[cfg(test)]

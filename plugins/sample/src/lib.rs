@@ -57,7 +57,7 @@ fn sample(record: &Record, config: &Config) -> Change {
         }),
         Source::Field(path) => config
             .fallbacks
-            .with_object(record, &|reader| decide(hash(path.require(reader.value()?)?.content().as_bytes()))),
+            .with_object(record, &|scanner| decide(hash(path.require(scanner.value()?)?.content().as_bytes()))),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The plugin `set-key`: makes the key of a record from fields of its value. `README.md` is its reference.
 
 use millrace::{Change, NewRecord, Record};
-use toolkit::{Fallbacks, Json, Kind, Path, Table, ValueError, push_string, separate};
+use toolkit::{Fallbacks, Json, Kind, Path, Table, ValueError, push_plain_name, push_string};
 
 #[derive(serde::Deserialize)]
 #[serde(try_from = "Table")]
@@ -34,7 +34,7 @@ impl TryFrom<Table> for Config {
 #[millrace::transform]
 fn set_key(record: &Record, config: &Config) -> Change {
     let with_key = |key| Change::Record(NewRecord::new().key(Some(key)));
-    let change = config.fallbacks.with_object(record, &|reader| config.key.of(reader.value()?).map(with_key));
+    let change = config.fallbacks.with_object(record, &|scanner| config.key.of(scanner.value()?).map(with_key));
     let (Change::Keep, Some(old), None) = (&change, record.key(), record.value()) else { return change };
     // The keys of change events are objects with the columns of the primary key.
     Json::parse(old).and_then(|old| config.key.of(old)).map_or(Change::Keep, with_key)
@@ -43,14 +43,12 @@ fn set_key(record: &Record, config: &Config) -> Change {
 impl Key {
     fn of(&self, object: Json) -> Result<Vec<u8>, ValueError> {
         let paths = match self {
-            Self::Field(path) => return Ok(path.require(object)?.content().into_owned().into_bytes()),
+            Self::Field(path) => return Ok(path.require(object)?.content_bytes().into_owned()),
             Self::Object(paths) => paths,
         };
         let mut key = vec![b'{'];
         for path in paths {
-            separate(&mut key);
-            push_string(&mut key, &path.names.join("."));
-            key.push(b':');
+            push_plain_name(&mut key, &path.names.join("."));
             match path.require(object)? {
                 // Equal texts must give equal keys, whichever escapes the producer chose.
                 value if value.kind == Kind::String => push_string(&mut key, &value.content()),

@@ -1,7 +1,7 @@
 //! The plugin `split`: replaces a record by one for each element of a JSON array. `README.md` is its reference.
 
 use millrace::{Change, NewRecord, Record};
-use toolkit::{Fallbacks, Json, Kind, Path, Reader, Table, ValueError};
+use toolkit::{Fallbacks, Json, Kind, Path, Scanner, Table, ValueError};
 
 /// The most records that one record becomes. More would not fit the default memory of an instance.
 const MOST: usize = 10_000;
@@ -30,14 +30,14 @@ fn split(record: &Record, config: &Config) -> Change {
         let array = config.field.as_ref().map_or(Some(whole), |path| path.find(whole));
         let array = array.filter(|array| array.kind == Kind::Array);
         let array = array.ok_or_else(|| ValueError::Invalid("there is no array to split".to_owned()))?;
-        let mut records = Vec::new();
-        Reader::new(array.text)?.elements(&mut |reader| {
+        let (mut scanner, mut records) = (Scanner::new(array.text)?, Vec::new());
+        scanner.enter()?;
+        while scanner.next_element()? {
             if records.len() == MOST {
                 return Err(ValueError::Rejected(format!("the array has more than {MOST} elements")));
             }
-            records.push(NewRecord::new().value(Some(reader.value()?.text.to_vec())));
-            Ok(())
-        })?;
+            records.push(NewRecord::new().value(Some(scanner.value()?.text.to_vec())));
+        }
         Ok(Change::Records(records))
     })
 }

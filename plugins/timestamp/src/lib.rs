@@ -4,7 +4,7 @@ mod format;
 
 use format::{Format, MILLISECOND, SECOND};
 use millrace::{Change, NewRecord, Record};
-use toolkit::{Fallbacks, Path, Paths, Table};
+use toolkit::{Fallbacks, Path, Paths, Table, add_fields};
 
 #[derive(serde::Deserialize)]
 #[serde(try_from = "Table")]
@@ -50,11 +50,11 @@ impl TryFrom<Table> for Config {
 
 #[millrace::transform]
 fn convert(record: &Record, config: &Config) -> Change {
-    config.fallbacks.with_object(record, &|reader| match &config.conversion {
+    config.fallbacks.with_object(record, &|scanner| match &config.conversion {
         Conversion::InPlace { field, from, to } => {
-            field.replace(reader, &|_, value, out| to.write(from.read(&value.content())?, out)).map(Change::Value)
+            field.replace(scanner, &|_, value, out| to.write(from.read(&value.content())?, out)).map(Change::Value)
         }
-        Conversion::ToRecord { field, from } => match from.read(&field.require(reader.value()?)?.content()) {
+        Conversion::ToRecord { field, from } => match from.read(&field.require(scanner.value()?)?.content()) {
             Ok(..0) => Err(field.rejects("is before 1970, which the timestamp of a record cannot be")),
             Ok(time) => Ok(Change::Record(NewRecord::new().timestamp((time / MILLISECOND) as i64))),
             Err(reason) => Err(field.rejects(reason)),
@@ -65,7 +65,7 @@ fn convert(record: &Record, config: &Config) -> Change {
                 -1 => time.extend_from_slice(b"null"),
                 ms => to.write(i128::from(ms) * MILLISECOND, &mut time).map_err(|reason| field.rejects(reason))?,
             }
-            reader.with_fields(&[(field.name(), &time)]).map(Change::Value)
+            add_fields(scanner, &[(field.name(), &time)]).map(Change::Value)
         }
     })
 }

@@ -106,7 +106,7 @@ impl Setting {
 
     /// Returns a path.
     pub fn path(&self) -> Result<Path, String> {
-        Path::parse(self.text()?).map_err(|reason| self.error(&reason))
+        Path::try_from(self.text()?.to_owned()).map_err(|reason| self.error(&reason))
     }
 
     /// Returns a list of paths of which none contains another.
@@ -117,9 +117,7 @@ impl Setting {
 
     /// Returns the keys of a table as paths, and its values.
     pub fn by_path(&self) -> Result<(Vec<Path>, Vec<Self>), String> {
-        let entries = self.entries()?.into_iter();
-        entries
-            .map(|(path, setting)| Ok((Path::parse(&path).map_err(|reason| self.error(&reason))?, setting)))
-            .collect()
+        let parse = |path: String| Path::try_from(path).map_err(|reason| self.error(&reason));
+        self.entries()?.into_iter().map(|(path, setting)| Ok((parse(path)?, setting))).collect()
     }
 }

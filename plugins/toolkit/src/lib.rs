@@ -10,31 +10,14 @@ mod paths;
 pub mod testing;
 
 pub use config::{Setting, Table, instantiate};
-pub use json::{Json, Name, Reader, push_name, push_string, separate};
-pub use json_scan::{JsonError, Kind, check, check_names};
-pub use paths::{Node, Path, Paths};
+pub use json::{add_fields, push_name, push_plain_name, push_string, separate};
+pub use json_scan::path::Path;
+pub use json_scan::tree::parse as parse_tree;
+pub use json_scan::{Json, Kind, Scanner, ValueError, check_names};
+pub use paths::{Node, Paths};
 
 use json_scan::action::{Action, TOMBSTONE};
-use json_scan::tree::{self, TreeError};
 use millrace::{Change, Record};
-
-/// The reason why a value cannot be processed. It never contains a part of the value, because it is logged.
-#[derive(Debug)]
-pub enum ValueError {
-    /// The value does not have the format that the plugin reads. The config's `invalid` decides about the record.
-    Invalid(String),
-    /// The record is rejected.
-    Rejected(String),
-}
-
-impl From<JsonError> for ValueError {
-    fn from(error: JsonError) -> Self {
-        match error {
-            JsonError::Syntax { .. } => Self::Invalid(error.to_string()),
-            JsonError::RepeatedName { .. } => Self::Rejected(error.to_string()),
-        }
-    }
-}
 
 /// The keys `invalid`, `tombstones` and `missing` of a config: the answers for records that have no JSON object as their value, or one that
 /// lacks a field.
@@ -59,35 +42,30 @@ impl Fallbacks {
 
     /// Returns the answer of `process` for the value of a record, or the configured one if the value is null or invalid.
     pub fn with_value(self, record: &Record, process: &dyn Fn(&[u8]) -> Result<Change, ValueError>) -> Change {
-        let (action, reason) = match record.value().map(process) {
+        let is_kept = match record.value().map(process) {
             Some(Ok(change)) => return change,
-            Some(Err(ValueError::Rejected(reason))) => (Action::Reject, reason),
-            Some(Err(ValueError::Invalid(reason))) => (self.invalid, reason),
-            None => (self.tombstones, TOMBSTONE.to_owned()),
+            Some(Err(error)) => self.invalid.on_error(error),
+            None => self.tombstones.apply(TOMBSTONE),
         };
-        match action {
-            Action::Keep => Change::Keep,
-            Action::Drop => Change::Drop,
-            Action::Reject => Change::Reject(reason),
-        }
+        is_kept.map_or_else(Change::Reject, |is_kept| if is_kept { Change::Keep } else { Change::Drop })
     }
 
     /// Like [`Self::with_value`] for JSON objects. `process` must read the whole object.
-    pub fn with_object(self, record: &Record, process: &dyn Fn(&mut Reader) -> Result<Change, ValueError>) -> Change {
+    pub fn with_object(self, record: &Record, process: &dyn Fn(&mut Scanner) -> Result<Change, ValueError>) -> Change {
         self.with_value(record, &|value| {
-            let mut reader = Reader::new(value)?;
-            if reader.kind()? != Kind::Object {
-                if let Err(repeated @ JsonError::RepeatedName { .. }) = check(value) {
-                    return Err(repeated.into());
+            let mut scanner = Scanner::new(value)?;
+            if scanner.kind()? != Kind::Object {
+                if let Err(repeated @ ValueError::Rejected(_)) = Json::parse(value) {
+                    return Err(repeated);
                 }
                 return Err(ValueError::Invalid("the value is not a JSON object".to_owned()));
             }
-            let change = process(&mut reader).or_else(|error| {
+            let change = process(&mut scanner).or_else(|error| {
                 // A syntax error or a repeated name after a rejected field comes first.
                 Json::parse(value)?;
                 Err(error)
             })?;
-            reader.end()?;
+            scanner.end()?;
             // The broker does not encode a batch again if all its records are kept.
             Ok(if matches!(&change, Change::Value(new) if new == value) { Change::Keep } else { change })
         })
@@ -98,28 +76,20 @@ impl Fallbacks {
         self,
         record: &Record,
         fields: &Paths,
-        process: &dyn Fn(&mut Reader) -> Result<Change, ValueError>,
+        process: &dyn Fn(&mut Scanner) -> Result<Change, ValueError>,
     ) -> Change {
-        self.with_object(record, &|reader| {
-            let change = process(reader)?;
+        self.with_object(record, &|scanner| {
+            let change = process(scanner)?;
             if self.missing == Action::Keep {
                 return Ok(change);
             }
-            match fields.root.missing_in(reader.text())? {
+            match fields.root.missing_in(scanner.text())? {
                 None => Ok(change),
                 Some(_) if self.missing == Action::Drop => Ok(Change::Drop),
                 Some(reason) => Err(ValueError::Rejected(reason)),
             }
         })
     }
-}
-
-/// Parses a value into a tree, for plugins that need one. It accepts no text that the other plugins refuse.
-pub fn parse_tree(value: &[u8]) -> Result<serde_json::Value, ValueError> {
-    tree::parse(value).map_err(|error| match error {
-        TreeError::Refused(error) => error.into(),
-        TreeError::Unsupported(reason) => ValueError::Rejected(reason),
-    })
 }
 
 /// Converts the answer of a [`Fallbacks`] method to that of a filter.

@@ -1,7 +1,7 @@
 //! The plugin `unwrap-debezium`: replaces a change event of Debezium by the row in it. `README.md` is its reference.
 
 use millrace::{Change, NewRecord, Record};
-use toolkit::{Fallbacks, Json, Kind, Path, Reader, Table, ValueError};
+use toolkit::{Fallbacks, Json, Kind, Path, Scanner, Table, ValueError, add_fields};
 
 /// What Debezium writes for a column whose value the database has not logged: in a text, in an array, and as bytes in Base64.
 const UNAVAILABLE: [&str; 3] = [
@@ -52,8 +52,8 @@ impl TryFrom<Table> for Config {
 
 #[millrace::transform]
 fn unwrap(record: &Record, config: &Config) -> Change {
-    config.fallbacks.with_object(record, &|reader| {
-        let value = reader.value()?;
+    config.fallbacks.with_object(record, &|scanner| {
+        let value = scanner.value()?;
         // Connect's JsonConverter puts the event beside its schema, unless `schemas.enable` is false.
         let event = value.field("payload").unwrap_or(value);
         match (event.field("op").map(Json::content).as_deref(), config.deletes) {
@@ -84,19 +84,21 @@ impl Config {
         Ok(Change::Value(if added.is_empty() {
             row.text.to_vec()
         } else {
-            Reader::new(row.text)?.with_fields(&added)?
+            add_fields(&mut Scanner::new(row.text)?, &added)?
         }))
     }
 }
 
 fn check_available(row: Json) -> Result<(), ValueError> {
-    Reader::new(row.text)?.fields(&mut |reader, _| {
-        let value = reader.value()?;
+    let mut scanner = Scanner::new(row.text)?;
+    scanner.enter()?;
+    while scanner.next_field()?.is_some() {
+        let value = scanner.value()?;
         if UNAVAILABLE.iter().any(|placeholder| placeholder.as_bytes() == value.text) {
             return Err(ValueError::Rejected("the event lacks the value of an unchanged column".to_owned()));
         }
-        Ok(())
-    })
+    }
+    Ok(())
 }
 
 #[cfg(test)]

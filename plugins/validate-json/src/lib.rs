@@ -6,7 +6,7 @@ mod readme;
 mod reason;
 
 use json_scan::action::{self, Action, TOMBSTONE};
-use json_scan::tree::{self, TreeError};
+use json_scan::tree;
 use jsonschema::Validator;
 use millrace::Record;
 use reason::{mistake, violation};
@@ -60,12 +60,10 @@ impl TryFrom<Config> for Schema {
 
 #[millrace::filter]
 fn validate(record: &Record, schema: &Schema) -> Result<bool, String> {
-    let Some(value) = record.value() else { return schema.tombstones.apply(TOMBSTONE.to_owned()) };
+    let Some(value) = record.value() else { return schema.tombstones.apply(TOMBSTONE) };
     let value = match tree::parse(value) {
         Ok(value) => value,
-        Err(TreeError::Refused(error)) => return schema.invalid.for_error(error).apply(error.to_string()),
-        // The other plugins read this value, so `invalid` must not let it pass unchecked.
-        Err(TreeError::Unsupported(reason)) => return Err(reason),
+        Err(error) => return schema.invalid.on_error(error),
     };
     // This is faster than `validate`, which keeps track of the place in the value.
     if schema.validator.is_valid(&value) {
