@@ -3,7 +3,7 @@
 use crate::scan::{Json, Kind};
 use std::borrow::Cow;
 use std::cmp::Ordering;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 /// A condition. Tests are numbered, so that one walk over a record can evaluate them in any order.
 #[derive(Debug, PartialEq)]
@@ -37,11 +37,8 @@ pub(crate) struct Test {
 #[derive(Debug, PartialEq)]
 pub(crate) enum Check {
     Exists,
-    Equal(Literal),
-    Less(Literal),
-    LessOrEqual(Literal),
-    More(Literal),
-    MoreOrEqual(Literal),
+    /// Holds if the order of the value and the literal is in the range: `Less..=Equal` is `<=`.
+    Compare(RangeInclusive<Ordering>, Literal),
     In(Vec<Literal>),
     StartsWith(Vec<u8>),
     EndsWith(Vec<u8>),
@@ -108,11 +105,7 @@ impl Check {
     pub(crate) fn holds(&self, value: Value<'_>) -> bool {
         match self {
             Self::Exists => !matches!(value, Value::NoKey),
-            Self::Equal(literal) => compare(value, literal) == Some(Ordering::Equal),
-            Self::Less(literal) => compare(value, literal) == Some(Ordering::Less),
-            Self::LessOrEqual(literal) => compare(value, literal).is_some_and(Ordering::is_le),
-            Self::More(literal) => compare(value, literal) == Some(Ordering::Greater),
-            Self::MoreOrEqual(literal) => compare(value, literal).is_some_and(Ordering::is_ge),
+            Self::Compare(orders, literal) => compare(value, literal).is_some_and(|order| orders.contains(&order)),
             Self::In(literals) => literals.iter().any(|literal| compare(value, literal) == Some(Ordering::Equal)),
             Self::StartsWith(part) => text(value).is_some_and(|text| text.starts_with(part)),
             Self::EndsWith(part) => text(value).is_some_and(|text| text.ends_with(part)),

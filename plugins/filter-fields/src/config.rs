@@ -37,12 +37,9 @@ impl TryFrom<Config> for Filter {
     type Error = String;
 
     fn try_from(config: Config) -> Result<Self, String> {
-        let text = &config.r#where;
-        let parsed = parse(text).and_then(|(condition, tests)| {
-            refuse_constant(text, &condition, &tests)?;
-            Ok((condition, tests))
-        });
-        let (condition, tests) = parsed.map_err(|error| format!("`where`, {error}"))?;
+        let in_where = |error| format!("`where`, {error}");
+        let (condition, tests) = parse(&config.r#where).map_err(in_where)?;
+        refuse_constant(&config.r#where, &condition, &tests).map_err(in_where)?;
         Ok(Self::new(condition, tests, config.invalid, config.tombstones))
     }
 }

@@ -5,7 +5,7 @@
 //! compared with and their neighbours: no other value gives the tests another combination of results.
 
 use crate::condition::{Check, Condition, Literal, Number, Operand, Test, Value};
-use crate::parse::{ParseError, error};
+use crate::parse::error;
 use crate::scan::{Json, Kind};
 
 /// The number of tests of one operand, and of combinations of their results, up to which the search is exact. Beyond it,
@@ -17,18 +17,18 @@ const MAX_CONDITION: usize = 200;
 const MAX_STEPS: u32 = 2000;
 
 /// Fails if the condition, or one of its tests, has the same result for every record. `text` is its source.
-pub(crate) fn refuse_constant(text: &str, condition: &Condition, tests: &[Test]) -> Result<(), ParseError> {
+pub(crate) fn refuse_constant(text: &str, condition: &Condition, tests: &[Test]) -> Result<(), String> {
     for test in tests {
         let results = combinations(&test.operand, &[&test.check]).unwrap_or_default();
         if let [_] = results[..] {
             let written = &text[test.source.clone()];
             let message = format!("`{written}` has the same result for every record: {}", rule(&test.operand));
-            return Err(error(text, test.source.start, message));
+            return Err(error(text, test.source.start, &message));
         }
     }
     match constant_result(condition, tests) {
-        Some(false) => Err(error(text, 0, "no record can meet this condition, so all would be dropped".to_owned())),
-        Some(true) => Err(error(text, 0, "every record meets this condition, so none would be dropped".to_owned())),
+        Some(false) => Err(error(text, 0, "no record can meet this condition, so all would be dropped")),
+        Some(true) => Err(error(text, 0, "every record meets this condition, so none would be dropped")),
         None => Ok(()),
     }
 }
@@ -197,11 +197,7 @@ fn literals(check: &Check) -> Vec<Literal> {
     match check {
         Check::Exists => Vec::new(),
         Check::In(literals) => literals.clone(),
-        Check::Equal(literal)
-        | Check::Less(literal)
-        | Check::LessOrEqual(literal)
-        | Check::More(literal)
-        | Check::MoreOrEqual(literal) => vec![literal.clone()],
+        Check::Compare(_, literal) => vec![literal.clone()],
         // The texts with a prefix are those from the prefix up to the next text of its length.
         Check::StartsWith(text) => {
             let mut next = text.clone();

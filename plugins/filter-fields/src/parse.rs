@@ -13,42 +13,28 @@
 
 use crate::condition::{Check, Condition, Literal, Number, Operand, Test};
 use crate::scan::{Kind, path};
+use std::cmp::Ordering::{Equal, Greater, Less};
 use std::fmt;
 
 /// The maximum depth of nested parentheses and `not`.
 const MAX_DEPTH: u32 = 64;
 
-/// A mistake in a condition.
-#[derive(Debug, PartialEq, Eq)]
-pub struct ParseError {
-    /// The column of the mistake, counted from 1.
-    column: usize,
-    message: String,
-}
-
-impl fmt::Display for ParseError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "column {}: {}", self.column, self.message)
-    }
-}
-
 #[derive(Clone, Debug, PartialEq)]
-enum Token {
+enum Token<'a> {
     /// A word, with its backslashes.
-    Word(String),
+    Word(&'a str),
     Text(Vec<u8>),
     Number(Number),
-    Sign(&'static str),
+    Sign(&'a str),
     End,
 }
 
-impl fmt::Display for Token {
+impl fmt::Display for Token<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Word(word) => write!(f, "`{word}`"),
+            Self::Word(text) | Self::Sign(text) => write!(f, "`{text}`"),
             Self::Text(text) => write!(f, "'{}'", String::from_utf8_lossy(text)),
             Self::Number(_) => f.write_str("a number"),
-            Self::Sign(sign) => write!(f, "`{sign}`"),
             Self::End => f.write_str("the end"),
         }
     }
@@ -59,7 +45,7 @@ const WORDS: [&str; 11] =
     ["and", "or", "not", "in", "exists", "starts-with", "ends-with", "contains", "true", "false", "null"];
 
 /// Parses a condition and returns it with its tests.
-pub fn parse(text: &str) -> Result<(Condition, Vec<Test>), ParseError> {
+pub fn parse(text: &str) -> Result<(Condition, Vec<Test>), String> {
     let mut parser = Parser { text, tokens: tokens(text)?, at: 0, tests: Vec::new() };
     let condition = parser.any(0)?;
     match parser.peek() {
@@ -71,68 +57,63 @@ pub fn parse(text: &str) -> Result<(Condition, Vec<Test>), ParseError> {
 struct Parser<'a> {
     text: &'a str,
     /// The tokens, each with the offset of its first byte. The last one is [`Token::End`].
-    tokens: Vec<(usize, Token)>,
+    tokens: Vec<(usize, Token<'a>)>,
     at: usize,
     tests: Vec<Test>,
 }
 
 impl Parser<'_> {
-    fn peek(&self) -> &Token {
+    fn peek(&self) -> &Token<'_> {
         &self.tokens[self.at].1
     }
 
-    fn is_word(&mut self, word: &str) -> bool {
-        let is = matches!(self.peek(), Token::Word(found) if found == word);
-        self.at += usize::from(is);
-        is
+    /// Consumes the next token if it is this word or sign.
+    fn accept(&mut self, wanted: &str) -> bool {
+        let is_wanted = matches!(self.peek(), Token::Word(found) | Token::Sign(found) if *found == wanted);
+        self.at += usize::from(is_wanted);
+        is_wanted
     }
 
-    fn is_sign(&mut self, sign: &str) -> bool {
-        let is = matches!(self.peek(), Token::Sign(found) if *found == sign);
-        self.at += usize::from(is);
-        is
-    }
-
-    fn expected(&self, what: &str) -> ParseError {
-        self.error(format!("expected {what}, found {}", self.peek()))
+    fn expected(&self, what: &str) -> String {
+        self.error(&format!("expected {what}, found {}", self.peek()))
     }
 
     /// Returns an error at the next token.
-    fn error(&self, message: String) -> ParseError {
+    fn error(&self, message: &str) -> String {
         error(self.text, self.tokens[self.at].0, message)
     }
 
-    fn any(&mut self, depth: u32) -> Result<Condition, ParseError> {
+    fn any(&mut self, depth: u32) -> Result<Condition, String> {
         let mut all = vec![self.all(depth)?];
-        while self.is_word("or") {
+        while self.accept("or") {
             all.push(self.all(depth)?);
         }
         Ok(if all.len() == 1 { all.remove(0) } else { Condition::Any(all) })
     }
 
-    fn all(&mut self, depth: u32) -> Result<Condition, ParseError> {
+    fn all(&mut self, depth: u32) -> Result<Condition, String> {
         let mut all = vec![self.one(depth)?];
-        while self.is_word("and") {
+        while self.accept("and") {
             all.push(self.one(depth)?);
         }
         Ok(if all.len() == 1 { all.remove(0) } else { Condition::All(all) })
     }
 
-    fn one(&mut self, depth: u32) -> Result<Condition, ParseError> {
+    fn one(&mut self, depth: u32) -> Result<Condition, String> {
         if depth > MAX_DEPTH {
-            return Err(self.error(format!("parentheses and `not` are nested more than {MAX_DEPTH} deep")));
+            return Err(self.error(&format!("parentheses and `not` are nested more than {MAX_DEPTH} deep")));
         }
-        if self.is_word("not") {
+        if self.accept("not") {
             return Ok(Condition::Not(Box::new(self.one(depth + 1)?)));
         }
-        if self.is_sign("(") {
+        if self.accept("(") {
             let inner = self.any(depth + 1)?;
-            return if self.is_sign(")") { Ok(inner) } else { Err(self.expected("`)`")) };
+            return if self.accept(")") { Ok(inner) } else { Err(self.expected("`)`")) };
         }
         self.test()
     }
 
-    fn test(&mut self) -> Result<Condition, ParseError> {
+    fn test(&mut self) -> Result<Condition, String> {
         let start = self.tokens[self.at].0;
         let operand = self.operand()?;
         let (check, negated) = self.check()?;
@@ -142,32 +123,29 @@ impl Parser<'_> {
         Ok(if negated { Condition::Not(Box::new(test)) } else { test })
     }
 
-    fn operand(&mut self) -> Result<Operand, ParseError> {
+    fn operand(&mut self) -> Result<Operand, String> {
         let operand = match self.peek() {
-            Token::Word(word) if !WORDS.contains(&word.as_str()) => match word.as_str() {
-                "$key" => Operand::Key,
-                "$value" => Operand::Value,
-                "$timestamp" => Operand::Timestamp,
-                _ => match word.strip_prefix("$header.") {
-                    Some(name) if !name.is_empty() => Operand::Header(unescape(name)),
-                    None if !word.starts_with('$') => {
-                        Operand::Field(path::parse(word).map_err(|message| self.error(message))?)
-                    }
-                    _ => return Err(self.expected(OPERANDS)),
-                },
-            },
-            _ => return Err(self.expected(OPERANDS)),
+            Token::Word("$key") => Operand::Key,
+            Token::Word("$value") => Operand::Value,
+            Token::Word("$timestamp") => Operand::Timestamp,
+            Token::Word(word) if let Some(name) = word.strip_prefix("$header.").filter(|name| !name.is_empty()) => {
+                Operand::Header(unescape(name))
+            }
+            Token::Word(word) if !WORDS.contains(word) && !word.starts_with('$') => {
+                Operand::Field(path::parse(word).map_err(|message| self.error(&message))?)
+            }
+            _ => return Err(self.expected("a field, `$key`, `$value`, `$timestamp` or `$header.NAME`")),
         };
         self.at += 1;
         Ok(operand)
     }
 
     /// Parses a check. Returns true with it if it must not hold.
-    fn check(&mut self) -> Result<(Check, bool), ParseError> {
-        if self.is_word("exists") {
+    fn check(&mut self) -> Result<(Check, bool), String> {
+        if self.accept("exists") {
             return Ok((Check::Exists, false));
         }
-        if self.is_word("in") {
+        if self.accept("in") {
             return Ok((Check::In(self.list()?), false));
         }
         for (word, make) in [
@@ -175,46 +153,46 @@ impl Parser<'_> {
             ("ends-with", Check::EndsWith),
             ("contains", Check::Contains),
         ] {
-            if self.is_word(word) {
+            if self.accept(word) {
                 let Token::Text(text) = self.peek() else { return Err(self.expected("a text in quotes")) };
                 let check = make(text.clone());
                 self.at += 1;
                 return Ok((check, false));
             }
         }
-        for (sign, make, negated) in [
-            ("==", Check::Equal as fn(Literal) -> Check, false),
-            ("!=", Check::Equal, true),
-            ("<=", Check::LessOrEqual, false),
-            (">=", Check::MoreOrEqual, false),
-            ("<", Check::Less, false),
-            (">", Check::More, false),
+        for (sign, orders) in [
+            ("==", Equal..=Equal),
+            ("!=", Equal..=Equal),
+            ("<=", Less..=Equal),
+            (">=", Equal..=Greater),
+            ("<", Less..=Less),
+            (">", Greater..=Greater),
         ] {
-            if self.is_sign(sign) {
-                return Ok((make(self.literal()?), negated));
+            if self.accept(sign) {
+                return Ok((Check::Compare(orders, self.literal()?), sign == "!="));
             }
         }
         Err(self.expected("a comparison such as `==`, `in` or `exists`"))
     }
 
-    fn list(&mut self) -> Result<Vec<Literal>, ParseError> {
-        if !self.is_sign("[") {
+    fn list(&mut self) -> Result<Vec<Literal>, String> {
+        if !self.accept("[") {
             return Err(self.expected("`[`"));
         }
         let mut list = vec![self.literal()?];
-        while self.is_sign(",") {
+        while self.accept(",") {
             list.push(self.literal()?);
         }
-        if self.is_sign("]") { Ok(list) } else { Err(self.expected("`,` or `]`")) }
+        if self.accept("]") { Ok(list) } else { Err(self.expected("`,` or `]`")) }
     }
 
-    fn literal(&mut self) -> Result<Literal, ParseError> {
+    fn literal(&mut self) -> Result<Literal, String> {
         let literal = match self.peek() {
             Token::Text(text) => Literal::Text(text.clone()),
             Token::Number(number) => Literal::Number(*number),
-            Token::Word(word) if word == "true" => Literal::Word(Kind::True),
-            Token::Word(word) if word == "false" => Literal::Word(Kind::False),
-            Token::Word(word) if word == "null" => Literal::Word(Kind::Null),
+            Token::Word("true") => Literal::Word(Kind::True),
+            Token::Word("false") => Literal::Word(Kind::False),
+            Token::Word("null") => Literal::Word(Kind::Null),
             _ => return Err(self.expected("a text in quotes, a number, `true`, `false` or `null`")),
         };
         self.at += 1;
@@ -222,11 +200,9 @@ impl Parser<'_> {
     }
 }
 
-const OPERANDS: &str = "a field, `$key`, `$value`, `$timestamp` or `$header.NAME`";
-
-/// Returns an error at a byte of the condition.
-pub(crate) fn error(text: &str, offset: usize, message: String) -> ParseError {
-    ParseError { column: text[..offset].chars().count() + 1, message }
+/// Returns an error at a byte of the condition. Its column is counted from 1.
+pub(crate) fn error(text: &str, offset: usize, message: &str) -> String {
+    format!("column {}: {message}", text[..offset].chars().count() + 1)
 }
 
 /// Removes the backslashes from the name of a header.
@@ -239,7 +215,7 @@ fn unescape(word: &str) -> String {
     out
 }
 
-fn tokens(text: &str) -> Result<Vec<(usize, Token)>, ParseError> {
+fn tokens(text: &str) -> Result<Vec<(usize, Token<'_>)>, String> {
     let mut tokens = Vec::new();
     let mut rest = text;
     loop {
@@ -251,19 +227,19 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token)>, ParseError> {
         };
         let (token, len) = match first {
             '\'' | '"' => {
-                quoted(rest, first).ok_or_else(|| error(text, offset, format!("the text has no closing {first}")))?
+                quoted(rest, first).ok_or_else(|| error(text, offset, &format!("the text has no closing {first}")))?
             }
             '0'..='9' | '-' => {
                 let len = rest.find(|c: char| !c.is_alphanumeric() && !"_.+-".contains(c)).unwrap_or(rest.len());
                 let number = Number::parse(&rest.as_bytes()[..len]).filter(|number| number.as_double().is_finite());
                 let message = || format!("`{0}` is not a number; the name of a field is written `\\{0}`", &rest[..len]);
-                (Token::Number(number.ok_or_else(|| error(text, offset, message()))?), len)
+                (Token::Number(number.ok_or_else(|| error(text, offset, &message()))?), len)
             }
             _ => match SIGNS.iter().find(|sign| rest.starts_with(**sign)) {
                 Some(sign) => (Token::Sign(sign), sign.len()),
                 None => match word_len(rest) {
-                    0 => return Err(error(text, offset, unexpected(first))),
-                    len => (Token::Word(rest[..len].to_owned()), len),
+                    0 => return Err(error(text, offset, &unexpected(first))),
+                    len => (Token::Word(&rest[..len]), len),
                 },
             },
         };
@@ -285,7 +261,7 @@ fn unexpected(character: char) -> String {
 }
 
 /// Reads a text in quotes. A backslash makes the next character part of the text.
-fn quoted(text: &str, quote: char) -> Option<(Token, usize)> {
+fn quoted(text: &str, quote: char) -> Option<(Token<'_>, usize)> {
     let mut out = String::new();
     let mut characters = text.char_indices().skip(1);
     loop {
@@ -302,11 +278,7 @@ fn word_len(text: &str) -> usize {
     let mut characters = text.char_indices();
     while let Some((at, character)) = characters.next() {
         match character {
-            '\\' => {
-                if characters.next().is_none() {
-                    return at;
-                }
-            }
+            '\\' if characters.next().is_some() => {}
             '_' | '-' | '.' | '$' => {}
             character if character.is_alphanumeric() => {}
             _ => return at,
