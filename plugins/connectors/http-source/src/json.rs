@@ -2,7 +2,7 @@
 //! memory than its own size.
 
 use serde::Deserializer as _;
-use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
+use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde_json::Deserializer;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
@@ -38,10 +38,17 @@ impl Pointer {
     /// Returns the value at this pointer. Fails if an object has a name of the pointer twice.
     pub fn find<'a>(&self, mut json: &'a RawValue) -> Result<Option<&'a RawValue>, String> {
         for token in &self.tokens {
-            match Deserializer::from_str(json.get()).deserialize_any(Child(token)).unwrap_or_default() {
-                [None, _] => return Ok(None),
-                [Some(child), None] => json = child,
-                _ => return Err(format!("ambiguous JSON at {self}: an object has the name {token} twice")),
+            let (wanted_index, mut index, mut found, mut count) = (token.parse().ok(), 0_usize, None, 0);
+            for_each_child(json, &mut |name, child| {
+                if name.map_or(wanted_index == Some(index), |name| text(name).is_some_and(|name| name == *token)) {
+                    (found, count) = (Some(child), count + 1);
+                }
+                index += 1;
+            });
+            match found {
+                None => return Ok(None),
+                Some(child) if count == 1 => json = child,
+                Some(_) => return Err(format!("ambiguous JSON at {self}: an object has the name {token} twice")),
             }
         }
         Ok(Some(json))
@@ -60,78 +67,40 @@ pub fn text(json: &RawValue) -> Option<Cow<'_, str>> {
 
 /// Returns the first `most` elements of an array, or `None` if the value is no array.
 pub fn elements(json: &RawValue, most: usize) -> Option<Vec<&RawValue>> {
-    Deserializer::from_str(json.get()).deserialize_seq(Elements(most)).ok()
+    let mut elements = json.get().starts_with('[').then(Vec::new)?;
+    for_each_child(json, &mut |_, element| elements.extend((elements.len() < most).then_some(element)));
+    Some(elements)
 }
 
-struct Elements(usize);
+/// Gets the name and the value of a member of an object, or an element of an array, which has no name.
+type Visit<'v, 'a> = &'v mut dyn FnMut(Option<&RawValue>, &'a RawValue);
 
-impl<'a> Visitor<'a> for Elements {
-    type Value = Vec<&'a RawValue>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an array")
-    }
-
-    fn visit_seq<A: SeqAccess<'a>>(self, mut array: A) -> Result<Self::Value, A::Error> {
-        let mut elements = Vec::new();
-        while let Some(element) = array.next_element()? {
-            elements.extend((elements.len() < self.0).then_some::<&RawValue>(element));
-        }
-        Ok(elements)
-    }
+fn for_each_child<'a>(json: &'a RawValue, visit: Visit<'_, 'a>) {
+    // This fails only for a value that has no children.
+    drop(Deserializer::from_str(json.get()).deserialize_any(Children(visit)));
 }
 
-/// Finds the first two members with a name, or the element with an index.
-struct Child<'t>(&'t str);
+struct Children<'v, 'a>(Visit<'v, 'a>);
 
-impl<'a> Visitor<'a> for Child<'_> {
-    type Value = [Option<&'a RawValue>; 2];
+impl<'a> Visitor<'a> for Children<'_, 'a> {
+    type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object or an array")
     }
 
-    fn visit_map<A: MapAccess<'a>>(self, mut object: A) -> Result<Self::Value, A::Error> {
-        let mut found = [None; 2];
-        while let Some(is_wanted) = object.next_key_seed(NameEquals(self.0))? {
-            let value = object.next_value()?;
-            if is_wanted && let Some(free) = found.iter_mut().find(|place| place.is_none()) {
-                *free = Some(value);
-            }
+    fn visit_map<A: MapAccess<'a>>(self, mut object: A) -> Result<(), A::Error> {
+        while let Some((name, value)) = object.next_entry()? {
+            self.0(Some(name), value);
         }
-        Ok(found)
+        Ok(())
     }
 
-    fn visit_seq<A: SeqAccess<'a>>(self, mut array: A) -> Result<Self::Value, A::Error> {
-        let (wanted, mut index, mut found) = (self.0.parse().ok(), 0_usize, None);
+    fn visit_seq<A: SeqAccess<'a>>(self, mut array: A) -> Result<(), A::Error> {
         while let Some(element) = array.next_element()? {
-            found = if wanted == Some(index) { Some(element) } else { found };
-            index += 1;
+            self.0(None, element);
         }
-        Ok([found, None])
-    }
-}
-
-/// Compares the name of a member without copying it.
-struct NameEquals<'t>(&'t str);
-
-impl<'a> DeserializeSeed<'a> for NameEquals<'_> {
-    type Value = bool;
-
-    fn deserialize<D: de::Deserializer<'a>>(self, name: D) -> Result<bool, D::Error> {
-        name.deserialize_bytes(self)
-    }
-}
-
-impl Visitor<'_> for NameEquals<'_> {
-    type Value = bool;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a name")
-    }
-
-    fn visit_bytes<E>(self, name: &[u8]) -> Result<bool, E> {
-        Ok(name == self.0.as_bytes())
+        Ok(())
     }
 }
 

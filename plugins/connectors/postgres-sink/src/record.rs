@@ -1,7 +1,7 @@
 //! Parses the JSON of a record. The fields borrow from it.
 
 use crate::config::ValueFormat;
-use serde::de::{Deserialize, DeserializeSeed, Deserializer, MapAccess, Visitor};
+use serde::de::{Deserialize, Deserializer as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::fmt;
@@ -69,14 +69,6 @@ pub type Fields<'a> = Vec<(Cow<'a, str>, Json<'a>)>;
 /// Appends the fields of an object to a vector.
 struct Collector<'v, 'a>(&'v mut Fields<'a>);
 
-impl<'a> DeserializeSeed<'a> for Collector<'_, 'a> {
-    type Value = ();
-
-    fn deserialize<D: Deserializer<'a>>(self, deserializer: D) -> Result<(), D::Error> {
-        deserializer.deserialize_map(self)
-    }
-}
-
 impl<'a> Visitor<'a> for Collector<'_, 'a> {
     type Value = ();
 
@@ -98,7 +90,7 @@ impl<'a> Visitor<'a> for Collector<'_, 'a> {
 
 fn parse_object<'a>(json: &'a str, fields: &mut Fields<'a>) -> serde_json::Result<()> {
     let mut deserializer = serde_json::Deserializer::from_str(json);
-    Collector(fields).deserialize(&mut deserializer)?;
+    deserializer.deserialize_map(Collector(fields))?;
     deserializer.end()
 }
 
