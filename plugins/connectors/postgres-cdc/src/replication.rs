@@ -58,18 +58,13 @@ impl Replication {
 
     /// Returns the next message, or `None` if there is none until `deadline`.
     pub fn receive(&mut self, deadline: Instant) -> Result<Option<Received>, PostgresError> {
-        loop {
-            if let Some(message) = self.connection.try_receive()? {
-                self.unanswered = None;
-                return match message.tag {
-                    Message::COPY_DATA => parse(&mut self.parser, message.body).map(Some),
-                    _ => Err(PostgresError::Network("PostgreSQL has ended the replication".into())),
-                };
-            }
-            if Instant::now() >= deadline {
-                return self.unanswered.map_or(Ok(()), |since| self.connection.check_silence(since)).map(|()| None);
-            }
-            Connection::wait_for_any([&self.connection], deadline)?;
+        let Some(message) = self.connection.receive_until(deadline)? else {
+            return self.unanswered.map_or(Ok(()), |since| self.connection.check_silence(since)).map(|()| None);
+        };
+        self.unanswered = None;
+        match message.tag {
+            Message::COPY_DATA => parse(&mut self.parser, message.body).map(Some),
+            _ => Err(PostgresError::Network("PostgreSQL has ended the replication".into())),
         }
     }
 

@@ -58,11 +58,8 @@ impl Export {
     pub fn poll(&mut self, capture: &mut Capture, deadline: Instant) -> Result<Option<Snapshot>, Error> {
         let about = |error| Error::from(error).about("creating a temporary replication slot for the snapshot");
         // The first message of the response only describes the columns of its row.
-        while self.connection.try_receive().map_err(about)?.is_none() {
-            if Instant::now() >= deadline {
-                return self.check(capture).map(|()| None);
-            }
-            Connection::wait_for_any([&self.connection], deadline)?;
+        if self.connection.receive_until(deadline).map_err(about)?.is_none() {
+            return self.check(capture).map(|()| None);
         }
         let slot = self.connection.finish().map_err(about)?.first();
         // Without `row_security`, a policy that hides rows causes an error. The timeout ends the deadlock with a statement that

@@ -240,21 +240,25 @@ impl Connection {
 
     /// Fails if the server has been silent for too long since this time.
     pub fn check_silence(&self, since: Instant) -> Result<(), PostgresError> {
-        if since.elapsed() < self.timeout {
-            return Ok(());
+        if since.elapsed() < self.timeout { Ok(()) } else { Err(self.silence()) }
+    }
+
+    fn silence(&self) -> PostgresError {
+        PostgresError::Network(format!("PostgreSQL has not answered within {:?}", self.timeout))
+    }
+
+    /// Returns the next message, or `None` if there is none until `deadline`.
+    pub fn receive_until(&mut self, deadline: Instant) -> Result<Option<Message>, PostgresError> {
+        loop {
+            match self.try_receive()? {
+                None if Instant::now() < deadline => Self::wait_for_any([&*self], deadline)?,
+                message => return Ok(message),
+            }
         }
-        Err(PostgresError::Network(format!("PostgreSQL has not answered within {:?}", self.timeout)))
     }
 
     pub(crate) fn receive(&mut self) -> Result<Message, PostgresError> {
-        let began = Instant::now();
-        loop {
-            if let Some(message) = self.try_receive()? {
-                return Ok(message);
-            }
-            self.check_silence(began)?;
-            Self::wait_for_any([&*self], began + self.timeout)?;
-        }
+        self.receive_until(Instant::now() + self.timeout)?.ok_or_else(|| self.silence())
     }
 
     pub(crate) fn flush(&mut self) -> Result<(), PostgresError> {
