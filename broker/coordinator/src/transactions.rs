@@ -24,6 +24,8 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 
+/// How long an append may take.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout of a request to the coordinator on another node.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most such requests to one node at a time. Each takes a connection, and any number of producers can cause them.
@@ -62,8 +64,7 @@ impl TxnCoordinator {
         };
         let max_timeout_ms = options.max_timeout_ms;
         let (work, to_do) = mpsc::unbounded_channel();
-        let append_timeout = Duration::from_millis(options.append_timeout_ms);
-        let setup = Setup { options, append_timeout, work: Some(work) };
+        let setup = Setup { options, append_timeout: APPEND_TIMEOUT, work: Some(work) };
         let writer = MarkerWriter::new(node.clone(), groups);
         let shards = Shards::start(node, topic, setup);
         let runtime = Arc::new(TxnRuntime {

@@ -189,8 +189,9 @@ impl Node {
             random: Arc::clone(&seams.random),
             offload: Arc::clone(&seams.offload),
         };
-        let groups = GroupCoordinator::start((&options.settings).into(), node_context.clone());
-        let transactions = TxnCoordinator::start((&options.settings).into(), node_context.clone(), groups.clone());
+        let groups = GroupCoordinator::start(options.settings.groups.clone(), node_context.clone());
+        let transactions =
+            TxnCoordinator::start(options.settings.transactions.clone(), node_context.clone(), groups.clone());
         let context = Context::new(Subsystems {
             node_context,
             groups: groups.clone(),
@@ -409,7 +410,7 @@ fn background_tasks(
     };
     let replication = {
         let (cluster, partitions) = (cluster.clone(), partitions.clone());
-        let (replication_options, metrics) = ((&options.settings).into(), metrics.in_sync.clone());
+        let (replication_options, metrics) = (options.settings.replication, metrics.in_sync.clone());
         move || millrace_replication::run(cluster.clone(), partitions.clone(), replication_options, metrics.clone())
     };
     let unused_plugins = {

@@ -3,10 +3,10 @@
 use super::error::AppendError;
 use super::stage::RecordRejection;
 use super::state::TopicRules;
-use millrace_config::kafka_keys::{CompressionType, TimestampType, TopicSettings};
+use millrace_config::kafka_keys::TopicSettings;
 use millrace_model::builder::BuildError;
-use millrace_model::codec::{CodecError, Compression};
-use millrace_model::validate::{self, Fault, Invalid, RecordFault, Rules};
+use millrace_model::codec::CodecError;
+use millrace_model::validate::{self, Fault, Invalid, RecordFault, Rules, TimestampType};
 use millrace_model::{Batch, Timestamp, rewrite};
 use millrace_peer::LARGEST_RESPONSE;
 use millrace_storage::StorageError;
@@ -96,14 +96,7 @@ pub(super) fn as_stored(
         (TimestampType::CreateTime, Some(max)) => Some(rewrite::stamp_create_time(batch.clone(), max)),
         (TimestampType::CreateTime, None) => None,
     };
-    let (codec, level) = match settings.compression {
-        CompressionType::Producer => return fits(batch, limit).map(|()| stamped),
-        CompressionType::Uncompressed => (Compression::None, None),
-        CompressionType::Gzip(level) => (Compression::Gzip, level),
-        CompressionType::Snappy => (Compression::Snappy, None),
-        CompressionType::Lz4(level) => (Compression::Lz4, Some(level)),
-        CompressionType::Zstd(level) => (Compression::Zstd, Some(level)),
-    };
+    let Some((codec, level)) = settings.compression else { return fits(batch, limit).map(|()| stamped) };
     let batch = stamped.as_ref().unwrap_or(batch);
     if batch.bytes().len() > decompressed_limit && batch.header().attributes.codec() != codec.id() {
         return Err(AppendError::Undecodable(CodecError::TooLarge { codec, limit: decompressed_limit }));
@@ -132,10 +125,7 @@ fn record_rules(settings: &TopicSettings, batch: &Batch, limit: usize) -> Rules 
         decompressed_limit: if batch.bytes().len() > limit { 0 } else { limit },
         // Otherwise a few bytes could claim 2³¹ offsets, and each such batch would begin a segment.
         open_compressed: usize::try_from(batch.header().records_count).is_ok_and(|count| count > batch.bytes().len()),
-        timestamp_type: match settings.timestamp_type {
-            TimestampType::CreateTime => validate::TimestampType::CreateTime,
-            TimestampType::LogAppendTime => validate::TimestampType::LogAppendTime,
-        },
+        timestamp_type: settings.timestamp_type,
         before_max_ms: settings.timestamp_before_max_ms,
         after_max_ms: settings.timestamp_after_max_ms,
         keys_required: settings.compact,

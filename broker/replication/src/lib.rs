@@ -25,44 +25,15 @@ pub use lost_records::report_lost_records;
 use fetcher::{Fetcher, Throttles};
 use futures::future::BoxFuture;
 use millrace_cluster::ClusterHandle;
-use millrace_config::kafka_keys::BrokerSettings;
+use millrace_config::kafka_keys::ReplicationOptions;
 use millrace_metadata::{Change, Delta, Image, Partition, Topic};
 use millrace_metrics::InSyncMetrics;
 use millrace_model::{NodeId, TopicPartition};
 use millrace_partition::Partitions;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-
-/// The options of the replication.
-#[derive(Clone, Copy, Debug)]
-pub struct ReplicationOptions {
-    /// `replica.lag.time.max.ms`.
-    pub lag: Duration,
-    /// `replica.fetch.wait.max.ms`.
-    pub wait: Duration,
-    /// `replica.fetch.backoff.ms`.
-    pub backoff: Duration,
-    /// `replica.fetch.max.bytes`.
-    pub partition_bytes: i32,
-    /// `replica.fetch.response.max.bytes`.
-    pub response_bytes: i32,
-}
-
-impl From<&BrokerSettings> for ReplicationOptions {
-    fn from(settings: &BrokerSettings) -> Self {
-        let bytes = |bytes: u32| i32::try_from(bytes).unwrap_or(i32::MAX);
-        Self {
-            lag: settings.replica_lag,
-            wait: settings.replica_fetch_wait,
-            backoff: settings.replica_fetch_backoff,
-            partition_bytes: bytes(settings.replica_fetch_bytes),
-            response_bytes: bytes(settings.replica_fetch_response_bytes),
-        }
-    }
-}
 
 /// Partitions that this node begins (true) or ceases (false) to copy from one leader.
 type FollowedChanges = Vec<(TopicPartition, bool)>;

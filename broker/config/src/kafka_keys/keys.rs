@@ -117,9 +117,10 @@ pub(super) trait Values {
         as_integer(name, self.required(name)?)
     }
 
-    fn u32(&self, name: &str) -> Result<u32, KeyError> {
+    /// Returns an integer that must not be negative.
+    fn number<T: TryFrom<i64>>(&self, name: &str) -> Result<T, KeyError> {
         let number = self.integer(name)?;
-        u32::try_from(number).map_err(|_| unsuited(name, &number.to_string()))
+        T::try_from(number).ok().filter(|_| number >= 0).ok_or_else(|| unsuited(name, &number.to_string()))
     }
 
     fn ms(&self, name: &str) -> Result<Duration, KeyError> {

@@ -12,6 +12,7 @@ mod describe;
 mod dynamic;
 mod group;
 mod keys;
+mod options;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -22,7 +23,8 @@ pub use describe::{Entry, Synonym, describe_broker, describe_cluster, describe_g
 pub use dynamic::check_dynamic;
 pub use group::{GroupSettings, group_keys, validate_group};
 pub use keys::{BrokerKeys, Source};
-pub use settings::{BrokerSettings, CompressionType, ThrottledReplicas, TimestampType, TopicSettings};
+pub use options::{GroupOptions, ReplicationOptions, TxnOptions};
+pub use settings::{BrokerSettings, ThrottledReplicas, TopicSettings};
 pub use value::{Value, parse};
 
 use std::collections::BTreeMap;

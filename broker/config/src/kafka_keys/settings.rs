@@ -4,37 +4,12 @@
 //! default of the key, as in Kafka.
 
 use super::keys::{BrokerKeys, Values, as_integer, topic_value, unsuited};
-use super::{KeyError, Value, broker_key, topic_key};
-use millrace_model::{NodeId, PartitionId};
+use super::{GroupOptions, KeyError, ReplicationOptions, TxnOptions, Value, broker_key, topic_key};
+use millrace_model::validate::TimestampType;
+use millrace_model::{Compression, NodeId, PartitionId};
 use millrace_storage::{Cleanup, Compaction, LogConfig};
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-/// The clock that determines the timestamps of records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TimestampType {
-    /// The producer's clock.
-    CreateTime,
-    /// The broker's clock at the time of the append.
-    LogAppendTime,
-}
-
-/// The codec in which batches are stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CompressionType {
-    /// The codec of the producer.
-    Producer,
-    /// Not compressed.
-    Uncompressed,
-    /// gzip. `None` is the default level of the codec.
-    Gzip(Option<i32>),
-    /// snappy.
-    Snappy,
-    /// lz4 at this level.
-    Lz4(i32),
-    /// zstd at this level.
-    Zstd(i32),
-}
 
 /// The replicas whose copies are limited.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,8 +50,8 @@ pub struct TopicSettings {
     pub delete: bool,
     /// Old segments are compacted (`cleanup.policy`).
     pub compact: bool,
-    /// `compression.type` with the level of that codec.
-    pub compression: CompressionType,
+    /// The codec of `compression.type`, and its level unless that is the default. `None` keeps the codec of the producer.
+    pub compression: Option<(Compression, Option<i32>)>,
     /// `delete.retention.ms`.
     pub delete_retention: Duration,
     /// `file.delete.delay.ms`.
@@ -158,9 +133,9 @@ impl TopicSettings {
             leader_rate: rate(broker, "leader.replication.throttled.rate")?,
             directory_rate: rate(broker, "replica.alter.log.dirs.io.max.bytes.per.second")?,
             reassignment_rate: rate(broker, "reassignment.throttled.rate")?,
-            index_interval_bytes: values.u32("index.interval.bytes")?,
+            index_interval_bytes: values.number("index.interval.bytes")?,
             max_compaction_lag: limit(values.integer("max.compaction.lag.ms")?).map(Duration::from_millis),
-            max_message_bytes: values.u32("max.message.bytes")?,
+            max_message_bytes: values.number("max.message.bytes")?,
             timestamp_after_max_ms: values.integer("message.timestamp.after.max.ms")?,
             timestamp_before_max_ms: values.integer("message.timestamp.before.max.ms")?,
             timestamp_type: match values.text("message.timestamp.type")?.as_str() {
@@ -169,12 +144,12 @@ impl TopicSettings {
             },
             min_cleanable_dirty_ratio: values.double("min.cleanable.dirty.ratio")?,
             min_compaction_lag: values.ms("min.compaction.lag.ms")?,
-            min_insync_replicas: values.u32("min.insync.replicas")?,
+            min_insync_replicas: values.number("min.insync.replicas")?,
             preallocate: values.flag("preallocate")?,
             retention_bytes: u64::try_from(values.integer("retention.bytes")?).ok(),
             retention: u64::try_from(values.integer("retention.ms")?).ok().map(Duration::from_millis),
-            segment_bytes: values.u32("segment.bytes")?,
-            segment_index_bytes: values.u32("segment.index.bytes")?,
+            segment_bytes: values.number("segment.bytes")?,
+            segment_index_bytes: values.number("segment.index.bytes")?,
             segment_jitter: values.ms("segment.jitter.ms")?,
             segment_age: values.ms("segment.ms")?,
             producer_id_expiration: broker.ms("producer.id.expiration.ms")?,
@@ -273,33 +248,18 @@ impl TopicValues<'_> {
         }
     }
 
-    fn compression(&self) -> Result<CompressionType, KeyError> {
+    fn compression(&self) -> Result<Option<(Compression, Option<i32>)>, KeyError> {
         let level =
             |name: &str| self.integer(name).and_then(|n| i32::try_from(n).map_err(|_| unsuited(name, &n.to_string())));
-        let codec = self.text("compression.type")?;
-        Ok(match codec.as_str() {
-            "producer" => CompressionType::Producer,
-            "uncompressed" => CompressionType::Uncompressed,
-            "gzip" => CompressionType::Gzip(Some(level("compression.gzip.level")?).filter(|level| *level != -1)),
-            "snappy" => CompressionType::Snappy,
-            "lz4" => CompressionType::Lz4(level("compression.lz4.level")?),
-            "zstd" => CompressionType::Zstd(level("compression.zstd.level")?),
+        Ok(Some(match self.text("compression.type")?.as_str() {
+            "producer" => return Ok(None),
+            "uncompressed" => (Compression::None, None),
+            "gzip" => (Compression::Gzip, Some(level("compression.gzip.level")?).filter(|level| *level != -1)),
+            "snappy" => (Compression::Snappy, None),
+            "lz4" => (Compression::Lz4, Some(level("compression.lz4.level")?)),
+            "zstd" => (Compression::Zstd, Some(level("compression.zstd.level")?)),
             other => return Err(unsuited("compression.type", other)),
-        })
-    }
-}
-
-/// Checks that the assignors exist. Kafka would load others by their class names.
-fn assignors(value: Value) -> Result<Vec<String>, KeyError> {
-    match value {
-        Value::List(names) if !names.is_empty() && names.iter().all(|name| name == "uniform" || name == "range") => {
-            Ok(names)
-        }
-        other => Err(KeyError::Invalid {
-            name: "group.consumer.assignors".to_owned(),
-            value: other.to_string(),
-            reason: "the assignors are uniform and range".to_owned(),
-        }),
+        }))
     }
 }
 
@@ -373,16 +333,8 @@ pub struct BrokerSettings {
     pub high_watermark_checkpoint_interval: Duration,
     /// `log.flush.offset.checkpoint.interval.ms`.
     pub recovery_checkpoint_interval: Duration,
-    /// `replica.lag.time.max.ms`.
-    pub replica_lag: Duration,
-    /// `replica.fetch.wait.max.ms`.
-    pub replica_fetch_wait: Duration,
-    /// `replica.fetch.backoff.ms`.
-    pub replica_fetch_backoff: Duration,
-    /// `replica.fetch.max.bytes`.
-    pub replica_fetch_bytes: u32,
-    /// `replica.fetch.response.max.bytes`.
-    pub replica_fetch_response_bytes: u32,
+    /// The settings of the replication.
+    pub replication: ReplicationOptions,
     /// Whether consumers fetch from a replica in their rack (`replica.selector.class`).
     pub selects_replicas: bool,
     /// `log.cleaner.enable`.
@@ -397,66 +349,20 @@ pub struct BrokerSettings {
     pub cleaner_io_bytes: u32,
     /// `log.cleaner.io.max.bytes.per.second`.
     pub cleaner_bytes_per_second: Option<u64>,
-    /// `group.initial.rebalance.delay.ms`.
-    pub group_initial_rebalance_delay: Duration,
-    /// `group.min.session.timeout.ms`.
-    pub group_min_session_timeout: Duration,
-    /// `group.max.session.timeout.ms`.
-    pub group_max_session_timeout: Duration,
-    /// `group.max.size`.
-    pub group_max_size: u32,
-    /// `group.consumer.session.timeout.ms`.
-    pub group_consumer_session_timeout: Duration,
-    /// `group.consumer.heartbeat.interval.ms`.
-    pub group_consumer_heartbeat_interval: Duration,
-    /// `group.consumer.max.size`.
-    pub group_consumer_max_size: u32,
-    /// `group.consumer.assignors`.
-    pub group_consumer_assignors: Vec<String>,
-    /// `group.consumer.assignment.interval.ms`.
-    pub group_consumer_assignment_interval: Duration,
-    /// `group.consumer.migration.policy`.
-    pub group_consumer_migration_policy: String,
-    /// `offset.metadata.max.bytes`.
-    pub offset_metadata_max_bytes: u32,
-    /// `offsets.commit.timeout.ms`.
-    pub offsets_commit_timeout: Duration,
-    /// `offsets.retention.minutes`.
-    pub offsets_retention: Duration,
-    /// `offsets.retention.check.interval.ms`.
-    pub offsets_retention_check_interval: Duration,
-    /// `offsets.topic.num.partitions`.
-    pub offsets_topic_partitions: u32,
-    /// `offsets.topic.replication.factor`.
-    pub offsets_topic_replication_factor: u32,
-    /// `offsets.topic.segment.bytes`.
-    pub offsets_topic_segment_bytes: u32,
-    /// `transaction.max.timeout.ms`.
-    pub transaction_max_timeout: Duration,
-    /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`.
-    pub transaction_timeout_check_interval: Duration,
-    /// `transactional.id.expiration.ms`.
-    pub transactional_id_expiration: Duration,
-    /// `transaction.remove.expired.transaction.cleanup.interval.ms`.
-    pub transactional_id_expiration_check_interval: Duration,
-    /// `transaction.state.log.num.partitions`.
-    pub transaction_log_partitions: u32,
-    /// `transaction.state.log.replication.factor`.
-    pub transaction_log_replication_factor: u32,
-    /// `transaction.state.log.min.isr`.
-    pub transaction_log_min_insync: u32,
-    /// `transaction.state.log.segment.bytes`.
-    pub transaction_log_segment_bytes: u32,
+    /// The settings of the group coordinator.
+    pub groups: GroupOptions,
+    /// The settings of the transaction coordinator.
+    pub transactions: TxnOptions,
 }
 
 impl BrokerSettings {
     /// Returns the settings that determine the replicas of internal topics.
     pub fn internal_factors(&self) -> millrace_metadata::InternalFactors {
-        let count = |count: u32| usize::try_from(count).unwrap_or(usize::MAX);
+        let count = |count: i32| usize::try_from(count).unwrap_or(usize::MAX);
         millrace_metadata::InternalFactors {
-            offsets: count(self.offsets_topic_replication_factor),
-            transactions: count(self.transaction_log_replication_factor),
-            transactions_in_sync: count(self.transaction_log_min_insync),
+            offsets: count(self.groups.offsets_topic_replication_factor.into()),
+            transactions: count(self.transactions.log_replication_factor.into()),
+            transactions_in_sync: count(self.transactions.log_min_insync),
         }
     }
 
@@ -470,22 +376,22 @@ impl BrokerSettings {
         Ok(Self {
             auto_create_topics: keys.flag("auto.create.topics.enable")?,
             delete_topics: keys.flag("delete.topic.enable")?,
-            default_partitions: keys.u32("num.partitions")?,
-            default_replication_factor: keys.u32("default.replication.factor")?,
+            default_partitions: keys.number("num.partitions")?,
+            default_replication_factor: keys.number("default.replication.factor")?,
             connections_max_idle: u64::try_from(keys.integer("connections.max.idle.ms")?)
                 .ok()
                 .map(Duration::from_millis),
-            max_connections: keys.u32("max.connections")?,
-            max_connections_per_ip: keys.u32("max.connections.per.ip")?,
+            max_connections: keys.number("max.connections")?,
+            max_connections_per_ip: keys.number("max.connections.per.ip")?,
             max_connections_per_ip_overrides: overrides(&keys.text(OVERRIDES)?)?,
-            request_max_bytes: keys.u32("socket.request.max.bytes")?,
+            request_max_bytes: keys.number("socket.request.max.bytes")?,
             queued_request_bytes: u64::try_from(keys.integer("queued.max.request.bytes")?).ok(),
             socket_send_buffer: positive("socket.send.buffer.bytes")?,
             socket_receive_buffer: positive("socket.receive.buffer.bytes")?,
-            listen_backlog: keys.u32("socket.listen.backlog.size")?,
-            fetch_max_bytes: keys.u32("fetch.max.bytes")?,
-            fetch_session_slots: keys.u32("max.incremental.fetch.session.cache.slots")?,
-            describe_partitions_limit: keys.u32("max.request.partition.size.limit")?,
+            listen_backlog: keys.number("socket.listen.backlog.size")?,
+            fetch_max_bytes: keys.number("fetch.max.bytes")?,
+            fetch_session_slots: keys.number("max.incremental.fetch.session.cache.slots")?,
+            describe_partitions_limit: keys.number("max.request.partition.size.limit")?,
             broker_session_timeout: keys.ms("broker.session.timeout.ms")?,
             leader_balance_interval: match keys.flag("auto.leader.rebalance.enable")? {
                 true => Some(keys.duration("leader.imbalance.check.interval.seconds", 1000)?),
@@ -494,11 +400,7 @@ impl BrokerSettings {
             retention_check_interval: keys.ms("log.retention.check.interval.ms")?,
             high_watermark_checkpoint_interval: keys.ms("replica.high.watermark.checkpoint.interval.ms")?,
             recovery_checkpoint_interval: keys.ms("log.flush.offset.checkpoint.interval.ms")?,
-            replica_lag: keys.ms("replica.lag.time.max.ms")?,
-            replica_fetch_wait: keys.ms("replica.fetch.wait.max.ms")?,
-            replica_fetch_backoff: keys.ms("replica.fetch.backoff.ms")?,
-            replica_fetch_bytes: keys.u32("replica.fetch.max.bytes")?,
-            replica_fetch_response_bytes: keys.u32("replica.fetch.response.max.bytes")?,
+            replication: ReplicationOptions::resolve(keys)?,
             selects_replicas: keys.get("replica.selector.class").is_some(),
             cleaner_enabled: keys.flag("log.cleaner.enable")?,
             cleaner_backoff: keys.ms("log.cleaner.backoff.ms")?,
@@ -507,35 +409,10 @@ impl BrokerSettings {
                 .whole("log.cleaner.io.buffer.load.factor", 1000.0)?
                 .and_then(|load| u32::try_from(load).ok())
                 .unwrap_or(1000),
-            cleaner_io_bytes: keys.u32("log.cleaner.io.buffer.size")?,
+            cleaner_io_bytes: keys.number("log.cleaner.io.buffer.size")?,
             cleaner_bytes_per_second: keys.whole("log.cleaner.io.max.bytes.per.second", 1.0)?,
-            group_initial_rebalance_delay: keys.ms("group.initial.rebalance.delay.ms")?,
-            group_min_session_timeout: keys.ms("group.min.session.timeout.ms")?,
-            group_max_session_timeout: keys.ms("group.max.session.timeout.ms")?,
-            group_max_size: keys.u32("group.max.size")?,
-            group_consumer_session_timeout: keys.ms("group.consumer.session.timeout.ms")?,
-            group_consumer_heartbeat_interval: keys.ms("group.consumer.heartbeat.interval.ms")?,
-            group_consumer_max_size: keys.u32("group.consumer.max.size")?,
-            group_consumer_assignors: assignors(keys.required("group.consumer.assignors")?)?,
-            group_consumer_assignment_interval: keys.ms("group.consumer.assignment.interval.ms")?,
-            group_consumer_migration_policy: keys.text("group.consumer.migration.policy")?,
-            offset_metadata_max_bytes: keys.u32("offset.metadata.max.bytes")?,
-            offsets_commit_timeout: keys.ms("offsets.commit.timeout.ms")?,
-            offsets_retention: keys.duration("offsets.retention.minutes", 60_000)?,
-            offsets_retention_check_interval: keys.ms("offsets.retention.check.interval.ms")?,
-            offsets_topic_partitions: keys.u32("offsets.topic.num.partitions")?,
-            offsets_topic_replication_factor: keys.u32("offsets.topic.replication.factor")?,
-            offsets_topic_segment_bytes: keys.u32("offsets.topic.segment.bytes")?,
-            transaction_max_timeout: keys.ms("transaction.max.timeout.ms")?,
-            transaction_timeout_check_interval: keys
-                .ms("transaction.abort.timed.out.transaction.cleanup.interval.ms")?,
-            transactional_id_expiration: keys.ms("transactional.id.expiration.ms")?,
-            transactional_id_expiration_check_interval: keys
-                .ms("transaction.remove.expired.transaction.cleanup.interval.ms")?,
-            transaction_log_partitions: keys.u32("transaction.state.log.num.partitions")?,
-            transaction_log_replication_factor: keys.u32("transaction.state.log.replication.factor")?,
-            transaction_log_min_insync: keys.u32("transaction.state.log.min.isr")?,
-            transaction_log_segment_bytes: keys.u32("transaction.state.log.segment.bytes")?,
+            groups: GroupOptions::resolve(keys)?,
+            transactions: TxnOptions::resolve(keys)?,
         })
     }
 }

@@ -1,4 +1,5 @@
 use super::*;
+use millrace_model::Compression;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -121,7 +122,7 @@ fn passwords_are_not_shown() {
 fn a_topic_without_configs_has_the_defaults() {
     let settings = TopicSettings::resolve(&BTreeMap::new(), &BrokerKeys::default()).unwrap();
     assert!(settings.delete && !settings.compact);
-    assert_eq!(settings.compression, CompressionType::Producer);
+    assert_eq!(settings.compression, None);
     assert_eq!(settings.segment_bytes, 1 << 30);
     assert_eq!(settings.retention, Some(Duration::from_secs(7 * 24 * 3600)));
     assert_eq!(settings.retention_bytes, None);
@@ -147,11 +148,14 @@ fn a_topic_config_goes_before_the_broker_key_and_the_finer_unit_before_the_coars
 #[test]
 fn the_compression_type_carries_the_level_of_its_codec() {
     let of = |pairs: &[(&str, &str)]| TopicSettings::resolve(&map(pairs), &BrokerKeys::default()).unwrap().compression;
-    assert_eq!(of(&[("compression.type", "gzip")]), CompressionType::Gzip(None));
+    assert_eq!(of(&[("compression.type", "gzip")]), Some((Compression::Gzip, None)));
     let gzip = [("compression.type", "gzip"), ("compression.gzip.level", "4")];
-    assert_eq!(of(&gzip), CompressionType::Gzip(Some(4)));
-    assert_eq!(of(&[("compression.type", "lz4")]), CompressionType::Lz4(9));
-    assert_eq!(of(&[("compression.type", "zstd"), ("compression.zstd.level", "-5")]), CompressionType::Zstd(-5));
+    assert_eq!(of(&gzip), Some((Compression::Gzip, Some(4))));
+    assert_eq!(of(&[("compression.type", "lz4")]), Some((Compression::Lz4, Some(9))));
+    assert_eq!(
+        of(&[("compression.type", "zstd"), ("compression.zstd.level", "-5")]),
+        Some((Compression::Zstd, Some(-5)))
+    );
 }
 
 #[test]
@@ -199,7 +203,13 @@ fn the_default_broker_settings_resolve() {
     assert_eq!(settings.request_max_bytes, 104_857_600);
     assert_eq!(settings.socket_send_buffer, None);
     assert_eq!(settings.queued_request_bytes, None);
-    assert_eq!(settings.offsets_retention, Duration::from_secs(7 * 24 * 3600));
+    assert_eq!(settings.groups.offsets_retention_ms, 7 * 24 * 3_600_000);
+}
+
+#[test]
+fn a_negative_timeout_is_refused_although_its_key_has_no_range() {
+    let keys = BrokerKeys::new(map(&[("group.min.session.timeout.ms", "-1")])).unwrap();
+    assert_eq!(BrokerSettings::resolve(&keys).unwrap_err().key(), "group.min.session.timeout.ms");
 }
 
 #[test]

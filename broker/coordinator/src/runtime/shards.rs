@@ -68,7 +68,7 @@ pub struct StateTopic {
     /// The replicas of each partition; fewer if there are fewer brokers.
     pub replication_factor: i16,
     /// `min.insync.replicas`, unless it is that of the brokers.
-    pub min_insync: Option<i16>,
+    pub min_insync: Option<i32>,
     /// `compression.type`.
     pub compression: &'static str,
     /// `segment.bytes`.
@@ -324,7 +324,7 @@ impl<M: Machine> Shards<M> {
         // settings. In a larger cluster the topic must not get fewer replicas because a broker starts a moment later.
         let factor = (*replication_factor).min(brokers).max(1);
         let set = |key: &str, value: String| (key.to_owned(), value);
-        let min_insync = min_insync.map(|least| set("min.insync.replicas", least.min(factor).to_string()));
+        let min_insync = min_insync.map(|least| set("min.insync.replicas", least.min(factor.into()).to_string()));
         let config = [
             set("cleanup.policy", "compact".to_owned()),
             set("compression.type", (*compression).to_owned()),

@@ -12,10 +12,11 @@
 use super::decide::{self, End, Init};
 use super::records::{Txn, TxnRecord};
 use super::types::{
-    AddPartitions, EndTxn, Identity, InitProducer, ListTxns, ProducerIdentity, TxnDescription, TxnError, TxnOptions,
-    TxnPartition, TxnState, WriteMarkers,
+    AddPartitions, EndTxn, Identity, InitProducer, ListTxns, ProducerIdentity, TxnDescription, TxnError, TxnPartition,
+    TxnState, WriteMarkers,
 };
 use crate::runtime::machine::{CoordinatorError, KeyValue, Machine, MachineStep, Now, Tick, Token};
+use millrace_config::kafka_keys::TxnOptions;
 use millrace_model::{LeaderEpoch, Offset, ProducerId};
 use std::collections::BTreeMap;
 use std::sync::Arc;

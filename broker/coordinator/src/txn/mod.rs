@@ -14,4 +14,5 @@ pub mod records;
 mod scenarios;
 pub mod types;
 
+pub use millrace_config::kafka_keys::TxnOptions;
 pub use types::*;

@@ -1,11 +1,9 @@
 //! The request and response types of the transaction coordinator.
 
 use crate::runtime::machine::CoordinatorError;
-use millrace_config::kafka_keys::BrokerSettings;
 use millrace_model::{ProducerEpoch, ProducerId, Timestamp};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 use thiserror::Error;
 
 /// Why a request to the transaction coordinator was refused. Request handlers convert it to an error code.
@@ -243,60 +241,4 @@ pub struct WriteMarkers {
     pub version: TxnVersion,
     /// The partitions.
     pub partitions: BTreeSet<TxnPartition>,
-}
-
-/// The settings of the coordinator; each is the Kafka key of the same name.
-#[derive(Clone, Debug)]
-pub struct TxnOptions {
-    /// `transaction.max.timeout.ms`.
-    pub max_timeout_ms: i32,
-    /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`.
-    pub timeout_check_interval_ms: u64,
-    /// `transactional.id.expiration.ms`.
-    pub expiration_ms: i64,
-    /// `transaction.remove.expired.transaction.cleanup.interval.ms`.
-    pub expiration_check_interval_ms: u64,
-    /// `transaction.state.log.num.partitions`.
-    pub log_partitions: i32,
-    /// `transaction.state.log.replication.factor`; fewer where there are fewer brokers.
-    pub log_replication_factor: i16,
-    /// `transaction.state.log.min.isr`.
-    pub log_min_insync: i16,
-    /// `transaction.state.log.segment.bytes`.
-    pub log_segment_bytes: i32,
-    /// How long an append may take.
-    pub append_timeout_ms: u64,
-}
-
-impl Default for TxnOptions {
-    fn default() -> Self {
-        Self {
-            max_timeout_ms: 900_000,
-            timeout_check_interval_ms: 10_000,
-            expiration_ms: 604_800_000,
-            expiration_check_interval_ms: 3_600_000,
-            log_partitions: 50,
-            log_replication_factor: 3,
-            log_min_insync: 2,
-            log_segment_bytes: 104_857_600,
-            append_timeout_ms: 30_000,
-        }
-    }
-}
-
-impl From<&BrokerSettings> for TxnOptions {
-    fn from(settings: &BrokerSettings) -> Self {
-        let long = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-        Self {
-            max_timeout_ms: i32::try_from(settings.transaction_max_timeout.as_millis()).unwrap_or(i32::MAX),
-            timeout_check_interval_ms: long(settings.transaction_timeout_check_interval),
-            expiration_ms: i64::try_from(settings.transactional_id_expiration.as_millis()).unwrap_or(i64::MAX),
-            expiration_check_interval_ms: long(settings.transactional_id_expiration_check_interval),
-            log_partitions: i32::try_from(settings.transaction_log_partitions).unwrap_or(i32::MAX),
-            log_replication_factor: i16::try_from(settings.transaction_log_replication_factor).unwrap_or(i16::MAX),
-            log_min_insync: i16::try_from(settings.transaction_log_min_insync).unwrap_or(i16::MAX),
-            log_segment_bytes: i32::try_from(settings.transaction_log_segment_bytes).unwrap_or(i32::MAX),
-            ..Self::default()
-        }
-    }
 }

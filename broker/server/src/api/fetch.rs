@@ -235,7 +235,7 @@ fn session(
             if let Some(idle) = &mut session.idle {
                 let named = forgotten.iter().map(|&(topic, _, partition)| TopicPartition { topic, partition });
                 idle.resume(&mut session.entries, named.chain(entries.iter().map(Entry::at)));
-                idle.resume_all(&mut session.entries, context.settings.replica_lag);
+                idle.resume_all(&mut session.entries, context.settings.replication.lag);
             }
             let fits = session.update(entries);
             session.forget(&forgotten);

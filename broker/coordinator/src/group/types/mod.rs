@@ -4,13 +4,12 @@ mod classic;
 mod consumer;
 mod describe;
 mod offsets;
-mod options;
 
 pub use classic::*;
 pub use consumer::*;
 pub use describe::*;
+pub use millrace_config::kafka_keys::GroupOptions;
 pub use offsets::*;
-pub use options::*;
 
 use thiserror::Error;
 
