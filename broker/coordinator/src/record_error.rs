@@ -1,6 +1,6 @@
 //! The errors of the records that coordinators store.
 
-use millrace_protocol::wire::WireError;
+use millrace_model::wire::WireError;
 use thiserror::Error;
 
 /// Why a record could not be decoded.

@@ -22,6 +22,7 @@ use crate::batch::{Attributes, Batch, BatchHeader, LENGTH_BIAS};
 use crate::builder::{BuildError, Section};
 use crate::codec::{self, CodecError, Compression};
 use crate::record::encode::{HeaderSource, RecordParts};
+use crate::wire::{Reader, WireError};
 use crate::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use thiserror::Error;
 
@@ -120,10 +121,10 @@ impl<'a> LegacyMessage<'a> {
         if !(0..=1).contains(&magic) {
             return Err(LegacyError::Magic(magic));
         }
-        let mut fields = Fields(message);
-        let offset = Offset::new(i64::from_be_bytes(fields.take()?));
-        let _size: [u8; 4] = fields.take()?;
-        let expected = u32::from_be_bytes(fields.take()?);
+        let mut from = Reader::new(message);
+        let offset = Offset::new(field("offset", from.i64())?);
+        let _size = field("size", from.i32())?;
+        let expected = field("checksum", from.i32())?.cast_unsigned();
         let found = crc32fast::hash(message.get(CRC_FROM..).unwrap_or_default());
         if found != expected {
             return Err(LegacyError::Crc { expected, found });
@@ -131,36 +132,25 @@ impl<'a> LegacyMessage<'a> {
         if offset < Offset::ZERO {
             return Err(LegacyError::Field { field: "offset", value: offset.get() });
         }
-        let [_magic, attributes] = fields.take()?;
+        let [_magic, attributes] = field("attributes", from.array())?;
         // The other bits have a meaning only in record batches.
         let known = if magic == 0 { 0x07 } else { 0x0f };
         let attributes = Attributes::new(i16::from(attributes & known));
-        let timestamp = if magic == 0 { Timestamp::NONE } else { Timestamp::new(i64::from_be_bytes(fields.take()?)) };
-        let (key, value) = (fields.nullable("key length")?, fields.nullable("value length")?);
+        let timestamp = if magic == 0 { Timestamp::NONE } else { Timestamp::new(field("timestamp", from.i64())?) };
+        let (key, value) = (field("key length", from.nullable_bytes())?, field("value length", from.nullable_bytes())?);
         *bytes = rest;
         Ok(Self { offset, magic, attributes, timestamp, key, value })
     }
 }
 
-struct Fields<'a>(&'a [u8]);
-
-impl<'a> Fields<'a> {
-    fn take<const N: usize>(&mut self) -> Result<[u8; N], LegacyError> {
-        let (field, rest) = self.0.split_first_chunk().ok_or(LegacyError::Short { have: self.0.len(), need: N })?;
-        self.0 = rest;
-        Ok(*field)
-    }
-
-    fn nullable(&mut self, field: &'static str) -> Result<Option<&'a [u8]>, LegacyError> {
-        let length = i32::from_be_bytes(self.take()?);
-        if length == -1 {
-            return Ok(None);
-        }
-        let need = usize::try_from(length).map_err(|_| LegacyError::Field { field, value: length.into() })?;
-        let (bytes, rest) = self.0.split_at_checked(need).ok_or(LegacyError::Short { have: self.0.len(), need })?;
-        self.0 = rest;
-        Ok(Some(bytes))
-    }
+/// Names the field in the error of its reader.
+fn field<T>(field: &'static str, read: Result<T, WireError>) -> Result<T, LegacyError> {
+    read.map_err(|error| match error {
+        WireError::Short { have, need, .. } => LegacyError::Short { have, need },
+        WireError::Negative { length, .. } => LegacyError::Field { field, value: length },
+        // Integers and nullable bytes have no other errors.
+        _ => LegacyError::Field { field, value: -1 },
+    })
 }
 
 /// Converts messages to record batches.

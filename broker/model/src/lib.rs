@@ -18,6 +18,7 @@ pub mod record;
 pub mod rewrite;
 mod seams;
 pub mod validate;
+pub mod wire;
 
 pub use batch::{Batch, BatchError, BatchHeader};
 pub use builder::BatchBuilder;

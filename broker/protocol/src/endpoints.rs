@@ -1,8 +1,7 @@
 //! The addresses of current leaders at the end of Produce and Fetch responses (KIP-951).
 
-use crate::wire::{put_length, put_text, put_varint};
-use bytes::{BufMut, BytesMut};
 use millrace_model::NodeId;
+use millrace_model::wire::Writer;
 
 /// The address of a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,21 +16,15 @@ pub struct Endpoint<'a> {
     pub rack: Option<&'a str>,
 }
 
-/// Encodes the tagged field `node_endpoints`, which ends a response.
-pub(crate) fn put_endpoints(out: &mut BytesMut, endpoints: &[Endpoint<'_>]) {
-    let mut field = BytesMut::new();
-    put_length(&mut field, true, endpoints.len());
-    for endpoint in endpoints {
-        field.put_i32(endpoint.node.get());
-        put_text(&mut field, true, endpoint.host);
-        field.put_i32(endpoint.port.into());
-        match endpoint.rack {
-            Some(rack) => put_text(&mut field, true, rack),
-            None => field.put_u8(0),
-        }
-        field.put_u8(0); // no tags
+/// Ends a response with the tagged field `node_endpoints`, which is left out if there are none.
+pub(crate) fn end_with_endpoints(to: &mut Writer, endpoints: &[Endpoint<'_>]) {
+    if endpoints.is_empty() {
+        to.tags(0);
+        return;
     }
-    out.put_slice(&[1, 0]);
-    put_varint(out, u32::try_from(field.len()).unwrap_or(u32::MAX));
-    out.put_slice(&field);
+    to.tags(1).tagged(0, |to| {
+        to.array(endpoints, |to, Endpoint { node, host, port, rack }| {
+            to.i32(node.get()).string(host).i32((*port).into()).nullable_string(*rack).tags(0)
+        })
+    });
 }

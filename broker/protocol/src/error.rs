@@ -1,6 +1,6 @@
 //! Errors of decoding and encoding.
 
-use crate::wire::WireError;
+use millrace_model::wire::WireError;
 use thiserror::Error;
 
 /// Why a message cannot be decoded.

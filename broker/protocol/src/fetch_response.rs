@@ -4,11 +4,11 @@
 //! of its partitions, and [`FetchResponse::end_topic`]; finally [`FetchResponse::finish`]. The caller must add exactly as many
 //! topics and partitions as it has announced.
 
-use crate::endpoints::{Endpoint, put_endpoints};
+use crate::endpoints::{Endpoint, end_with_endpoints};
 use crate::header::{begin_response, end_response};
-use crate::wire::{put_length, put_no_tags, put_text, put_uuid};
 use crate::{ApiKey, ErrorCode};
-use bytes::{BufMut, BytesMut};
+use bytes::BytesMut;
+use millrace_model::wire::Writer;
 use millrace_model::{LeaderEpoch, NodeId, Offset, PartitionId, TopicId};
 
 /// An encoded response.
@@ -82,8 +82,7 @@ pub enum FetchedRecords<'a, F> {
 #[derive(Debug)]
 pub struct FetchResponse<F> {
     version: i16,
-    flexible: bool,
-    out: BytesMut,
+    to: Writer,
     start: usize,
     regions: Vec<(usize, F)>,
     elsewhere: u64,
@@ -99,25 +98,24 @@ impl<F> FetchResponse<F> {
         session_id: i32,
         topics: usize,
     ) -> Self {
-        let flexible = ApiKey::Fetch.is_flexible(version);
         let start = begin_response(&mut out, ApiKey::Fetch, version, correlation_id);
-        out.put_i32(0); // throttle time
+        let mut to = Writer::new(out, ApiKey::Fetch.is_flexible(version));
+        to.i32(0); // throttle time
         if version >= 7 {
-            out.put_i16(error.code());
-            out.put_i32(session_id);
+            to.i16(error.code()).i32(session_id);
         }
-        put_length(&mut out, flexible, topics);
-        Self { version, flexible, out, start, regions: Vec::new(), elsewhere: 0 }
+        to.length(topics);
+        Self { version, to, start, regions: Vec::new(), elsewhere: 0 }
     }
 
     /// Begins a topic with this many partitions.
     pub fn topic(&mut self, id: TopicId, name: &str, partitions: usize) {
         if self.version >= 13 {
-            put_uuid(&mut self.out, id.get());
+            self.to.uuid(id.get());
         } else {
-            put_text(&mut self.out, self.flexible, name);
+            self.to.string(name);
         }
-        put_length(&mut self.out, self.flexible, partitions);
+        self.to.length(partitions);
     }
 
     /// Adds a partition. `aborted` is `None` if the client reads uncommitted records.
@@ -127,86 +125,49 @@ impl<F> FetchResponse<F> {
         aborted: Option<&[AbortedTransaction]>,
         records: FetchedRecords<'_, F>,
     ) {
-        self.out.put_i32(head.partition.get());
-        self.out.put_i16(head.error.code());
-        self.out.put_i64(head.high_watermark.get());
-        self.out.put_i64(head.last_stable.get());
+        let to = self.to.i32(head.partition.get()).i16(head.error.code());
+        to.i64(head.high_watermark.get()).i64(head.last_stable.get());
         if self.version >= 5 {
-            self.out.put_i64(head.log_start.get());
+            to.i64(head.log_start.get());
         }
-        self.aborted(aborted);
-        if self.version >= 11 {
-            self.out.put_i32(head.preferred_replica.map_or(-1, NodeId::get));
-        }
-        self.records(records);
-        if self.flexible {
-            self.partition_tags(head);
-        }
-    }
-
-    fn aborted(&mut self, aborted: Option<&[AbortedTransaction]>) {
-        let Some(aborted) = aborted else {
-            if self.flexible {
-                self.out.put_u8(0);
-            } else {
-                self.out.put_i32(-1);
-            }
-            return;
+        match aborted {
+            Some(aborted) => to.array(aborted, |to, it| to.i64(it.producer_id).i64(it.first_offset).tags(0)),
+            None => to.null(),
         };
-        put_length(&mut self.out, self.flexible, aborted.len());
-        for transaction in aborted {
-            self.out.put_i64(transaction.producer_id);
-            self.out.put_i64(transaction.first_offset);
-            put_no_tags(&mut self.out, self.flexible);
+        if self.version >= 11 {
+            to.i32(head.preferred_replica.map_or(-1, NodeId::get));
         }
-    }
-
-    fn records(&mut self, records: FetchedRecords<'_, F>) {
         match records {
-            FetchedRecords::None => put_length(&mut self.out, self.flexible, 0),
-            FetchedRecords::Inline(bytes) => {
-                put_length(&mut self.out, self.flexible, bytes.len());
-                self.out.put_slice(bytes);
-            }
+            FetchedRecords::None => _ = to.length(0),
+            FetchedRecords::Inline(bytes) => _ = to.bytes(bytes),
             FetchedRecords::Region(region, len) => {
-                put_length(&mut self.out, self.flexible, usize::try_from(len).unwrap_or(usize::MAX));
+                to.length(usize::try_from(len).unwrap_or(usize::MAX));
                 self.elsewhere += len;
-                self.regions.push((self.out.len(), region));
+                self.regions.push((to.at(), region));
             }
         }
-    }
-
-    fn partition_tags(&mut self, head: &PartitionHead) {
-        let count = u8::from(head.diverging.is_some()) + u8::from(head.current_leader.is_some());
-        self.out.put_u8(count);
-        if let Some((epoch, end)) = head.diverging {
-            self.out.put_slice(&[0, 13]);
-            self.out.put_i32(epoch.get());
-            self.out.put_i64(end.get());
-            self.out.put_u8(0);
-        }
-        if let Some((leader, epoch)) = head.current_leader {
-            self.out.put_slice(&[1, 9]);
-            self.out.put_i32(leader.get());
-            self.out.put_i32(epoch.get());
-            self.out.put_u8(0);
+        if self.version >= 12 {
+            to.tags(u32::from(head.diverging.is_some()) + u32::from(head.current_leader.is_some()));
+            if let Some((epoch, end)) = head.diverging {
+                to.tagged(0, |to| to.i32(epoch.get()).i64(end.get()).tags(0));
+            }
+            if let Some((leader, epoch)) = head.current_leader {
+                to.tagged(1, |to| to.i32(leader.get()).i32(epoch.get()).tags(0));
+            }
         }
     }
 
     /// Ends a topic.
     pub fn end_topic(&mut self) {
-        put_no_tags(&mut self.out, self.flexible);
+        self.to.tags(0);
     }
 
     /// Ends the response. `endpoints` are the addresses of the current leaders in it.
     pub fn finish(mut self, endpoints: &[Endpoint<'_>]) -> Pieces<F> {
-        if self.version >= 16 && !endpoints.is_empty() {
-            put_endpoints(&mut self.out, endpoints);
-        } else {
-            put_no_tags(&mut self.out, self.flexible);
-        }
-        end_response(&mut self.out, self.start, self.elsewhere);
-        Pieces { bytes: self.out, regions: self.regions }
+        end_with_endpoints(&mut self.to, if self.version >= 16 { endpoints } else { &[] });
+        let mut bytes = self.to.into_inner();
+        end_response(&mut bytes, self.start, self.elsewhere);
+        Pieces { bytes, regions: self.regions }
     }
 }
 
@@ -215,6 +176,7 @@ mod tests {
     use super::*;
     use crate::message::decode_response;
     use crate::messages::FetchRequest;
+    use bytes::BufMut;
     use uuid::Uuid;
 
     fn head(diverging: bool) -> PartitionHead {

@@ -8,8 +8,8 @@
 //! Only flexible versions have tags (KIP-482). The client id is never compact.
 
 use crate::ApiKey;
-use crate::wire::{Reader, WireError};
 use bytes::{BufMut, Bytes, BytesMut};
+use millrace_model::wire::{Reader, WireError};
 use thiserror::Error;
 
 /// The length of the size field before every frame.

@@ -21,7 +21,6 @@ pub mod served;
 pub mod shape;
 pub mod shapes;
 pub mod txn_markers;
-pub mod wire;
 
 pub use api_key::{ApiKey, Versions};
 pub use error::{DecodeError, EncodeError};

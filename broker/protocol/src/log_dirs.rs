@@ -7,8 +7,8 @@ use crate::header::{begin_response, end_response};
 use crate::message::encode_response;
 use crate::messages::DescribeLogDirsResponse;
 use crate::messages::describe_log_dirs_response::{DescribeLogDirsResult, DescribeLogDirsTopic};
-use crate::wire::{put_length, put_no_tags, put_text};
 use bytes::{BufMut, BytesMut};
+use millrace_model::wire::Writer;
 
 /// Appends a response with size and header.
 ///
@@ -24,40 +24,25 @@ pub fn encode_log_dirs(
     if version < 5 {
         return encode_response(out, KEY, version, correlation_id, response);
     }
-    let start = out.len();
-    begin_response(out, KEY, version, correlation_id);
-    out.put_i32(response.throttle_time_ms);
-    out.put_i16(response.error_code);
-    put_length(out, true, response.results.len());
-    response.results.iter().for_each(|dir| put_dir(out, dir));
-    put_no_tags(out, true);
+    let start = begin_response(out, KEY, version, correlation_id);
+    out.put_slice(&Writer::encode(true, |to| {
+        to.i32(response.throttle_time_ms).i16(response.error_code).array(&response.results, write_dir).tags(0)
+    }));
     end_response(out, start, 0);
     Ok(())
 }
 
-fn put_dir(out: &mut BytesMut, dir: &DescribeLogDirsResult) {
-    out.put_i16(dir.error_code);
-    put_text(out, true, &dir.log_dir);
-    put_length(out, true, dir.topics.len());
-    dir.topics.iter().for_each(|topic| put_topic(out, topic));
-    out.put_i64(dir.total_bytes);
-    out.put_i64(dir.usable_bytes);
-    // Not cordoned.
-    out.put_i8(0);
-    put_no_tags(out, true);
+fn write_dir<'a>(to: &'a mut Writer, dir: &DescribeLogDirsResult) -> &'a mut Writer {
+    const NOT_CORDONED: i8 = 0;
+    to.i16(dir.error_code).string(&dir.log_dir).array(&dir.topics, write_topic);
+    to.i64(dir.total_bytes).i64(dir.usable_bytes).i8(NOT_CORDONED).tags(0)
 }
 
-fn put_topic(out: &mut BytesMut, topic: &DescribeLogDirsTopic) {
-    put_text(out, true, &topic.name);
-    put_length(out, true, topic.partitions.len());
-    for partition in &topic.partitions {
-        out.put_i32(partition.partition_index);
-        out.put_i64(partition.partition_size);
-        out.put_i64(partition.offset_lag);
-        out.put_i8(partition.is_future_key.into());
-        put_no_tags(out, true);
-    }
-    put_no_tags(out, true);
+fn write_topic<'a>(to: &'a mut Writer, topic: &DescribeLogDirsTopic) -> &'a mut Writer {
+    to.string(&topic.name).array(&topic.partitions, |to, it| {
+        to.i32(it.partition_index).i64(it.partition_size).i64(it.offset_lag).i8(it.is_future_key.into()).tags(0)
+    });
+    to.tags(0)
 }
 
 #[cfg(test)]

@@ -5,10 +5,10 @@ use crate::header::{SIZE_LEN, begin_response, end_response};
 use crate::response_shapes::response_shape_of;
 use crate::served::Served;
 use crate::shapes::shape_of;
-use crate::wire::{WireError, put_no_tags};
 use crate::{ApiKey, Versions};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Encodable, Message, Request};
+use millrace_model::wire::WireError;
 
 /// Decodes the body of a request from the network.
 ///
@@ -35,11 +35,10 @@ pub(crate) fn encode_response<T: Encodable>(
     response: &T,
 ) -> Result<(), EncodeError> {
     let start = begin_response(out, key, version, correlation_id);
-    let written = response.encode(out, key.layout_version(version));
-    written.map_err(|e| {
+    if let Err(error) = response.encode(out, key.layout_version(version)) {
         out.truncate(start);
-        encode_error::<T>(version, &e)
-    })?;
+        return Err(encode_error::<T>(version, &error));
+    }
     end_response(out, start, 0);
     Ok(())
 }
@@ -58,7 +57,7 @@ pub fn encode_request<T: Request>(
     let start = out.len();
     let fail = |out: &mut BytesMut, reason: String| {
         out.truncate(start);
-        Err(EncodeError { message: std::any::type_name::<T>(), version, reason })
+        Err(encode_error::<T>(version, &reason))
     };
     let Some(key) = ApiKey::from_code(T::KEY) else { return fail(out, format!("api key {} is unknown", T::KEY)) };
     out.put_i32(0);
@@ -67,7 +66,9 @@ pub fn encode_request<T: Request>(
     out.put_i32(correlation_id);
     out.put_i16(i16::try_from(client_id.len()).unwrap_or(0));
     out.put_slice(if client_id.len() <= i16::MAX as usize { client_id.as_bytes() } else { b"" });
-    put_no_tags(out, key.is_flexible(version));
+    if key.is_flexible(version) {
+        out.put_u8(0); // no tags
+    }
     if let Err(e) = request.encode(out, key.layout_version(version)) {
         return fail(out, e.to_string());
     }

@@ -10,8 +10,8 @@
 use crate::ApiKey;
 use crate::error::{DecodeError, EncodeError};
 use crate::header::{SIZE_LEN, begin_response, end_response};
-use crate::wire::{Reader, WireError};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use millrace_model::wire::{Reader, WireError};
 
 /// The version of all requests and responses. The text can get new fields and new requests without a new version.
 pub const VERSION: i16 = 0;
@@ -50,9 +50,7 @@ pub fn encode_request(correlation_id: i32, text: &[u8], data: &[u8]) -> Result<B
 /// # Errors
 /// Fails with [`WireError`] if the length of the text is negative or larger than the body.
 pub fn split_request(mut body: Bytes) -> Result<(Bytes, Bytes), WireError> {
-    let mut reader = Reader::new(&body);
-    let length = reader.length()?;
-    reader.take(length)?;
+    let length = Reader::new(&body).bytes()?.len();
     body.advance(4);
     let data = body.split_off(length);
     Ok((body, data))

@@ -1,10 +1,10 @@
 //! Encodes Produce responses directly into a buffer, because they are the most frequent responses.
 
-use crate::endpoints::{Endpoint, put_endpoints};
+use crate::endpoints::{Endpoint, end_with_endpoints};
 use crate::header::{begin_response, end_response};
-use crate::wire::{put_length, put_no_tags, put_text, put_uuid};
 use crate::{ApiKey, ErrorCode};
-use bytes::{BufMut, BytesMut};
+use bytes::BytesMut;
+use millrace_model::wire::Writer;
 use millrace_model::{LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, TopicId};
 
 /// The result of one partition.
@@ -51,82 +51,58 @@ impl Produced<'_> {
 #[derive(Debug)]
 pub struct ProduceResponse {
     version: i16,
-    flexible: bool,
-    out: BytesMut,
+    to: Writer,
     start: usize,
 }
 
 impl ProduceResponse {
     /// Begins a response at the end of `out`.
     pub fn begin(mut out: BytesMut, version: i16, correlation_id: i32, topics: usize) -> Self {
-        let flexible = ApiKey::Produce.is_flexible(version);
         let start = begin_response(&mut out, ApiKey::Produce, version, correlation_id);
-        put_length(&mut out, flexible, topics);
-        Self { version, flexible, out, start }
+        let mut to = Writer::new(out, ApiKey::Produce.is_flexible(version));
+        to.length(topics);
+        Self { version, to, start }
     }
 
     /// Begins a topic with this many partitions.
     pub fn topic(&mut self, id: TopicId, name: &str, partitions: usize) {
         if self.version >= 13 {
-            put_uuid(&mut self.out, id.get());
+            self.to.uuid(id.get());
         } else {
-            put_text(&mut self.out, self.flexible, name);
+            self.to.string(name);
         }
-        put_length(&mut self.out, self.flexible, partitions);
+        self.to.length(partitions);
     }
 
     /// Adds a partition.
     pub fn partition(&mut self, produced: &Produced<'_>) {
-        self.out.put_i32(produced.partition.get());
-        self.out.put_i16(produced.error.code());
-        self.out.put_i64(produced.base_offset.get());
-        self.out.put_i64(produced.log_append_time.unwrap_or(Timestamp::NONE).get());
+        let to = self.to.i32(produced.partition.get()).i16(produced.error.code());
+        to.i64(produced.base_offset.get()).i64(produced.log_append_time.unwrap_or(Timestamp::NONE).get());
         if self.version >= 5 {
-            self.out.put_i64(produced.log_start.get());
+            to.i64(produced.log_start.get());
         }
         if self.version >= 8 {
-            put_length(&mut self.out, self.flexible, produced.records.len());
-            for (index, reason) in produced.records {
-                self.out.put_i32(*index);
-                self.nullable_text(Some(reason));
-                put_no_tags(&mut self.out, self.flexible);
-            }
-            self.nullable_text(produced.message);
+            to.array(produced.records, |to, (index, reason)| to.i32(*index).string(reason).tags(0));
+            to.nullable_string(produced.message);
         }
-        match produced.current_leader {
-            Some((leader, epoch)) if self.version >= 10 => {
-                self.out.put_slice(&[1, 0, 9]);
-                self.out.put_i32(leader.get());
-                self.out.put_i32(epoch.get());
-                self.out.put_u8(0);
-            }
-            _ => put_no_tags(&mut self.out, self.flexible),
-        }
-    }
-
-    fn nullable_text(&mut self, text: Option<&str>) {
-        match text {
-            Some(text) => put_text(&mut self.out, self.flexible, text),
-            None if self.flexible => self.out.put_u8(0),
-            None => self.out.put_i16(-1),
-        }
+        match produced.current_leader.filter(|_| self.version >= 10) {
+            Some((leader, epoch)) => to.tags(1).tagged(0, |to| to.i32(leader.get()).i32(epoch.get()).tags(0)),
+            None => to.tags(0),
+        };
     }
 
     /// Ends a topic.
     pub fn end_topic(&mut self) {
-        put_no_tags(&mut self.out, self.flexible);
+        self.to.tags(0);
     }
 
     /// Ends the response. `endpoints` are the addresses of the current leaders in it.
     pub fn finish(mut self, endpoints: &[Endpoint<'_>]) -> BytesMut {
-        self.out.put_i32(0); // throttle time
-        if self.version >= 10 && !endpoints.is_empty() {
-            put_endpoints(&mut self.out, endpoints);
-        } else {
-            put_no_tags(&mut self.out, self.flexible);
-        }
-        end_response(&mut self.out, self.start, 0);
-        self.out
+        self.to.i32(0); // throttle time
+        end_with_endpoints(&mut self.to, if self.version >= 10 { endpoints } else { &[] });
+        let mut out = self.to.into_inner();
+        end_response(&mut out, self.start, 0);
+        out
     }
 }
 

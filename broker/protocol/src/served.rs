@@ -13,9 +13,9 @@ use crate::messages::offset_commit_request::{OffsetCommitRequestPartition, Offse
 use crate::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use crate::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use crate::messages::*;
-use crate::wire::{Reader, WireError};
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Request, StrBytes};
+use millrace_model::wire::{Reader, WireError};
 
 /// A request that a broker serves.
 ///

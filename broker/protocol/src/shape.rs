@@ -9,7 +9,7 @@
 //! Invariant: the check and the decoder read every length at the same position. A test compares each shape with the encoders
 //! of kafka-protocol in all versions.
 
-use crate::wire::{Reader, WireError};
+use millrace_model::wire::{Reader, WireError};
 
 /// The type of a field.
 #[derive(Clone, Copy, Debug)]
@@ -138,10 +138,7 @@ impl Walk<'_> {
                 let length = self.reader.string_length()?.unwrap_or(0);
                 self.reader.take(length).map(drop)
             }
-            Kind::Blob => {
-                let length = self.reader.nullable_length()?.unwrap_or(0);
-                self.reader.take(length).map(drop)
-            }
+            Kind::Blob => self.reader.nullable_bytes().map(drop),
             Kind::List(element) => self.list(element),
             Kind::Structs(of) => {
                 let count = self.announced(STRUCT_WEIGHT)?;

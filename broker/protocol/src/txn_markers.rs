@@ -5,10 +5,10 @@ use crate::ApiKey;
 use crate::messages::write_txn_markers_request::WritableTxnMarker;
 use crate::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use crate::served::{Served, TRANSACTION_VERSION, transaction_version};
-use crate::wire::{put_length, put_no_tags, put_text};
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
+use millrace_model::wire::Writer;
 
 const VERSION: i16 = 2;
 
@@ -23,27 +23,17 @@ pub fn with_transaction_version(marker: WritableTxnMarker, version: i8) -> Writa
 }
 
 impl VersionedTxnMarkers {
-    fn body(&self) -> BytesMut {
-        let mut out = BytesMut::new();
-        put_length(&mut out, true, self.0.markers.len());
-        for marker in &self.0.markers {
-            out.put_i64(marker.producer_id.0);
-            out.put_i16(marker.producer_epoch);
-            out.put_u8(marker.transaction_result.into());
-            put_length(&mut out, true, marker.topics.len());
-            for topic in &marker.topics {
-                put_text(&mut out, true, &topic.name);
-                put_length(&mut out, true, topic.partition_indexes.len());
-                topic.partition_indexes.iter().for_each(|index| out.put_i32(*index));
-                put_no_tags(&mut out, true);
-            }
-            out.put_i32(marker.coordinator_epoch);
-            out.put_i8(transaction_version(marker));
-            put_no_tags(&mut out, true);
-        }
-        put_no_tags(&mut out, true);
-        out
+    fn body(&self) -> Bytes {
+        Writer::encode(true, |to| to.array(&self.0.markers, write_marker).tags(0))
     }
+}
+
+fn write_marker<'a>(to: &'a mut Writer, marker: &WritableTxnMarker) -> &'a mut Writer {
+    to.i64(marker.producer_id.0).i16(marker.producer_epoch).i8(marker.transaction_result.into());
+    to.array(&marker.topics, |to, topic| {
+        to.string(&topic.name).array(&topic.partition_indexes, |to, index| to.i32(*index)).tags(0)
+    });
+    to.i32(marker.coordinator_epoch).i8(transaction_version(marker)).tags(0)
 }
 
 impl Message for VersionedTxnMarkers {
@@ -86,6 +76,7 @@ mod tests {
     use crate::messages::write_txn_markers_request::WritableTxnMarkerTopic;
     use crate::messages::{ProducerId, TopicName};
     use crate::{StrBytes, decode, encode_request};
+    use bytes::BytesMut;
 
     #[test]
     fn a_sent_request_is_what_a_broker_decodes() {

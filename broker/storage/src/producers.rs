@@ -16,15 +16,17 @@
 use crate::ProducerError;
 use crate::clean::{LastOfProducers, LastWritten};
 use crate::transactions::{AbortedTransaction, Transactions};
-use millrace_model::batch::add_sequence;
+use bytes::BytesMut;
+use millrace_model::batch::{add_sequence, crc};
 use millrace_model::control::Marker;
+use millrace_model::wire::{Reader, WireError, Writer};
 use millrace_model::{BatchHeader, Offset, ProducerEpoch, ProducerId, Timestamp};
 use std::collections::BTreeMap;
 
 /// How many batches of a producer are stored: as many as an idempotent client can have in flight.
 const REMEMBERED: usize = 5;
 const ENTRY_LEN: usize = 46;
-const ENTRIES_FROM: usize = 10;
+const VERSION: i16 = 1;
 const CRC_FROM: usize = 6;
 
 /// The result of checking a batch's sequence numbers.
@@ -336,9 +338,9 @@ impl Producers {
 
     /// Encodes a snapshot.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(ENTRIES_FROM + self.0.len() * ENTRY_LEN * 2);
-        out.extend_from_slice(&[0, 1, 0, 0, 0, 0, 0, 0, 0, 0]);
-        let mut count = 0_i32;
+        let count: usize = self.0.values().map(|producer| producer.written().len().max(1)).sum();
+        let mut to = Writer::new(BytesMut::with_capacity(size_of::<i32>() + count * ENTRY_LEN), false);
+        to.length(count);
         for (&id, producer) in &self.0 {
             let nothing = [Written {
                 last_sequence: -1,
@@ -351,42 +353,38 @@ impl Producers {
                 // The last entry contains the time of the producer's last write, which can be that of a marker.
                 let last = i + 1 == written.len();
                 let timestamp = if last { producer.last_timestamp.get() } else { one.timestamp };
-                out.extend_from_slice(&id.get().to_be_bytes());
-                out.extend_from_slice(&producer.epoch.get().to_be_bytes());
-                out.extend_from_slice(&one.last_sequence.to_be_bytes());
-                out.extend_from_slice(&one.last_offset.to_be_bytes());
-                out.extend_from_slice(&one.offset_delta.to_be_bytes());
-                out.extend_from_slice(&timestamp.to_be_bytes());
-                out.extend_from_slice(&producer.coordinator_epoch.to_be_bytes());
-                out.extend_from_slice(&producer.transaction_start.map_or(-1, Offset::get).to_be_bytes());
-                count += 1;
+                to.i64(id.get()).i16(producer.epoch.get());
+                to.i32(one.last_sequence).i64(one.last_offset).i32(one.offset_delta).i64(timestamp);
+                to.i32(producer.coordinator_epoch).i64(producer.transaction_start.map_or(-1, Offset::get));
             }
         }
-        put(&mut out, CRC_FROM, count.to_be_bytes());
-        let crc = millrace_model::batch::crc(out.get(CRC_FROM..).unwrap_or_default());
-        put(&mut out, 2, crc.to_be_bytes());
-        out
+        let entries = to.into_inner();
+        [&VERSION.to_be_bytes()[..], &crc(&entries).to_be_bytes(), &entries].concat()
     }
 
     /// Decodes a snapshot. Fails with the reason if it is not valid.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
-        let mut read = Reader(bytes);
-        let version = i16::from_be_bytes(read.take()?);
-        if version != 1 {
+        let short = |error| match error {
+            WireError::Short { have, need, .. } => format!("{have} bytes are left of {need}"),
+            other => other.to_string(),
+        };
+        let mut read = Reader::new(bytes);
+        let version = read.i16().map_err(short)?;
+        if version != VERSION {
             return Err(format!("snapshot version {version} is not supported"));
         }
-        let expected = u32::from_be_bytes(read.take()?);
-        let found = millrace_model::batch::crc(read.0);
+        let expected = read.i32().map_err(short)?.cast_unsigned();
+        let found = crc(bytes.get(CRC_FROM..).unwrap_or_default());
         if found != expected {
             return Err(format!("the snapshot has the checksum {expected:#010x}, but its bytes have {found:#010x}"));
         }
-        let count = i32::from_be_bytes(read.take()?);
-        if usize::try_from(count).ok().and_then(|count| count.checked_mul(ENTRY_LEN)) != Some(read.0.len()) {
-            return Err(format!("{count} entries do not have {} bytes", read.0.len()));
+        let count = read.i32().map_err(short)?;
+        if usize::try_from(count).ok().and_then(|count| count.checked_mul(ENTRY_LEN)) != Some(read.left()) {
+            return Err(format!("{count} entries do not have {} bytes", read.left()));
         }
         let mut producers = Self::default();
         for _ in 0..count {
-            producers.decode_entry(&mut read)?;
+            producers.decode_entry(&mut read).map_err(short)?;
         }
         // Only the transaction in the producer's last entry is valid. One in an earlier entry would stay open forever.
         for first in producers.0.values().filter_map(|producer| producer.transaction_start) {
@@ -395,42 +393,25 @@ impl Producers {
         Ok(producers)
     }
 
-    fn decode_entry(&mut self, read: &mut Reader<'_>) -> Result<(), String> {
-        let id = ProducerId::new(i64::from_be_bytes(read.take()?));
-        let epoch = ProducerEpoch::new(i16::from_be_bytes(read.take()?));
-        let last_sequence = i32::from_be_bytes(read.take()?);
-        let last_offset = i64::from_be_bytes(read.take()?);
-        let offset_delta = i32::from_be_bytes(read.take()?);
-        let timestamp = i64::from_be_bytes(read.take()?);
-        let coordinator_epoch = i32::from_be_bytes(read.take()?);
-        let transaction_start = i64::from_be_bytes(read.take()?);
+    fn decode_entry(&mut self, read: &mut Reader<'_>) -> Result<(), WireError> {
+        let (id, epoch) = (ProducerId::new(read.i64()?), ProducerEpoch::new(read.i16()?));
+        let written = Written {
+            last_sequence: read.i32()?,
+            last_offset: read.i64()?,
+            offset_delta: read.i32()?,
+            timestamp: read.i64()?,
+        };
+        let (coordinator_epoch, transaction_start) = (read.i32()?, read.i64()?);
         let producer = self.0.entry(id).or_insert_with(|| Producer::new(epoch));
         producer.enter(epoch);
         producer.coordinator_epoch = coordinator_epoch;
         producer.transaction_start = (transaction_start >= 0).then(|| Offset::new(transaction_start));
-        producer.last_timestamp = Timestamp::new(timestamp);
+        producer.last_timestamp = Timestamp::new(written.timestamp);
         producer.written_at = producer.last_timestamp;
-        if last_offset >= 0 {
-            producer.push(Written { last_sequence, last_offset, offset_delta, timestamp });
+        if written.last_offset >= 0 {
+            producer.push(written);
         }
         Ok(())
-    }
-}
-
-struct Reader<'a>(&'a [u8]);
-
-impl Reader<'_> {
-    fn take<const N: usize>(&mut self) -> Result<[u8; N], String> {
-        let (field, rest) =
-            self.0.split_first_chunk().ok_or_else(|| format!("{} bytes are left of {N}", self.0.len()))?;
-        self.0 = rest;
-        Ok(*field)
-    }
-}
-
-fn put<const N: usize>(out: &mut [u8], from: usize, field: [u8; N]) {
-    if let Some(place) = out.get_mut(from..from + N) {
-        place.copy_from_slice(&field);
     }
 }
 
@@ -473,9 +454,9 @@ mod tests {
         snapshot.update(&BatchHeader { base_sequence: 1, ..with }, Offset::new(4), None, Timestamp::new(1000));
         let mut bytes = snapshot.encode();
         let last = bytes.len() - 8;
-        put(&mut bytes, last, (-1_i64).to_be_bytes());
+        bytes[last..last + 8].copy_from_slice(&(-1_i64).to_be_bytes());
         let crc = millrace_model::batch::crc(&bytes[CRC_FROM..]);
-        put(&mut bytes, 2, crc.to_be_bytes());
+        bytes[2..CRC_FROM].copy_from_slice(&crc.to_be_bytes());
         let mut read = Producers::decode(&bytes).unwrap();
         assert_eq!(read.facts().next().unwrap().transaction_start, None);
         assert_eq!(read.first_unstable(Offset::new(9)), None, "nothing would ever end it");

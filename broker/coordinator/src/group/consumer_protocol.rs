@@ -9,7 +9,8 @@
 //!
 //! Source: `ConsumerProtocolSubscription.json` and `ConsumerProtocolAssignment.json` among Kafka's message definitions.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
+use millrace_model::wire::{Reader, Writer, or_null};
 
 /// The protocol type of consumers. The coordinator reads only their subscriptions.
 pub const CONSUMER: &str = "consumer";
@@ -31,28 +32,28 @@ pub struct Subscription {
 impl Subscription {
     /// Decodes a subscription. Returns `None` if it is invalid.
     pub fn read(bytes: &Bytes) -> Option<Self> {
-        let mut from = bytes.clone();
-        let version = from.try_get_i16().ok()?;
+        let mut from = Reader::new(bytes);
+        let version = from.i16().ok()?;
         let topics = array(&mut from, text)?;
-        let _user_data = blob(&mut from)?;
+        let _user_data = or_null(from.nullable_bytes()).ok()?;
         let owned = if version >= 1 { array(&mut from, named)? } else { Vec::new() };
         if version >= 2 {
-            let _generation = from.try_get_i32().ok()?;
+            let _generation = from.i32().ok()?;
         }
-        let rack = if version >= 3 { nullable(&mut from)? } else { None };
+        let rack = if version >= 3 { or_null(from.nullable_string()).ok()?.map(str::to_owned) } else { None };
         Some(Self { topics, owned, rack })
     }
 
     /// Decodes only the topics, which come first in every version.
     pub fn topics_of(bytes: &Bytes) -> Option<Vec<String>> {
-        let mut from = bytes.clone();
-        let _version = from.try_get_i16().ok()?;
+        let mut from = Reader::new(bytes);
+        let _version = from.i16().ok()?;
         array(&mut from, text)
     }
 
     /// Returns the version of a subscription. The member can read assignments of the same version.
     pub fn version_of(bytes: &Bytes) -> i16 {
-        bytes.clone().try_get_i16().unwrap_or(0).clamp(0, 3)
+        Reader::new(bytes).i16().unwrap_or(0).clamp(0, 3)
     }
 }
 
@@ -71,72 +72,33 @@ impl Assignment {
         if bytes.is_empty() {
             return Some(Self::default());
         }
-        let mut from = bytes.clone();
-        let _version = from.try_get_i16().ok()?;
+        let mut from = Reader::new(bytes);
+        let _version = from.i16().ok()?;
         let partitions = array(&mut from, named)?;
-        let has_user_data = blob(&mut from)?.is_some_and(|data| !data.is_empty());
+        let has_user_data = or_null(from.nullable_bytes()).ok()?.is_some_and(|data| !data.is_empty());
         Some(Self { partitions, has_user_data })
     }
 
     /// Encodes partitions as an assignment of this version.
     pub fn write(version: i16, partitions: &[(&str, Vec<i32>)]) -> Bytes {
-        let mut to = BytesMut::new();
-        to.put_i16(version);
-        to.put_i32(count(partitions.len()));
-        for (topic, indexes) in partitions {
-            // Topic names have at most 249 bytes.
-            to.put_i16(i16::try_from(topic.len()).unwrap_or(i16::MAX));
-            to.put_slice(topic.as_bytes());
-            to.put_i32(count(indexes.len()));
-            for index in indexes {
-                to.put_i32(*index);
-            }
-        }
-        to.put_i32(-1);
-        to.freeze()
+        Writer::encode(false, |to| {
+            to.i16(version);
+            to.array(partitions, |to, (topic, indexes)| to.string(topic).array(indexes.iter().copied(), Writer::i32));
+            to.null() // user data
+        })
     }
 }
 
-fn count(length: usize) -> i32 {
-    i32::try_from(length).unwrap_or(i32::MAX)
+fn array<T>(from: &mut Reader<'_>, read: impl Fn(&mut Reader<'_>) -> Option<T>) -> Option<Vec<T>> {
+    (0..from.length().ok()?).map(|_| read(from)).collect()
 }
 
-fn array<T>(from: &mut Bytes, read: impl Fn(&mut Bytes) -> Option<T>) -> Option<Vec<T>> {
-    let count = from.try_get_i32().ok().filter(|count| *count >= 0)?;
-    let mut all = Vec::new();
-    for _ in 0..count {
-        all.push(read(from)?);
-    }
-    Some(all)
+fn named(from: &mut Reader<'_>) -> Option<(String, Vec<i32>)> {
+    Some((text(from)?, array(from, |from| from.i32().ok())?))
 }
 
-fn named(from: &mut Bytes) -> Option<(String, Vec<i32>)> {
-    Some((text(from)?, array(from, |from| from.try_get_i32().ok())?))
-}
-
-fn text(from: &mut Bytes) -> Option<String> {
-    nullable(from)?
-}
-
-fn nullable(from: &mut Bytes) -> Option<Option<String>> {
-    let length = from.try_get_i16().ok()?;
-    if length < 0 {
-        return Some(None);
-    }
-    let bytes = take(from, usize::try_from(length).ok()?)?;
-    Some(Some(std::str::from_utf8(&bytes).ok()?.to_owned()))
-}
-
-fn blob(from: &mut Bytes) -> Option<Option<Bytes>> {
-    let length = from.try_get_i32().ok()?;
-    if length < 0 {
-        return Some(None);
-    }
-    Some(Some(take(from, usize::try_from(length).ok()?)?))
-}
-
-fn take(from: &mut Bytes, length: usize) -> Option<Bytes> {
-    (from.len() >= length).then(|| from.split_to(length))
+fn text(from: &mut Reader<'_>) -> Option<String> {
+    from.string().ok().map(str::to_owned)
 }
 
 #[cfg(test)]

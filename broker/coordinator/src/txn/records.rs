@@ -15,9 +15,9 @@
 
 use super::types::{TxnPartition, TxnState, TxnVersion};
 use crate::record_error::{Field, RecordError};
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
+use millrace_model::wire::{Reader, Writer, or_null};
 use millrace_model::{ProducerEpoch, ProducerId, Timestamp};
-use millrace_protocol::wire::{Reader, WireError, put_length, put_no_tags, put_text, put_varint};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -69,11 +69,8 @@ impl TxnRecord {
 
     /// Encodes the key and the value.
     pub fn encode(&self) -> (Bytes, Option<Bytes>) {
-        let mut key = BytesMut::with_capacity(4 + self.id.len());
-        key.put_i16(KEY_VERSION);
-        key.put_u16(u16::try_from(self.id.len()).unwrap_or(u16::MAX));
-        key.put_slice(self.id.as_bytes());
-        (key.freeze(), self.value.as_ref().map(encode_value))
+        let key = Writer::encode(false, |to| to.i16(KEY_VERSION).string(&self.id));
+        (key, self.value.as_ref().map(|txn| Writer::encode(true, |to| write_value(to, txn))))
     }
 
     /// Decodes a record. Returns `None` if the version of the key is unknown.
@@ -101,51 +98,35 @@ const fn number(state: TxnState) -> i8 {
     }
 }
 
-fn encode_value(txn: &Txn) -> Bytes {
-    let mut to = BytesMut::with_capacity(64);
-    to.put_i16(VALUE_VERSION);
-    to.put_i64(txn.producer_id.get());
-    to.put_i16(txn.producer_epoch.get());
-    to.put_i32(txn.timeout_ms);
-    to.put_i8(number(txn.state));
+fn write_value<'a>(to: &'a mut Writer, txn: &Txn) -> &'a mut Writer {
+    to.i16(VALUE_VERSION).i64(txn.producer_id.get()).i16(txn.producer_epoch.get());
+    to.i32(txn.timeout_ms).i8(number(txn.state));
     if txn.state == TxnState::Empty {
-        put_varint(&mut to, 0);
+        to.null();
     } else {
         let mut topics = BTreeMap::<&Arc<str>, Vec<i32>>::new();
         for (topic, partition) in &txn.partitions {
             topics.entry(topic).or_default().push(*partition);
         }
-        put_length(&mut to, true, topics.len());
-        for (topic, partitions) in topics {
-            put_text(&mut to, true, topic);
-            put_length(&mut to, true, partitions.len());
-            partitions.into_iter().for_each(|partition| to.put_i32(partition));
-            put_no_tags(&mut to, true);
-        }
+        to.array(topics, |to, (topic, partitions)| to.string(topic).array(partitions, Writer::i32).tags(0));
     }
-    to.put_i64(txn.updated.get());
-    to.put_i64(txn.started.get());
-    put_tagged(&mut to, txn);
-    to.freeze()
+    write_tagged(to.i64(txn.updated.get()).i64(txn.started.get()), txn)
 }
 
 /// Writes the tagged fields that do not have their default values.
-fn put_tagged(to: &mut BytesMut, txn: &Txn) {
+fn write_tagged<'a>(to: &'a mut Writer, txn: &Txn) -> &'a mut Writer {
     let ids = [(0, txn.previous_id), (1, txn.next_id)].into_iter().filter(|(_, id)| id.is_some());
     let version = Some((2, txn.version.level())).filter(|_| txn.version != TxnVersion::V0);
     let epoch = Some((4, txn.last_epoch.get())).filter(|_| txn.last_epoch != ProducerEpoch::NONE);
     let numbers = version.into_iter().chain(epoch);
-    put_varint(to, (ids.clone().count() + numbers.clone().count()) as u32);
+    to.tags((ids.clone().count() + numbers.clone().count()) as u32);
     for (tag, id) in ids {
-        put_varint(to, tag);
-        put_varint(to, 8);
-        to.put_i64(id.get());
+        to.tagged(tag, |to| to.i64(id.get()));
     }
     for (tag, number) in numbers {
-        put_varint(to, tag);
-        put_varint(to, 2);
-        to.put_i16(number);
+        to.tagged(tag, |to| to.i16(number));
     }
+    to
 }
 
 fn decode_value(bytes: &[u8]) -> Result<Txn, RecordError> {
@@ -193,22 +174,14 @@ fn decode_value(bytes: &[u8]) -> Result<Txn, RecordError> {
 
 fn decode_partitions(from: &mut Reader<'_>) -> Result<BTreeSet<TxnPartition>, RecordError> {
     let mut partitions = BTreeSet::new();
-    for _ in 0..length_or_zero(from).field("partitions")? {
+    for _ in 0..or_null(from.nullable_length()).field("partitions")?.unwrap_or(0) {
         let topic: Arc<str> = from.string().field("topic")?.into();
-        for _ in 0..length_or_zero(from).field("partition numbers")? {
+        for _ in 0..or_null(from.nullable_length()).field("partition numbers")?.unwrap_or(0) {
             partitions.insert((Arc::clone(&topic), from.i32().field("partition number")?));
         }
         from.skip_tagged_fields().field("tagged fields")?;
     }
     Ok(partitions)
-}
-
-/// Reads the length of an array. Every negative one means null, as in Kafka.
-fn length_or_zero(from: &mut Reader<'_>) -> Result<usize, WireError> {
-    match from.nullable_length() {
-        Err(WireError::Negative { .. }) => Ok(0),
-        length => Ok(length?.unwrap_or(0)),
-    }
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@
 //! Records of an unknown version are errors, because their fields may have another meaning.
 
 use millrace_model::TopicId;
-use millrace_protocol::wire::{Reader, WireError};
+use millrace_model::wire::{Reader, WireError};
 
 /// The resource type of topic configs. The numbers are Kafka's.
 pub(super) const TOPIC: i8 = 2;

@@ -7,7 +7,6 @@ use crate::api::TABLE;
 use bytes::{BufMut, BytesMut};
 use millrace_protocol::messages::MetadataRequest;
 use millrace_protocol::shapes::shape_of;
-use millrace_protocol::wire::put_varint;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -58,7 +57,7 @@ fn frame(key: i16, version: i16, flexible: bool, body: &[u8]) -> Vec<u8> {
     out.put_i16(4);
     out.put_slice(b"evil");
     if flexible {
-        put_varint(&mut out, 0);
+        out.put_u8(0);
     }
     out.put_slice(body);
     let size = i32::try_from(out.len() - 4).unwrap();

@@ -1,11 +1,10 @@
 //! The records of classic groups.
 
 use super::versioned;
-use super::writer::Writer;
 use crate::record_error::{Field, RecordError};
 use bytes::Bytes;
 use millrace_model::Timestamp;
-use millrace_protocol::wire::Reader;
+use millrace_model::wire::{Reader, Writer};
 
 /// The version that Kafka 4.3 writes.
 const GROUP_VALUE_VERSION: i16 = 3;
@@ -49,24 +48,16 @@ pub struct MemberValue {
 }
 
 pub(super) fn encode_group(value: &GroupValue) -> Bytes {
-    let mut to = Writer::new(GROUP_VALUE_VERSION);
-    to.string(&value.protocol_type)
-        .i32(value.generation)
-        .nullable(value.protocol.as_deref())
-        .nullable(value.leader.as_deref())
-        .i64(value.state_since.get())
-        .i32(i32::try_from(value.members.len()).unwrap_or(i32::MAX));
-    for member in &value.members {
-        to.string(&member.member_id)
-            .nullable(member.instance_id.as_deref())
-            .string(&member.client_id)
-            .string(&member.client_host)
-            .i32(member.rebalance_timeout_ms)
-            .i32(member.session_timeout_ms)
-            .blob(&member.subscription)
-            .blob(&member.assignment);
-    }
-    to.done()
+    Writer::encode(false, |to| {
+        to.i16(GROUP_VALUE_VERSION).string(&value.protocol_type).i32(value.generation);
+        to.nullable_string(value.protocol.as_deref()).nullable_string(value.leader.as_deref());
+        to.i64(value.state_since.get()).array(&value.members, |to, member| {
+            to.string(&member.member_id).nullable_string(member.instance_id.as_deref());
+            to.string(&member.client_id).string(&member.client_host);
+            to.i32(member.rebalance_timeout_ms).i32(member.session_timeout_ms);
+            to.bytes(&member.subscription).bytes(&member.assignment)
+        })
+    })
 }
 
 pub(super) fn decode_group(bytes: &[u8]) -> Result<GroupValue, RecordError> {

@@ -14,12 +14,11 @@
 //!
 //! Source: `ConsumerGroupMetadataValue.json` and related message definitions of Kafka.
 
-use super::writer::Writer;
 use crate::group::types::Protocol;
 use crate::record_error::{Field, RecordError};
 use bytes::Bytes;
+use millrace_model::wire::{Reader, Writer};
 use millrace_model::{Timestamp, TopicId};
-use millrace_protocol::wire::Reader;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -166,12 +165,7 @@ impl ConsumerRecord {
 
     pub(super) fn encode(&self, group: &str) -> (Bytes, Option<Bytes>) {
         let key = |kind: i16, more: Option<&str>| {
-            let mut key = Writer::new(kind);
-            key.string(group);
-            if let Some(more) = more {
-                key.string(more);
-            }
-            key.done()
+            Writer::encode(false, |to| more.into_iter().fold(to.i16(kind).string(group), Writer::string))
         };
         match self {
             Self::Group(value) => (key(GROUP, None), value.as_ref().map(encode_group)),
@@ -201,6 +195,11 @@ impl ConsumerRecord {
     }
 }
 
+/// Encodes a value: its version, then its fields.
+fn value_of(fields: impl FnOnce(&mut Writer) -> &mut Writer) -> Bytes {
+    Writer::encode(true, |to| fields(to.i16(0)))
+}
+
 /// Reads the version of a value. Returns a reader of its fields.
 fn fields_of(value: &[u8]) -> Result<Reader<'_>, RecordError> {
     let mut from = Reader::new(value).flexible(true);
@@ -222,10 +221,7 @@ fn tag_zero<'a>(from: &mut Reader<'a>) -> Result<Option<Reader<'a>>, RecordError
 }
 
 fn encode_group(value: &ConsumerGroupValue) -> Bytes {
-    let mut to = Writer::new(0);
-    to.i32(value.epoch);
-    tagged_i64(&mut to, value.metadata_hash);
-    to.done()
+    value_of(|to| tagged_i64(to.i32(value.epoch), value.metadata_hash))
 }
 
 fn decode_group(mut from: Reader<'_>) -> Result<ConsumerGroupValue, RecordError> {
@@ -233,10 +229,7 @@ fn decode_group(mut from: Reader<'_>) -> Result<ConsumerGroupValue, RecordError>
 }
 
 fn encode_target_epoch(value: &TargetEpochValue) -> Bytes {
-    let mut to = Writer::new(0);
-    to.i32(value.epoch);
-    tagged_i64(&mut to, value.at.get());
-    to.done()
+    value_of(|to| tagged_i64(to.i32(value.epoch), value.at.get()))
 }
 
 fn decode_target_epoch(mut from: Reader<'_>) -> Result<TargetEpochValue, RecordError> {
@@ -247,12 +240,8 @@ fn decode_target_epoch(mut from: Reader<'_>) -> Result<TargetEpochValue, RecordE
 }
 
 /// Writes the tagged fields of a value whose only tag is 0. A value of 0 is left out.
-fn tagged_i64(to: &mut Writer, value: i64) {
-    if value == 0 {
-        to.raw(&[0]);
-    } else {
-        to.raw(&[1, 0, 8]).i64(value);
-    }
+fn tagged_i64(to: &mut Writer, value: i64) -> &mut Writer {
+    if value == 0 { to.tags(0) } else { to.tags(1).tagged(0, |to| to.i64(value)) }
 }
 
 fn read_tagged_i64(from: &mut Reader<'_>) -> Result<i64, RecordError> {
@@ -268,31 +257,20 @@ fn read_tagged_i64(from: &mut Reader<'_>) -> Result<i64, RecordError> {
 }
 
 fn encode_member(value: &ConsumerMemberValue) -> Bytes {
-    let mut to = Writer::new(0);
-    to.compact_nullable(value.instance_id.as_deref())
-        .compact_nullable(value.rack.as_deref())
-        .compact_string(&value.client_id)
-        .compact_string(&value.client_host)
-        .compact_count(value.topics.len());
-    for topic in &value.topics {
-        to.compact_string(topic);
-    }
-    to.compact_string(&value.regex).i32(value.rebalance_timeout_ms).compact_nullable(value.assignor.as_deref());
-    // Kafka also writes the field if it is null. Without it, Kafka reads an empty struct and takes the member for a classic one.
-    let side = value.classic.as_ref().map_or_else(|| Bytes::from_static(&[0]), encode_classic_side);
-    to.raw(&[1, 0]).varint(side.len() as u64).raw(&side);
-    to.done()
+    value_of(|to| {
+        to.nullable_string(value.instance_id.as_deref()).nullable_string(value.rack.as_deref());
+        to.string(&value.client_id).string(&value.client_host).array(&value.topics, |to, topic| to.string(topic));
+        to.string(&value.regex).i32(value.rebalance_timeout_ms).nullable_string(value.assignor.as_deref());
+        // Kafka also writes the field if it is null. Without it, Kafka reads an empty struct and takes the member for a classic one.
+        to.tags(1).tagged(0, |to| write_classic_side(to, value.classic.as_ref()))
+    })
 }
 
-/// Encodes a nullable struct in a tagged field: 1, then its fields. Null is 0.
-fn encode_classic_side(classic: &ClassicSide) -> Bytes {
-    let mut to = Writer::bare();
-    to.raw(&[1]).i32(classic.session_timeout_ms).compact_count(classic.protocols.len());
-    for protocol in &classic.protocols {
-        to.compact_string(&protocol.name).compact_blob(&protocol.metadata).raw(&[0]);
-    }
-    to.raw(&[0]);
-    to.done()
+/// Writes a nullable struct in a tagged field: 1, then its fields. Null is 0.
+fn write_classic_side<'a>(to: &'a mut Writer, classic: Option<&ClassicSide>) -> &'a mut Writer {
+    let Some(ClassicSide { session_timeout_ms, protocols }) = classic else { return to.i8(0) };
+    to.i8(1).i32(*session_timeout_ms);
+    to.array(protocols, |to, protocol| to.string(&protocol.name).bytes(&protocol.metadata).tags(0)).tags(0)
 }
 
 fn decode_member(mut from: Reader<'_>) -> Result<ConsumerMemberValue, RecordError> {
@@ -325,17 +303,12 @@ fn decode_classic_side(mut from: Reader<'_>) -> Result<Option<ClassicSide>, Reco
 }
 
 fn encode_target(value: &Partitions) -> Bytes {
-    let mut to = Writer::new(0);
-    to.compact_count(value.len());
-    for (topic, partitions) in value {
-        to.raw(topic.get().as_bytes()).compact_count(partitions.len());
-        for partition in partitions {
-            to.i32(*partition);
-        }
-        to.raw(&[0]);
-    }
-    to.raw(&[0]);
-    to.done()
+    value_of(|to| {
+        to.array(value, |to, (topic, partitions)| {
+            to.uuid(topic.get()).array(partitions.iter().copied(), Writer::i32).tags(0)
+        });
+        to.tags(0)
+    })
 }
 
 fn decode_target(mut from: Reader<'_>) -> Result<Partitions, RecordError> {
@@ -357,29 +330,18 @@ fn encode_current(value: &CurrentValue) -> Bytes {
         MemberState::UnreleasedPartitions => 2,
         MemberState::Unknown => 127,
     };
-    let mut to = Writer::new(0);
-    to.i32(value.epoch).i32(value.previous_epoch).raw(&[state]);
-    encode_epochs(&mut to, &value.assigned);
-    encode_epochs(&mut to, &value.revoking);
-    to.raw(&[0]);
-    to.done()
+    value_of(|to| {
+        to.i32(value.epoch).i32(value.previous_epoch).i8(state);
+        write_epochs(to, &value.assigned);
+        write_epochs(to, &value.revoking).tags(0)
+    })
 }
 
-fn encode_epochs(to: &mut Writer, value: &Epochs) {
-    to.compact_count(value.len());
-    for (topic, partitions) in value {
-        to.raw(topic.get().as_bytes()).compact_count(partitions.len());
-        for partition in partitions.keys() {
-            to.i32(*partition);
-        }
-        let mut epochs = Writer::bare();
-        epochs.compact_count(partitions.len());
-        for epoch in partitions.values() {
-            epochs.i32(*epoch);
-        }
-        let epochs = epochs.done();
-        to.raw(&[1, 0]).varint(epochs.len() as u64).raw(&epochs);
-    }
+fn write_epochs<'a>(to: &'a mut Writer, value: &Epochs) -> &'a mut Writer {
+    to.array(value, |to, (topic, partitions)| {
+        to.uuid(topic.get()).array(partitions.keys().copied(), Writer::i32);
+        to.tags(1).tagged(0, |to| to.array(partitions.values().copied(), Writer::i32))
+    })
 }
 
 fn decode_current(mut from: Reader<'_>) -> Result<CurrentValue, RecordError> {
@@ -411,13 +373,7 @@ fn decode_epochs(from: &mut Reader<'_>, unknown: i32) -> Result<Epochs, RecordEr
 }
 
 fn encode_regex(value: &RegexValue) -> Bytes {
-    let mut to = Writer::new(0);
-    to.compact_count(value.topics.len());
-    for topic in &value.topics {
-        to.compact_string(topic);
-    }
-    to.i64(value.version).i64(value.at.get()).raw(&[0]);
-    to.done()
+    value_of(|to| to.array(&value.topics, |to, topic| to.string(topic)).i64(value.version).i64(value.at.get()).tags(0))
 }
 
 fn decode_regex(mut from: Reader<'_>) -> Result<RegexValue, RecordError> {
@@ -436,19 +392,11 @@ fn topic_id(from: &mut Reader<'_>) -> Result<TopicId, RecordError> {
 }
 
 fn numbers(from: &mut Reader<'_>) -> Result<Vec<i32>, RecordError> {
-    let mut all = Vec::new();
-    for _ in 0..from.length().field("partitions")? {
-        all.push(from.i32().field("partition")?);
-    }
-    Ok(all)
+    (0..from.length().field("partitions")?).map(|_| from.i32().field("partition")).collect()
 }
 
 fn texts(from: &mut Reader<'_>, field: &'static str) -> Result<BTreeSet<String>, RecordError> {
-    let mut all = BTreeSet::new();
-    for _ in 0..from.length().field(field)? {
-        all.insert(from.string().field(field)?.to_owned());
-    }
-    Ok(all)
+    (0..from.length().field(field)?).map(|_| from.string().field(field).map(str::to_owned)).collect()
 }
 
 #[cfg(test)]

@@ -19,7 +19,6 @@
 mod classic;
 mod consumer;
 mod offset;
-mod writer;
 
 pub use crate::record_error::RecordError;
 pub use classic::{GroupValue, MemberValue};
@@ -32,10 +31,9 @@ pub use offset::OffsetValue;
 use crate::record_error::Field;
 use bytes::Bytes;
 use classic::{decode_group, encode_group};
-use millrace_protocol::wire::Reader;
+use millrace_model::wire::{Reader, Writer};
 use offset::{decode_offset, encode_offset};
 use std::sync::Arc;
-use writer::Writer;
 
 /// A record of the topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,14 +80,12 @@ impl GroupRecord {
     pub fn encode(&self) -> Option<(Bytes, Option<Bytes>)> {
         match self {
             Self::Offset { group, topic, partition, value } => {
-                let mut key = Writer::new(OFFSET_KEY);
-                key.string(group).string(topic).i32(*partition);
-                Some((key.done(), value.as_ref().map(encode_offset)))
+                let key = Writer::encode(false, |to| to.i16(OFFSET_KEY).string(group).string(topic).i32(*partition));
+                Some((key, value.as_ref().map(encode_offset)))
             }
             Self::Group { group, value } => {
-                let mut key = Writer::new(GROUP_KEY);
-                key.string(group);
-                Some((key.done(), value.as_ref().map(encode_group)))
+                let key = Writer::encode(false, |to| to.i16(GROUP_KEY).string(group));
+                Some((key, value.as_ref().map(encode_group)))
             }
             Self::Consumer { group, record } => Some(record.encode(group)),
             Self::Other { .. } => None,

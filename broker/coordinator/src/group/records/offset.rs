@@ -1,9 +1,9 @@
 //! The records of committed offsets.
 
 use super::versioned;
-use super::writer::Writer;
 use crate::record_error::{Field, RecordError};
 use bytes::Bytes;
+use millrace_model::wire::Writer;
 use millrace_model::{LeaderEpoch, Offset, Timestamp, TopicId};
 use uuid::Uuid;
 
@@ -30,25 +30,18 @@ pub(super) fn encode_offset(value: &OffsetValue) -> Bytes {
         (_, true) => 3,
         (_, false) => 4,
     };
-    let mut to = Writer::new(version);
-    to.i64(value.offset.get());
-    if version >= 3 {
-        to.i32(value.leader_epoch.get());
-    }
-    if version >= 4 {
-        to.compact_string(&value.metadata);
-    } else {
-        to.string(&value.metadata);
-    }
-    to.i64(value.committed_at.get());
-    if version == 1 {
-        to.i64(value.expires_at.get());
-    }
-    if version >= 4 {
-        // One tagged field: tag 0, 16 bytes.
-        to.raw(&[1, 0, 16]).raw(value.topic_id.get().as_bytes());
-    }
-    to.done()
+    Writer::encode(version >= 4, |to| {
+        to.i16(version).i64(value.offset.get());
+        if version >= 3 {
+            to.i32(value.leader_epoch.get());
+        }
+        to.string(&value.metadata).i64(value.committed_at.get());
+        match version {
+            1 => to.i64(value.expires_at.get()),
+            4 => to.tags(1).tagged(0, |to| to.uuid(value.topic_id.get())),
+            _ => to,
+        }
+    })
 }
 
 pub(super) fn decode_offset(bytes: &[u8]) -> Result<OffsetValue, RecordError> {

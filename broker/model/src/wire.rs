@@ -1,7 +1,7 @@
 //! Reads and writes Kafka's primitive types wherever kafka-protocol does not: in headers, in the checks of untrusted
-//! bytes, in responses that are written in parts, and in the records of coordinators and of Kafka's metadata log.
+//! bytes, in responses that are written in parts, and in what is stored in Kafka's formats.
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -194,6 +194,11 @@ impl<'a> Reader<'a> {
         self.nullable_string()?.ok_or(WireError::Null { at })
     }
 
+    /// Reads bytes that may be null.
+    pub fn nullable_bytes(&mut self) -> Result<Option<&'a [u8]>, WireError> {
+        self.nullable_length()?.map(|length| self.take(length)).transpose()
+    }
+
     /// Reads bytes that are not null.
     pub fn bytes(&mut self) -> Result<&'a [u8], WireError> {
         let length = self.length()?;
@@ -216,46 +221,140 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Writes an UNSIGNED_VARINT.
-pub fn put_varint(out: &mut BytesMut, mut value: u32) {
-    while value >= 0x80 {
-        out.put_u8((value as u8 & 0x7f) | 0x80);
-        value >>= 7;
+/// Takes every negative length for null, as Kafka does in its own records.
+pub fn or_null<T>(read: Result<Option<T>, WireError>) -> Result<Option<T>, WireError> {
+    if let Err(WireError::Negative { .. }) = read { Ok(None) } else { read }
+}
+
+/// Writes fields in the order of the calls.
+#[derive(Debug)]
+pub struct Writer {
+    out: BytesMut,
+    flexible: bool,
+}
+
+impl Writer {
+    /// Creates a writer at the end of `out`. If `flexible` is true, lengths are compact and structs end with tagged
+    /// fields (KIP-482).
+    pub const fn new(out: BytesMut, flexible: bool) -> Self {
+        Self { out, flexible }
     }
-    out.put_u8(value as u8);
-}
 
-/// Writes the length of an array: compact in flexible versions, otherwise as an INT32.
-pub fn put_length(out: &mut BytesMut, flexible: bool, length: usize) {
-    if flexible {
-        put_varint(out, u32::try_from(length + 1).unwrap_or(u32::MAX));
-    } else {
-        out.put_i32(i32::try_from(length).unwrap_or(i32::MAX));
+    /// Returns the bytes that `fields` writes.
+    pub fn encode(flexible: bool, fields: impl FnOnce(&mut Self) -> &mut Self) -> Bytes {
+        let mut to = Self::new(BytesMut::with_capacity(64), flexible);
+        fields(&mut to);
+        to.out.freeze()
     }
-}
 
-/// Writes a string that is not null: with a compact length in flexible versions, otherwise with an INT16.
-pub fn put_text(out: &mut BytesMut, flexible: bool, text: &str) {
-    if flexible {
-        put_varint(out, u32::try_from(text.len() + 1).unwrap_or(u32::MAX));
-        out.put_slice(text.as_bytes());
-    } else {
-        // Longer strings cannot be encoded. Kafka's names are far shorter.
-        let cut = text.get(..text.len().min(i16::MAX as usize)).unwrap_or_default();
-        out.put_i16(i16::try_from(cut.len()).unwrap_or(i16::MAX));
-        out.put_slice(cut.as_bytes());
+    /// Returns the number of bytes in the buffer.
+    pub fn at(&self) -> usize {
+        self.out.len()
     }
-}
 
-/// Writes a UUID.
-pub fn put_uuid(out: &mut BytesMut, id: Uuid) {
-    out.put_slice(id.as_bytes());
-}
+    /// Returns the buffer.
+    pub fn into_inner(self) -> BytesMut {
+        self.out
+    }
 
-/// Writes an empty list of tagged fields in flexible versions.
-pub fn put_no_tags(out: &mut BytesMut, flexible: bool) {
-    if flexible {
-        out.put_u8(0);
+    /// Writes bytes without a length.
+    #[inline]
+    pub fn raw(&mut self, bytes: &[u8]) -> &mut Self {
+        self.out.put_slice(bytes);
+        self
+    }
+
+    /// Writes an INT8.
+    pub fn i8(&mut self, value: i8) -> &mut Self {
+        self.raw(&value.to_be_bytes())
+    }
+
+    /// Writes an INT16.
+    pub fn i16(&mut self, value: i16) -> &mut Self {
+        self.raw(&value.to_be_bytes())
+    }
+
+    /// Writes an INT32.
+    pub fn i32(&mut self, value: i32) -> &mut Self {
+        self.raw(&value.to_be_bytes())
+    }
+
+    /// Writes an INT64.
+    pub fn i64(&mut self, value: i64) -> &mut Self {
+        self.raw(&value.to_be_bytes())
+    }
+
+    /// Writes a UUID.
+    pub fn uuid(&mut self, id: Uuid) -> &mut Self {
+        self.raw(id.as_bytes())
+    }
+
+    /// Writes an UNSIGNED_VARINT.
+    pub fn varint(&mut self, mut value: u32) -> &mut Self {
+        while value >= 0x80 {
+            self.out.put_u8(value as u8 | 0x80);
+            value >>= 7;
+        }
+        self.raw(&[value as u8])
+    }
+
+    /// Writes the length of an array or of bytes.
+    pub fn length(&mut self, length: usize) -> &mut Self {
+        match self.flexible {
+            true => self.varint(u32::try_from(length + 1).unwrap_or(u32::MAX)),
+            false => self.i32(i32::try_from(length).unwrap_or(i32::MAX)),
+        }
+    }
+
+    /// Writes null instead of an array or of bytes.
+    pub fn null(&mut self) -> &mut Self {
+        if self.flexible { self.varint(0) } else { self.i32(-1) }
+    }
+
+    /// Writes an array.
+    pub fn array<T>(
+        &mut self,
+        elements: impl IntoIterator<Item = T, IntoIter: ExactSizeIterator>,
+        element: impl FnMut(&mut Self, T) -> &mut Self,
+    ) -> &mut Self {
+        let elements = elements.into_iter();
+        let length = elements.len();
+        elements.fold(self.length(length), element)
+    }
+
+    /// Writes bytes with their length.
+    pub fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
+        self.length(bytes.len()).raw(bytes)
+    }
+
+    /// Writes a string. Unless the version is flexible, one of more than `i16::MAX` bytes is cut at a character
+    /// boundary, so that its length is always right.
+    pub fn string(&mut self, text: &str) -> &mut Self {
+        if self.flexible {
+            return self.bytes(text.as_bytes());
+        }
+        let text = text.get(..text.floor_char_boundary(i16::MAX as usize)).unwrap_or_default();
+        self.i16(text.len() as i16).raw(text.as_bytes())
+    }
+
+    /// Writes a string that may be null.
+    pub fn nullable_string(&mut self, text: Option<&str>) -> &mut Self {
+        match text {
+            Some(text) => self.string(text),
+            None if self.flexible => self.null(),
+            None => self.i16(-1),
+        }
+    }
+
+    /// Ends a struct with the number of its tagged fields, which must follow. Writes nothing unless the version is flexible.
+    pub fn tags(&mut self, count: u32) -> &mut Self {
+        if self.flexible { self.varint(count) } else { self }
+    }
+
+    /// Writes a tagged field.
+    pub fn tagged(&mut self, tag: u32, value: impl FnOnce(&mut Self) -> &mut Self) -> &mut Self {
+        let value = Self::encode(true, value);
+        self.varint(tag).varint(u32::try_from(value.len()).unwrap_or(u32::MAX)).raw(&value)
     }
 }
 
@@ -266,12 +365,17 @@ mod tests {
     #[test]
     fn a_varint_is_read_as_it_was_written() {
         for value in [0, 1, 0x7f, 0x80, 0x3fff, 0x4000, u32::MAX] {
-            let mut out = BytesMut::new();
-            put_varint(&mut out, value);
+            let out = Writer::encode(true, |to| to.varint(value));
             let mut reader = Reader::new(&out);
             assert_eq!(reader.varint(), Ok(value));
             assert_eq!(reader.left(), 0);
         }
+    }
+
+    #[test]
+    fn a_string_that_is_too_long_is_cut_between_two_characters() {
+        let out = Writer::encode(false, |to| to.string(&"ä".repeat(20_000)));
+        assert_eq!(Reader::new(&out).string(), Ok("ä".repeat(16_383).as_str()));
     }
 
     #[test]
