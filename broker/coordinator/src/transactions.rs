@@ -8,11 +8,10 @@ use super::markers::{MarkerError, MarkerWriter, RETRY_DELAY};
 use super::nodes;
 use super::producer_ids::ProducerIdBlocks;
 use super::runtime::shards::{NodeContext, Setup, Shards, StateTopic};
-use super::txn::machine::{Reply, Request, TxnMachine};
+use super::txn::machine::{Granted, Reply, Request, TxnMachine};
 use super::txn::records::TxnRecord;
 use super::txn::{
-    AddPartitions, EndTxn, Identity, InitProducer, ListTxns, ProducerIdentity, TxnDescription, TxnError, TxnOptions,
-    WriteMarkers,
+    AddPartitions, EndTxn, InitProducer, ListTxns, ProducerIdentity, TxnDescription, TxnError, TxnOptions, WriteMarkers,
 };
 use millrace_cluster::ProposeError;
 use millrace_metadata::TRANSACTION_STATE;
@@ -110,12 +109,9 @@ impl TxnCoordinator {
             return Err(TxnError::InvalidTimeout);
         }
         loop {
-            match self.0.shards.ask(&request.id.clone(), Request::Init(request.clone()), false).await {
-                Reply::Init(Ok(Identity::Is(producer))) => return Ok(producer),
-                Reply::Init(Ok(Identity::NeedsFreshId)) if request.fresh.is_none() => {
-                    request.fresh = Some(self.fresh().await?);
-                }
-                Reply::Init(Err(error)) => return Err(self.unless_deposed(error)),
+            match self.ask(&request.id, Request::Init(request.clone())).await? {
+                Granted::Producer(producer) => return Ok(producer),
+                Granted::NeedsFreshId if request.fresh.is_none() => request.fresh = Some(self.fresh().await?),
                 _ => return Err(TxnError::Unknown),
             }
         }
@@ -126,11 +122,7 @@ impl TxnCoordinator {
     /// # Errors
     /// Fails with the error for all of the partitions.
     pub async fn add(&self, request: AddPartitions) -> Result<(), TxnError> {
-        check_id(&request.id)?;
-        match self.0.shards.ask(&request.id.clone(), Request::Add(request), false).await {
-            Reply::Add(outcome) => outcome.map_err(|error| self.unless_deposed(error)),
-            _ => Err(TxnError::Unknown),
-        }
+        self.ask(&request.id.clone(), Request::Add(request)).await.map(drop)
     }
 
     /// Checks which of the partitions are part of the transaction. The result has an error for each that is not.
@@ -138,9 +130,8 @@ impl TxnCoordinator {
     /// # Errors
     /// Fails with the error for all of the partitions.
     pub async fn verify(&self, request: AddPartitions) -> Result<Verdicts, TxnError> {
-        check_id(&request.id)?;
-        match self.0.shards.ask(&request.id.clone(), Request::Verify(request), false).await {
-            Reply::Verify(outcome) => outcome.map_err(|error| self.unless_deposed(error)),
+        match self.ask(&request.id.clone(), Request::Verify(request)).await? {
+            Granted::Verdicts(verdicts) => Ok(verdicts),
             _ => Err(TxnError::Unknown),
         }
     }
@@ -179,27 +170,27 @@ impl TxnCoordinator {
     /// # Errors
     /// Fails with the error for the client.
     pub async fn end(&self, mut request: EndTxn) -> Result<ProducerIdentity, TxnError> {
-        check_id(&request.id)?;
         loop {
-            match self.0.shards.ask(&request.id.clone(), Request::End(request.clone()), false).await {
-                Reply::End(Ok(Identity::Is(producer))) => return Ok(producer),
-                Reply::End(Ok(Identity::NeedsFreshId)) if request.fresh.is_none() => {
-                    request.fresh = Some(self.fresh().await?);
-                }
-                Reply::End(Err(error)) => return Err(self.unless_deposed(error)),
+            match self.ask(&request.id, Request::End(request.clone())).await? {
+                Granted::Producer(producer) => return Ok(producer),
+                Granted::NeedsFreshId if request.fresh.is_none() => request.fresh = Some(self.fresh().await?),
                 _ => return Err(TxnError::Unknown),
             }
         }
     }
 
+    /// Sends a request to the shard of a transactional id.
+    ///
     /// Replaces an error that ends a producer by a retriable one while this node has no controller. Another node may be the coordinator by now,
     /// with a newer state. A refusal appends nothing, so the replication does not reveal that.
-    fn unless_deposed(&self, error: TxnError) -> TxnError {
-        let is_fatal = matches!(error, TxnError::Fenced | TxnError::IdMapping | TxnError::InvalidState);
+    async fn ask(&self, id: &str, request: Request) -> Reply {
+        check_id(id)?;
+        let reply = self.0.shards.ask(id, request, false).await;
+        let is_fatal = matches!(reply, Err(TxnError::Fenced | TxnError::IdMapping | TxnError::InvalidState));
         if is_fatal && self.0.shards.node_context().cluster.live_controller().is_none() {
-            return TxnError::NotCoordinator;
+            return Err(TxnError::NotCoordinator);
         }
-        error
+        reply
     }
 
     /// Describes a transactional id.
@@ -207,9 +198,8 @@ impl TxnCoordinator {
     /// # Errors
     /// Fails with the error for the client.
     pub async fn describe(&self, id: Arc<str>) -> Result<TxnDescription, TxnError> {
-        check_id(&id)?;
-        match self.0.shards.ask(&id, Request::Describe(Arc::clone(&id)), false).await {
-            Reply::Describe(outcome) => outcome,
+        match self.ask(&id, Request::Describe(Arc::clone(&id))).await? {
+            Granted::Described(mut described) => described.pop().ok_or(TxnError::Unknown),
             _ => Err(TxnError::Unknown),
         }
     }
@@ -222,11 +212,10 @@ impl TxnCoordinator {
         let mut txns = Vec::new();
         for shard in self.0.shards.running() {
             match shard.ask(Request::List(request.clone())).await {
-                Reply::List(Ok(listed)) => txns.extend(listed),
+                Ok(Granted::Described(listed)) => txns.extend(listed),
                 // Another broker coordinates these ids now.
-                Reply::List(Err(TxnError::NotCoordinator)) => {}
-                Reply::List(Err(error)) => return Err(error),
-                _ => return Err(TxnError::Unknown),
+                Err(TxnError::NotCoordinator) => {}
+                other => return Err(other.err().unwrap_or(TxnError::Unknown)),
             }
         }
         Ok(txns)
@@ -280,7 +269,7 @@ impl TxnRuntime {
         while is_current() {
             let (id, producer, coordinator_epoch) = (Arc::clone(&work.id), work.producer, work.coordinator_epoch);
             let request = Request::MarkersWritten { id, producer, coordinator_epoch };
-            let Reply::MarkersWritten(Err(error)) = self.shards.ask(&work.id, request, false).await else { return };
+            let Err(error) = self.shards.ask(&work.id, request, false).await else { return };
             tracing::debug!(transactional_id = ?work.id, %error, "the completion of a transaction could not be stored");
             tokio::time::sleep(RETRY_DELAY).await;
         }

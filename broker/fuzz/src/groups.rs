@@ -293,7 +293,7 @@ pub(crate) fn txn_records(data: &[u8]) {
         let again = TxnRecord::decode(&key, value.as_deref()).expect("it was just written");
         assert!(lossy || again == Some(plain(&read)), "{read:?} reads back as {again:?}");
     }
-    let list = || ListTxns { states: Vec::new(), producers: Vec::new(), longer_than_ms: 0 };
+    let list = ListTxns::default;
     replay::<TxnMachine>(&records, TxnOptions::default(), || millrace_coordinator::txn::machine::Request::List(list()));
 }
 

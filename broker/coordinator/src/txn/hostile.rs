@@ -103,7 +103,7 @@ fn hostile_replay(seed: u64) {
             settle(&mut machine, step, now);
         }
     }
-    let all = Request::List(ListTxns { states: Vec::new(), producers: Vec::new(), longer_than_ms: 0 });
+    let all = Request::List(ListTxns::default());
     let step = machine.handle(Token(1), all, now);
     assert_eq!(settle(&mut machine, step, now), 1, "seed {seed}");
 }

@@ -12,9 +12,10 @@
 use super::decide::{self, End, Init};
 use super::records::{Txn, TxnRecord};
 use super::types::{
-    AddPartitions, EndTxn, Identity, InitProducer, ListTxns, ProducerIdentity, TxnDescription, TxnError, TxnPartition,
-    TxnState, WriteMarkers,
+    AddPartitions, EndTxn, InitProducer, ListTxns, ProducerIdentity, TxnDescription, TxnError, TxnPartition, TxnState,
+    WriteMarkers,
 };
+use crate::admission::Verdicts;
 use crate::runtime::machine::{CoordinatorError, KeyValue, Machine, MachineStep, Now, Tick, Token};
 use millrace_config::kafka_keys::TxnOptions;
 use millrace_model::{LeaderEpoch, Offset, ProducerId};
@@ -50,31 +51,22 @@ pub enum Request {
     List(ListTxns),
 }
 
-/// The replies of the transaction coordinator.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "each is named by its request")]
-pub enum Reply {
-    Init(Result<Identity, TxnError>),
-    Add(Result<(), TxnError>),
-    Verify(Result<Vec<(TxnPartition, Option<TxnError>)>, TxnError>),
-    End(Result<Identity, TxnError>),
-    MarkersWritten(Result<(), TxnError>),
-    Describe(Result<TxnDescription, TxnError>),
-    List(Result<Vec<TxnDescription>, TxnError>),
-}
+/// The reply to a request, or why it was refused.
+pub type Reply = Result<Granted, TxnError>;
 
-impl Reply {
-    fn failed(&self, error: TxnError) -> Self {
-        match self {
-            Self::Init(_) => Self::Init(Err(error)),
-            Self::Add(_) => Self::Add(Err(error)),
-            Self::Verify(_) => Self::Verify(Err(error)),
-            Self::End(_) => Self::End(Err(error)),
-            Self::MarkersWritten(_) => Self::MarkersWritten(Err(error)),
-            Self::Describe(_) => Self::Describe(Err(error)),
-            Self::List(_) => Self::List(Err(error)),
-        }
-    }
+/// The result of a request that succeeded.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Granted {
+    /// The request has no result.
+    Done,
+    /// The producer has this id and epoch from now on.
+    Producer(ProducerIdentity),
+    /// The caller must repeat the request with a new producer id.
+    NeedsFreshId,
+    /// The partitions of [`Request::Verify`], with an error for each that is not part of the transaction.
+    Verdicts(Verdicts),
+    /// The transactional ids that were asked for.
+    Described(Vec<TxnDescription>),
 }
 
 /// Records to append, and the reply that waits for them.
@@ -106,62 +98,53 @@ impl TxnMachine {
         self.txns.get(id)
     }
 
-    fn store(id: Arc<str>, txn: Txn, token: Token, reply: Reply) -> TxnStep {
-        let records = vec![TxnRecord { id, value: Some(txn) }];
-        MachineStep { replies: Vec::new(), pending: Some(TxnAppend { records, held: Some((token, reply)) }) }
-    }
-
-    fn init(&self, token: Token, ask: InitProducer, now: Now) -> TxnStep {
-        match decide::init(self.txns.get(&ask.id), &ask, now.wall) {
-            Ok(Init::Ready(txn)) => {
-                let is = Identity::Is(txn.producer());
-                Self::store(ask.id, txn, token, Reply::Init(Ok(is)))
+    /// Returns the reply to a request, and the new state of a transactional id if it has to be stored first.
+    fn decide(&self, request: Request, now: Now) -> Result<(Reply, Option<TxnRecord>), TxnError> {
+        let at_once = |granted| (Ok(granted), None);
+        let stored = |reply, id, txn| (reply, Some(TxnRecord { id, value: Some(txn) }));
+        Ok(match request {
+            Request::Init(ask) => match decide::init(self.txn(&ask.id), &ask, now.wall)? {
+                Init::Ready(txn) => stored(Ok(Granted::Producer(txn.producer())), ask.id, txn),
+                // The client repeats the request, and the transaction has ended by then.
+                Init::Fence(txn) => stored(Err(TxnError::Concurrent), ask.id, txn),
+                Init::NeedsFreshId => at_once(Granted::NeedsFreshId),
+            },
+            Request::Add(ask) => match decide::add(self.txn(&ask.id), &ask, now.wall)? {
+                Some(txn) => stored(Ok(Granted::Done), ask.id, txn),
+                None => at_once(Granted::Done),
+            },
+            Request::Verify(ask) => at_once(Granted::Verdicts(self.verify(ask)?)),
+            Request::End(ask) => match decide::end(self.txn(&ask.id), &ask, now.wall)? {
+                End::Prepare(txn) | End::Replaced(txn) => {
+                    stored(Ok(Granted::Producer(txn.next_producer())), ask.id, txn)
+                }
+                End::Again(producer) => at_once(Granted::Producer(producer)),
+                End::NeedsFreshId => at_once(Granted::NeedsFreshId),
+            },
+            Request::MarkersWritten { coordinator_epoch, .. } if coordinator_epoch != self.coordinator_epoch => {
+                return Err(TxnError::NotCoordinator);
             }
-            // The client repeats the request, and the transaction has ended by then.
-            Ok(Init::Fence(txn)) => Self::store(ask.id, txn, token, Reply::Init(Err(TxnError::Concurrent))),
-            Ok(Init::NeedsFreshId) => reply(token, Reply::Init(Ok(Identity::NeedsFreshId))),
-            Err(error) => reply(token, Reply::Init(Err(error))),
-        }
+            Request::MarkersWritten { id, producer, .. } => match self.txn(&id) {
+                Some(txn) if txn.state.is_prepared() && txn.producer() == producer => {
+                    stored(Ok(Granted::Done), id, txn.complete(now.wall))
+                }
+                // The transaction is already complete.
+                _ => at_once(Granted::Done),
+            },
+            Request::Describe(id) => {
+                at_once(Granted::Described(vec![describe(&id, self.txn(&id).ok_or(TxnError::IdNotFound)?)]))
+            }
+            Request::List(ask) => at_once(Granted::Described(self.list(&ask, now))),
+        })
     }
 
-    fn add(&self, token: Token, ask: AddPartitions, now: Now) -> TxnStep {
-        match decide::add(self.txns.get(&ask.id), &ask, now.wall) {
-            Ok(Some(txn)) => Self::store(ask.id, txn, token, Reply::Add(Ok(()))),
-            Ok(None) => reply(token, Reply::Add(Ok(()))),
-            Err(error) => reply(token, Reply::Add(Err(error))),
-        }
-    }
-
-    fn verify(&self, ask: AddPartitions) -> Result<Vec<(TxnPartition, Option<TxnError>)>, TxnError> {
+    fn verify(&self, ask: AddPartitions) -> Result<Verdicts, TxnError> {
         let txn = decide::open_to(self.txns.get(&ask.id), ask.producer)?;
         let verdict = |partition: TxnPartition| {
             let is_part = txn.partitions.contains(&partition);
             (partition, (!is_part).then_some(TxnError::Abortable))
         };
         Ok(ask.partitions.into_iter().map(verdict).collect())
-    }
-
-    fn end(&self, token: Token, ask: EndTxn, now: Now) -> TxnStep {
-        match decide::end(self.txns.get(&ask.id), &ask, now.wall) {
-            Ok(End::Prepare(txn) | End::Replaced(txn)) => {
-                let is = Identity::Is(txn.next_producer());
-                Self::store(ask.id, txn, token, Reply::End(Ok(is)))
-            }
-            Ok(End::Again(producer)) => reply(token, Reply::End(Ok(Identity::Is(producer)))),
-            Ok(End::NeedsFreshId) => reply(token, Reply::End(Ok(Identity::NeedsFreshId))),
-            Err(error) => reply(token, Reply::End(Err(error))),
-        }
-    }
-
-    fn markers_written(&self, token: Token, id: Arc<str>, producer: ProducerIdentity, now: Now) -> TxnStep {
-        match self.txns.get(&id) {
-            Some(txn) if txn.state.is_prepared() && txn.producer() == producer => {
-                let complete = txn.complete(now.wall);
-                Self::store(id, complete, token, Reply::MarkersWritten(Ok(())))
-            }
-            // The transaction is already complete.
-            _ => reply(token, Reply::MarkersWritten(Ok(()))),
-        }
     }
 
     fn list(&self, ask: &ListTxns, now: Now) -> Vec<TxnDescription> {
@@ -248,17 +231,8 @@ impl Machine for TxnMachine {
         Self { options, txns, overdue_at, coordinator_epoch: 0, work: Vec::new(), timeouts_at, expiry_at }
     }
 
-    fn refused(request: &Request, why: CoordinatorError) -> Reply {
-        let error = why.into();
-        match request {
-            Request::Init(_) => Reply::Init(Err(error)),
-            Request::Add(_) => Reply::Add(Err(error)),
-            Request::Verify(_) => Reply::Verify(Err(error)),
-            Request::End(_) => Reply::End(Err(error)),
-            Request::MarkersWritten { .. } => Reply::MarkersWritten(Err(error)),
-            Request::Describe(_) => Reply::Describe(Err(error)),
-            Request::List(_) => Reply::List(Err(error)),
-        }
+    fn refused(_request: &Request, why: CoordinatorError) -> Reply {
+        Err(why.into())
     }
 
     fn shares_append(_request: &Request) -> bool {
@@ -270,20 +244,12 @@ impl Machine for TxnMachine {
     }
 
     fn handle(&mut self, token: Token, request: Request, now: Now) -> TxnStep {
-        match request {
-            Request::Init(ask) => self.init(token, ask, now),
-            Request::Add(ask) => self.add(token, ask, now),
-            Request::Verify(ask) => reply(token, Reply::Verify(self.verify(ask))),
-            Request::End(ask) => self.end(token, ask, now),
-            Request::MarkersWritten { coordinator_epoch, .. } if coordinator_epoch != self.coordinator_epoch => {
-                reply(token, Reply::MarkersWritten(Err(TxnError::NotCoordinator)))
+        match self.decide(request, now).unwrap_or_else(|error| (Err(error), None)) {
+            (reply, None) => MachineStep { replies: vec![(token, reply)], pending: None },
+            (reply, Some(record)) => {
+                let pending = TxnAppend { records: vec![record], held: Some((token, reply)) };
+                MachineStep { replies: Vec::new(), pending: Some(pending) }
             }
-            Request::MarkersWritten { id, producer, .. } => self.markers_written(token, id, producer, now),
-            Request::Describe(id) => {
-                let described = self.txns.get(&id).map(|txn| describe(&id, txn));
-                reply(token, Reply::Describe(described.ok_or(TxnError::IdNotFound)))
-            }
-            Request::List(ask) => reply(token, Reply::List(Ok(self.list(&ask, now)))),
         }
     }
 
@@ -291,7 +257,7 @@ impl Machine for TxnMachine {
         let TxnAppend { records, held } = pending;
         let held = held.into_iter();
         if let Err(why) = outcome {
-            let replies = held.map(|(token, reply)| (token, reply.failed(why.into()))).collect();
+            let replies = held.map(|(token, _)| (token, Err(why.into()))).collect();
             return MachineStep { replies, pending: None };
         }
         let mut follows = Vec::new();
@@ -347,10 +313,6 @@ impl Machine for TxnMachine {
     fn take_work(&mut self) -> Vec<WriteMarkers> {
         std::mem::take(&mut self.work)
     }
-}
-
-fn reply(token: Token, reply: Reply) -> TxnStep {
-    MachineStep { replies: vec![(token, reply)], pending: None }
 }
 
 /// Creates a step with records and without a reply.

@@ -1,10 +1,10 @@
 //! Tests of the transaction state machine. The log is a list of records.
 
-use super::machine::{Reply, Request, TxnMachine};
+use super::machine::{Granted, Reply, Request, TxnMachine};
 use super::records::{Txn, TxnRecord};
 use super::{
-    AddPartitions, EndTxn, Identity, InitProducer, ListTxns, ProducerIdentity, TxnError, TxnOptions, TxnPartition,
-    TxnState, TxnVersion, WriteMarkers,
+    AddPartitions, EndTxn, InitProducer, ListTxns, ProducerIdentity, TxnError, TxnOptions, TxnPartition, TxnState,
+    TxnVersion, WriteMarkers,
 };
 use crate::runtime::machine::{CoordinatorError, Machine, MachineStep, Now, Token};
 use millrace_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
@@ -95,19 +95,18 @@ impl Bench {
         replies.remove(0)
     }
 
-    fn init_as(&mut self, expected: Option<ProducerIdentity>) -> Result<Identity, TxnError> {
+    fn init_as(&mut self, expected: Option<ProducerIdentity>) -> Reply {
         let fresh = Some(ProducerId::new(1_000 + i64::try_from(self.tokens).unwrap()));
         let ask = InitProducer { id: "id".into(), timeout_ms: 60_000, expected, fresh };
         match self.ask(Request::Init(ask)) {
-            Reply::Init(Ok(Identity::Is(producer))) => Ok(Identity::Is(usable(producer))),
-            Reply::Init(outcome) => outcome,
-            other => panic!("{other:?}"),
+            Ok(Granted::Producer(producer)) => Ok(Granted::Producer(usable(producer))),
+            other => other,
         }
     }
 
     fn init(&mut self) -> ProducerIdentity {
         match self.init_as(None) {
-            Ok(Identity::Is(producer)) => producer,
+            Ok(Granted::Producer(producer)) => producer,
             other => panic!("{other:?}"),
         }
     }
@@ -115,7 +114,8 @@ impl Bench {
     fn add_as(&mut self, producer: ProducerIdentity, index: i32, version: TxnVersion) -> Result<(), TxnError> {
         let partitions = [partition("t", index)].into();
         match self.ask(Request::Add(AddPartitions { id: "id".into(), producer, partitions, version })) {
-            Reply::Add(outcome) => outcome,
+            Ok(Granted::Done) => Ok(()),
+            Err(error) => Err(error),
             other => panic!("{other:?}"),
         }
     }
@@ -128,8 +128,8 @@ impl Bench {
     ) -> Result<ProducerIdentity, TxnError> {
         let fresh = Some(ProducerId::new(5_000));
         match self.ask(Request::End(EndTxn { id: "id".into(), producer, commit, version, fresh })) {
-            Reply::End(Ok(Identity::Is(producer))) => Ok(usable(producer)),
-            Reply::End(Err(error)) => Err(error),
+            Ok(Granted::Producer(producer)) => Ok(usable(producer)),
+            Err(error) => Err(error),
             other => panic!("{other:?}"),
         }
     }
@@ -148,7 +148,7 @@ impl Bench {
         for one in &work {
             let (id, producer, coordinator_epoch) = (Arc::clone(&one.id), one.producer, one.coordinator_epoch);
             let written = Request::MarkersWritten { id, producer, coordinator_epoch };
-            assert_eq!(self.ask(written), Reply::MarkersWritten(Ok(())));
+            assert_eq!(self.ask(written), Ok(Granted::Done));
         }
         work
     }
@@ -230,7 +230,7 @@ fn a_repeated_init_after_a_lost_response_gets_the_same_epoch() {
     let mut bench = Bench::new();
     let first = bench.init();
     let bumped = bench.init_as(Some(first));
-    assert_eq!(bumped, Ok(Identity::Is(producer(first.id.get(), 1))));
+    assert_eq!(bumped, Ok(Granted::Producer(producer(first.id.get(), 1))));
     assert_eq!(bench.init_as(Some(first)), bumped, "the response was lost");
     bench.crash();
     assert_eq!(bench.init_as(Some(first)), bumped, "the broker was killed before it could send the response");
@@ -278,7 +278,7 @@ fn no_client_gets_the_last_epoch_after_its_transaction_was_aborted() {
 
     let (mut bench, slow) = overdue_at_the_last_epoch();
     let continued = bench.init_as(Some(slow));
-    let Ok(Identity::Is(next)) = continued else { panic!("{continued:?}") };
+    let Ok(Granted::Producer(next)) = continued else { panic!("{continued:?}") };
     assert_ne!(next.id, slow.id);
     bench.crash();
     for _ in 0..2 {
@@ -366,7 +366,7 @@ fn markers_of_an_earlier_leadership_do_not_complete_a_transaction() {
     bench.end_as(producer, true, V2).unwrap();
     let (id, producer) = (Arc::clone(&bench.work[0].id), bench.work[0].producer);
     let written = Request::MarkersWritten { id, producer, coordinator_epoch: 3 };
-    assert_eq!(bench.ask(written), Reply::MarkersWritten(Err(TxnError::NotCoordinator)));
+    assert_eq!(bench.ask(written), Err(TxnError::NotCoordinator));
     assert_eq!(bench.txn().state, TxnState::PrepareCommit);
 }
 
@@ -406,11 +406,11 @@ fn partitions_are_verified_against_the_transaction() {
         Request::Verify(AddPartitions { id: "id".into(), producer, partitions, version: V0 })
     };
     let verdicts = vec![(partition("t", 0), None), (partition("t", 1), Some(TxnError::Abortable))];
-    assert_eq!(bench.ask(verify(producer)), Reply::Verify(Ok(verdicts)));
+    assert_eq!(bench.ask(verify(producer)), Ok(Granted::Verdicts(verdicts)));
     let other = ProducerIdentity { epoch: ProducerEpoch::new(9), ..producer };
-    assert_eq!(bench.ask(verify(other)), Reply::Verify(Err(TxnError::Fenced)));
+    assert_eq!(bench.ask(verify(other)), Err(TxnError::Fenced));
     let stranger = ProducerIdentity { id: ProducerId::new(9), ..producer };
-    assert_eq!(bench.ask(verify(stranger)), Reply::Verify(Err(TxnError::IdMapping)));
+    assert_eq!(bench.ask(verify(stranger)), Err(TxnError::IdMapping));
 }
 
 #[test]
@@ -420,13 +420,13 @@ fn transactions_are_listed_by_state_producer_and_age() {
     bench.add_as(producer, 0, V2).unwrap();
     bench.ms += 500;
     let mut count = |ask| match bench.ask(Request::List(ask)) {
-        Reply::List(Ok(listed)) => listed.len(),
+        Ok(Granted::Described(listed)) => listed.len(),
         other => panic!("{other:?}"),
     };
     let all = ListTxns { longer_than_ms: -1, ..ListTxns::default() };
     assert_eq!(count(all.clone()), 1);
     assert_eq!(count(ListTxns { states: vec![TxnState::Empty], ..all.clone() }), 0);
-    assert_eq!(count(ListTxns { producers: vec![producer.id], ..all.clone() }), 1);
+    assert_eq!(count(ListTxns { producers: [producer.id].into(), ..all.clone() }), 1);
     assert_eq!(count(ListTxns { longer_than_ms: 499, ..all.clone() }), 1);
     assert_eq!(count(ListTxns { longer_than_ms: 500, ..all }), 0);
 }
@@ -497,9 +497,9 @@ fn random_requests_get_one_reply_each_and_a_replay_restores_the_same_state() {
     }
 }
 
-fn is(identity: Identity) -> Option<ProducerIdentity> {
+fn is(identity: Granted) -> Option<ProducerIdentity> {
     match identity {
-        Identity::Is(producer) => Some(producer),
-        Identity::NeedsFreshId => None,
+        Granted::Producer(producer) => Some(producer),
+        _ => None,
     }
 }

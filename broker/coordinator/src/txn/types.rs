@@ -189,15 +189,6 @@ pub struct EndTxn {
     pub fresh: Option<ProducerId>,
 }
 
-/// The result of a request that may need a new producer id.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Identity {
-    /// The producer has this id and epoch.
-    Is(ProducerIdentity),
-    /// The caller must repeat the request with a new producer id.
-    NeedsFreshId,
-}
-
 /// The description of a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TxnDescription {
@@ -221,7 +212,7 @@ pub struct ListTxns {
     /// Their states.
     pub states: Vec<TxnState>,
     /// Their producers.
-    pub producers: Vec<ProducerId>,
+    pub producers: BTreeSet<ProducerId>,
     /// The least duration in milliseconds; a negative one matches everything.
     pub longer_than_ms: i64,
 }

@@ -34,16 +34,12 @@ pub(super) async fn handle(cx: RequestContext, request: ListTransactionsRequest)
     let state = |name: &str| TxnState::ALL.into_iter().find(|state| state.name() == name);
     let filters = &request.state_filters;
     let named: BTreeSet<&str> = filters.iter().map(|name| name.as_str()).collect();
-    let producers: BTreeSet<_> = request.producer_id_filters.iter().map(|id| ProducerId::new(id.0)).collect();
+    let producers = request.producer_id_filters.iter().map(|id| ProducerId::new(id.0)).collect();
     let unknown = filters.iter().filter(|name| state(name).is_none() && !PASSING.contains(&name.as_str()));
     let unknown = once(unknown.cloned());
     let states = TxnState::ALL.into_iter().filter(|state| named.contains(state.name())).collect();
-    let ask = ListTxns {
-        // The coordinator would search the whole list for each transaction.
-        producers: Vec::new(),
-        longer_than_ms: if cx.version >= 1 { request.duration_filter } else { -1 },
-        states,
-    };
+    let ask =
+        ListTxns { states, producers, longer_than_ms: if cx.version >= 1 { request.duration_filter } else { -1 } };
     // If the filter has only unknown states, it matches nothing.
     let listed = if !filters.is_empty() && ask.states.is_empty() {
         Vec::new()
@@ -53,10 +49,7 @@ pub(super) async fn handle(cx: RequestContext, request: ListTransactionsRequest)
             Err(error) => return refused(txn_wire::code(error)),
         }
     };
-    let matching = listed.iter().filter(|txn| {
-        let is_wanted = producers.is_empty() || producers.contains(&txn.producer.id);
-        is_wanted && pattern.as_ref().is_none_or(|pattern| pattern.is_match(&txn.id))
-    });
+    let matching = listed.iter().filter(|txn| pattern.as_ref().is_none_or(|pattern| pattern.is_match(&txn.id)));
     ListTransactionsResponse::default()
         .with_unknown_state_filters(unknown)
         .with_transaction_states(matching.map(line).collect())
