@@ -1,14 +1,13 @@
 //! The group coordinator of a node. It sends each request to the shard of its group. The state is stored in
 //! `__consumer_offsets`.
 
-use super::group::hosted::GroupSetup;
-use super::group::machine::{GroupMachine, Images, Reply, Request};
+use super::group::machine::{GroupMachine, GroupSetup, Images, Reply, Request};
 use super::group::{
-    ConsumerGroupDescription, ConsumerHeartbeat, ConsumerHeartbeatError, ConsumerHeartbeatReply, FetchedTopic,
-    GroupDescription, GroupError, GroupOptions, GroupOverview, Heartbeat, JoinGroup, JoinRefused, Joined, LeaveGroup,
-    LeaveOutcome, OffsetCommit, OffsetDelete, OffsetFetch, SyncGroup, Synced, TopicOutcome,
+    ConsumerGroupDescription, ConsumerHeartbeat, ConsumerHeartbeatError, ConsumerHeartbeatReply, EndOfTransaction,
+    FetchedTopic, GroupDescription, GroupError, GroupOptions, GroupOverview, Heartbeat, JoinGroup, JoinRefused, Joined,
+    LeaveGroup, LeaveOutcome, OffsetCommit, OffsetDelete, OffsetFetch, SyncGroup, Synced, TopicOutcome,
+    TxnOffsetCommit,
 };
-use super::group::{EndOfTransaction, TxnOffsetCommit};
 use super::runtime::shards::{NodeContext, Setup, Shards, StateTopic};
 use futures::StreamExt;
 use millrace_cluster::ClusterHandle;

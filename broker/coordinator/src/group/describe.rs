@@ -72,16 +72,10 @@ impl GroupMachine {
 fn describe_member(group: &ConsumerGroup, member: &ConsumerMember) -> ConsumerMemberDescription {
     ConsumerMemberDescription {
         member_id: member.id.to_string(),
-        instance_id: member.metadata.instance_id.clone(),
-        rack: member.metadata.rack.clone(),
         epoch: member.current.epoch,
-        client_id: member.metadata.client_id.clone(),
-        client_host: member.metadata.client_host.clone(),
-        topics: member.metadata.topics.iter().cloned().collect(),
-        regex: member.metadata.regex.clone(),
+        metadata: member.metadata.clone(),
         assignment: had(&member.current),
         target: group.target(&member.id).map(|target| Partitions::clone(target)).unwrap_or_default(),
-        is_classic: member.is_classic(),
     }
 }
 

@@ -8,7 +8,7 @@
 //! ```
 //! Invariants:
 //! - The state machine never waits, reads a clock, generates a random number or accesses a log.
-//! - Between a step with pending records and its `conclude` it gets only offset commits ([`Request::is_commit`]). They only read
+//! - Between a step with pending records and its `conclude` it gets only offset commits. They only read
 //!   the membership of a group, so many of them can share an append.
 //! - Offsets change when their records are in the log. Membership changes immediately; the [`Action`] of a step contains what
 //!   must be undone if the append fails.
@@ -20,10 +20,10 @@ use super::offset_store::{OffsetStore, StoredOffset};
 use super::records::{ConsumerRecord, GroupRecord};
 use super::timers::{Due, Key, Tick, Timers};
 use super::types::{GroupError, GroupOptions, JoinRefused};
-use crate::runtime::machine::Envelope;
+use crate::runtime::machine::{CoordinatorError, DeletedTopic, Envelope, KeyValue, Machine};
 use bytes::Bytes;
 use millrace_metadata::Image;
-use millrace_model::{Offset, ProducerId, Timestamp};
+use millrace_model::{LeaderEpoch, Offset, ProducerId, Timestamp};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -159,6 +159,15 @@ impl Group {
     }
 }
 
+/// The options of a [`GroupMachine`].
+#[derive(Clone, Debug)]
+pub struct GroupSetup {
+    /// The settings of the groups.
+    pub options: GroupOptions,
+    /// Access to the metadata of the cluster.
+    pub images: Arc<dyn Images>,
+}
+
 /// The groups of one offsets partition.
 #[derive(Debug)]
 pub struct GroupMachine {
@@ -170,15 +179,36 @@ pub struct GroupMachine {
     pub(super) images: Arc<dyn Images>,
 }
 
-impl GroupMachine {
-    /// Creates a state machine without groups.
-    pub fn new(options: GroupOptions, images: Arc<dyn Images>) -> Self {
-        let timers = Timers::default();
-        Self { options, groups: BTreeMap::new(), open_transactions: BTreeMap::new(), timers, images }
+impl Machine for GroupMachine {
+    type Options = GroupSetup;
+    type Request = Request;
+    type Reply = Reply;
+    type PendingAppend = GroupAppend;
+    type Work = std::convert::Infallible;
+
+    const CONTENT: &'static str = "groups";
+
+    fn new(GroupSetup { options, images }: GroupSetup) -> Self {
+        Self { options, groups: BTreeMap::new(), open_transactions: BTreeMap::new(), timers: Timers::default(), images }
     }
 
-    /// Handles a request.
-    pub fn handle(&mut self, token: Token, request: Request, now: Now) -> GroupStep {
+    fn refused(request: &Request, why: CoordinatorError) -> Reply {
+        request.refused(why.into())
+    }
+
+    fn shares_append(request: &Request) -> bool {
+        matches!(request, Request::Commit(_))
+    }
+
+    fn records(pending: &GroupAppend) -> Vec<KeyValue> {
+        pending.records.iter().filter_map(GroupRecord::encode).collect()
+    }
+
+    fn envelope(pending: &GroupAppend) -> Envelope {
+        pending.envelope
+    }
+
+    fn handle(&mut self, token: Token, request: Request, now: Now) -> GroupStep {
         match request {
             Request::Join(join) => self.join(token, *join, now),
             Request::Sync(sync) if self.consumer_group(&sync.group).is_some() => {
@@ -209,38 +239,9 @@ impl GroupMachine {
         }
     }
 
-    /// Returns the next deadline.
-    pub fn next_deadline(&self) -> Option<Tick> {
-        self.timers.next()
-    }
-
-    /// Handles one deadline that has passed. Returns `None` if there is none.
-    pub fn expire(&mut self, now: Now) -> Option<GroupStep> {
-        let (key, due) = self.timers.pop(now.tick)?;
-        Some(match (key, due) {
-            (Key::Session(group, member), _) if self.consumer_group(&group).is_some() => {
-                self.consumer_overdue(&group, &member, None, "its session expired")
-            }
-            (Key::Session(group, member), _) => self.session_expired(&group, &member, now),
-            (Key::Revocation(group, member), Due::Revocation { epoch }) => {
-                self.consumer_overdue(&group, &member, Some(epoch), "it did not give up its partitions in time")
-            }
-            (Key::Rejoin(group, member), _) => {
-                self.consumer_overdue(&group, &member, None, "it did not join again in time")
-            }
-            (Key::MemberSync(group, member), _) => {
-                self.consumer_overdue(&group, &member, None, "it did not sync in time")
-            }
-            (Key::Join(group), due) => self.join_expired(&group, due, now),
-            (Key::Sync(group), Due::Sync { generation }) => self.sync_expired(&group, generation, now),
-            (Key::Expiry, _) => self.expire_offsets(now),
-            (Key::Sync(_) | Key::Revocation(..), _) => GroupStep::default(),
-        })
-    }
-
-    /// Continues after an append, with the offset of its first record or the reason why it failed.
-    pub fn conclude(&mut self, pending: GroupAppend, outcome: Result<Offset, GroupError>, now: Now) -> GroupStep {
+    fn conclude(&mut self, pending: GroupAppend, outcome: Result<Offset, CoordinatorError>, now: Now) -> GroupStep {
         let GroupAppend { records, held, action, .. } = pending;
+        let outcome = outcome.map_err(GroupError::from);
         let mut step = match (action, outcome) {
             (Action::Keep, _)
             | (
@@ -283,6 +284,74 @@ impl GroupMachine {
         step
     }
 
+    fn next_deadline(&self) -> Option<Tick> {
+        self.timers.next()
+    }
+
+    fn expire(&mut self, now: Now) -> Option<GroupStep> {
+        let (key, due) = self.timers.pop(now.tick)?;
+        Some(match (key, due) {
+            (Key::Session(group, member), _) if self.consumer_group(&group).is_some() => {
+                self.consumer_overdue(&group, &member, None, "its session expired")
+            }
+            (Key::Session(group, member), _) => self.session_expired(&group, &member, now),
+            (Key::Revocation(group, member), Due::Revocation { epoch }) => {
+                self.consumer_overdue(&group, &member, Some(epoch), "it did not give up its partitions in time")
+            }
+            (Key::Rejoin(group, member), _) => {
+                self.consumer_overdue(&group, &member, None, "it did not join again in time")
+            }
+            (Key::MemberSync(group, member), _) => {
+                self.consumer_overdue(&group, &member, None, "it did not sync in time")
+            }
+            (Key::Join(group), due) => self.join_expired(&group, due, now),
+            (Key::Sync(group), Due::Sync { generation }) => self.sync_expired(&group, generation, now),
+            (Key::Expiry, _) => self.expire_offsets(now),
+            (Key::Sync(_) | Key::Revocation(..), _) => GroupStep::default(),
+        })
+    }
+
+    fn replay(
+        &mut self,
+        (key, value): (&[u8], Option<&[u8]>),
+        at: Offset,
+        transaction: Option<ProducerId>,
+        now: Now,
+    ) -> Result<(), String> {
+        let record = GroupRecord::decode(key, value).map_err(|error| error.to_string())?;
+        self.apply(record, at, transaction.unwrap_or(ProducerId::NONE), now);
+        Ok(())
+    }
+
+    fn replay_marker(&mut self, producer: ProducerId, committed: bool) {
+        self.end_transaction(producer, committed);
+    }
+
+    /// The sessions of all members begin again.
+    fn loaded(&mut self, _epoch: LeaderEpoch, now: Now) -> Vec<GroupStep> {
+        let interval = self.options.offsets_retention_check_interval_ms;
+        self.timers.set(Key::Expiry, now.tick.saturating_add(interval), Due::Expiry);
+        let ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
+        let mut steps = vec![self.forget_deleted_topics()];
+        for id in ids {
+            self.expect_consumers(&id, now);
+            let Some(mut change) = self.change(&id, now) else { continue };
+            change.all_alive();
+            // `group.max.size` may have been lowered, or the last coordinator did not complete the rebalance after a conversion.
+            if change.group.len() > change.options.max_size || change.group.may_owe_rebalance() {
+                change.prepare_rebalance();
+                steps.push(change.step);
+            }
+        }
+        steps
+    }
+
+    fn topics_deleted(topics: &[DeletedTopic]) -> Option<Request> {
+        Some(Request::TopicsDeleted(topics.to_vec()))
+    }
+}
+
+impl GroupMachine {
     fn apply_all(&mut self, records: Vec<GroupRecord>, base: Offset, now: Now) {
         for (record, delta) in records.into_iter().zip(0..) {
             self.apply(record, base.plus(delta), ProducerId::NONE, now);
@@ -338,25 +407,6 @@ impl GroupMachine {
                 }
             }
         }
-    }
-
-    /// Called after the log was replayed. The sessions of all members begin again.
-    pub fn loaded(&mut self, now: Now) -> Vec<GroupStep> {
-        let interval = self.options.offsets_retention_check_interval_ms;
-        self.timers.set(Key::Expiry, now.tick.saturating_add(interval), Due::Expiry);
-        let ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
-        let mut steps = vec![self.forget_deleted_topics()];
-        for id in ids {
-            self.expect_consumers(&id, now);
-            let Some(mut change) = self.change(&id, now) else { continue };
-            change.all_alive();
-            // `group.max.size` may have been lowered, or the last coordinator did not complete the rebalance after a conversion.
-            if change.group.len() > change.options.max_size || change.group.may_owe_rebalance() {
-                change.prepare_rebalance();
-                steps.push(change.step);
-            }
-        }
-        steps
     }
 
     fn apply_to_consumer_group(&mut self, id: &Arc<str>, record: &ConsumerRecord, now: Now) {

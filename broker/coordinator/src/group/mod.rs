@@ -8,7 +8,6 @@ pub mod classic;
 pub mod consumer;
 pub mod consumer_protocol;
 mod describe;
-pub mod hosted;
 pub mod machine;
 mod offset_store;
 mod offsets;

@@ -30,11 +30,6 @@ pub enum Request {
 }
 
 impl Request {
-    /// Returns true if the request can share an append with others like it.
-    pub const fn is_commit(&self) -> bool {
-        matches!(self, Self::Commit(_))
-    }
-
     /// Returns the reply that refuses the request.
     pub fn refused(&self, error: GroupError) -> Reply {
         match self {

@@ -1,8 +1,7 @@
 //! Tests of a shard with a log in memory whose appends and commits can be slow or fail.
 
 use super::*;
-use crate::group::hosted::GroupSetup;
-use crate::group::machine::{GroupMachine, Images, Reply, Request};
+use crate::group::machine::{GroupMachine, GroupSetup, Images, Reply, Request};
 use crate::group::{CommitPartition, CommitTopic, GroupError, GroupOptions, OffsetCommit, OffsetFetch};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};

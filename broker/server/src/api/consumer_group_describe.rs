@@ -43,20 +43,21 @@ fn wire(group: ConsumerGroupDescription, image: &Image, version: i16, with_opera
 }
 
 fn member(member: ConsumerMemberDescription, image: &Image, version: i16) -> Member {
-    let member_type = match (version, member.is_classic) {
+    let metadata = member.metadata;
+    let member_type = match (version, metadata.classic.is_some()) {
         (0, _) => -1,
         (_, true) => 0,
         (_, false) => 1,
     };
     Member::default()
         .with_member_id(text(member.member_id))
-        .with_instance_id(member.instance_id.map(text))
-        .with_rack_id(member.rack.map(text))
+        .with_instance_id(metadata.instance_id.map(text))
+        .with_rack_id(metadata.rack.map(text))
         .with_member_epoch(member.epoch)
-        .with_client_id(text(member.client_id))
-        .with_client_host(text(member.client_host))
-        .with_subscribed_topic_names(member.topics.into_iter().map(|name| TopicName(text(name))).collect())
-        .with_subscribed_topic_regex(Some(text(member.regex)))
+        .with_client_id(text(metadata.client_id))
+        .with_client_host(text(metadata.client_host))
+        .with_subscribed_topic_names(metadata.topics.into_iter().map(|name| TopicName(text(name))).collect())
+        .with_subscribed_topic_regex(Some(text(metadata.regex)))
         .with_assignment(assignment(&member.assignment, image))
         .with_target_assignment(assignment(&member.target, image))
         .with_member_type(member_type)

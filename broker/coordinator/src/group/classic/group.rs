@@ -15,12 +15,13 @@
 
 use super::member::{Member, State, Token};
 use crate::group::consumer_protocol::{CONSUMER, Subscription};
-use crate::group::records::{GroupValue, MemberValue};
+use crate::group::records::{GroupRecord, GroupValue, MemberValue};
 use crate::group::types::{GroupError, Joined, JoinedMember, MemberDescription, Protocol};
 use crate::group::vote::most_voted;
 use bytes::Bytes;
 use millrace_model::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// A group of the classic protocol.
 #[derive(Clone, Debug)]
@@ -103,8 +104,13 @@ impl ClassicGroup {
         group
     }
 
+    /// Returns the record of the group.
+    pub fn record(&self, id: &Arc<str>) -> GroupRecord {
+        self.record_with(id, |_, member| member.assignment.clone())
+    }
+
     /// Returns the record of the group with new assignments.
-    pub fn to_record(&self, assignment: impl Fn(&str, &Member) -> Bytes) -> GroupValue {
+    pub fn record_with(&self, id: &Arc<str>, assignment: impl Fn(&str, &Member) -> Bytes) -> GroupRecord {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let members = self.members.iter().map(|(id, member)| MemberValue {
             member_id: id.clone(),
@@ -116,14 +122,15 @@ impl ClassicGroup {
             subscription: member.metadata(protocol),
             assignment: assignment(id, member),
         });
-        GroupValue {
+        let value = GroupValue {
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
             generation: self.generation,
             protocol: self.protocol.clone(),
             leader: self.leader.clone(),
             state_since: self.state_since,
             members: members.collect(),
-        }
+        };
+        GroupRecord::Group { group: Arc::clone(id), value: Some(value) }
     }
 
     /// The state.

@@ -4,9 +4,8 @@
 //! behaviour of Kafka 4.3 where these leave it open.
 
 use super::rebalance::GroupChange;
-use super::{Member, State, Token};
+use super::{ClassicGroup, Member, State, Token};
 use crate::group::machine::{Action, Group, GroupAppend, GroupMachine, GroupStep, Now, Replacement, Reply, refuse};
-use crate::group::records::{GroupRecord, GroupValue};
 use crate::group::timers::Key;
 use crate::group::types::{GroupError, Heartbeat, JoinGroup, LeaveGroup, LeaveOutcome, Leaving, SyncGroup, Synced};
 use bytes::Bytes;
@@ -48,16 +47,8 @@ impl GroupMachine {
         }
         let mut step = change.step;
         if is_new_group && step.pending.is_none() {
-            let value = GroupValue {
-                protocol_type: String::new(),
-                generation: 0,
-                protocol: None,
-                leader: None,
-                state_since: now.wall,
-                members: Vec::new(),
-            };
             let mut records = cleared.unwrap_or_default();
-            records.push(GroupRecord::Group { group: Arc::clone(&id), value: Some(value) });
+            records.push(ClassicGroup::new(now.wall).record(&id));
             let held = std::mem::take(&mut step.replies);
             step.pending = Some(GroupAppend::new(records, held, Action::Create { group: id }));
         }
@@ -290,8 +281,7 @@ impl GroupChange<'_> {
         self.update(token, &new, join);
         match self.group.state() {
             State::Stable if self.group.select_protocol() == self.group.protocol => {
-                let value = self.group.to_record(|_, member| member.assignment.clone());
-                let record = GroupRecord::Group { group: Arc::clone(self.id), value: Some(value) };
+                let record = self.group.record(self.id);
                 let replacement = Replacement {
                     group: Arc::clone(self.id),
                     instance,
@@ -342,8 +332,7 @@ impl GroupChange<'_> {
         if self.group.is_leader(&sync.member_id) {
             let mut assignment: BTreeMap<String, Bytes> = sync.assignments.into_iter().collect();
             assignment.retain(|member, _| self.group.member(member).is_some());
-            let value = self.group.to_record(|id, _| assignment.get(id).cloned().unwrap_or_default());
-            let record = GroupRecord::Group { group: Arc::clone(self.id), value: Some(value) };
+            let record = self.group.record_with(self.id, |id, _| assignment.get(id).cloned().unwrap_or_default());
             let action = Action::Assign { group: Arc::clone(self.id), generation: self.group.generation, assignment };
             self.step.pending = Some(GroupAppend::new(vec![record], Vec::new(), action));
         }

@@ -4,7 +4,6 @@
 
 use super::{ClassicGroup, State, Token};
 use crate::group::machine::{Action, GroupAppend, GroupMachine, GroupStep, Now, Replacement, Reply, refuse};
-use crate::group::records::GroupRecord;
 use crate::group::timers::{Due, Key, Timers};
 use crate::group::types::{GroupError, GroupOptions, Joined, Synced};
 use bytes::Bytes;
@@ -275,9 +274,7 @@ impl GroupChange<'_> {
         self.group.next_generation(self.now.wall);
         if self.group.state() == State::Empty {
             tracing::info!(group = ?self.id, generation = self.group.generation, "group is empty");
-            let value = self.group.to_record(|_, member| member.assignment.clone());
-            let record = GroupRecord::Group { group: Arc::clone(self.id), value: Some(value) };
-            self.step.pending = Some(GroupAppend::new(vec![record], Vec::new(), Action::Keep));
+            self.step.pending = Some(GroupAppend::new(vec![self.group.record(self.id)], Vec::new(), Action::Keep));
         } else {
             self.announce_generation();
         }

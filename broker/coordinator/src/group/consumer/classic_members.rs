@@ -71,9 +71,8 @@ impl GroupMachine {
         let joined = joined(&member, current.epoch, first.name.clone());
         let held = vec![(token, Reply::Join(Ok(joined)))];
         if downgrades {
-            let mut records = Vec::new();
             let after = draft.group().clone();
-            records.extend(draft.into_records());
+            let mut records = draft.into_records();
             records.extend(downgraded(&join.group, &after, &[], (!has_new_subscription).then_some(now.wall), &image));
             let action = Action::Downgrade { group: Arc::clone(&join.group), rebalance: has_new_subscription };
             return Ok(GroupStep { replies: Vec::new(), pending: Some(GroupAppend::new(records, held, action)) });

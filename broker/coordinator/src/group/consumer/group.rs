@@ -336,26 +336,23 @@ impl ConsumerGroup {
             self.static_members.remove(instance);
         }
     }
-}
 
-impl ConsumerGroup {
     /// Returns the tombstones of all records of the group, those of its members first.
     pub fn tombstones(&self, id: &Arc<str>) -> Vec<GroupRecord> {
-        let group = self;
-        let ids: Vec<Arc<str>> = group.members().map(|member| Arc::clone(&member.id)).collect();
+        let ids: Vec<Arc<str>> = self.members().map(|member| Arc::clone(&member.id)).collect();
         let of_members = ids.iter().flat_map(|id| {
             [ConsumerRecord::Current(Arc::clone(id), None), ConsumerRecord::Target(Arc::clone(id), None)]
         });
         let mut records: Vec<ConsumerRecord> = of_members.collect();
         // Older brokers may have left a target assignment without its member.
-        let left = group.targets().filter(|(id, _)| group.member(id).is_none());
+        let left = self.targets().filter(|(id, _)| self.member(id).is_none());
         records.extend(left.map(|(id, _)| ConsumerRecord::Target(Arc::clone(id), None)));
         records.push(ConsumerRecord::TargetEpoch(None));
         records.extend(ids.iter().map(|id| ConsumerRecord::Member(Arc::clone(id), None)));
-        if group.has_topics_record {
+        if self.has_topics_record {
             records.push(ConsumerRecord::Topics { kept: false });
         }
-        records.extend(group.regexes().map(|(regex, _)| ConsumerRecord::Regex(Arc::clone(regex), None)));
+        records.extend(self.regexes().map(|(regex, _)| ConsumerRecord::Regex(Arc::clone(regex), None)));
         records.push(ConsumerRecord::Group(None));
         records.into_iter().map(|record| GroupRecord::Consumer { group: Arc::clone(id), record }).collect()
     }

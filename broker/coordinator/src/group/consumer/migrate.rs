@@ -181,8 +181,7 @@ pub(super) fn downgraded(
     }
     classic.protocol = classic.select_protocol();
     let mut records = group.tombstones(id);
-    let value = classic.to_record(|_, member| member.assignment.clone());
-    records.push(GroupRecord::Group { group: Arc::clone(id), value: Some(value) });
+    records.push(classic.record(id));
     tracing::info!(group = ?id, members = classic.len(), "consumer group becomes a classic group");
     records
 }

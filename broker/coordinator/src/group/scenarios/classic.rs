@@ -157,7 +157,7 @@ fn a_sync_that_cannot_be_stored_starts_the_rebalance_again() {
     let token = stage.join(&consumer("a"), "");
     stage.pass(3_000);
     let id = stage.joined(token).member_id;
-    stage.append_fails = Some(GroupError::NotAvailable);
+    stage.append_fails = Some(CoordinatorError::NotAvailable);
     let sync = stage.sync(&id, 1, &[(&id, "all")]);
     assert_eq!(stage.synced(sync), Err(GroupError::NotAvailable));
     assert_eq!(stage.state(), Some(State::PreparingRebalance));

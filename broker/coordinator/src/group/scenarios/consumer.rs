@@ -453,7 +453,7 @@ fn a_failed_append_does_not_create_a_consumer_group() {
     let mut stage = Stage::new();
     stage.metadata.create("t", 2);
     let mut a = Consumer::new("a", &["t"]);
-    stage.append_fails = Some(GroupError::NotAvailable);
+    stage.append_fails = Some(CoordinatorError::NotAvailable);
     assert_eq!(stage.go(&mut a), Err(GroupError::NotAvailable));
     assert!(stage.machine.groups.is_empty());
     stage.append_fails = None;

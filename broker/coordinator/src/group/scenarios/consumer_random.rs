@@ -37,7 +37,7 @@ fn random_consumers(seed: u64) {
         })
         .collect();
     for round in 0..150 {
-        stage.append_fails = (dice.roll(15) == 0).then_some(GroupError::NotAvailable);
+        stage.append_fails = (dice.roll(15) == 0).then_some(CoordinatorError::NotAvailable);
         let n = dice.roll(5) as usize;
         let mut consumer = consumers[n].clone();
         match dice.roll(12) {

@@ -62,7 +62,7 @@ fn hostile_replay(records: &[Stored], seed: u64) {
             stage.machine.apply(record, Offset::new(at), producer, stage.now());
         }
     }
-    for step in stage.machine.loaded(stage.now()) {
+    for step in stage.machine.loaded(LeaderEpoch::new(0), stage.now()) {
         stage.take(step);
     }
     stage.machine.end_transaction(ProducerId::new(3), seed.is_multiple_of(2));

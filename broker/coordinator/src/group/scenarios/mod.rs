@@ -10,9 +10,10 @@ mod random;
 mod static_members;
 
 use super::classic::{State, Token};
-use super::machine::{GroupMachine, GroupStep, Images, Now, Reply, Request};
+use super::machine::{GroupMachine, GroupSetup, GroupStep, Images, Now, Reply, Request};
 use super::records::GroupRecord;
 use super::types::*;
+use crate::runtime::machine::{CoordinatorError, Machine};
 use bytes::Bytes;
 use millrace_metadata::Image;
 use millrace_model::{LeaderEpoch, Offset, ProducerId, Timestamp, TopicId};
@@ -44,7 +45,7 @@ struct Stage {
     tokens: u64,
     log: Vec<GroupRecord>,
     replies: BTreeMap<u64, Reply>,
-    append_fails: Option<GroupError>,
+    append_fails: Option<CoordinatorError>,
 }
 
 impl Stage {
@@ -59,7 +60,7 @@ impl Stage {
     fn on(options: GroupOptions, metadata: Arc<TestMetadata>) -> Self {
         let images: Arc<dyn Images> = Arc::<TestMetadata>::clone(&metadata);
         let mut stage = Self {
-            machine: GroupMachine::new(options, images),
+            machine: GroupMachine::new(GroupSetup { options, images }),
             metadata,
             tick: 1_000,
             wall: WALL,
@@ -69,7 +70,7 @@ impl Stage {
             replies: BTreeMap::new(),
             append_fails: None,
         };
-        for step in stage.machine.loaded(stage.now()) {
+        for step in stage.machine.loaded(LeaderEpoch::new(0), stage.now()) {
             stage.take(step);
         }
         stage
@@ -279,7 +280,7 @@ impl Stage {
             stage.machine.apply(record.clone(), Offset::new(at), ProducerId::NONE, stage.now());
         }
         stage.log = self.log.clone();
-        for step in stage.machine.loaded(stage.now()) {
+        for step in stage.machine.loaded(LeaderEpoch::new(0), stage.now()) {
             stage.take(step);
         }
         stage

@@ -17,7 +17,7 @@ fn offsets_are_stored_for_members_and_for_consumers_without_a_group() {
     assert_eq!(stage.commit(&ids[0], 1, 0, 42), Ok(None));
     assert_eq!(stage.offset(0), 42);
     assert_eq!(stage.restarted().offset(0), 42);
-    stage.append_fails = Some(GroupError::NotCoordinator);
+    stage.append_fails = Some(CoordinatorError::NotCoordinator);
     assert_eq!(stage.commit(&ids[0], 1, 0, 43), Err(GroupError::NotCoordinator));
     assert_eq!(stage.offset(0), 42);
 }

@@ -19,8 +19,8 @@ impl Dice {
 fn durable(machine: &GroupMachine) -> BTreeMap<Arc<str>, String> {
     let settled = machine.groups.iter().map(|(id, group)| {
         let classic = group.classic().unwrap();
-        let membership = match classic.state() {
-            State::Stable => format!("{:?}", classic.to_record(|_, member| member.assignment.clone()).members),
+        let membership = match (classic.state(), classic.record(id)) {
+            (State::Stable, GroupRecord::Group { value: Some(value), .. }) => format!("{:?}", value.members),
             _ => "unsettled".into(),
         };
         let offsets: Vec<_> = group.offsets.all().collect();
@@ -42,7 +42,7 @@ fn random_life(seed: u64) {
         })
         .collect();
     for _ in 0..400 {
-        stage.append_fails = (dice.roll(20) == 0).then_some(GroupError::NotAvailable);
+        stage.append_fails = (dice.roll(20) == 0).then_some(CoordinatorError::NotAvailable);
         let n = dice.roll(people.len() as u64) as usize;
         let (who, mut id, mut generation, mut parked) = people[n].clone();
         if let Some(token) = parked

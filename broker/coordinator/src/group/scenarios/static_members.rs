@@ -30,7 +30,7 @@ fn a_static_member_joins_again_without_a_rebalance_and_fences_its_old_member_id(
 fn a_static_member_keeps_its_old_id_if_the_new_one_cannot_be_stored() {
     let mut stage = Stage::new();
     let ids = stage.stable(&[&fixed("a", "one")]);
-    stage.append_fails = Some(GroupError::NotCoordinator);
+    stage.append_fails = Some(CoordinatorError::NotCoordinator);
     let token = stage.join(&fixed("a", "one"), "");
     assert_eq!(stage.refused(token).0, GroupError::NotCoordinator);
     assert_eq!(stage.beat(&ids[0], Some("one"), 1), Ok(()));

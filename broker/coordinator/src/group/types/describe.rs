@@ -1,7 +1,7 @@
 //! The responses to requests that list and describe groups.
 
 use super::GroupError;
-use crate::group::records::Partitions;
+use crate::group::records::{ConsumerMemberValue, Partitions};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -57,26 +57,14 @@ pub struct GroupDescription {
 pub struct ConsumerMemberDescription {
     /// The member id.
     pub member_id: String,
-    /// The instance id, if the member is static.
-    pub instance_id: Option<String>,
-    /// The rack of the client.
-    pub rack: Option<String>,
     /// The member epoch.
     pub epoch: i32,
-    /// The client id.
-    pub client_id: String,
-    /// The address of the client.
-    pub client_host: String,
-    /// The topic names of the subscription.
-    pub topics: Vec<String>,
-    /// The regular expression of the subscription; may be empty.
-    pub regex: String,
+    /// The metadata and the subscription.
+    pub metadata: ConsumerMemberValue,
     /// The current assignment.
     pub assignment: Partitions,
     /// The target assignment.
     pub target: Partitions,
-    /// True if the member uses the classic protocol.
-    pub is_classic: bool,
 }
 
 /// A group in a ConsumerGroupDescribe response.

@@ -11,6 +11,7 @@ pub use describe::*;
 pub use millrace_config::kafka_keys::GroupOptions;
 pub use offsets::*;
 
+use crate::runtime::machine::CoordinatorError;
 use thiserror::Error;
 
 /// Why a request to the group coordinator was refused. Request handlers convert it to an error code.
@@ -106,4 +107,17 @@ pub enum GroupError {
     /// The records do not fit into one batch of the log.
     #[error("the records do not fit into one batch of the log")]
     TooLarge,
+}
+
+impl From<CoordinatorError> for GroupError {
+    fn from(why: CoordinatorError) -> Self {
+        match why {
+            CoordinatorError::NotAvailable => Self::NotAvailable,
+            CoordinatorError::Loading => Self::Loading,
+            CoordinatorError::NotCoordinator => Self::NotCoordinator,
+            CoordinatorError::TooLarge => Self::TooLarge,
+            CoordinatorError::Fenced => Self::ProducerFenced,
+            CoordinatorError::NotInTransaction => Self::InvalidTransaction,
+        }
+    }
 }
