@@ -12,7 +12,7 @@ pub mod error;
 pub mod error_code;
 pub mod fetch_response;
 pub mod header;
-pub mod log_dirs;
+mod log_dirs;
 pub mod message;
 pub mod node;
 pub mod produce_response;

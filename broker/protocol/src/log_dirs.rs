@@ -2,34 +2,38 @@
 //! cordoned, which is always false here.
 
 use crate::ApiKey;
-use crate::error::EncodeError;
+use crate::error::{DecodeError, EncodeError};
 use crate::header::{begin_response, end_response};
 use crate::message::encode_response;
-use crate::messages::DescribeLogDirsResponse;
+use crate::messages::DescribeLogDirsRequest;
 use crate::messages::describe_log_dirs_response::{DescribeLogDirsResult, DescribeLogDirsTopic};
-use bytes::{BufMut, BytesMut};
+use crate::served::{Served, decoded};
+use bytes::{BufMut, Bytes, BytesMut};
 use millrace_model::wire::Writer;
 
-/// Appends a response with size and header.
-///
-/// # Errors
-/// Fails with [`EncodeError`] and appends nothing.
-pub fn encode_log_dirs(
-    out: &mut BytesMut,
-    version: i16,
-    correlation_id: i32,
-    response: &DescribeLogDirsResponse,
-) -> Result<(), EncodeError> {
-    const KEY: ApiKey = ApiKey::DescribeLogDirs;
-    if version < 5 {
-        return encode_response(out, KEY, version, correlation_id, response);
+impl Served for DescribeLogDirsRequest {
+    const API: ApiKey = ApiKey::DescribeLogDirs;
+
+    fn read(body: Bytes, version: i16) -> Result<Self, DecodeError> {
+        decoded(body, Self::API.layout_version(version))
     }
-    let start = begin_response(out, KEY, version, correlation_id);
-    out.put_slice(&Writer::encode(true, |to| {
-        to.i32(response.throttle_time_ms).i16(response.error_code).array(&response.results, write_dir).tags(0)
-    }));
-    end_response(out, start, 0);
-    Ok(())
+
+    fn respond(
+        out: &mut BytesMut,
+        version: i16,
+        correlation: i32,
+        response: &Self::Response,
+    ) -> Result<(), EncodeError> {
+        if version < 5 {
+            return encode_response(out, Self::API, version, correlation, response);
+        }
+        let start = begin_response(out, Self::API, version, correlation);
+        out.put_slice(&Writer::encode(true, |to| {
+            to.i32(response.throttle_time_ms).i16(response.error_code).array(&response.results, write_dir).tags(0)
+        }));
+        end_response(out, start, 0);
+        Ok(())
+    }
 }
 
 fn write_dir<'a>(to: &'a mut Writer, dir: &DescribeLogDirsResult) -> &'a mut Writer {
@@ -49,8 +53,8 @@ fn write_topic<'a>(to: &'a mut Writer, topic: &DescribeLogDirsTopic) -> &'a mut 
 mod tests {
     use super::*;
     use crate::StrBytes;
-    use crate::messages::TopicName;
     use crate::messages::describe_log_dirs_response::DescribeLogDirsPartition;
+    use crate::messages::{DescribeLogDirsResponse, TopicName};
 
     #[test]
     fn version_5_is_version_4_and_a_byte_for_each_directory() {
@@ -65,8 +69,8 @@ mod tests {
             .with_usable_bytes(8);
         let response = DescribeLogDirsResponse::default().with_results(vec![dir]);
         let (mut four, mut five) = (BytesMut::new(), BytesMut::new());
-        encode_log_dirs(&mut four, 4, 77, &response).unwrap();
-        encode_log_dirs(&mut five, 5, 77, &response).unwrap();
+        DescribeLogDirsRequest::respond(&mut four, 4, 77, &response).unwrap();
+        DescribeLogDirsRequest::respond(&mut five, 5, 77, &response).unwrap();
         // The response ends with the tags of the directory and its own. The new byte comes before both.
         let mut expected = four.to_vec();
         expected.insert(expected.len() - 2, 0);

@@ -44,6 +44,11 @@ pub trait Served: Request {
     ) -> Result<(), EncodeError>;
 }
 
+/// Decodes a body with kafka-protocol.
+pub(crate) fn decoded<T: Decodable>(mut body: Bytes, version: i16) -> Result<T, DecodeError> {
+    T::decode(&mut body, version).map_err(|e| DecodeError::Decoder(e.to_string()))
+}
+
 macro_rules! respond {
     () => {
         fn respond(
@@ -62,9 +67,8 @@ macro_rules! served {
         $(impl Served for $request {
             const API: ApiKey = ApiKey::$key;
 
-            fn read(mut body: Bytes, version: i16) -> Result<Self, DecodeError> {
-                let decoded = Self::decode(&mut body, Self::API.layout_version(version));
-                decoded.map_err(|e| DecodeError::Decoder(e.to_string()))
+            fn read(body: Bytes, version: i16) -> Result<Self, DecodeError> {
+                decoded(body, Self::API.layout_version(version))
             }
 
             respond!();
@@ -98,7 +102,6 @@ served! {
     ListTransactionsRequest = ListTransactions,
     DescribeConfigsRequest = DescribeConfigs,
     AlterReplicaLogDirsRequest = AlterReplicaLogDirs,
-    DescribeLogDirsRequest = DescribeLogDirs,
     ListConfigResourcesRequest = ListConfigResources,
     AlterConfigsRequest = AlterConfigs,
     IncrementalAlterConfigsRequest = IncrementalAlterConfigs,
@@ -131,8 +134,8 @@ impl Served for DescribeAclsRequest {
 
     respond!();
 
-    fn read(mut body: Bytes, version: i16) -> Result<Self, DecodeError> {
-        let request = Self::decode(&mut body, version).map_err(|e| DecodeError::Decoder(e.to_string()))?;
+    fn read(body: Bytes, version: i16) -> Result<Self, DecodeError> {
+        let request = decoded::<Self>(body, version)?;
         let Self { resource_type_filter, pattern_type_filter, operation, permission_type, .. } = request;
         known_acls(std::iter::once([resource_type_filter, pattern_type_filter, operation, permission_type]))?;
         Ok(request)
@@ -144,14 +147,10 @@ impl Served for CreateAclsRequest {
 
     respond!();
 
-    fn read(mut body: Bytes, version: i16) -> Result<Self, DecodeError> {
-        let request = Self::decode(&mut body, version).map_err(|e| DecodeError::Decoder(e.to_string()))?;
-        known_acls(
-            request
-                .creations
-                .iter()
-                .map(|a| [a.resource_type, a.resource_pattern_type, a.operation, a.permission_type]),
-        )?;
+    fn read(body: Bytes, version: i16) -> Result<Self, DecodeError> {
+        let request = decoded::<Self>(body, version)?;
+        let kinds = request.creations.iter();
+        known_acls(kinds.map(|a| [a.resource_type, a.resource_pattern_type, a.operation, a.permission_type]))?;
         Ok(request)
     }
 }
@@ -161,8 +160,8 @@ impl Served for DeleteAclsRequest {
 
     respond!();
 
-    fn read(mut body: Bytes, version: i16) -> Result<Self, DecodeError> {
-        let request = Self::decode(&mut body, version).map_err(|e| DecodeError::Decoder(e.to_string()))?;
+    fn read(body: Bytes, version: i16) -> Result<Self, DecodeError> {
+        let request = decoded::<Self>(body, version)?;
         let kinds = request.filters.iter();
         known_acls(kinds.map(|a| [a.resource_type_filter, a.pattern_type_filter, a.operation, a.permission_type]))?;
         Ok(request)
@@ -175,8 +174,8 @@ impl Served for MetadataRequest {
     respond!();
 
     /// Refuses nulls that kafka-protocol accepts although these versions have none.
-    fn read(mut body: Bytes, version: i16) -> Result<Self, DecodeError> {
-        let request = Self::decode(&mut body, version).map_err(|e| DecodeError::Decoder(e.to_string()))?;
+    fn read(body: Bytes, version: i16) -> Result<Self, DecodeError> {
+        let request = decoded::<Self>(body, version)?;
         let nameless = |topics: &Vec<MetadataRequestTopic>| topics.iter().any(|topic| topic.name.is_none());
         if (version == 0 && request.topics.is_none()) || (version < 10 && request.topics.as_ref().is_some_and(nameless))
         {
@@ -191,9 +190,9 @@ impl Served for OffsetCommitRequest {
 
     respond!();
 
-    fn read(mut body: Bytes, version: i16) -> Result<Self, DecodeError> {
+    fn read(body: Bytes, version: i16) -> Result<Self, DecodeError> {
         if version < 10 {
-            return Self::decode(&mut body, version).map_err(|e| DecodeError::Decoder(e.to_string()));
+            return decoded(body, version);
         }
         let mut from = Compact::new(&body);
         let request = Self::default()
@@ -203,17 +202,13 @@ impl Served for OffsetCommitRequest {
             .with_group_instance_id(from.nullable_text()?)
             .with_topics(from.array(|from| {
                 let topic = OffsetCommitRequestTopic::default().with_topic_id(from.reader.uuid()?);
-                let topic = topic.with_partitions(from.array(|from| {
-                    let partition = OffsetCommitRequestPartition::default()
+                Ok(topic.with_partitions(from.array(|from| {
+                    Ok(OffsetCommitRequestPartition::default()
                         .with_partition_index(from.reader.i32()?)
                         .with_committed_offset(from.reader.i64()?)
                         .with_committed_leader_epoch(from.reader.i32()?)
-                        .with_committed_metadata(from.nullable_text()?);
-                    from.reader.skip_tagged_fields()?;
-                    Ok(partition)
-                })?);
-                from.reader.skip_tagged_fields()?;
-                Ok(topic)
+                        .with_committed_metadata(from.nullable_text()?))
+                })?))
             })?);
         from.reader.skip_tagged_fields()?;
         Ok(request)
@@ -225,28 +220,23 @@ impl Served for OffsetFetchRequest {
 
     respond!();
 
-    fn read(mut body: Bytes, version: i16) -> Result<Self, DecodeError> {
+    fn read(body: Bytes, version: i16) -> Result<Self, DecodeError> {
         if version < 10 {
-            let request = Self::decode(&mut body, version).map_err(|e| DecodeError::Decoder(e.to_string()))?;
+            let request = decoded::<Self>(body, version)?;
             // All topics can be asked for from version 2 on.
             let is_null = version == 1 && request.topics.is_none();
             return if is_null { Err(WireError::Null { at: 0 }.into()) } else { Ok(request) };
         }
         let mut from = Compact::new(&body);
         let groups = from.array(|from| {
-            let group = OffsetFetchRequestGroup::default()
+            Ok(OffsetFetchRequestGroup::default()
                 .with_group_id(GroupId(from.text()?))
                 .with_member_id(from.nullable_text()?)
                 .with_member_epoch(from.reader.i32()?)
                 .with_topics(from.nullable_array(|from| {
-                    let topic = OffsetFetchRequestTopics::default()
-                        .with_topic_id(from.reader.uuid()?)
-                        .with_partition_indexes(from.array(|from| Ok(from.reader.i32()?))?);
-                    from.reader.skip_tagged_fields()?;
-                    Ok(topic)
-                })?);
-            from.reader.skip_tagged_fields()?;
-            Ok(group)
+                    let topic = OffsetFetchRequestTopics::default().with_topic_id(from.reader.uuid()?);
+                    Ok(topic.with_partition_indexes(from.numbers()?))
+                })?))
         })?;
         let request = Self::default().with_groups(groups).with_require_stable(from.reader.i8()? != 0);
         from.reader.skip_tagged_fields()?;
@@ -259,9 +249,9 @@ impl Served for WriteTxnMarkersRequest {
 
     respond!();
 
-    fn read(mut body: Bytes, version: i16) -> Result<Self, DecodeError> {
+    fn read(body: Bytes, version: i16) -> Result<Self, DecodeError> {
         if version < 2 {
-            let mut request = Self::decode(&mut body, version).map_err(|e| DecodeError::Decoder(e.to_string()))?;
+            let mut request = decoded::<Self>(body, version)?;
             // kafka-protocol keeps the unknown tag 2³² − 1 under this number too.
             for marker in &mut request.markers {
                 marker.unknown_tagged_fields.remove(&TRANSACTION_VERSION);
@@ -276,13 +266,10 @@ impl Served for WriteTxnMarkersRequest {
                 .with_transaction_result(from.reader.i8()? != 0)
                 .with_topics(from.array(|from| {
                     let topic = WritableTxnMarkerTopic::default().with_name(TopicName(from.text()?));
-                    let topic = topic.with_partition_indexes(from.array(|from| Ok(from.reader.i32()?))?);
-                    from.reader.skip_tagged_fields()?;
-                    Ok(topic)
+                    Ok(topic.with_partition_indexes(from.numbers()?))
                 })?)
                 .with_coordinator_epoch(from.reader.i32()?);
             let version = Bytes::copy_from_slice(&from.reader.array::<1>()?);
-            from.reader.skip_tagged_fields()?;
             Ok(marker.with_unknown_tagged_field(TRANSACTION_VERSION, version))
         })?;
         from.reader.skip_tagged_fields()?;
@@ -295,9 +282,9 @@ impl Served for AddRaftVoterRequest {
 
     respond!();
 
-    fn read(mut body: Bytes, version: i16) -> Result<Self, DecodeError> {
+    fn read(body: Bytes, version: i16) -> Result<Self, DecodeError> {
         if version == 0 {
-            return Self::decode(&mut body, version).map_err(|e| DecodeError::Decoder(e.to_string()));
+            return decoded(body, version);
         }
         let mut from = Compact::new(&body);
         let request = Self::default()
@@ -306,12 +293,8 @@ impl Served for AddRaftVoterRequest {
             .with_voter_id(from.reader.i32()?)
             .with_voter_directory_id(from.reader.uuid()?)
             .with_listeners(from.array(|from| {
-                let listener = Listener::default()
-                    .with_name(from.text()?)
-                    .with_host(from.text()?)
-                    .with_port(u16::from_be_bytes(from.reader.array()?));
-                from.reader.skip_tagged_fields()?;
-                Ok(listener)
+                let listener = Listener::default().with_name(from.text()?).with_host(from.text()?);
+                Ok(listener.with_port(from.reader.i16()?.cast_unsigned()))
             })?);
         // Whether the response may come before the change is committed. It never does.
         from.reader.i8()?;
@@ -354,13 +337,22 @@ impl<'a> Compact<'a> {
         Ok(self.nullable_text()?.ok_or(WireError::Null { at })?)
     }
 
-    /// Returns the length of an array. The body was checked, so it has that many elements.
+    /// Reads an array of structs, and skips their tagged fields. The body was checked, so the array is as long as announced.
     fn nullable_array<T>(
         &mut self,
         mut element: impl FnMut(&mut Self) -> Result<T, DecodeError>,
     ) -> Result<Option<Vec<T>>, DecodeError> {
         let Some(count) = self.reader.nullable_length()? else { return Ok(None) };
-        (0..count).map(|_| element(self)).collect::<Result<Vec<T>, _>>().map(Some)
+        let read = |_| -> Result<T, DecodeError> {
+            let read = element(self)?;
+            self.reader.skip_tagged_fields()?;
+            Ok(read)
+        };
+        (0..count).map(read).collect::<Result<Vec<T>, _>>().map(Some)
+    }
+
+    fn numbers(&mut self) -> Result<Vec<i32>, WireError> {
+        (0..self.reader.length()?).map(|_| self.reader.i32()).collect()
     }
 
     fn array<T>(&mut self, element: impl FnMut(&mut Self) -> Result<T, DecodeError>) -> Result<Vec<T>, DecodeError> {

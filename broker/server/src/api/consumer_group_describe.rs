@@ -2,9 +2,9 @@
 //!
 //! - Version 1 adds the protocol that each member uses (KIP-1099).
 
-use super::RequestContext;
-use super::group_wire::{ALL_OPERATIONS, number, shared, text};
+use super::group_wire::{ALL_OPERATIONS, number};
 use super::once::once;
+use super::{RequestContext, text};
 use millrace_coordinator::group::records::Partitions;
 use millrace_coordinator::group::{ConsumerGroupDescription, ConsumerMemberDescription, GroupError};
 use millrace_metadata::Image;
@@ -33,7 +33,7 @@ fn wire(group: ConsumerGroupDescription, image: &Image, version: i16, with_opera
     DescribedGroup::default()
         .with_error_code(number(group.error))
         .with_error_message(message.map(text))
-        .with_group_id(GroupId(shared(&group.group)))
+        .with_group_id(GroupId(text(&group.group)))
         .with_group_state(StrBytes::from_static_str(group.state))
         .with_group_epoch(group.epoch)
         .with_assignment_epoch(group.assignment_epoch)

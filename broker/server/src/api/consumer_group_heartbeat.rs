@@ -3,9 +3,9 @@
 //!
 //! - Version 1 adds subscriptions by regular expression, and member ids that the client generates (KIP-1082).
 
-use super::RequestContext;
-use super::group_wire::{client_host, code, optional, text};
+use super::group_wire::{client_host, code, optional};
 use super::list_transactions::LONGEST_PATTERN;
+use super::{RequestContext, text};
 use millrace_coordinator::group::records::Partitions;
 use millrace_coordinator::group::{ConsumerHeartbeat, ConsumerHeartbeatError, ConsumerHeartbeatReply};
 use millrace_model::TopicId;

@@ -3,9 +3,9 @@
 //! - Version 3 adds the authorized operations, 4 group instance ids. From version 6 on a missing group is an error with
 //!   GROUP_ID_NOT_FOUND and a message (KIP-1043); in older versions it is a group in state Dead.
 
-use super::RequestContext;
-use super::group_wire::{ALL_OPERATIONS, number, shared, text};
+use super::group_wire::{ALL_OPERATIONS, number};
 use super::once::once;
+use super::{RequestContext, text};
 use millrace_coordinator::group::{GroupDescription, GroupError, MemberDescription};
 use millrace_protocol::StrBytes;
 use millrace_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
@@ -31,7 +31,7 @@ fn wire(group: GroupDescription, version: i16, with_operations: bool) -> Describ
     DescribedGroup::default()
         .with_error_code(number(error))
         .with_error_message(message)
-        .with_group_id(GroupId(shared(&group.group)))
+        .with_group_id(GroupId(text(&group.group)))
         .with_group_state(StrBytes::from_static_str(group.state))
         .with_protocol_type(text(group.protocol_type))
         .with_protocol_data(text(group.protocol))

@@ -3,37 +3,16 @@
 //! A directory that has failed or is full has the error KAFKA_STORAGE_ERROR. Version 4 adds the size of its volume (KIP-827). Version 5 adds whether the directory is
 //! cordoned, which is always false.
 
-use super::{Context, RequestContext, refuse, text};
-use crate::service::{Answer, Call, Outcome};
+use super::{RequestContext, text};
 use millrace_partition::{Directory, Location, PartitionHandle};
-use millrace_protocol::log_dirs::encode_log_dirs;
+use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use millrace_protocol::messages::{DescribeLogDirsRequest, TopicName};
-use millrace_protocol::{ErrorCode, decode};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
-/// Encodes the response itself, because kafka-protocol does not know version 5.
-pub(super) fn handle(context: &Arc<Context>, call: Call) -> Answer {
-    let Call { header, body, mut out, caller, connection } = call;
-    let (key, version) = (header.key, header.version);
-    let request = match decode::<DescribeLogDirsRequest>(body, version) {
-        Ok(request) => request,
-        Err(error) => return refuse(format!("{key} version {version}: {error}")),
-    };
-    let cx =
-        RequestContext { server: Arc::clone(context), caller, key, version, client_id: header.client_id, connection };
-    Answer::Later(Box::pin(async move {
-        match encode_log_dirs(&mut out, version, header.correlation_id, &describe(&cx, request).await) {
-            Ok(()) => Outcome::Reply(out.into()),
-            Err(error) => Outcome::Close(error.to_string()),
-        }
-    }))
-}
-
-async fn describe(cx: &RequestContext, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
+pub(super) async fn handle(cx: RequestContext, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     let wanted = request.topics.map(|topics| {
         let mut wanted = BTreeMap::<String, BTreeSet<i32>>::new();
         for topic in topics {

@@ -4,9 +4,9 @@
 //! - The first request creates the topic in which the coordinator stores its state.
 
 use super::errors::INVALID_REQUEST;
-use super::group_wire::{code, text};
+use super::group_wire::code;
 use super::once::once;
-use super::{RequestContext, txn_wire};
+use super::{RequestContext, text, txn_wire};
 use millrace_protocol::messages::find_coordinator_response::Coordinator;
 use millrace_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use millrace_protocol::{ErrorCode, StrBytes};

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use millrace_coordinator::group::GroupError;
 use millrace_protocol::{ErrorCode, StrBytes};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 
 /// Returns the error code of a group error.
 pub(super) const fn code(error: GroupError) -> ErrorCode {
@@ -48,16 +47,6 @@ pub(super) const fn number(error: Option<GroupError>) -> i16 {
         Some(error) => code(error) as i16,
         None => ErrorCode::None as i16,
     }
-}
-
-/// Converts text for a response.
-pub(super) fn text(value: impl Into<String>) -> StrBytes {
-    StrBytes::from_string(value.into())
-}
-
-/// Converts a name for a response.
-pub(super) fn shared(value: &Arc<str>) -> StrBytes {
-    text(value.to_string())
 }
 
 /// Converts optional text of a request.

@@ -4,8 +4,8 @@
 //!   has to join again with it (KIP-394). Version 5 adds group instance ids (KIP-345), 7 the protocol type and null as a
 //!   protocol name, 8 a reason (KIP-800), and 9 lets the leader keep the current assignment (KIP-814).
 
-use super::RequestContext;
-use super::group_wire::{client_host, code, kept, optional, text};
+use super::group_wire::{client_host, code, kept, optional};
+use super::{RequestContext, text};
 use millrace_coordinator::group::{JoinGroup, JoinRefused, Joined, Protocol};
 use millrace_protocol::messages::join_group_response::JoinGroupResponseMember;
 use millrace_protocol::messages::{JoinGroupRequest, JoinGroupResponse};

@@ -3,8 +3,8 @@
 //! - Before version 3 the request names one member, and its error is that of the response. Version 3 adds several members with
 //!   an error each (KIP-345), 5 a reason (KIP-800).
 
-use super::RequestContext;
-use super::group_wire::{number, optional, text};
+use super::group_wire::{number, optional};
+use super::{RequestContext, text};
 use millrace_coordinator::group::{LeaveGroup, Leaving};
 use millrace_protocol::messages::leave_group_response::MemberResponse;
 use millrace_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};

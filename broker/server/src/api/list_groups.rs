@@ -2,9 +2,9 @@
 //!
 //! - Version 4 adds the states of the groups and a filter for them (KIP-518), 5 the same for types (KIP-848).
 
-use super::RequestContext;
-use super::group_wire::{number, shared, text};
+use super::group_wire::number;
 use super::once::once;
+use super::{RequestContext, text};
 use millrace_coordinator::group::GroupOverview;
 use millrace_protocol::StrBytes;
 use millrace_protocol::messages::list_groups_response::ListedGroup;
@@ -20,7 +20,7 @@ pub(super) async fn handle(cx: RequestContext, request: ListGroupsRequest) -> Li
         Ok(listed) => {
             let group = |group: GroupOverview| {
                 ListedGroup::default()
-                    .with_group_id(GroupId(shared(&group.group)))
+                    .with_group_id(GroupId(text(&group.group)))
                     .with_protocol_type(text(group.protocol_type))
                     .with_group_state(StrBytes::from_static_str(group.state))
                     .with_group_type(StrBytes::from_static_str(group.kind))

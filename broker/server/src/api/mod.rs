@@ -7,7 +7,7 @@
 //! pub(super) async fn handle(cx: RequestContext, request: HeartbeatRequest) -> HeartbeatResponse
 //! ```
 //!
-//! and stands in the table as `typed!(heartbeat)`. Only Produce, Fetch and DescribeLogDirs take the undecoded [`Call`] and
+//! and stands in the table as `typed!(heartbeat)`. Only Produce and Fetch take the undecoded [`Call`] and
 //! encode their responses themselves. UpdateRaftVoter is not in the table, because clients do not get it served.
 //! Both [`RequestContext`] and [`Call`] name the [`Caller`].
 

@@ -5,9 +5,9 @@
 //!   (KIP-848).
 //! - Partitions that do not exist are refused before the group coordinator is asked.
 
-use super::RequestContext;
-use super::group_wire::{number, optional, shared};
+use super::group_wire::{number, optional};
 use super::once::merge_topics;
+use super::{RequestContext, text};
 use millrace_coordinator::group::{CommitPartition, CommitTopic, GroupError, OffsetCommit, TopicOutcome};
 use millrace_metadata::{Image, Topic};
 use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId};
@@ -94,7 +94,7 @@ fn wire(topic: TopicOutcome, version: i16) -> OffsetCommitResponseTopic {
     let response = if version >= 10 {
         response.with_topic_id(topic.id.get())
     } else {
-        response.with_name(TopicName(shared(&topic.name)))
+        response.with_name(TopicName(text(&topic.name)))
     };
     response.with_partitions(topic.partitions.into_iter().map(partition).collect())
 }

@@ -1,7 +1,7 @@
 //! OffsetDelete (47), version 0: deletes the offsets of topics to which the group is not subscribed (KIP-496).
 
-use super::RequestContext;
-use super::group_wire::{number, shared};
+use super::group_wire::number;
+use super::{RequestContext, text};
 use millrace_coordinator::group::{GroupError, OffsetDelete, TopicOutcome, TopicPartitions};
 use millrace_model::{PartitionId, TopicId};
 use millrace_protocol::messages::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
@@ -37,7 +37,7 @@ pub(super) async fn handle(cx: RequestContext, request: OffsetDeleteRequest) -> 
     };
     let topic = |topic: TopicOutcome| {
         OffsetDeleteResponseTopic::default()
-            .with_name(TopicName(shared(&topic.name)))
+            .with_name(TopicName(text(&topic.name)))
             .with_partitions(topic.partitions.into_iter().map(partition).collect())
     };
     OffsetDeleteResponse::default()

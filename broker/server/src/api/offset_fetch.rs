@@ -4,9 +4,9 @@
 //!   `require_stable` (KIP-447), 8 several groups in one request, 9 member id and epoch (KIP-848), and 10 topic ids.
 //! - A partition without a stored offset has offset −1 and no error, even if the topic does not exist.
 
-use super::RequestContext;
-use super::group_wire::{number, optional, shared, text};
+use super::group_wire::{number, optional};
 use super::once::each_topic_once;
+use super::{RequestContext, text};
 use millrace_coordinator::group::{FetchedPartition, FetchedTopic, GroupError, OffsetFetch, TopicPartitions};
 use millrace_coordinator::groups::{GroupCoordinator, a_few_at_a_time};
 use millrace_metadata::Image;
@@ -116,7 +116,7 @@ fn wire(topic: FetchedTopic, by_id: bool) -> OffsetFetchResponseTopics {
     };
     let response = OffsetFetchResponseTopics::default();
     let response =
-        if by_id { response.with_topic_id(topic.id.get()) } else { response.with_name(TopicName(shared(&topic.name))) };
+        if by_id { response.with_topic_id(topic.id.get()) } else { response.with_name(TopicName(text(&topic.name))) };
     response.with_partitions(topic.partitions.into_iter().map(partition).collect())
 }
 

@@ -2,8 +2,8 @@
 //!
 //! - Version 3 adds group instance ids, 5 the protocol that the member expects, which is mandatory (KIP-559).
 
-use super::RequestContext;
-use super::group_wire::{code, kept, optional, text};
+use super::group_wire::{code, kept, optional};
+use super::{RequestContext, text};
 use millrace_coordinator::group::{GroupError, SyncGroup};
 use millrace_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 

@@ -98,7 +98,7 @@ pub const TABLE: &[Api] = &[
     api(ApiKey::DescribeConfigs, typed!(describe_configs)),
     api(ApiKey::AlterConfigs, typed!(alter_configs)),
     api(ApiKey::AlterReplicaLogDirs, typed!(alter_replica_log_dirs)),
-    api(ApiKey::DescribeLogDirs, describe_log_dirs::handle),
+    api(ApiKey::DescribeLogDirs, typed!(describe_log_dirs)),
     api(ApiKey::CreatePartitions, typed!(create_partitions)),
     api(ApiKey::DeleteGroups, typed!(delete_groups)),
     api(ApiKey::ElectLeaders, typed!(elect_leaders)),

@@ -5,10 +5,10 @@
 //!   adds the offsets partition of the group to the transaction (KIP-890). In older versions the transaction coordinator is
 //!   asked whether the partition was added.
 
-use super::group_wire::{number, optional, shared};
+use super::group_wire::{number, optional};
 use super::once::merge_topics;
 use super::txn_wire::{Retries, admit, code, producer};
-use super::{RequestContext, group_wire};
+use super::{RequestContext, group_wire, text};
 use millrace_coordinator::group::TxnOffsetCommit;
 use millrace_coordinator::group::{CommitPartition, CommitTopic, OffsetCommit};
 use millrace_coordinator::txn::TxnError;
@@ -47,7 +47,7 @@ pub(super) async fn handle(cx: RequestContext, request: TxnOffsetCommitRequest) 
         |(index, code)| TxnOffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(code);
     // A topic that the request names several times gets one result, in which the missing partitions come first.
     let topics = merge_topics(codes).into_iter().map(|(name, partitions)| {
-        let response = TxnOffsetCommitResponseTopic::default().with_name(TopicName(shared(&name)));
+        let response = TxnOffsetCommitResponseTopic::default().with_name(TopicName(text(&name)));
         response.with_partitions(partitions.into_iter().map(partition).collect())
     });
     TxnOffsetCommitResponse::default().with_topics(topics.collect())
