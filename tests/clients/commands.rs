@@ -45,8 +45,16 @@ fn the_topic_produce_consume_and_group_commands_work() {
     }
     let broker = Broker::start();
     let out = done(&broker, &["topic", "create", "orders", "--partitions", "2", "--config", "retention.ms=-1"], "");
-    let replicas = if has_several_nodes() { 3 } else { 1 };
-    assert_eq!(out, format!("created orders with 2 partitions, {replicas} replicas\n"));
+    let replicas = if has_several_nodes() { "3 replicas" } else { "1 replica" };
+    assert_eq!(out, format!("created orders with 2 partitions, {replicas}\n"));
+    for (arguments, next) in [
+        (&["orders"][..], "`millrace topic describe orders`"),
+        (&["wide", "--replication-factor", "9"], "next: choose a --replication-factor"),
+        (&["a/b"], "next: choose another name, of at most 249"),
+    ] {
+        let (code, _, err) = run(&broker, &[&["topic", "create"], arguments].concat(), "");
+        assert!(code == 1 && err.contains(next), "{arguments:?}: {err}");
+    }
     done(&broker, &["produce", "orders", "--separator", ":", "--header", "by=hand"], "a:1\nb:2\na:3\n");
     done(&broker, &["produce", "orders", "--key", "a", "--tombstone"], "");
 

@@ -76,6 +76,16 @@ fn a_group_gets_commits_for_all_partitions_and_from_precedes_them() {
 }
 
 #[test]
+fn an_offset_past_the_end_is_noted_with_the_end() {
+    let Some(broker) = broker() else { return };
+    done(&broker, &["topic", "create", "orders", "--partitions", "1"], "");
+    done(&broker, &["produce", "orders"], "1\n2\n");
+    let note = "note: partition 0 ends at offset 2, before 9; --follow waits for new records\n";
+    assert_eq!(run(&broker, &["consume", "orders", "--from", "9"], ""), (0, String::new(), note.to_owned()));
+    assert_eq!(run(&broker, &["consume", "orders", "--from", "2"], ""), (0, String::new(), String::new()));
+}
+
+#[test]
 fn consume_with_follow_continues_after_a_restart_of_the_broker() {
     let Some(mut broker) = broker() else { return };
     done(&broker, &["topic", "create", "orders"], "");

@@ -28,7 +28,7 @@ fn a_cluster_that_lost_two_of_three_nodes_is_recovered_with_its_records() {
     assert!(String::from_utf8_lossy(&refused.stderr).contains("stop all nodes"), "{refused:?}");
     cluster.kill(1);
     let cost = on(&cluster, 1, &recover);
-    assert!(cost.contains("1 partitions keep all") && cost.contains("lose all records:\n  gone/0"), "{cost}");
+    assert!(cost.contains("changed later: 1\n") && cost.contains("lose all records: 1\n  gone/0"), "{cost}");
     on(&cluster, 1, &format!("{recover} --accept-data-loss"));
     cluster.spawn(1);
     cluster.wait_for_brokers(1, 1);

@@ -3,7 +3,7 @@
 use super::client::KafkaConnection;
 use super::error::CliError;
 use super::kafka::{EARLIEST, Kafka, LATEST, Record, describe};
-use super::output::{Output, Paint, printable};
+use super::output::{MOST_LISTED, Output, Paint, printable};
 use clap::Args;
 use millrace_api::as_json;
 use millrace_client::ClientError;
@@ -219,6 +219,11 @@ async fn start(
         None | Some(StartPosition::Beginning) => first.clone(),
         Some(StartPosition::End) => ends.clone(),
         Some(StartPosition::Offset(offset)) => {
+            let result =
+                if options.follow { "waiting there for new records" } else { "--follow waits for new records" };
+            for (partition, end) in ends.iter().filter(|(_, end)| end.get() < offset).take(MOST_LISTED) {
+                output.note(format!("note: partition {partition} ends at offset {end}, before {offset}; {result}"));
+            }
             partitions.iter().map(|partition| (*partition, Offset::new(offset))).collect()
         }
         Some(StartPosition::Last(count)) => last(kafka, &options.topic, count, (&first, ends), output).await?,

@@ -1,5 +1,6 @@
 //! The errors of commands, printed as text or as JSON.
 
+use super::output::counted;
 use millrace_api::{ErrorAnswer, ErrorKind};
 use millrace_config::{Problem, Problems};
 use millrace_control::ControlError;
@@ -43,8 +44,7 @@ impl CliError {
 
 impl From<Problems> for CliError {
     fn from(problems: Problems) -> Self {
-        let count = problems.iter().len();
-        let errors = if count == 1 { "1 error".to_owned() } else { format!("{count} errors") };
+        let errors = counted(problems.iter().len(), "error");
         let problems = problems.into_vec();
         Self { problems, ..Self::new(format!("the configuration has {errors}")) }
     }

@@ -3,7 +3,7 @@
 use super::client::KafkaConnection;
 use super::error::CliError;
 use super::kafka::{Kafka, LATEST, check};
-use super::output::{Output, Paint, cell, printable};
+use super::output::{Output, Paint, cell, counted, printable};
 use clap::{Args, Subcommand};
 use millrace_client::{ClientError, group_id};
 use millrace_coordinator::group::consumer_protocol::Assignment;
@@ -131,7 +131,12 @@ fn describe(options: &GroupOptions, output: &mut Output) -> Result<(), CliError>
 fn show(description: Description, output: &mut Output) {
     let Description { group, members, positions } = description;
     let name = output.paint(Paint::Bold, printable(&group.name));
-    output.line(format!("{name}  {}, protocol {}, {} members\n", group.state, group.protocol, members.len()));
+    output.line(format!(
+        "{name}  {}, protocol {}, {}\n",
+        group.state,
+        group.protocol,
+        counted(members.len(), "member")
+    ));
     let rows = positions.into_iter().map(|one| {
         let (committed, end) = (cell(one.committed_offset), one.end_offset.to_string());
         vec![one.topic, one.partition.to_string(), committed, end, cell(one.lag), cell(one.client)]

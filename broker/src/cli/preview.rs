@@ -2,7 +2,7 @@
 
 use super::client::{Client, Connection};
 use super::error::CliError;
-use super::output::{Output, printable};
+use super::output::{Output, counted, printable};
 use clap::Args;
 use millrace_api::{ErrorKind, Impact, PlanAnswer, PreviewRequest};
 
@@ -66,7 +66,7 @@ pub fn describe(Impact { subject, repeated, skipped, exact, reason }: &Impact) -
         None => "an unknown number of records".to_owned(),
         Some(count) => {
             let bound = if *exact || *count == 0 { "" } else { "up to " };
-            format!("{bound}{count} record{}", if *count == 1 { "" } else { "s" })
+            format!("{bound}{}", counted(count, "record"))
         }
     };
     printable(&format!("{subject} repeats {} and skips {}: {reason}", records(repeated), records(skipped)))

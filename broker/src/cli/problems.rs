@@ -2,7 +2,7 @@
 
 use super::client::Client;
 use super::error::CliError;
-use super::output::{Output, Paint, printable};
+use super::output::{Output, Paint, counted, printable};
 use millrace_api::{ErrorKind, ProblemsAnswer};
 use millrace_config::units::show_age;
 use millrace_model::{Clock, SystemClock};
@@ -21,8 +21,7 @@ pub(super) fn read(client: &Client) -> Result<Vec<Problem>, CliError> {
 
 /// Returns the number of problems in words, or `None` if there are none.
 pub(super) fn count(problems: &[Problem], output: &Output) -> Option<String> {
-    let plural = if problems.len() == 1 { "" } else { "s" };
-    (!problems.is_empty()).then(|| output.paint(Paint::Red, format!("{} problem{plural}", problems.len())))
+    (!problems.is_empty()).then(|| output.paint(Paint::Red, counted(problems.len(), "problem")))
 }
 
 /// Writes the problems, each after an empty line.

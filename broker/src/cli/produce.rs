@@ -3,7 +3,7 @@
 use super::client::KafkaConnection;
 use super::error::CliError;
 use super::kafka::Kafka;
-use super::output::Output;
+use super::output::{Output, counted};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use millrace_client::ClientError;
@@ -85,7 +85,7 @@ pub fn run(options: &ProduceOptions, output: &mut Output) -> Result<(), CliError
         if options.connection.http.json {
             return output.json(&json!({"topic": options.topic, "records": sent}));
         }
-        output.note(format!("{sent} {} to {}", if sent == 1 { "record" } else { "records" }, options.topic));
+        output.note(format!("{} to {}", counted(sent, "record"), options.topic));
         Ok(())
     })
 }

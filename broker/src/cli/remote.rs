@@ -2,7 +2,7 @@
 
 use super::client::{Client, Connection};
 use super::error::CliError;
-use super::output::{Output, Paint, joined};
+use super::output::{Output, Paint, counted, joined};
 use super::{preview, problems};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -55,7 +55,7 @@ pub fn plan(options: &PlanOptions, output: &mut Output) -> Result<ExitCode, CliE
             ));
         }
         answer.impacts.iter().for_each(|impact| output.line(preview::describe(impact)));
-        let differences = count(&answer, "difference");
+        let differences = counted(answer.differences.len(), "difference");
         let paths = joined(options.paths.iter().map(|path| path.display()), " ");
         output.line(format!("\n{differences}; apply them with: millrace apply {paths}"));
     } else {
@@ -99,7 +99,7 @@ pub fn apply(options: &ApplyOptions, output: &mut Output) -> Result<(), CliError
     } else {
         output.differences(&answer.differences);
         let done = output.paint(Paint::Green, "done");
-        output.line(format!("\n{done}: {} changed", count(&answer, "value")));
+        output.line(format!("\n{done}: {} changed", counted(answer.differences.len(), "value")));
     }
     notes(&answer, &options.paths, output);
     Ok(())
@@ -318,10 +318,9 @@ pub fn status(connection: &Connection, output: &mut Output) -> Result<(), CliErr
         status.node_id,
         or_dash(status.cluster_id.unwrap_or_default())
     ));
-    output.line(format!(
-        "millrace {}, {} topics, {} partitions, {} plugins",
-        status.version, status.topics, status.partitions, status.plugins
-    ));
+    let (topics, partitions) = (counted(status.topics, "topic"), counted(status.partitions, "partition"));
+    let components = counted(status.plugins, "component");
+    output.line(format!("millrace {}, {topics}, {partitions}, {components} in the registry", status.version));
     let voters = &status.voters;
     if status.brokers.len() > 1 || voters.len() > 1 {
         output.line(format!("voters in controller elections: {}", or_dash(joined(voters, ", "))));
@@ -394,13 +393,6 @@ fn name_of(file: &Path) -> Result<String, CliError> {
     stem.filter(|name| millrace_config::topic::check_plugin_name(name).is_ok()).ok_or_else(|| {
         CliError::new(format!("{} has no valid plugin name", file.display())).next("give one with --name NAME")
     })
-}
-
-fn count(answer: &PlanAnswer, of: &str) -> String {
-    match answer.differences.len() {
-        1 => format!("1 {of}"),
-        many => format!("{many} {of}s"),
-    }
 }
 
 pub(super) fn or_dash(text: String) -> String {

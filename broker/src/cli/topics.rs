@@ -3,13 +3,13 @@
 use super::client::{Client, Connection, KafkaConnection};
 use super::error::CliError;
 use super::kafka::{self, EARLIEST, LATEST, TIMEOUT_MS, check};
-use super::output::{Output, Paint, cell, joined, printable};
+use super::output::{Output, Paint, cell, counted, joined, printable};
 use super::preview::DryRun;
 use super::produce::pair;
 use super::remote;
 use clap::{Args, Subcommand};
 use millrace_api::{PreviewRequest, TopicInfo, path_segment};
-use millrace_client::{text, topic_name};
+use millrace_client::{ClientError, text, topic_name};
 use millrace_model::Offset;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -116,14 +116,32 @@ fn create(options: &CreateTopicOptions, output: &mut Output) -> Result<(), CliEr
     let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS);
     options.connection.run(async |mut kafka| {
         for topic in kafka.ask(&request).await?.topics {
-            check(topic.error_code, topic.error_message.as_ref())?;
+            check(topic.error_code, topic.error_message.as_ref()).map_err(|error| not_created(error, &options.name))?;
             let (partitions, replicas) = (topic.num_partitions, topic.replication_factor);
             let created = json!({"topic": options.name, "partitions": partitions, "replication_factor": replicas});
-            let line = format!("created {} with {partitions} partitions, {replicas} replicas", options.name);
+            let (partitions, replicas) = (counted(partitions, "partition"), counted(replicas, "replica"));
+            let line = format!("created {} with {partitions}, {replicas}", options.name);
             output.result(options.connection.http.json, &created, line)?;
         }
         Ok(())
     })
+}
+
+/// Adds the next step to the reason why a topic was not created.
+fn not_created(error: ClientError, name: &str) -> CliError {
+    let (code, error) = (error.code(), CliError::from(error));
+    match code {
+        Some(ErrorCode::TopicAlreadyExists) => {
+            error.next(format!("choose another name, or look at the topic with `millrace topic describe {name}`"))
+        }
+        Some(ErrorCode::InvalidReplicationFactor) => {
+            error.next("choose a --replication-factor from 1 to the number of brokers, which `millrace status` lists")
+        }
+        Some(ErrorCode::InvalidTopicException) => {
+            error.next("choose another name, of at most 249 ASCII letters, digits, dots, hyphens and underscores")
+        }
+        _ => error,
+    }
 }
 
 fn promote(names: &[String], preview: DryRun, connection: &Connection, output: &mut Output) -> Result<(), CliError> {

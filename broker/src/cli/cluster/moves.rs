@@ -2,7 +2,7 @@
 
 use crate::cli::client::{Client, Connection};
 use crate::cli::error::CliError;
-use crate::cli::output::{Output, Paint, joined};
+use crate::cli::output::{Output, Paint, counted, joined};
 use crate::cli::remote::progress;
 use clap::Args;
 use millrace_api::{MoveInfo, MovesAnswer, MovesRequest};
@@ -92,10 +92,8 @@ fn pursue(goal: Goal, options: &MoveOptions, output: &mut Output) -> Result<(), 
     let client = Client::new(&options.connection)?;
     let plan: MovesAnswer = client.post("/v1/moves", &MovesRequest { goal: goal.clone(), dry_run: true })?;
     if plan.pinned > 0 && matches!(goal, Goal::Rebalance { unpin: false } | Goal::Undrain(_)) {
-        output.note(format!(
-            "{} partitions are pinned; `millrace cluster rebalance --unpin` lets them move",
-            plan.pinned
-        ));
+        let pinned = counted(plan.pinned, "pinned partition");
+        output.note(format!("{pinned} cannot move without `millrace cluster rebalance --unpin`"));
     }
     let row =
         |it: &MoveInfo| vec![format!("{}/{}", it.topic, it.partition), joined(&it.before, ","), joined(&it.after, ",")];
@@ -112,9 +110,9 @@ fn pursue(goal: Goal, options: &MoveOptions, output: &mut Output) -> Result<(), 
     output.line(match moves.len() {
         0 => "nothing left to move".to_owned(),
         count if options.dry_run => {
-            format!("{count} partitions would move; move them by the same command without --dry-run")
+            format!("{} would move; to begin, run the same command without --dry-run", counted(count, "partition"))
         }
-        count => format!("{}: {count} moves", output.paint(Paint::Green, "done")),
+        count => format!("{}: {}", output.paint(Paint::Green, "done"), counted(count, "move")),
     });
     Ok(())
 }
@@ -139,7 +137,7 @@ fn carry_out(client: &Client, goal: Goal, planned: usize, output: &mut Output) -
         }
         let moved = begun.len().saturating_sub(moving).min(planned);
         let stalled = if stalled > 0 { format!("; {stalled} wait for a broker that is down") } else { String::new() };
-        let message = format!("moved {moved} of {planned} partitions{stalled}");
+        let message = format!("moved {moved} of {}{stalled}", counted(planned, "partition"));
         if working.is_hidden() && working.message() != message {
             output.note(&message);
         }

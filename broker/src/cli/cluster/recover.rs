@@ -68,7 +68,7 @@ fn show(Recovery { term, index, survivors, partitions }: &Recovery, output: &mut
         ));
     }
     output.line(format!(
-        "\n{} partitions keep all committed records, unless their in-sync sets changed later",
+        "\npartitions that keep all committed records, unless their in-sync sets changed later: {}",
         partitions.complete
     ));
     let losses = [
@@ -76,7 +76,7 @@ fn show(Recovery { term, index, survivors, partitions }: &Recovery, output: &mut
         (&partitions.emptied, "have no replica left, and lose all records"),
     ];
     for (names, loss) in losses.into_iter().filter(|(names, _)| !names.is_empty()) {
-        output.line(output.paint(Paint::Red, format!("{} partitions {loss}:", names.len())));
+        output.line(output.paint(Paint::Red, format!("partitions that {loss}: {}", names.len())));
         names.iter().take(MOST_LISTED).for_each(|name| output.line(format!("  {name}")));
         if names.len() > MOST_LISTED {
             output.line("  and more, which --json lists");

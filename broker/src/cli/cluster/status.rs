@@ -3,7 +3,7 @@
 use crate::cli::client::{Client, KafkaConnection};
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, TIMEOUT_MS, check, client, named};
-use crate::cli::output::{MOST_LISTED, Output, Paint, cell, joined};
+use crate::cli::output::{MOST_LISTED, Output, Paint, cell, counted, joined};
 use crate::cli::problems;
 use crate::cli::remote::DIFFERS;
 use clap::Args;
@@ -316,7 +316,7 @@ fn show(status: &Status, output: &mut Output) {
     let counts = counts.into_iter().filter(|(count, ..)| *count > 0);
     let counts: Vec<_> = counts.map(|(count, what, paint)| output.paint(paint, format!("{count} {what}"))).collect();
     let counts = if counts.is_empty() { output.paint(Paint::Green, "all in sync") } else { counts.join(", ") };
-    output.line(format!("{} partitions: {counts}\n", status.partitions));
+    output.line(format!("{}: {counts}\n", counted(status.partitions, "partition")));
     let rows = status.nodes.iter().map(|node| {
         let (id, lag) = (node.id.to_string(), cell(node.metadata_lag));
         let (address, rack) = (cell(node.address.as_ref()), cell(node.rack.as_ref()));

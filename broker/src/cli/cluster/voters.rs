@@ -4,7 +4,7 @@ use super::status::{quorum, read_status};
 use crate::cli::client::KafkaConnection;
 use crate::cli::error::CliError;
 use crate::cli::kafka::{TIMEOUT_MS, check};
-use crate::cli::output::Output;
+use crate::cli::output::{Output, counted};
 use clap::Args;
 use millrace_protocol::messages::{AddRaftVoterRequest, BrokerId, RemoveRaftVoterRequest, UnregisterBrokerRequest};
 use serde_json::json;
@@ -55,7 +55,7 @@ pub(super) fn unregister(options: &ClusterNodeOptions, output: &mut Output) -> R
         let found = status.nodes.iter().find(|one| one.id == node);
         let found = found.ok_or_else(|| CliError::new(format!("the cluster has no node {node}")))?;
         if found.replicas > 0 {
-            return Err(CliError::new(format!("node {node} still has {} replicas", found.replicas))
+            return Err(CliError::new(format!("node {node} still has {}", counted(found.replicas, "replica")))
                 .next(format!("move them to other brokers with `millrace cluster drain {node}`")));
         }
         if found.metadata != "observer" {
