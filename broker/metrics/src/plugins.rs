@@ -389,9 +389,9 @@ impl<F> fmt::Debug for PluginMemory<F> {
 
 impl<F: Fn() -> u64 + Send + Sync + 'static> Collector for PluginMemory<F> {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        single(&mut encoder, "millrace_builtins_memory_bytes", "Memory of all instances of plugins", (self.used)())?;
+        single(&mut encoder, "millrace_plugins_memory_bytes", "Memory of all instances of plugins", (self.used)())?;
         let help = "Memory limit of all instances of plugins";
-        single(&mut encoder, "millrace_builtins_memory_limit_bytes", help, self.limit)
+        single(&mut encoder, "millrace_plugins_memory_limit_bytes", help, self.limit)
     }
 }
 

@@ -496,7 +496,7 @@ fn two_attachments_of_one_plugin_have_series_of_their_own_with_all_faults_from_t
         |start: &str| text.lines().filter(|line| line.starts_with(start) && line.contains("\"twice\"")).count();
     assert_eq!(series("millrace_plugin_records_total"), 2);
     assert_eq!(series("millrace_plugin_faults_total"), 2 * millrace_plugin_host::Fault::KINDS.len());
-    assert!(text.contains("millrace_builtins_memory_bytes "), "{text}");
+    assert!(text.contains("millrace_plugins_memory_bytes "), "{text}");
 }
 
 #[test]
