@@ -17,6 +17,8 @@ pub enum ErrorKind {
     Forbidden,
     /// 404: there is no such path, topic or plugin.
     NotFound,
+    /// 405: the path does not have this method; the header `Allow` lists its methods.
+    MethodNotAllowed,
     /// 409: the cluster's metadata does not allow the change.
     Conflict,
     /// 413: the body is too large.

@@ -1,33 +1,6 @@
 //! The HTTP port: health, metrics, and changes of topics and plugins.
 //!
-//! ```text
-//! GET  /health, /healthz             200, with the problems of the disks; while the node starts, with the reason why it waits
-//! GET  /ready, /readyz               200 if Kafka requests are served and the broker is not drained, else 503
-//! GET  /in-sync                      200 if they are served and all replicas of this node are in sync, else 503
-//! GET  /metrics                      Prometheus' text form
-//! GET  /v1/status                    node, cluster, brokers
-//! GET  /v1/problems                  what needs a person, on all nodes; with `?scope=node`, on this one
-//! GET  /v1/versions                  the versions of all nodes
-//! GET  /v1/metadata                  all metadata of the cluster, without the secrets of plugins
-//! GET  /v1/topics                    topics with configs and plugins
-//! GET  /v1/topics/NAME/refusals      the last records that the topic's plugins refused on all brokers
-//! POST /v1/topics/NAME/plugins/NAME  pauses, resumes or resets a plugin at the stage follow (`FollowAction`)
-//! GET  /v1/topics/NAME/plugins/NAME/state   its committed state (`StateQuery`, `StateAnswer`)
-//! POST /v1/topics/NAME/records       stores records; see `ingest`
-//! POST /v1/topics/NAME/rollback      attaches the earlier plugins again; the body is `{}`
-//! POST /v1/topics/NAME/redrive       sends the letters of a dead-letter topic back (`RedriveRequest`, `RedriveReport`)
-//! POST /v1/topics/NAME/shadow        compares plugins at the stage produce on arriving batches (`ShadowRequest`, `ShadowReport`)
-//! POST /v1/plan  /v1/apply           compares or applies topic files (`ApplyRequest`, `PlanAnswer`)
-//! POST /v1/preview                   the records that another command would repeat or skip (`PreviewRequest`, `PlanAnswer`)
-//! POST /v1/moves                     plans or begins moves of replicas (`MovesRequest`, `MovesAnswer`)
-//! GET  /v1/usage                     time, records, memory and lag of each attached plugin, over all brokers
-//! GET  /v1/plugins                   the registry
-//! PUT  /v1/plugins/NAME/VERSION      adds a plugin to the registry
-//! DELETE /v1/plugins/NAME/VERSION    removes a plugin that no topic uses
-//! PUT  /v1/components/HASH           uploads a component that a topic file names by path
-//! GET  /v1/components/HASH           a component, for `millrace plugin replay` and `shadow`
-//! /connectors, /connector-plugins, /admin/loggers   Kafka Connect's REST API; see `connect`
-//! ```
+//! `routes` and `connect` have the paths, and `broker/docs/reference/http-api.md` describes each.
 //!
 //! Invariants:
 //! - Without a token, only this machine is served. The Host header is checked, too, because a web page can use a name

@@ -4,7 +4,7 @@ use crate::call::{Call, json, to};
 use crate::error::ApiError;
 use crate::{HttpContext, MAX_REQUEST, connect, connections, guard, ingest, probes, uploads};
 use axum::extract::DefaultBodyLimit;
-use axum::http::{StatusCode, Uri, header};
+use axum::http::{Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post, put};
 use axum::{Router, middleware};
@@ -60,6 +60,7 @@ pub(super) fn router(context: HttpContext) -> Router {
         .layer(DefaultBodyLimit::max(MAX_REQUEST))
         .merge(components)
         .fallback(nothing_here)
+        .method_not_allowed_fallback(other_method)
         .layer(middleware::from_fn(connections::limit_body))
         .layer(middleware::from_fn_with_state(uploads::budget(), uploads::limit))
         .layer(middleware::from_fn_with_state(Arc::clone(&context), guard::check))
@@ -71,6 +72,12 @@ async fn nothing_here(uri: Uri) -> Response {
         Some(error) => error.into_response(),
         None => ApiError::new(ErrorKind::NotFound, "this path does not exist").into_response(),
     }
+}
+
+/// axum adds the header `Allow`. The paths of Kafka Connect keep their own fallback.
+async fn other_method(method: Method, uri: Uri) -> ApiError {
+    let error = format!("{} does not have the method {method}; the header Allow lists its methods", uri.path());
+    ApiError::new(ErrorKind::MethodNotAllowed, error)
 }
 
 /// Waits for a request that compiles or starts plugins.

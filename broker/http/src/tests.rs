@@ -426,6 +426,22 @@ async fn status_topics_and_metrics_are_served() {
 }
 
 #[tokio::test]
+async fn another_method_gets_an_error_and_the_methods_of_the_path() {
+    let port = Port::open(None).await;
+    let agent = ureq::Agent::new_with_config(ureq::config::Config::builder().http_status_as_error(false).build());
+    for (path, allowed) in [("/v1/topics", "GET,HEAD"), ("/v1/plugins/mask/1.2.0", "PUT,DELETE")] {
+        let request = agent.post(format!("{}{path}", port.base));
+        let mut response = tokio::task::spawn_blocking(move || request.send_empty().unwrap()).await.unwrap();
+        assert_eq!((response.status().as_u16(), response.headers()["allow"].to_str().unwrap()), (405, allowed));
+        let answer: ErrorAnswer = serde_json::from_str(&response.body_mut().read_to_string().unwrap()).unwrap();
+        assert_eq!(answer.kind, ErrorKind::MethodNotAllowed);
+        assert!(answer.error.starts_with(&format!("{path} does not have the method POST")), "{}", answer.error);
+    }
+    let of_connect = r#"{"error_code":405,"message":"HTTP 405 Method Not Allowed"}"#;
+    assert_eq!(port.ask("PUT", "/connectors", &[], Vec::new()).await, (405, of_connect.to_owned()));
+}
+
+#[tokio::test]
 async fn with_a_token_only_health_is_served_without_it() {
     let mut port = Port::open(Some("secret")).await;
     assert_eq!(port.get("/v1/topics").await.0, 200);
