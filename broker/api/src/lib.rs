@@ -13,7 +13,7 @@ mod redrive;
 mod shadow;
 mod topics;
 
-pub use bytes::{as_json, from_hex, path_segment, to_hex};
+pub use bytes::{ForeignJson, as_json, from_hex, path_segment, to_hex};
 pub use cluster::{
     BrokerInfo, MoveInfo, MovesAnswer, MovesRequest, ProblemsAnswer, Scope, StatusAnswer, UnansweredBroker,
     VersionInfo, VersionsAnswer,

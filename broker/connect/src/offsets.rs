@@ -5,6 +5,7 @@
 
 use crate::worker::Retries;
 use crate::{TaskError, topics};
+use millrace_api::ForeignJson;
 use millrace_client::OffsetSpec;
 use millrace_config::connector::TopicCreation;
 use millrace_metadata::CONNECTOR_OFFSETS;
@@ -39,8 +40,8 @@ pub(crate) fn add(changes: &mut Changes, SourceOffset { partition, offset }: &So
     if partition.len() + offset.as_ref().map_or(0, String::len) > MOST_OF_ONE {
         return Err(Failure::fatal(format!("an offset of the source has more than {MOST_OF_ONE} bytes")));
     }
-    let sorted = |text: &String| match serde_json::from_str::<Value>(text) {
-        Ok(object @ Value::Object(_)) => Ok(object.to_string()),
+    let sorted = |text: &String| match serde_json::from_str(text) {
+        Ok(object @ ForeignJson::Object(_)) => serde_json::to_string(&object).map_err(Failure::fatal),
         _ => Err(Failure::fatal("a partition or an offset of the source is not a JSON object")),
     };
     changes.insert(sorted(partition)?, offset.as_ref().map(sorted).transpose()?);
@@ -128,5 +129,20 @@ impl SavedOffsets {
             batches.append(&self.output, (self.partition, RoutePartition::Same), record, 0)?;
         }
         Ok(batches.close()?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_keys_of_an_offset_are_sorted_and_nothing_else_changes() {
+        let private = r#"{"$serde_json::private::RawValue":"{}"}"#;
+        let partition = r#"{"b": [1.5, -2, null, {"y": true, "x": "\n"}], "a": 18446744073709551615}"#;
+        let mut changes = Changes::new();
+        add(&mut changes, &SourceOffset { partition: partition.to_owned(), offset: Some(private.to_owned()) }).unwrap();
+        let sorted = serde_json::from_str::<Value>(partition).unwrap().to_string();
+        assert_eq!(changes, [(sorted, Some(private.to_owned()))].into());
     }
 }

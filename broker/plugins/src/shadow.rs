@@ -14,7 +14,7 @@
 use super::pipeline::{AttachmentState, INDEX_BYTES, Pipeline, Processed};
 use super::{Plugins, PluginsInner, job};
 use bytes::Bytes;
-use millrace_api::{PluginTotals, ShadowReport};
+use millrace_api::{ForeignJson, PluginTotals, ShadowReport};
 use millrace_cluster::PluginError;
 use millrace_metadata::{Attachment, Limits, Topic};
 use millrace_metrics::{Metrics, PluginUsage};
@@ -22,7 +22,7 @@ use millrace_model::record::{RecordView, Records};
 use millrace_model::{Batch, lock, rewrite};
 use millrace_partition::{RecordRejection, StageContext, StageOutcome};
 use millrace_plugin_host::{CancelToken, Lane, Stores};
-use serde_json::{Map, Value};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -247,7 +247,7 @@ fn differences(old: &(&str, Vec<RecordView<'_>>), new: &(&str, Vec<RecordView<'_
 
 /// Returns the differences of two JSON objects, if there are any. Only the names of the old one are shown, because it is stored.
 fn changed_fields(old: Option<&[u8]>, new: Option<&[u8]>) -> Option<Vec<String>> {
-    let parse = |value: Option<&[u8]>| serde_json::from_slice::<Map<String, Value>>(value?).ok();
+    let parse = |value: Option<&[u8]>| serde_json::from_slice::<BTreeMap<String, ForeignJson>>(value?).ok();
     let (old, new) = (parse(old)?, parse(new)?);
     let changed = old.iter().filter_map(|(name, value)| match new.get(name) {
         Some(other) => (other != value).then(|| format!("another value of the field {name:.64}")),
@@ -255,4 +255,18 @@ fn changed_fields(old: Option<&[u8]>, new: Option<&[u8]>) -> Option<Vec<String>>
     });
     let added = new.keys().any(|name| !old.contains_key(name)).then(|| "further fields".to_owned());
     Some(changed.chain(added).collect::<Vec<_>>()).filter(|kinds| !kinds.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_private_key_of_serde_json_is_a_key_like_any_other() {
+        let changed = |old: &str, new: &str| changed_fields(Some(old.as_bytes()), Some(new.as_bytes()));
+        let of_a = Some(vec!["another value of the field a".to_owned()]);
+        assert_eq!(changed(r#"{"a":{"$serde_json::private::RawValue":"1"}}"#, r#"{"a":1}"#), of_a);
+        assert_eq!(changed(r#"{"a":[{"$serde_json::private::RawValue":1}]}"#, r#"{"a":[]}"#), of_a);
+        assert_eq!(changed(r#"{"a":{"x":1.5,"y":null}}"#, r#"{"a": {"y": null, "x": 1.5}}"#), None);
+    }
 }
