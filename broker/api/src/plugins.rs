@@ -57,7 +57,7 @@ pub struct RefusalsAnswer {
     pub unanswered: Vec<UnansweredBroker>,
 }
 
-/// A record that a plugin refused, or on which it failed.
+/// A record that a plugin refused or failed on, or a batch that it cannot read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefusalInfo {
     /// The time at which the batch arrived, in milliseconds since 1970.

@@ -116,10 +116,10 @@ impl PositionWatch {
     fn reason(&self, since: Timestamp) -> Option<String> {
         let refusals = self.plugins.refusals(&self.topic).into_iter();
         let halt = refusals.rev().find(|it| {
-            it.effect == Effect::Halted && it.partition == self.at.partition && *it.plugin == *self.plugin
+            it.effect == Effect::Halted && it.partition == self.at.partition.get() && it.plugin == self.plugin
         })?;
         // The task can have stopped between two checks, just after it had moved.
-        let is_current = halt.time.get() >= since.get().saturating_sub(1000);
+        let is_current = halt.time_ms >= since.get().saturating_sub(1000);
         is_current.then(|| match halt.offset {
             Some(offset) => format!("the record at offset {offset} fails: {}", halt.reason),
             None => halt.reason,

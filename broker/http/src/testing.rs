@@ -5,7 +5,8 @@ use super::{HttpContext, HttpPort, serve};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use millrace_api::{
-    ApplyRequest, Effect, GenerationInfo, RefusalsAnswer, ShadowReport, UnansweredBroker, Upload, UsageAnswer,
+    ApplyRequest, Effect, GenerationInfo, RefusalInfo, RefusalsAnswer, ShadowReport, UnansweredBroker, Upload,
+    UsageAnswer,
 };
 use millrace_cluster::{PluginError, ProposeError, StartProgress};
 use millrace_config::follow::StateLimits;
@@ -13,9 +14,9 @@ use millrace_config::topic::SourceFile;
 use millrace_control::plan::Defaults;
 use millrace_control::{ClusterMetadata, Control, PluginStore};
 use millrace_metadata::{Attachment, BrokerRegistration, Command, ContentHash, Image};
-use millrace_model::{NodeId, PartitionId, SystemRandom, Timestamp, TopicId};
+use millrace_model::{NodeId, SystemRandom, TopicId};
 use millrace_plugin_host::{AttachError, LoadError};
-use millrace_plugins::{AttachmentError, AttachmentFault, ComponentError, Refusal};
+use millrace_plugins::{AttachmentError, AttachmentFault, ComponentError};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::net::TcpListener;
@@ -159,17 +160,17 @@ impl PluginStore for Store {
     }
 
     fn refusals(&self, _: &str) -> BoxFuture<'_, RefusalsAnswer> {
-        let refusal = Refusal {
-            time: Timestamp::new(5),
+        let refusal = RefusalInfo {
+            time_ms: 5,
             plugin: "mask@1.2.0".into(),
-            partition: PartitionId::new(2),
+            partition: 2,
             record: Some(3),
             offset: None,
             reason: "no card".to_owned(),
             effect: Effect::Dropped,
         };
         let unanswered = vec![UnansweredBroker { id: 3, reason: "it is down".to_owned() }];
-        Box::pin(std::future::ready(RefusalsAnswer { refusals: vec![refusal.into()], unanswered }))
+        Box::pin(std::future::ready(RefusalsAnswer { refusals: vec![refusal], unanswered }))
     }
 }
 

@@ -193,7 +193,7 @@ impl NodePlugins for SharedPlugins {
     }
 
     fn refusals(&self, topic: &str) -> Vec<RefusalInfo> {
-        self.plugins.refusals(topic).into_iter().map(RefusalInfo::from).collect()
+        self.plugins.refusals(topic)
     }
 
     fn usage(&self) -> Vec<PluginUsage> {

@@ -34,7 +34,6 @@ pub use dead_letters::{DeadLetterError, DeadLetterWriter, DeadLetters};
 pub use error::{AttachmentError, AttachmentFault, AttachmentPart};
 pub use millrace_api::{Effect, PluginTotals, ShadowReport};
 pub use pipeline::Processed;
-pub use refusals::Refusal;
 pub use shadow::LONGEST_SHADOW;
 pub use stage::{Halt, TopicStage};
 
@@ -44,6 +43,7 @@ use bytes::Bytes;
 use components::Components;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
+use millrace_api::RefusalInfo;
 use millrace_builtins::builtins;
 use millrace_cluster::ClusterHandle;
 use millrace_config::connector::ConnectorPolicy;
@@ -319,7 +319,7 @@ impl Plugins {
     }
 
     /// Returns the last records of a topic that its plugins refused or failed on, oldest first.
-    pub fn refusals(&self, topic: &str) -> Vec<Refusal> {
+    pub fn refusals(&self, topic: &str) -> Vec<RefusalInfo> {
         self.0.refusals.of(topic)
     }
 }

@@ -8,18 +8,18 @@
 //!
 //! The result of a view may end before its batch does. It then has a lower last offset, and the consumer asks for the rest.
 
-use super::refusals::{KEPT, Refusal};
+use super::refusals::KEPT;
 use super::run::{AttachmentRun, Breaker, CallSize, RunResult};
 use super::{Halt, PluginsInner};
 use bytes::Bytes;
-use millrace_api::Effect;
+use millrace_api::{Effect, RefusalInfo};
 use millrace_metadata::{Attachment, FaultPolicy, Grants, Stage};
 use millrace_metrics::{Metrics, PluginMetrics, RecordBalance};
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::builder::Section;
 use millrace_model::codec::{CodecError, Compression};
 use millrace_model::validate::DECOMPRESSED_LIMIT;
-use millrace_model::{Batch, LogLimiter, lock, record, rewrite};
+use millrace_model::{Batch, LogLimiter, Offset, lock, record, rewrite};
 use millrace_partition::{RecordRejection, StageContext, StageOutcome};
 use millrace_plugin_host::{Applied, Attachment as Attached, CancelToken, Records, Route, Stores};
 use std::collections::BTreeSet;
@@ -43,7 +43,7 @@ pub(super) struct Pipeline {
 #[derive(Debug)]
 pub(super) struct AttachmentState {
     /// The plugin as `name@version`.
-    plugin: Arc<str>,
+    plugin: String,
     policy: FaultPolicy,
     has_state: bool,
     /// What happens to late records.
@@ -81,7 +81,7 @@ impl AttachmentState {
                 defers_when_slow: attachment.follow.is_some() || attachment.stage == Stage::Fetch && at == 0,
                 call_size: CallSize::new(attachment.grants != Grants::default()),
                 metrics: metrics.plugin(&plugin, topic, attachment.stage.name(), before + 1),
-                plugin: plugin.into(),
+                plugin,
                 refused: LogLimiter::default(),
             })
         };
@@ -139,12 +139,12 @@ impl AttachmentState {
         count: u64,
         effect: Effect,
     ) {
-        let refusal = |record: &RecordRejection| Refusal {
-            time: context.now,
-            plugin: Arc::clone(&self.plugin),
-            partition: context.partition,
+        let refusal = |record: &RecordRejection| RefusalInfo {
+            time_ms: context.now.get(),
+            plugin: self.plugin.clone(),
+            partition: context.partition.get(),
             record: Some(record.index),
-            offset: context.offsets.of(record.index),
+            offset: context.offsets.of(record.index).map(Offset::get),
             reason: record.reason.clone(),
             effect,
         };

@@ -2,7 +2,7 @@
 //! operators, because many producers show only an error code.
 
 use millrace_api::{Effect, RefusalInfo};
-use millrace_model::{Offset, PartitionId, Timestamp, lock};
+use millrace_model::lock;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
@@ -11,49 +11,16 @@ pub(super) const KEPT: usize = 50;
 /// The most topics for which refusals are kept. Beyond this number, the topic whose last refusal is the oldest is removed.
 const TOPICS: usize = 200;
 
-/// A record that a plugin refused or failed on, or a batch that it cannot read.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
-    /// The broker's time when the batch arrived.
-    pub time: Timestamp,
-    /// The plugin as `name@version`.
-    pub plugin: Arc<str>,
-    /// The partition that the record was sent to.
-    pub partition: PartitionId,
-    /// The position of the record in the batch as produced, from 0; `None` for the whole batch.
-    pub record: Option<i32>,
-    /// The offset of the record, if it is stored.
-    pub offset: Option<Offset>,
-    /// The reason that the plugin gave, or its fault.
-    pub reason: String,
-    /// What happened to the record.
-    pub effect: Effect,
-}
-
-impl From<Refusal> for RefusalInfo {
-    fn from(refusal: Refusal) -> Self {
-        Self {
-            time_ms: refusal.time.get(),
-            plugin: refusal.plugin.to_string(),
-            partition: refusal.partition.get(),
-            record: refusal.record,
-            offset: refusal.offset.map(Offset::get),
-            effect: refusal.effect,
-            reason: refusal.reason,
-        }
-    }
-}
-
 /// The recent refusals of all topics.
 #[derive(Debug, Default)]
-pub(super) struct RecentRefusals(Mutex<BTreeMap<Arc<str>, VecDeque<Refusal>>>);
+pub(super) struct RecentRefusals(Mutex<BTreeMap<Arc<str>, VecDeque<RefusalInfo>>>);
 
 impl RecentRefusals {
     /// Adds refusals of a topic and removes the oldest ones beyond the limit.
-    pub(super) fn keep(&self, topic: &Arc<str>, refusals: Vec<Refusal>) {
+    pub(super) fn keep(&self, topic: &Arc<str>, refusals: Vec<RefusalInfo>) {
         let mut topics = lock(&self.0);
         if !topics.contains_key(topic) && topics.len() >= TOPICS {
-            let last = |refusals: &VecDeque<Refusal>| refusals.back().map(|refusal| refusal.time);
+            let last = |refusals: &VecDeque<RefusalInfo>| refusals.back().map(|refusal| refusal.time_ms);
             let oldest = topics.iter().min_by_key(|(_, refusals)| last(refusals)).map(|(topic, _)| Arc::clone(topic));
             oldest.and_then(|oldest| topics.remove(&oldest));
         }
@@ -70,7 +37,7 @@ impl RecentRefusals {
     }
 
     /// Returns the refusals of a topic, oldest first.
-    pub(super) fn of(&self, topic: &str) -> Vec<Refusal> {
+    pub(super) fn of(&self, topic: &str) -> Vec<RefusalInfo> {
         lock(&self.0).get(topic).map(|refusals| refusals.iter().cloned().collect()).unwrap_or_default()
     }
 }
@@ -82,10 +49,10 @@ mod tests {
     #[test]
     fn refusals_are_bounded_for_each_topic_and_in_the_number_of_topics() {
         let refusals = RecentRefusals::default();
-        let refusal = |time, record| Refusal {
-            time: Timestamp::new(time),
+        let refusal = |time, record| RefusalInfo {
+            time_ms: time,
             plugin: "p@1".into(),
-            partition: PartitionId::new(0),
+            partition: 0,
             record: Some(record),
             offset: None,
             reason: String::new(),

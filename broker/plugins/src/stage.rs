@@ -6,18 +6,17 @@ mod windows;
 use super::dead_letters::{DeadLetterError, DeadLetters};
 use super::error::AttachmentError;
 use super::pipeline::{AttachmentState, Pipeline, Processed};
-use super::refusals::Refusal;
 use super::shadow::Taps;
 use super::standstill::Standstill;
 use super::{PluginsInner, job};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, ready};
-use millrace_api::Effect;
+use millrace_api::{Effect, RefusalInfo};
 use millrace_metadata::{Attachment, FaultPolicy, Stage};
 use millrace_metrics::{PartitionLag, PipelineMetrics, PluginMetrics, RecordBalance};
 use millrace_model::builder::Section;
 use millrace_model::codec::Compression;
-use millrace_model::{Batch, BatchHeader, LogLimiter, lock, rewrite};
+use millrace_model::{Batch, BatchHeader, LogLimiter, Offset, lock, rewrite};
 use millrace_partition::{BatchStage, RecordRejection, StageContext, StageOutcome};
 use millrace_plugin_host::{CancelOnDrop, Lane, Stores};
 use std::collections::BTreeSet;
@@ -323,10 +322,10 @@ impl TopicStage {
 
     /// Keeps the reason for which a whole batch was refused, or for which a plugin at the stage follow does not advance.
     pub fn keep_refusal(&self, context: &StageContext, reason: String, effect: Effect) {
-        let (StageContext { partition, now: time, .. }, offset) = (context, context.offsets.of(0));
-        let plugin = self.attachments.first().map(|attachment| attachment.plugin.to_string().into());
-        let plugin = plugin.unwrap_or_default();
-        let refusal = Refusal { time: *time, plugin, partition: *partition, record: None, offset, reason, effect };
+        let (time_ms, partition) = (context.now.get(), context.partition.get());
+        let offset = context.offsets.of(0).map(Offset::get);
+        let plugin = self.attachments.first().map(|attachment| attachment.plugin.to_string()).unwrap_or_default();
+        let refusal = RefusalInfo { time_ms, plugin, partition, record: None, offset, reason, effect };
         self.plugins.refusals.keep(&self.topic, vec![refusal]);
     }
 

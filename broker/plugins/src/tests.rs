@@ -472,8 +472,7 @@ fn refused_and_dropped_records_are_counted_apart_and_their_reasons_are_kept() {
         assert_eq!(counter(&format!("millrace_plugin_{name}_total"), "traces"), 1, "{name}");
     }
     let refusals = room().plugins.refusals("traces");
-    let seen: Vec<_> =
-        refusals.iter().map(|refusal| (refusal.partition.get(), refusal.record, refusal.effect)).collect();
+    let seen: Vec<_> = refusals.iter().map(|refusal| (refusal.partition, refusal.record, refusal.effect)).collect();
     assert_eq!(seen, [(3, Some(0), Effect::Dropped), (3, Some(2), Effect::Dropped)]);
     assert_eq!(refusals[0].reason, "too old");
     assert!(refusals[1].reason.contains("out of cheese"), "{}", refusals[1].reason);
