@@ -53,7 +53,7 @@ impl Connectors {
         let (image, plugins) = (self.io.cluster.image(), self.plugins.clone());
         let list = move || {
             let one = |plugin: &Arc<millrace_metadata::Plugin>| {
-                let direction = Interfaces::of(&plugins.component(plugin.hash).ok()?).direction();
+                let direction = Interfaces::of(&plugins.components().bytes(plugin.hash).ok()?).direction();
                 Some((plugin.reference(), direction.map(kind)))
             };
             image.plugins().filter_map(one).chain(class::native()).collect()
@@ -164,7 +164,8 @@ impl Connectors {
                     })?,
                     None => find_plugin(image, class)?,
                 };
-                match self.plugins.compiled(plugin.hash).await.map_err(|error| error.to_string())?.kind() {
+                let compiled = self.plugins.components().plugin(plugin.hash).await;
+                match compiled.map_err(|error| error.to_string())?.kind() {
                     Some(Kind::Filter) => {}
                     Some(Kind::Transform) if !step.key.starts_with("predicates.") => {}
                     _ => {

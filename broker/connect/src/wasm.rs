@@ -114,7 +114,7 @@ async fn start_without_grants(
     secrets: Vec<String>,
 ) -> Result<(Described, ConnectorInstance), ConnectError> {
     let refused = |reason: &dyn Display| ConnectError::Class(format!("{plugin}: {reason}"));
-    let compiled = plugins.compiled(plugin.hash).await.map_err(|error| refused(&error))?;
+    let compiled = plugins.components().plugin(plugin.hash).await.map_err(|error| refused(&error))?;
     let kind = compiled.direction().map(kind).ok_or_else(|| refused(&"this plugin is neither a source nor a sink"))?;
     let (name, subject) = (plugin.to_string().into(), connector_subject("").into());
     let options = ConnectorOptions { plugin: name, subject, limits: LIMITS, grants: Grants::default(), secrets };

@@ -78,7 +78,7 @@ impl PluginStore for SharedPlugins {
             let elsewhere = self.cluster.share_component(hash).then(|_| pending());
             tokio::select! {
                 biased;
-                stored = self.plugins.store(hash, component) => stored,
+                stored = self.plugins.components().store(hash, component) => stored,
                 never = elsewhere => never,
             }
         }
@@ -86,12 +86,12 @@ impl PluginStore for SharedPlugins {
     }
 
     fn has(&self, hash: ContentHash) -> bool {
-        self.plugins.has(hash)
+        self.plugins.components().has(hash)
     }
 
     fn component(&self, hash: ContentHash) -> BoxFuture<'_, Result<Bytes, ComponentError>> {
         let plugins = self.plugins.clone();
-        let read = self.offload.call(move || plugins.component(hash));
+        let read = self.offload.call(move || plugins.components().bytes(hash));
         read.map(|read| read.unwrap_or(Err(ComponentError::Interrupted))).boxed()
     }
 
@@ -103,7 +103,8 @@ impl PluginStore for SharedPlugins {
         // A certain need is stated even if this node refuses it, so that the error names the node's config.
         let is_granted = |need, is_allowed| need == Need::Certain || need == Need::Possible && is_allowed;
         async move {
-            let [clock, random] = self.plugins.compiled(hash).await.map_or([Need::None; 2], |plugin| plugin.needs());
+            let [clock, random] =
+                self.plugins.components().plugin(hash).await.map_or([Need::None; 2], |plugin| plugin.needs());
             HostGrants {
                 clock: is_granted(clock, self.host_grants.clock),
                 random: is_granted(random, self.host_grants.random),
@@ -169,12 +170,12 @@ impl NodePlugins for SharedPlugins {
             return std::future::ready(Ok(Some(part))).boxed();
         }
         let plugins = self.plugins.clone();
-        let part = self.offload.call(move || plugins.part(hash, offset, most));
+        let part = self.offload.call(move || plugins.components().part(hash, offset, most));
         part.map(|part| part.unwrap_or_else(|| Err(io::Error::other("the node shuts down")))).boxed()
     }
 
     fn keep(&self, hash: ContentHash) -> BoxFuture<'_, Result<(), PluginError>> {
-        self.plugins.compiled(hash).map(|kept| kept.map(drop).map_err(Into::into)).boxed()
+        self.plugins.components().plugin(hash).map(|kept| kept.map(drop).map_err(Into::into)).boxed()
     }
 
     fn start_once(&self, topic: &str, attachment: &Attachment) -> BoxFuture<'_, Result<(), PluginError>> {

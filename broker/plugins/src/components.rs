@@ -6,7 +6,7 @@
 //! Invariant: a component that the metadata uses is never removed. It is uploaded before the command that uses it, so it is also kept for
 //! [`KEPT_NS`] after each request for it.
 
-use super::job;
+use super::{Options, job};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, ready};
@@ -14,7 +14,7 @@ use millrace_builtins::builtins;
 use millrace_cluster::ClusterHandle;
 use millrace_config::component::MAX_COMPONENT;
 use millrace_model::{Clock, ContentHash, lock};
-use millrace_plugin_host::{GuestThreads, Lane, LoadError, Plugin, Runtime};
+use millrace_plugin_host::{CancelToken, GuestThreads, Lane, LoadError, Plugin, Runtime};
 use millrace_storage::io::{Disk, Open};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -66,7 +66,7 @@ impl ComponentError {
 type Compiled = Shared<BoxFuture<'static, Result<Plugin, ComponentError>>>;
 
 /// The components of this node.
-pub(super) struct Components {
+pub struct Components {
     dir: PathBuf,
     disk: Arc<dyn Disk>,
     runtime: Runtime,
@@ -89,24 +89,26 @@ impl fmt::Debug for Components {
 
 impl Components {
     pub(super) fn open(
-        dir: PathBuf,
+        options: &Options,
         disk: Arc<dyn Disk>,
         runtime: Runtime,
         threads: Arc<dyn GuestThreads>,
         clock: Arc<dyn Clock>,
-        cluster: Option<ClusterHandle>,
     ) -> io::Result<Arc<Self>> {
+        let (dir, cluster) = (options.dir.clone(), options.cluster.clone());
         disk.create_dir_all(&dir)?;
         let (fetching, compiled, last_used) = (tokio::sync::Mutex::default(), Mutex::default(), Mutex::default());
         Ok(Arc::new(Self { dir, disk, runtime, threads, clock, cluster, fetching, compiled, last_used }))
     }
 
-    pub(super) fn has(&self, hash: ContentHash) -> bool {
+    /// Returns true if this node has the component.
+    pub fn has(&self, hash: ContentHash) -> bool {
         self.touch(hash);
         builtins().iter().any(|builtin| builtin.hash == hash) || self.disk.stat(&self.path(hash)).is_ok()
     }
 
-    pub(super) fn bytes(&self, hash: ContentHash) -> Result<Bytes, ComponentError> {
+    /// Returns the bytes of a component. Fails if this node does not have it, or if its file cannot be read. Blocks.
+    pub fn bytes(&self, hash: ContentHash) -> Result<Bytes, ComponentError> {
         if let Some(builtin) = builtins().iter().find(|builtin| builtin.hash == hash) {
             return Ok(Bytes::from_static(builtin.component));
         }
@@ -116,12 +118,11 @@ impl Components {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(ComponentError::Missing(hash)),
             Err(error) => return Err(ComponentError::Io { path, error: Arc::new(error) }),
         };
-        let found = ContentHash::of(&bytes);
-        if found == hash { Ok(bytes.into()) } else { Err(ComponentError::Changed { path, found }) }
+        self.check_hash(hash, &bytes).map(|()| bytes.into())
     }
 
     /// Returns the size of a component and at most `most` of its bytes from `offset` on, or `None` if it is not on this node. Blocks.
-    pub(super) fn part(&self, hash: ContentHash, offset: u64, most: usize) -> io::Result<Option<(u64, Bytes)>> {
+    pub fn part(&self, hash: ContentHash, offset: u64, most: usize) -> io::Result<Option<(u64, Bytes)>> {
         self.touch(hash);
         let start = usize::try_from(offset).unwrap_or(usize::MAX);
         if let Some(builtin) = builtins().iter().find(|builtin| builtin.hash == hash) {
@@ -170,16 +171,15 @@ impl Components {
 
     /// Stores a component that another node has sent, if it has the right hash.
     async fn keep_fetched(self: &Arc<Self>, hash: ContentHash, component: Bytes) -> Result<(), ComponentError> {
-        let components = Arc::clone(self);
-        let keep = move |_: &_| match ContentHash::of(&component) {
-            found if found == hash => components.keep(hash, &component),
-            found => Err(ComponentError::Changed { path: components.path(hash), found }),
-        };
-        job::run(&*self.threads, &Lane::control(), keep).await.unwrap_or(Err(ComponentError::Interrupted))
+        self.on_guest_thread(move |components, _| {
+            components.check_hash(hash, &component)?;
+            components.keep(hash, &component)
+        })
+        .await
     }
 
-    /// Returns the compiled component. If loading failed before, it is tried again.
-    pub(super) fn plugin(self: &Arc<Self>, hash: ContentHash) -> Compiled {
+    /// Returns the compiled component, and fetches it if it is not on this node. A failed attempt is repeated.
+    pub fn plugin(self: &Arc<Self>, hash: ContentHash) -> Compiled {
         self.touch(hash);
         let mut compiled = lock(&self.compiled);
         if let Some(known) = compiled.get(&hash)
@@ -190,14 +190,13 @@ impl Components {
         let components = Arc::clone(self);
         let loaded = async move {
             Arc::clone(&components).obtain(hash).await?;
-            let threads = Arc::clone(&components.threads);
-            let load = move |cancel: &_| {
+            let load = move |components: &Self, cancel: &CancelToken| {
                 let component = components.bytes(hash)?;
                 // A first-party plugin becomes a file, too, because a later build of the broker may not contain it.
                 components.keep(hash, &component)?;
                 Ok(components.runtime.load_for(&component, cancel)?)
             };
-            job::run(&*threads, &Lane::control(), load).await.unwrap_or(Err(ComponentError::Interrupted))
+            components.on_guest_thread(load).await
         };
         let loaded = loaded.boxed().shared();
         compiled.insert(hash, loaded.clone());
@@ -205,25 +204,33 @@ impl Components {
     }
 
     /// Compiles a component and stores it if it is a plugin.
-    pub(super) fn store(
+    pub fn store(
         self: &Arc<Self>,
         hash: ContentHash,
         component: Bytes,
     ) -> BoxFuture<'static, Result<(), ComponentError>> {
-        let components = Arc::clone(self);
-        let store = move |cancel: &_| {
-            let found = ContentHash::of(&component);
-            if found != hash {
-                return Err(ComponentError::Changed { path: components.path(hash), found });
-            }
+        self.on_guest_thread(move |components, cancel| {
+            components.check_hash(hash, &component)?;
             components.touch(hash);
             let plugin = components.runtime.load_for(&component, cancel)?;
             components.keep(hash, &component)?;
             lock(&components.compiled).insert(hash, ready(Ok(plugin)).boxed().shared());
             Ok(())
-        };
-        let stored = job::run(&*self.threads, &Lane::control(), store);
-        stored.map(|stored| stored.unwrap_or(Err(ComponentError::Interrupted))).boxed()
+        })
+    }
+
+    fn on_guest_thread<T: Send + 'static>(
+        self: &Arc<Self>,
+        job: impl FnOnce(&Self, &CancelToken) -> Result<T, ComponentError> + Send + 'static,
+    ) -> BoxFuture<'static, Result<T, ComponentError>> {
+        let components = Arc::clone(self);
+        let outcome = job::run(&*self.threads, &Lane::control(), move |cancel| job(&components, cancel));
+        outcome.map(|outcome| outcome.unwrap_or(Err(ComponentError::Interrupted))).boxed()
+    }
+
+    fn check_hash(&self, hash: ContentHash, component: &[u8]) -> Result<(), ComponentError> {
+        let found = ContentHash::of(component);
+        if found == hash { Ok(()) } else { Err(ComponentError::Changed { path: self.path(hash), found }) }
     }
 
     /// Writes the file of a component, unless it exists.

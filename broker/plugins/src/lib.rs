@@ -29,7 +29,7 @@ mod standstill;
 #[cfg(test)]
 mod tests;
 
-pub use components::ComponentError;
+pub use components::{ComponentError, Components};
 pub use dead_letters::{DeadLetterError, DeadLetterWriter, DeadLetters};
 pub use error::{AttachmentError, AttachmentFault, AttachmentPart};
 pub use millrace_api::{Effect, PluginTotals, ShadowReport};
@@ -39,8 +39,6 @@ pub use stage::{Halt, TopicStage};
 
 pub use millrace_plugin_host::{KeyChange, KeyedStore, Route, RoutePartition, StoredValue, Stores, Values};
 
-use bytes::Bytes;
-use components::Components;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use millrace_api::RefusalInfo;
@@ -55,7 +53,7 @@ use millrace_model::{Clock, TopicId, lock};
 use millrace_partition::{BatchStage, StageProvider};
 use millrace_plugin_host::connector::{ConnectorInstance, ConnectorOptions, Failure};
 use millrace_plugin_host::{
-    Attachment as Attached, AttachmentOptions, GuestThreads, Kind, Lane, Limits, LogLines, Plugin, Runtime,
+    Attachment as Attached, AttachmentOptions, GuestThreads, Kind, Lane, Limits, Plugin, Runtime,
 };
 use millrace_problems::Problems;
 use millrace_storage::io::Disk;
@@ -99,10 +97,7 @@ struct PluginsInner {
     threads: Arc<dyn GuestThreads>,
     clock: Arc<dyn Clock>,
     metrics: Metrics,
-    decompressed_limit: usize,
-    policy: Arc<ConnectorPolicy>,
-    host_grants: HostGrants,
-    problems: Problems,
+    options: Options,
     /// The pipelines in use.
     stages: Mutex<BTreeMap<TopicId, Weak<TopicStage>>>,
     refusals: RecentRefusals,
@@ -130,14 +125,7 @@ impl Plugins {
         threads: Arc<dyn GuestThreads>,
         metrics: Metrics,
     ) -> std::io::Result<Self> {
-        let components = Components::open(
-            options.dir,
-            disk,
-            runtime.clone(),
-            Arc::clone(&threads),
-            Arc::clone(&clock),
-            options.cluster,
-        )?;
+        let components = Components::open(&options, disk, runtime.clone(), Arc::clone(&threads), Arc::clone(&clock))?;
         let used = runtime.clone();
         metrics.plugin_memory(runtime.memory_limit(), move || used.memory());
         Ok(Self(Arc::new(PluginsInner {
@@ -146,10 +134,7 @@ impl Plugins {
             threads,
             clock,
             metrics,
-            decompressed_limit: options.decompressed_limit,
-            policy: options.policy,
-            host_grants: options.host_grants,
-            problems: options.problems,
+            options,
             stages: Mutex::default(),
             refusals: RecentRefusals::default(),
             dead_letters: OnceLock::new(),
@@ -171,7 +156,9 @@ impl Plugins {
         for builtin in builtins() {
             let (name, version) = (builtin.name.to_owned(), builtin.version.to_owned());
             match image.plugin(&name, &version) {
-                Some(known) if self.has(known.hash) || attached(image).any(|hash| hash == known.hash) => continue,
+                Some(known) if self.0.components.has(known.hash) || attached(image).any(|hash| hash == known.hash) => {
+                    continue;
+                }
                 Some(_) => commands.push(Command::RemovePlugin { name: name.clone(), version: version.clone() }),
                 None => {}
             }
@@ -181,33 +168,9 @@ impl Plugins {
         commands
     }
 
-    /// Returns true if this node has the component.
-    pub fn has(&self, hash: ContentHash) -> bool {
-        self.0.components.has(hash)
-    }
-
-    /// Returns the bytes of a component.
-    ///
-    /// # Errors
-    /// Fails if this node does not have the component, or if its file cannot be read.
-    pub fn component(&self, hash: ContentHash) -> Result<Bytes, ComponentError> {
-        self.0.components.bytes(hash)
-    }
-
-    /// Returns the size of a component and at most `most` of its bytes from `offset` on, or `None` if it is not on this node. Blocks.
-    ///
-    /// # Errors
-    /// Fails if the disk fails.
-    pub fn part(&self, hash: ContentHash, offset: u64, most: usize) -> std::io::Result<Option<(u64, Bytes)>> {
-        self.0.components.part(hash, offset, most)
-    }
-
-    /// Compiles a component. Fetches it from another node if it is not on this one.
-    ///
-    /// # Errors
-    /// Fails if no node has the component, or if it is not a plugin.
-    pub async fn compiled(&self, hash: ContentHash) -> Result<Plugin, ComponentError> {
-        self.0.components.plugin(hash).await
+    /// Returns the components of this node.
+    pub fn components(&self) -> &Arc<Components> {
+        &self.0.components
     }
 
     /// Fetches the components of the registry that this node does not have, now and after each change. Runs forever.
@@ -217,8 +180,8 @@ impl Plugins {
             let registry = components_to_fetch(&images.borrow_and_update());
             let mut is_complete = true;
             if registry != complete {
-                for hash in registry.iter().filter(|hash| !self.has(**hash)) {
-                    if let Err(error) = self.compiled(*hash).await {
+                for hash in registry.iter().filter(|hash| !self.0.components.has(**hash)) {
+                    if let Err(error) = self.0.components.plugin(*hash).await {
                         tracing::warn!(component = %hash, %error, "the component of a plugin is not on this node yet");
                         is_complete = false;
                     }
@@ -234,11 +197,6 @@ impl Plugins {
                 return;
             }
         }
-    }
-
-    /// Compiles a component and stores it if it is a plugin.
-    pub fn store(&self, hash: ContentHash, component: Bytes) -> BoxFuture<'static, Result<(), ComponentError>> {
-        self.0.components.store(hash, component)
     }
 
     /// Checks an attachment to a topic: compiles, starts and configures the plugin once. Dropping the future cancels this.
@@ -258,7 +216,7 @@ impl Plugins {
     pub fn ready(&self, topic: TopicId) -> BoxFuture<'static, Result<(), AttachmentError>> {
         let stages = lock(&self.0.stages);
         match stages.get(&topic).and_then(Weak::upgrade) {
-            Some(stage) => stage.ready(),
+            Some(stage) => stage.started().map(|started| started.map(drop)).boxed(),
             None => ready(Ok(())).boxed(),
         }
     }
@@ -272,9 +230,7 @@ impl Plugins {
 
     /// Like [`Self::follow_stage`], for a topic or a connector with this name. `earlier` are its attachments before this one.
     pub fn lone_stage(&self, name: &str, attachment: &Attachment, earlier: &[Attachment]) -> Arc<TopicStage> {
-        let stage = TopicStage::new(Arc::clone(&self.0), name, vec![attachment.clone()], earlier);
-        stage.prepare();
-        stage
+        TopicStage::new(Arc::clone(&self.0), name, vec![attachment.clone()], earlier).prepared()
     }
 
     /// Starts an instance of a connector.
@@ -282,12 +238,13 @@ impl Plugins {
     /// # Errors
     /// Fails if the component cannot be loaded, is no connector, or does not start.
     pub async fn connect(&self, hash: ContentHash, options: ConnectorOptions) -> Result<ConnectorInstance, Failure> {
-        self.0.runtime.connect(&self.compiled(hash).await.map_err(Failure::retriable)?, options).await
+        let plugin = self.0.components.plugin(hash).await.map_err(Failure::retriable)?;
+        self.0.runtime.connect(&plugin, options).await
     }
 
     /// Returns what plugins may be granted on this node.
     pub fn policy(&self) -> &Arc<ConnectorPolicy> {
-        &self.0.policy
+        &self.0.options.policy
     }
 
     /// Returns the runtime of the plugins.
@@ -306,11 +263,6 @@ impl Plugins {
             };
             job::run(&*self.0.threads, &Lane::control(), remove).await;
         }
-    }
-
-    /// Returns the lines that plugins have logged since the last call.
-    pub fn take_logs(&self) -> LogLines {
-        self.0.runtime.take_logs()
     }
 
     /// Returns what each attachment has done on this node.
@@ -410,7 +362,8 @@ impl PluginsInner {
         let failed = |cause| AttachmentError::new(&attachment.plugin, cause);
         let plugin = self.components.plugin(attachment.plugin.hash).await.map_err(|error| failed(error.into()))?;
         check_kind(&plugin, attachment).map_err(|reason| failed(AttachmentFault::Unsupported(reason.to_owned())))?;
-        let HostGrants { clock, random } = narrowed(attachment.host_grants, self.host_grants).map_err(failed)?;
+        let HostGrants { clock, random } =
+            narrowed(attachment.host_grants, self.options.host_grants).map_err(failed)?;
         let mut options = AttachmentOptions {
             name: attachment.plugin.to_string().into(),
             topic,
@@ -425,7 +378,8 @@ impl PluginsInner {
             clock,
             random,
         };
-        let (runtime, policy, grants) = (self.runtime.clone(), Arc::clone(&self.policy), attachment.grants.clone());
+        let (runtime, grants) = (self.runtime.clone(), attachment.grants.clone());
+        let policy = Arc::clone(&self.options.policy);
         // The configs from before metadata version 7 have no references, and those in the transforms of a connector are already resolved.
         let may_refer = attachment.host_grants.is_some();
         let start = move |cancel: &_| -> Result<_, AttachmentFault> {
@@ -462,13 +416,14 @@ impl StageProvider for Plugins {
             stages.remove(&topic.id);
             return None;
         }
-        if let Some(stage) = stages.get(&topic.id).and_then(Weak::upgrade).filter(|stage| stage.is_of(&attachments)) {
+        if let Some(stage) =
+            stages.get(&topic.id).and_then(Weak::upgrade).filter(|stage| stage.attachments == attachments)
+        {
             return Some(stage);
         }
         let stage = TopicStage::new(Arc::clone(&self.0), &topic.name, attachments, &[]);
         stages.insert(topic.id, Arc::downgrade(&stage));
         drop(stages);
-        stage.prepare();
-        Some(stage)
+        Some(stage.prepared())
     }
 }

@@ -309,7 +309,7 @@ impl Pipeline {
         cancel: &CancelToken,
         records: &mut Records,
     ) -> Result<Processed, StageOutcome> {
-        let (mut header, limit) = (*batch.header(), self.plugins.decompressed_limit);
+        let (mut header, limit) = (*batch.header(), self.plugins.options.decompressed_limit);
         let (codec, base) = (Compression::of(header.attributes).map_err(malformed)?, header.base_timestamp.get());
         let is_at = |stage: Stage| self.attachments.iter().all(|(one, _)| one.options().stage == stage.name());
         let (is_produced, is_view) = (is_at(Stage::Produce), is_at(Stage::Fetch) && !self.is_shadow);

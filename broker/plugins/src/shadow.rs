@@ -12,7 +12,7 @@
 //! - A shadow ends after [`LONGEST_SHADOW`] at the latest, so nothing has to stop it. For a longer time, the caller adds up several reports.
 
 use super::pipeline::{AttachmentState, INDEX_BYTES, Pipeline, Processed};
-use super::{Plugins, PluginsInner, job};
+use super::{Options, Plugins, PluginsInner, job};
 use bytes::Bytes;
 use millrace_api::{ForeignJson, PluginTotals, ShadowReport};
 use millrace_cluster::PluginError;
@@ -201,7 +201,7 @@ impl Output {
 
 impl Shadow {
     fn compare_all(&self, batches: &[(Batch, StageContext)], cancel: &CancelToken) {
-        let PluginsInner { threads, clock, decompressed_limit, .. } = &*self.plugins;
+        let PluginsInner { threads, clock, options: Options { decompressed_limit, .. }, .. } = &*self.plugins;
         threads.step_back();
         let until = clock.monotonic_ns().saturating_add(JOB_NS);
         for (batch, context) in batches.iter().take_while(|_| clock.monotonic_ns() < until) {

@@ -81,7 +81,7 @@ impl TopicStage {
         Arc::new_cyclic(|weak| Self {
             metrics: plugins.metrics.pipeline(topic),
             states: AttachmentState::all(&plugins.metrics, topic, &attachments, earlier),
-            standstill: Standstill::new(&plugins.problems, topic, &attachments),
+            standstill: Standstill::new(&plugins.options.problems, topic, &attachments),
             plugins,
             topic: topic.into(),
             attachments,
@@ -96,25 +96,14 @@ impl TopicStage {
         })
     }
 
-    pub(super) fn is_of(&self, attachments: &[Attachment]) -> bool {
-        self.attachments == attachments
-    }
-
     /// Begins to compile and start the plugins before the first batch arrives.
-    pub(super) fn prepare(&self) {
+    pub(super) fn prepared(self: Arc<Self>) -> Arc<Self> {
         drop(tokio::spawn(self.started()));
-    }
-
-    /// Waits until the plugins are compiled, started and configured.
-    ///
-    /// # Errors
-    /// Fails if they do not start.
-    pub(super) fn ready(&self) -> BoxFuture<'static, Result<(), AttachmentError>> {
-        self.started().map(|started| started.map(drop)).boxed()
+        self
     }
 
     /// Returns the pipeline, which is started once. A start that failed is repeated after [`AGAIN`].
-    fn started(&self) -> Started {
+    pub(super) fn started(&self) -> Started {
         let mut last = lock(&self.started);
         let now = self.plugins.clock.monotonic_ns();
         if let Some((began, started)) = &*last
@@ -150,15 +139,14 @@ impl TopicStage {
     /// changes of some of the records.
     pub async fn follow(&self, batch: Batch, context: StageContext, stores: Stores) -> Result<Processed, Halt> {
         self.metrics.batches.inc();
-        let halt = |reason| Halt { record: None, reason };
-        let pipeline = self.started().await.map_err(|error| halt(error.to_string()))?;
+        let pipeline = self.started().await.map_err(halt)?;
         self.submit(pipeline, batch, context, stores).await.map_err(|outcome| match outcome {
             StageOutcome::Rejected { records, message } => {
                 Halt { record: records.first().map(|record| record.index), reason: message }
             }
             StageOutcome::Unavailable { message } | StageOutcome::Outgrown { message } => halt(message),
-            StageOutcome::TooLarge(error) => halt(error.to_string()),
-            StageOutcome::Unchanged | StageOutcome::Replaced(_) => halt(String::new()),
+            StageOutcome::TooLarge(error) => halt(error),
+            StageOutcome::Unchanged | StageOutcome::Replaced(_) => halt(""),
         })
     }
 
@@ -263,9 +251,7 @@ impl TopicStage {
         }
         Ok(())
     }
-}
 
-impl TopicStage {
     /// Counts a batch of this size that the stage refuses, and reports it if it is refused as a whole. Refused records are reported by the
     /// pipeline.
     fn count(&self, context: &StageContext, size: usize, outcome: &StageOutcome) {
@@ -280,11 +266,8 @@ impl TopicStage {
                 }
             }
             StageOutcome::TooLarge(error) => {
-                self.keep_refusal(
-                    context,
-                    format!("the batch has {size} bytes, and its {error}"),
-                    self.effect_on_batches(),
-                );
+                let reason = format!("the batch has {size} bytes, and its {error}");
+                self.keep_refusal(context, reason, self.effect_on_batches());
                 if let Some(suppressed) = self.too_large.admit(now) {
                     tracing::warn!(
                         topic, %partition, size, reason = %error, effect = effect(), suppressed,
@@ -360,6 +343,10 @@ impl TopicStage {
             _ => outcome,
         }
     }
+}
+
+fn halt(reason: impl fmt::Display) -> Halt {
+    Halt { record: None, reason: reason.to_string() }
 }
 
 fn detached() -> StageOutcome {

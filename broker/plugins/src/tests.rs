@@ -10,6 +10,7 @@ mod shadows;
 mod whole_batches;
 
 use super::*;
+use bytes::Bytes;
 use millrace_metadata::{Limits as StoredLimits, PluginReference};
 use millrace_model::codec::Compression;
 use millrace_model::record::encode::{HeaderSource, RecordParts};
@@ -74,7 +75,7 @@ fn dynamic(on_fault: FaultPolicy) -> Attachment {
     let hash = *HASH.get_or_init(|| {
         let component = guests::guest("dynamic");
         let hash = ContentHash::of(&component);
-        futures::executor::block_on(room().plugins.store(hash, component.into())).unwrap();
+        futures::executor::block_on(room().plugins.components().store(hash, component.into())).unwrap();
         hash
     });
     Attachment {
@@ -314,17 +315,19 @@ fn a_topic_is_ready_once_its_plugins_run_and_says_why_they_do_not() {
 #[test]
 fn components_are_kept_by_their_hash_and_only_plugins_are() {
     let plugins = &room().plugins;
-    let store = |hash, bytes: &[u8]| futures::executor::block_on(plugins.store(hash, Bytes::copy_from_slice(bytes)));
+    let store = |hash, bytes: &[u8]| {
+        futures::executor::block_on(plugins.components().store(hash, Bytes::copy_from_slice(bytes)))
+    };
     let module = b"\0asm\x01\0\0\0";
     let hash = ContentHash::of(module);
     assert!(store(hash, module).unwrap_err().to_string().contains("core WebAssembly module"));
-    assert!(!plugins.has(hash));
-    assert!(matches!(plugins.component(hash), Err(ComponentError::Missing(_))));
+    assert!(!plugins.components().has(hash));
+    assert!(matches!(plugins.components().bytes(hash), Err(ComponentError::Missing(_))));
     let builtin = &builtins()[0];
     assert!(store(hash, builtin.component).is_err(), "another hash");
     store(builtin.hash, builtin.component).unwrap();
-    assert!(plugins.has(builtin.hash));
-    assert_eq!(plugins.component(builtin.hash).unwrap(), builtin.component);
+    assert!(plugins.components().has(builtin.hash));
+    assert_eq!(plugins.components().bytes(builtin.hash).unwrap(), builtin.component);
 }
 
 #[test]
@@ -349,7 +352,7 @@ fn first_party_plugins_of_another_build_are_replaced_if_they_left_no_file() {
     );
     let (image, _) = Image::default().apply(1, &Command::All(earlier.into()));
     let (image, _) = image.apply(2, &Command::All(plugins.register_builtins(&image)));
-    assert!(plugins.has(image.plugin("flatten", version).unwrap().hash));
+    assert!(plugins.components().has(image.plugin("flatten", version).unwrap().hash));
     assert_eq!(image.plugin("sample", version).unwrap().hash, stored);
     assert!(plugins.register_builtins(&image).is_empty());
     assert!(components_to_fetch(&image).is_empty());
@@ -380,7 +383,7 @@ fn components_that_nothing_uses_leave_the_disk_and_the_memory() {
         // Other bytes with the same code, so that they are no first-party plugin.
         let component = [builtin.component, b"\0\x02\x01x"].concat();
         let hash = ContentHash::of(&component);
-        futures::executor::block_on(room.plugins.store(hash, component.into())).unwrap();
+        futures::executor::block_on(room.plugins.components().store(hash, component.into())).unwrap();
         hash
     });
     let [used, deleted] = stored;
@@ -392,7 +395,7 @@ fn components_that_nothing_uses_leave_the_disk_and_the_memory() {
     clock.0.fetch_add(components::KEPT_NS, std::sync::atomic::Ordering::Relaxed);
     remove_unused();
     assert_eq!((files("plugins"), files("compiled")), (1, 1));
-    assert!(room.plugins.has(used) && !room.plugins.has(deleted));
+    assert!(room.plugins.components().has(used) && !room.plugins.components().has(deleted));
     assert!(futures::executor::block_on(components.plugin(deleted)).is_err(), "its code is not in memory either");
     assert!(futures::executor::block_on(components.plugin(used)).is_ok());
 }
@@ -530,7 +533,8 @@ fn plugins_that_loop_within_a_long_limit_do_not_delay_other_topics_or_checks() {
 fn outcomes_beside_a_loop(options: RuntimeOptions) -> Vec<(FaultPolicy, StageOutcome)> {
     let room = Room::with(Arc::new(OsThreads::new(2)), Arc::new(SystemClock::default()), options);
     let component = guests::guest("dynamic");
-    futures::executor::block_on(room.plugins.store(ContentHash::of(&component), component.into())).unwrap();
+    futures::executor::block_on(room.plugins.components().store(ContentHash::of(&component), component.into()))
+        .unwrap();
     let started = |on_fault| {
         let limits = StoredLimits { memory_bytes: 16 << 20, time_ms: 60_000, failures: None };
         let topic = topic(vec![Attachment { limits, ..dynamic(on_fault) }]);

@@ -55,7 +55,7 @@ pub async fn store(io: Arc<TopicIo>, plugins: Plugins) {
     loop {
         tokio::time::sleep(INTERVAL).await;
         // `plan` also starts the plugins of topics that do not exist.
-        for (topic, lines) in plugins.take_logs() {
+        for (topic, lines) in plugins.runtime().take_logs() {
             let exists = |image: &Image| {
                 image.topic(&topic).is_some()
                     || topic.strip_prefix(CONNECTOR_SUBJECT).and_then(|it| image.connector(it)).is_some()

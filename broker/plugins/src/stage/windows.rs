@@ -1,6 +1,6 @@
 //! The calls of an aggregate without records, in which it closes windows.
 
-use super::{Halt, TopicStage};
+use super::{Halt, TopicStage, halt};
 use crate::job;
 use crate::pipeline::Pipeline;
 use millrace_model::builder::{BatchBuilder, Section};
@@ -8,12 +8,7 @@ use millrace_model::codec::Compression;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Batch, Timestamp, rewrite};
 use millrace_plugin_host::{CancelToken, Stores, Woken};
-use std::fmt::Display;
 use std::time::Duration;
-
-fn halt(reason: impl Display) -> Halt {
-    Halt { record: None, reason: reason.to_string() }
-}
 
 impl TopicStage {
     /// Returns true if the plugin accepts calls without records.

@@ -45,7 +45,10 @@ fn a_shadow_gets_the_records_as_they_were_produced_and_shows_nothing_of_them() {
     assert!(report.new[0].seconds > 0.0 && report.new[0].memory_bytes > 0, "{report:?}");
 
     assert!(!format!("{report:?}").contains("hidden"));
-    assert!(room().plugins.refusals("shadowed").is_empty() && !room().plugins.take_logs().contains_key("shadowed"));
+    assert!(
+        room().plugins.refusals("shadowed").is_empty()
+            && !room().plugins.runtime().take_logs().contains_key("shadowed")
+    );
     assert!(!room().plugins.usage().iter().any(|it| it.topic == "shadowed" && it.plugin.starts_with("dynamic")));
 }
 
