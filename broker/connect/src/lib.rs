@@ -82,7 +82,7 @@ impl Connectors {
                     let before = change.before().and_then(|before| all.remove(&before.name));
                     match change.after().and_then(|after| Some((after.name.clone(), self.update(after, before)?))) {
                         Some((name, workers)) => drop(all.insert(name, workers)),
-                        None => change.before().into_iter().for_each(|it| self.metrics.forget_connector(&it.name)),
+                        None => change.before().into_iter().for_each(|it| self.metrics.connectors.forget(&it.name)),
                     }
                 }
                 known = image;

@@ -119,10 +119,7 @@ fn is_replaced(connector: &Connector, id: RunId) -> bool {
 impl Worker {
     pub fn new(connectors: &Connectors, id: RunId, latest: watch::Receiver<Arc<Connector>>) -> Self {
         let (io, connector) = (Arc::clone(&connectors.io), Arc::clone(&latest.borrow()));
-        let (metrics, closing) = (
-            connectors.metrics.connector(&connector, connector_subject(&connector.name), id.task),
-            connectors.closing.subscribe(),
-        );
+        let metrics = connectors.metrics.connectors.of(&connector, connector_subject(&connector.name), id.task);
         Self {
             missed: io.cluster.problems().slot(Code::RecordsSkipped, task_subject(&connector, id)),
             io,
@@ -134,7 +131,7 @@ impl Worker {
             metrics,
             skipped: LogLimiter::default(),
             latest,
-            closing,
+            closing: connectors.closing.subscribe(),
             reported: None,
             failing: None,
             paused: None,

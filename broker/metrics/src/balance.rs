@@ -3,9 +3,9 @@
 //! Each record that is read has exactly one outcome: `read = written + filtered + late + dead letters + dropped`. All six change under one
 //! lock, so the sum also holds in every scrape. At the stage follow and in connectors, records count when their transaction is committed.
 
+use super::snapshot::family;
 use millrace_model::lock;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
-use prometheus_client::metrics::MetricType;
+use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::counter::ConstCounter;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -104,19 +104,17 @@ pub(super) fn encode(
     balances: &[(Labels, RecordBalance)],
 ) -> fmt::Result {
     let (name, help) = (format!("millrace_{owner}_read_records"), "Records that were read and have an outcome");
-    let mut family = encoder.encode_descriptor(&name, help, None, MetricType::Counter)?;
-    for (labels, balance) in balances {
-        ConstCounter::new(balance.read).encode(family.encode_family(labels)?)?;
-    }
+    family(
+        encoder,
+        &name,
+        help,
+        balances.iter().map(|(labels, balance)| (labels.clone(), ConstCounter::new(balance.read))),
+    )?;
     let (name, help) = (format!("millrace_{owner}_outcomes"), "Records that were read, by what has become of them");
-    let mut family = encoder.encode_descriptor(&name, help, None, MetricType::Counter)?;
-    for (labels, balance) in balances {
-        for (outcome, records) in balance.outcomes() {
-            let labels: Labels = labels.iter().cloned().chain([("outcome", outcome.to_owned())]).collect();
-            ConstCounter::new(records).encode(family.encode_family(&labels)?)?;
-        }
-    }
-    Ok(())
+    let outcomes = balances.iter().flat_map(|(labels, balance)| {
+        balance.outcomes().map(|(name, records)| ((labels.clone(), [("outcome", name)]), ConstCounter::new(records)))
+    });
+    family(encoder, &name, help, outcomes)
 }
 
 #[cfg(test)]

@@ -2,19 +2,18 @@
 
 use super::PluginUsage;
 use super::balance::{self, BalanceCounter};
-use super::snapshot::single;
+use super::snapshot::{family, gauge, single};
 use millrace_metadata::{Connector, ConnectorKind, Image, RunState};
 use millrace_model::{NodeId, lock};
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
-use prometheus_client::metrics::MetricType;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 /// One task's part of the lag of a mirror. It is subtracted when this is dropped.
 #[derive(Debug)]
@@ -76,95 +75,87 @@ const COUNTERS: [(&str, &str); 5] = [
 /// The balances of tasks, by the name of the connector and the number of the task, each with the names under which it is shown.
 type TaskBalances = BTreeMap<(String, u32), (PluginUsage, BalanceCounter)>;
 
-/// The series of all connectors, in the order of [`COUNTERS`], the lags of mirrors, and the balances of tasks.
+/// The series of all connectors.
 #[derive(Debug, Default)]
-pub(super) struct ConnectorFamilies([Family<Label, Counter>; 5], Family<Label, Gauge>, Mutex<TaskBalances>);
+pub struct ConnectorFamilies {
+    /// In the order of [`COUNTERS`].
+    counters: [Family<Label, Counter>; 5],
+    mirror_lags: Family<Label, Gauge>,
+    balances: Mutex<TaskBalances>,
+}
 
 impl ConnectorFamilies {
     pub(super) fn register(self: &Arc<Self>, registry: &mut Registry) {
         registry.register_collector(Box::new(Arc::clone(self)));
-        COUNTERS.iter().zip(&self.0).for_each(|((name, help), family)| registry.register(*name, *help, family.clone()));
+        COUNTERS
+            .iter()
+            .zip(&self.counters)
+            .for_each(|((name, help), family)| registry.register(*name, *help, family.clone()));
         let help = "Offsets that the tasks of a mirror on this node have not copied yet, as of their last fetches";
-        registry.register("millrace_mirror_lag", help, self.1.clone());
+        registry.register("millrace_mirror_lag", help, self.mirror_lags.clone());
     }
 
-    pub(super) fn mirror_lag(&self, name: &str) -> MirrorLag {
-        MirrorLag { all: self.1.get_or_create_owned(&Label::of(name)), own: 0 }
-    }
-
-    fn balances(&self) -> MutexGuard<'_, TaskBalances> {
-        lock(&self.2)
+    /// Returns the lag of a task of a mirror.
+    pub fn mirror_lag(&self, name: &str) -> MirrorLag {
+        MirrorLag { all: self.mirror_lags.get_or_create_owned(&Label::of(name)), own: 0 }
     }
 
     /// Returns what each task has done.
     pub(super) fn tasks(&self) -> Vec<PluginUsage> {
-        self.balances()
+        lock(&self.balances)
             .values()
             .map(|(names, balance)| PluginUsage { balance: balance.get(), ..names.clone() })
             .collect()
     }
 
-    pub(super) fn of(&self, connector: &Connector, subject: String, task: Option<u32>) -> ConnectorMetrics {
+    /// Returns the counters of a connector, with the balance of one of its tasks. `subject` is its name among topics.
+    pub fn of(&self, connector: &Connector, subject: String, task: Option<u32>) -> ConnectorMetrics {
         let Connector { name, spec, .. } = connector;
         let balance = task.map_or_else(BalanceCounter::default, |number| {
             let stage = if spec.kind == ConnectorKind::Source { "source" } else { "sink" }.to_owned();
-            let mut balances = self.balances();
+            let mut balances = lock(&self.balances);
             let (names, balance) = balances.entry((name.clone(), number)).or_default();
             *names =
                 PluginUsage { topic: subject, plugin: spec.plugin.to_string(), stage, task, ..PluginUsage::default() };
             balance.clone()
         });
         let [records, skipped, retried, uncertain, failures] =
-            self.0.each_ref().map(|it| it.get_or_create_owned(&Label::of(name)));
+            self.counters.each_ref().map(|it| it.get_or_create_owned(&Label::of(name)));
         ConnectorMetrics { records, skipped, retried, uncertain, failures, balance }
     }
 
-    pub(super) fn forget(&self, name: &str) {
-        for family in &self.0 {
+    /// Removes the series of a connector that no longer runs on this node.
+    pub fn forget(&self, name: &str) {
+        for family in &self.counters {
             family.remove(&Label::of(name));
         }
-        self.1.remove(&Label::of(name));
-        self.balances().retain(|(connector, _), _| connector != name);
+        self.mirror_lags.remove(&Label::of(name));
+        lock(&self.balances).retain(|(connector, _), _| connector != name);
     }
 }
 
 impl Collector for ConnectorFamilies {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let labels = |name, task: u32| vec![("connector", Label::of(name).connector), ("task", task.to_string())];
-        let tasks = self.balances().clone();
+        let tasks = lock(&self.balances).clone();
         let balances: Vec<_> = tasks.iter().map(|((name, task), (_, it))| (labels(name, *task), it.get())).collect();
         balance::encode(&mut encoder, "connector", &balances)
     }
 }
 
-/// Reads the states of this node's tasks and their memory for each scrape.
-pub(super) struct ConnectorStates<F> {
-    pub node: NodeId,
-    pub read: F,
-}
-
-impl<F> fmt::Debug for ConnectorStates<F> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("ConnectorStates")
-    }
-}
-
-impl<F: Fn() -> (Arc<Image>, u64) + Send + Sync + 'static> Collector for ConnectorStates<F> {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let (image, memory) = (self.read)();
-        single(&mut encoder, "millrace_connector_memory_bytes", "Linear memory of all connectors", memory)?;
-        let help = "1 for a connector or a task on this node that has failed, or that is tried again after an error";
-        let mut family = encoder.encode_descriptor("millrace_connector_failing", help, None, MetricType::Gauge)?;
-        for connector in image.connectors() {
-            for (id, run) in connector.runs().filter(|(_, run)| run.broker.is_some_and(|it| it.id == self.node)) {
-                let labels = [
-                    ("connector", Label::of(&connector.name).connector),
-                    ("task", id.task.map(|it| it.to_string()).unwrap_or_default()),
-                ];
-                ConstGauge::new(i64::from(run.state == RunState::Failed || run.trace.is_some()))
-                    .encode(family.encode_family(&labels)?)?;
-            }
-        }
-        Ok(())
-    }
+/// Writes the memory of all connectors, and the states of the runs on a node.
+pub(super) fn encode_states(
+    encoder: &mut DescriptorEncoder<'_>,
+    node: NodeId,
+    image: &Image,
+    memory: u64,
+) -> fmt::Result {
+    single(encoder, "millrace_connector_memory_bytes", "Linear memory of all connectors", gauge(memory))?;
+    let runs = image.connectors().flat_map(|connector| connector.runs().map(move |run| (&connector.name, run)));
+    let failing = runs.filter(|(_, (_, run))| run.broker.is_some_and(|it| it.id == node)).map(|(name, (id, run))| {
+        let task = [("task", id.task.map(|it| it.to_string()).unwrap_or_default())];
+        ((Label::of(name), task), gauge((run.state == RunState::Failed || run.trace.is_some()).into()))
+    });
+    let help = "1 for a connector or a task on this node that has failed, or that is tried again after an error";
+    family(encoder, "millrace_connector_failing", help, failing)
 }

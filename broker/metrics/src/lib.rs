@@ -15,23 +15,25 @@ mod snapshot;
 mod usage;
 
 pub use balance::{BalanceCounter, RecordBalance};
-pub use connectors::{ConnectorMetrics, MirrorLag};
+pub use connectors::{ConnectorFamilies, ConnectorMetrics, MirrorLag};
 pub use durations::Durations;
 pub use plugins::{PartitionLag, PipelineMetrics, PluginMetrics};
 pub use snapshot::{CommittedOffset, MOST_SERIES, PartitionSample, ReplicationSample, Snapshot};
 pub use usage::PluginUsage;
 
-use connectors::{ConnectorFamilies, ConnectorStates};
-use millrace_metadata::{Connector, Image};
+use millrace_metadata::Image;
 use millrace_model::{NodeId, lock};
-use plugins::{PluginFamilies, PluginMemory};
-use prometheus_client::encoding::text;
+use plugins::PluginFamilies;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, text};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
+use snapshot::{gauge, single};
 use std::cmp::Ordering;
+use std::fmt;
 use std::sync::{Arc, Mutex};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -49,7 +51,8 @@ pub struct Metrics {
     requests: Family<OneLabel, Counter>,
     request_seconds: Family<OneLabel, Durations>,
     plugins: Arc<PluginFamilies>,
-    connectors: Arc<ConnectorFamilies>,
+    /// The metrics of connectors.
+    pub connectors: Arc<ConnectorFamilies>,
 }
 
 /// Connections and bytes, for all listeners.
@@ -95,6 +98,21 @@ pub struct InSyncMetrics {
 /// The name and the value of the only label of a series.
 type OneLabel = [(&'static str, &'static str); 1];
 
+/// A function that writes metrics for each scrape.
+struct Sampled<F>(F);
+
+impl<F> fmt::Debug for Sampled<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Sampled")
+    }
+}
+
+impl<F: Fn(&mut DescriptorEncoder<'_>) -> fmt::Result + Send + Sync + 'static> Collector for Sampled<F> {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        self.0(&mut encoder)
+    }
+}
+
 impl Default for Metrics {
     fn default() -> Self {
         Self::new()
@@ -114,27 +132,26 @@ impl Metrics {
             plugins: Arc::default(),
             connectors: Arc::default(),
         };
-        metrics.register(|registry| {
-            metrics.network.register(registry);
-            metrics.log.register(registry);
-            metrics.in_sync.register(registry);
-            registry.register("millrace_requests", "Requests received", metrics.requests.clone());
-            registry.register(
-                "millrace_request_seconds",
-                "Time from the start of a request to its response, including the time that fetches wait for records",
-                metrics.request_seconds.clone(),
-            );
-            registry.register("millrace_build", "The version of this broker", Info::new([("version", VERSION)]));
-            metrics.plugins.register(registry);
-            metrics.connectors.register(registry);
-            registry.register_collector(Box::new(process::Process));
-        });
+        metrics.register(&mut lock(&metrics.registry));
+        metrics.sample(process::encode);
         metrics
     }
 
-    /// Registers metrics of another module. Names begin with `millrace_`; the encoder adds `_total` to counters.
-    pub fn register(&self, add: impl FnOnce(&mut Registry)) {
-        add(&mut lock(&self.registry));
+    /// Names begin with `millrace_`; the encoder adds `_total` to counters.
+    fn register(&self, registry: &mut Registry) {
+        self.network.register(registry);
+        self.log.register(registry);
+        self.in_sync.register(registry);
+        registry.register("millrace_requests", "Requests received", self.requests.clone());
+        let help = "Time from the start of a request to its response, including the time that fetches wait for records";
+        registry.register("millrace_request_seconds", help, self.request_seconds.clone());
+        registry.register("millrace_build", "The version of this broker", Info::new([("version", VERSION)]));
+        self.plugins.register(registry);
+        self.connectors.register(registry);
+    }
+
+    fn sample(&self, encode: impl Fn(&mut DescriptorEncoder<'_>) -> fmt::Result + Send + Sync + 'static) {
+        lock(&self.registry).register_collector(Box::new(Sampled(encode)));
     }
 
     /// Returns the counter of requests with an API key.
@@ -160,27 +177,19 @@ impl Metrics {
 
     /// Registers the memory use of all plugins. `used` is called for each scrape.
     pub fn plugin_memory(&self, limit: u64, used: impl Fn() -> u64 + Send + Sync + 'static) {
-        self.register(|registry| registry.register_collector(Box::new(PluginMemory { limit, used })));
-    }
-
-    /// Returns the counters of a connector, with the balance of one of its tasks. `subject` is the name of the connector among topics.
-    pub fn connector(&self, connector: &Connector, subject: String, task: Option<u32>) -> ConnectorMetrics {
-        self.connectors.of(connector, subject, task)
-    }
-
-    /// Returns the lag of a task of a mirror.
-    pub fn mirror_lag(&self, name: &str) -> MirrorLag {
-        self.connectors.mirror_lag(name)
-    }
-
-    /// Removes the series of a connector that no longer runs on this node.
-    pub fn forget_connector(&self, name: &str) {
-        self.connectors.forget(name);
+        self.sample(move |encoder| {
+            single(encoder, "millrace_plugins_memory_bytes", "Memory of all instances of plugins", gauge(used()))?;
+            let help = "Memory limit of all instances of plugins";
+            single(encoder, "millrace_plugins_memory_limit_bytes", help, gauge(limit))
+        });
     }
 
     /// Registers the states of this node's connectors. For each scrape, `read` returns the metadata and the memory of all connectors.
     pub fn connector_states(&self, node: NodeId, read: impl Fn() -> (Arc<Image>, u64) + Send + Sync + 'static) {
-        self.register(|registry| registry.register_collector(Box::new(ConnectorStates { node, read })));
+        self.sample(move |encoder| {
+            let (image, memory) = read();
+            connectors::encode_states(encoder, node, &image, memory)
+        });
     }
 
     /// Returns the metrics of a topic's pipeline. Their series exist until the last holder drops them.
@@ -190,22 +199,20 @@ impl Metrics {
 
     /// Encodes the registered metrics in the text format of OpenMetrics.
     pub fn encode(&self) -> String {
-        self.encode_all(None)
+        self.encode_before(&Registry::default())
     }
 
     /// Encodes the registered metrics and a snapshot.
     pub fn encode_with(&self, snapshot: Snapshot) -> String {
-        self.encode_all(Some(snapshot))
+        let mut registry = Registry::default();
+        registry.register_collector(Box::new(snapshot));
+        self.encode_before(&registry)
     }
 
-    fn encode_all(&self, snapshot: Option<Snapshot>) -> String {
+    fn encode_before(&self, last: &Registry) -> String {
         let mut text = String::new();
         let counted = text::encode_registry(&mut text, &lock(&self.registry));
-        let mut registry = Registry::default();
-        if let Some(snapshot) = snapshot {
-            registry.register_collector(Box::new(snapshot));
-        }
-        let encoded = counted.and_then(|()| text::encode(&mut text, &registry));
+        let encoded = counted.and_then(|()| text::encode(&mut text, last));
         // Writing to a string does not fail.
         if let Err(error) = encoded {
             tracing::warn!(%error, "the metrics could not be encoded");
@@ -314,15 +321,6 @@ mod tests {
         let text = metrics.encode();
         assert!(text.contains("kafka_server_replicamanager_isrshrinks_total 2\n"), "{text}");
         assert!(text.contains("kafka_server_replicamanager_isrexpands_total 1\n"), "{text}");
-    }
-
-    #[test]
-    fn modules_add_their_own_metrics() {
-        let metrics = Metrics::new();
-        let own = Counter::<u64>::default();
-        metrics.register(|registry| registry.register("millrace_own", "Own", own.clone()));
-        own.inc();
-        assert!(metrics.encode().contains("millrace_own_total 1\n"));
     }
 
     #[test]

@@ -4,13 +4,12 @@
 //! pipeline share them, so the counters continue. Their series are removed when the last pipeline drops them.
 
 use super::balance::{self, BalanceCounter, Labels, RecordBalance};
-use super::snapshot::{gauge, single};
+use super::snapshot::{family, gauge};
 use super::{Durations, PluginUsage};
 use millrace_model::{LeaderEpoch, Offset, PartitionId, lock};
 use millrace_plugin_host::Fault;
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
-use prometheus_client::metrics::MetricType;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet};
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -25,6 +24,19 @@ pub type PartitionLag = dyn Fn() -> u64 + Send + Sync;
 
 /// The position of a plugin at the stage follow in a partition, with the leader epoch under which it is committed.
 type Position = (Offset, LeaderEpoch);
+
+/// The names and descriptions of the counters of an attachment.
+const COUNTERS: [(&str, &str); 9] = [
+    ("calls", "Calls of a plugin"),
+    ("records", "Records passed to a plugin"),
+    ("kept", "Records that a plugin returned"),
+    ("changed", "Records that a plugin changed"),
+    ("dropped", "Records that a plugin dropped"),
+    ("refused", "Records that a plugin refused"),
+    ("failed", "Records on which a plugin failed"),
+    ("received_bytes", "Bytes of the records passed to a plugin"),
+    ("returned_bytes", "Bytes of the records that a plugin returned"),
+];
 
 /// The metrics of one attachment, updated once for each batch.
 #[derive(Debug)]
@@ -125,16 +137,18 @@ impl PluginMetrics {
     }
 
     fn new(families: &Arc<PluginFamilies>, label: PluginLabel) -> Self {
+        let [calls, records, kept, changed, dropped, refused, failed, received_bytes, returned_bytes] =
+            families.counters.each_ref().map(|family| family.get_or_create_owned(&label));
         Self {
-            calls: families.calls.get_or_create_owned(&label),
-            records: families.records.get_or_create_owned(&label),
-            kept: families.kept.get_or_create_owned(&label),
-            changed: families.changed.get_or_create_owned(&label),
-            dropped: families.dropped.get_or_create_owned(&label),
-            refused: families.refused.get_or_create_owned(&label),
-            failed: families.failed.get_or_create_owned(&label),
-            received_bytes: families.received_bytes.get_or_create_owned(&label),
-            returned_bytes: families.returned_bytes.get_or_create_owned(&label),
+            calls,
+            records,
+            kept,
+            changed,
+            dropped,
+            refused,
+            failed,
+            received_bytes,
+            returned_bytes,
             memory: families.memory.get_or_create_owned(&label),
             seconds: families.seconds.get_or_create_owned(&label),
             faults: Fault::KINDS
@@ -160,7 +174,7 @@ impl Drop for PluginMetrics {
         live.attachments.remove(&self.label);
         self.families.seconds.remove(&self.label);
         self.families.memory.remove(&self.label);
-        for (.., family) in self.families.counters() {
+        for family in &self.families.counters {
             family.remove(&self.label);
         }
         for kind in self.faults.keys() {
@@ -180,18 +194,6 @@ pub struct PipelineMetrics {
     pub waited: Counter,
     label: TopicLabel,
     families: Arc<PluginFamilies>,
-}
-
-impl PipelineMetrics {
-    fn new(families: &Arc<PluginFamilies>, label: TopicLabel) -> Self {
-        Self {
-            batches: families.batches.get_or_create_owned(&label),
-            refused: families.refused_batches.get_or_create_owned(&label),
-            waited: families.waited.get_or_create_owned(&label),
-            families: Arc::clone(families),
-            label,
-        }
-    }
 }
 
 impl Drop for PipelineMetrics {
@@ -217,19 +219,8 @@ struct PluginLabel {
     attachment: u32,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct FaultLabel {
-    plugin: String,
-    topic: String,
-    stage: &'static str,
-    attachment: u32,
-    kind: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, EncodeLabelSet)]
-struct TopicLabel {
-    topic: String,
-}
+type FaultLabel = (PluginLabel, [(&'static str, &'static str); 1]);
+type TopicLabel = [(&'static str, String); 1];
 
 impl PluginLabel {
     fn without_attachment(&self) -> Labels {
@@ -237,8 +228,7 @@ impl PluginLabel {
     }
 
     fn with_kind(&self, kind: &'static str) -> FaultLabel {
-        let Self { plugin, topic, stage, attachment } = self.clone();
-        FaultLabel { plugin, topic, stage, attachment, kind }
+        (self.clone(), [("kind", kind)])
     }
 }
 
@@ -250,15 +240,8 @@ struct LiveMetrics {
 
 #[derive(Debug, Default)]
 pub(super) struct PluginFamilies {
-    calls: Family<PluginLabel, Counter>,
-    records: Family<PluginLabel, Counter>,
-    kept: Family<PluginLabel, Counter>,
-    changed: Family<PluginLabel, Counter>,
-    dropped: Family<PluginLabel, Counter>,
-    refused: Family<PluginLabel, Counter>,
-    failed: Family<PluginLabel, Counter>,
-    received_bytes: Family<PluginLabel, Counter>,
-    returned_bytes: Family<PluginLabel, Counter>,
+    /// In the order of [`COUNTERS`].
+    counters: [Family<PluginLabel, Counter>; 9],
     memory: Family<PluginLabel, Gauge>,
     seconds: Family<PluginLabel, Durations>,
     faults: Family<FaultLabel, Counter>,
@@ -293,47 +276,32 @@ impl PluginFamilies {
     }
 
     pub(super) fn pipeline(self: &Arc<Self>, topic: &str) -> Arc<PipelineMetrics> {
-        let label = TopicLabel { topic: topic.to_owned() };
+        let label = [("topic", topic.to_owned())];
         let mut live = lock(&self.live);
         if let Some(known) = live.pipelines.get(&label).and_then(Weak::upgrade) {
             return known;
         }
-        let metrics = Arc::new(PipelineMetrics::new(self, label.clone()));
+        let metrics = Arc::new(PipelineMetrics {
+            batches: self.batches.get_or_create_owned(&label),
+            refused: self.refused_batches.get_or_create_owned(&label),
+            waited: self.waited.get_or_create_owned(&label),
+            label: label.clone(),
+            families: Arc::clone(self),
+        });
         live.pipelines.insert(label, Arc::downgrade(&metrics));
         metrics
     }
 
-    /// Returns the counters of attachments with their names and descriptions.
-    const fn counters(&self) -> [(&'static str, &'static str, &Family<PluginLabel, Counter>); 9] {
-        [
-            ("calls", "Calls of a plugin", &self.calls),
-            ("records", "Records passed to a plugin", &self.records),
-            ("kept", "Records that a plugin returned", &self.kept),
-            ("changed", "Records that a plugin changed", &self.changed),
-            ("dropped", "Records that a plugin dropped", &self.dropped),
-            ("refused", "Records that a plugin refused", &self.refused),
-            ("failed", "Records on which a plugin failed", &self.failed),
-            ("received_bytes", "Bytes of the records passed to a plugin", &self.received_bytes),
-            ("returned_bytes", "Bytes of the records that a plugin returned", &self.returned_bytes),
-        ]
-    }
-
     pub(super) fn register(self: &Arc<Self>, registry: &mut Registry) {
-        registry.register_collector(Box::new(SampledMetrics(Arc::clone(self))));
-        for (name, help, family) in self.counters() {
+        registry.register_collector(Box::new(Arc::clone(self)));
+        for ((name, help), family) in COUNTERS.into_iter().zip(&self.counters) {
             registry.register(format!("millrace_plugin_{name}"), help, family.clone());
         }
-        registry.register(
-            "millrace_plugin_memory_bytes",
-            "Memory of a plugin after its last batch",
-            self.memory.clone(),
-        );
+        let help = "Memory of a plugin after its last batch";
+        registry.register("millrace_plugin_memory_bytes", help, self.memory.clone());
         registry.register("millrace_plugin_seconds", "Time that batches spent in a plugin", self.seconds.clone());
-        registry.register(
-            "millrace_plugin_faults",
-            "Faults of a plugin on single records, and failures of its host",
-            self.faults.clone(),
-        );
+        let help = "Faults of a plugin on single records, and failures of its host";
+        registry.register("millrace_plugin_faults", help, self.faults.clone());
         for (name, help, family) in [
             ("batches", "Batches that a topic's plugins processed", &self.batches),
             ("refused_batches", "Batches that a topic's plugins refused", &self.refused_batches),
@@ -344,13 +312,10 @@ impl PluginFamilies {
     }
 }
 
-/// The metrics of attachments that are read for each scrape.
-#[derive(Debug)]
-struct SampledMetrics(Arc<PluginFamilies>);
-
-impl Collector for SampledMetrics {
+/// Writes the metrics of attachments that are read for each scrape.
+impl Collector for PluginFamilies {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let attachments = self.0.attachments();
+        let attachments = self.attachments();
         let (mut balances, mut times) = (Vec::new(), BTreeMap::<Labels, Duration>::new());
         for metrics in &attachments {
             let mut labels = metrics.label.without_attachment();
@@ -360,38 +325,13 @@ impl Collector for SampledMetrics {
         }
         balance::encode(&mut encoder, "plugin", &balances)?;
         let help = "Nanoseconds that batches spent in a plugin, for all of its attachments to a topic at a stage";
-        let mut family = encoder.encode_descriptor("millrace_plugin_nanoseconds", help, None, MetricType::Counter)?;
-        for (labels, time) in times {
-            ConstCounter::new(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX))
-                .encode(family.encode_family(&labels)?)?;
-        }
+        let nanoseconds = |time: Duration| ConstCounter::new(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
+        let times = times.into_iter().map(|(labels, time)| (labels, nanoseconds(time)));
+        family(&mut encoder, "millrace_plugin_nanoseconds", help, times)?;
         let help =
             "Offsets that a plugin at the stage follow has yet to process in the partitions that this node leads";
-        let mut family = encoder.encode_descriptor("millrace_plugin_lag", help, None, MetricType::Gauge)?;
-        for metrics in attachments {
-            let Some(lag) = metrics.lag() else { continue };
-            gauge(lag).encode(family.encode_family(&metrics.label)?)?;
-        }
-        Ok(())
-    }
-}
-
-pub(super) struct PluginMemory<F> {
-    pub(super) limit: u64,
-    pub(super) used: F,
-}
-
-impl<F> fmt::Debug for PluginMemory<F> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PluginMemory").field("limit", &self.limit).finish_non_exhaustive()
-    }
-}
-
-impl<F: Fn() -> u64 + Send + Sync + 'static> Collector for PluginMemory<F> {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        single(&mut encoder, "millrace_plugins_memory_bytes", "Memory of all instances of plugins", (self.used)())?;
-        let help = "Memory limit of all instances of plugins";
-        single(&mut encoder, "millrace_plugins_memory_limit_bytes", help, self.limit)
+        let lags = attachments.iter().filter_map(|metrics| Some((metrics.label.clone(), gauge(metrics.lag()?))));
+        family(&mut encoder, "millrace_plugin_lag", help, lags)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Metrics of the process, read from `/proc` for each scrape.
 
-use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use super::snapshot::single;
+use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use std::fmt;
@@ -11,37 +11,28 @@ use std::fs;
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// The names are those of Prometheus' own client libraries. Values that cannot be read are left out.
-#[derive(Debug)]
-pub(super) struct Process;
-
-impl Collector for Process {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-        if let Some(kilobytes) = field(&status, "VmRSS:") {
-            let bytes = ConstGauge::new(kilobytes.saturating_mul(1024));
-            one(&mut encoder, "process_resident_memory_bytes", "Resident memory", &bytes)?;
-        }
-        if let Some(threads) = field(&status, "Threads:") {
-            one(&mut encoder, "process_threads", "Threads", &ConstGauge::new(threads))?;
-        }
-        if let Some(seconds) = fs::read_to_string("/proc/self/stat").ok().as_deref().and_then(cpu_seconds) {
-            one(&mut encoder, "process_cpu_seconds", "Processor time used", &ConstCounter::new(seconds))?;
-        }
-        if let Ok(open) = fs::read_dir("/proc/self/fd") {
-            // Reading the directory opens one more.
-            let count = i64::try_from(open.count().saturating_sub(1)).unwrap_or(i64::MAX);
-            one(&mut encoder, "process_open_fds", "Open file descriptors", &ConstGauge::new(count))?;
-        }
-        let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
-        if let Some(most) = field(&limits, "Max open files") {
-            one(&mut encoder, "process_max_fds", "Limit of open file descriptors", &ConstGauge::new(most))?;
-        }
-        Ok(())
+pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    if let Some(kilobytes) = field(&status, "VmRSS:") {
+        let bytes = ConstGauge::new(kilobytes.saturating_mul(1024));
+        single(encoder, "process_resident_memory_bytes", "Resident memory", bytes)?;
     }
-}
-
-fn one(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, metric: &impl EncodeMetric) -> fmt::Result {
-    metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
+    if let Some(threads) = field(&status, "Threads:") {
+        single(encoder, "process_threads", "Threads", ConstGauge::new(threads))?;
+    }
+    if let Some(seconds) = fs::read_to_string("/proc/self/stat").ok().as_deref().and_then(cpu_seconds) {
+        single(encoder, "process_cpu_seconds", "Processor time used", ConstCounter::new(seconds))?;
+    }
+    if let Ok(open) = fs::read_dir("/proc/self/fd") {
+        // Reading the directory opens one more.
+        let count = i64::try_from(open.count().saturating_sub(1)).unwrap_or(i64::MAX);
+        single(encoder, "process_open_fds", "Open file descriptors", ConstGauge::new(count))?;
+    }
+    let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
+    if let Some(most) = field(&limits, "Max open files") {
+        single(encoder, "process_max_fds", "Limit of open file descriptors", ConstGauge::new(most))?;
+    }
+    Ok(())
 }
 
 /// Returns the first number after a field's name in a file like `/proc/self/status`.

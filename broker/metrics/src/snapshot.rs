@@ -5,8 +5,10 @@
 //! existing dashboards and alerts work.
 
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelValue, EncodeMetric, LabelValueEncoder};
-use prometheus_client::metrics::MetricType;
+use prometheus_client::encoding::{
+    DescriptorEncoder, EncodeLabelSet, EncodeLabelValue, EncodeMetric, LabelValueEncoder,
+};
+use prometheus_client::metrics::TypedMetric;
 use prometheus_client::metrics::gauge::ConstGauge;
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
@@ -99,25 +101,25 @@ impl EncodeLabelValue for Escaped<'_> {
     }
 }
 
-type Labels<'a> = Vec<(&'static str, Escaped<'a>)>;
-
-/// Writes a family of gauges.
-fn family<'a>(
+/// Writes a family of series with fixed values.
+pub(super) fn family<L: EncodeLabelSet, M: EncodeMetric + TypedMetric>(
     encoder: &mut DescriptorEncoder<'_>,
     name: &str,
     help: &str,
-    values: impl Iterator<Item = (Labels<'a>, u64)>,
+    mut series: impl Iterator<Item = (L, M)>,
 ) -> fmt::Result {
-    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-    for (labels, value) in values {
-        gauge(value).encode(family.encode_family(&labels)?)?;
-    }
-    Ok(())
+    let mut family = encoder.encode_descriptor(name, help, None, M::TYPE)?;
+    series.try_for_each(|(labels, metric)| metric.encode(family.encode_family(&labels)?))
 }
 
-/// Writes a gauge without labels.
-pub(super) fn single(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: u64) -> fmt::Result {
-    gauge(value).encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)
+/// Writes a metric without labels.
+pub(super) fn single(
+    encoder: &mut DescriptorEncoder<'_>,
+    name: &str,
+    help: &str,
+    metric: impl EncodeMetric,
+) -> fmt::Result {
+    metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
 }
 
 pub(super) fn gauge(value: u64) -> ConstGauge<i64> {
@@ -160,7 +162,7 @@ impl Snapshot {
                 sample.under_min_isr,
             ),
         ] {
-            single(encoder, name, help, value)?;
+            single(encoder, name, help, gauge(value))?;
         }
         Ok(())
     }
@@ -170,7 +172,7 @@ impl Snapshot {
         let each = |value: fn(&PartitionSample) -> u64| {
             let shown = self.partitions.iter().zip(&numbers).take(MOST_SERIES);
             shown.map(move |(it, number)| {
-                (vec![("topic", Escaped(&it.topic)), ("partition", Escaped(number))], value(it))
+                ([("topic", Escaped(&it.topic)), ("partition", Escaped(number))], gauge(value(it)))
             })
         };
         let name = "kafka_topic_partition_current_offset";
@@ -178,9 +180,9 @@ impl Snapshot {
         let name = "kafka_topic_partition_oldest_offset";
         family(encoder, name, "First offset of a partition", each(|it| offset(it.log_start)))?;
         family(encoder, "kafka_log_log_size", "Bytes of a partition's log", each(|it| it.bytes))?;
-        single(encoder, "millrace_partitions", "Partitions of this node", self.partitions.len() as u64)?;
+        single(encoder, "millrace_partitions", "Partitions of this node", gauge(self.partitions.len() as u64))?;
         let bytes = self.partitions.iter().map(|it| it.bytes).sum();
-        single(encoder, "millrace_log_bytes", "Bytes of all logs of this node", bytes)
+        single(encoder, "millrace_log_bytes", "Bytes of all logs of this node", gauge(bytes))
     }
 
     /// A kind that nothing has gets a series without a subject, so that a healthy node can be told from one that is not scraped.
@@ -188,14 +190,10 @@ impl Snapshot {
         let series = self.problems.iter().flat_map(|(code, subjects)| {
             let subjects =
                 subjects.iter().map(|subject| (subject.as_str(), 1)).chain(subjects.is_empty().then_some(("", 0)));
-            subjects.map(|(subject, value)| (vec![("code", Escaped(code)), ("subject", Escaped(subject))], value))
+            subjects.map(|(subject, value)| ([("code", Escaped(code)), ("subject", Escaped(subject))], gauge(value)))
         });
-        family(
-            encoder,
-            "millrace_problems",
-            "1 for each entry in this node's list of problems",
-            series.take(MOST_SERIES),
-        )
+        let help = "1 for each entry in this node's list of problems";
+        family(encoder, "millrace_problems", help, series.take(MOST_SERIES))
     }
 
     fn encode_groups(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
@@ -205,22 +203,18 @@ impl Snapshot {
         let each = || {
             self.committed.iter().zip(&numbers).take(MOST_SERIES).map(|(it, number)| {
                 let group = ("consumergroup", Escaped(&it.group));
-                (vec![group, ("topic", Escaped(&it.topic)), ("partition", Escaped(number))], it)
+                ([group, ("topic", Escaped(&it.topic)), ("partition", Escaped(number))], it)
             })
         };
-        let offsets = each().map(|(labels, it)| (labels, offset(it.offset)));
+        let offsets = each().map(|(labels, it)| (labels, gauge(offset(it.offset))));
         family(encoder, "kafka_consumergroup_current_offset", "Offset that a group has committed", offsets)?;
         // The end offset is known only for partitions of this node.
         let lags = each().filter_map(|(labels, it)| {
             let end = ends.get(&(&*it.source, it.partition))?;
-            Some((labels, offset(end.saturating_sub(it.offset))))
+            Some((labels, gauge(offset(end.saturating_sub(it.offset)))))
         });
-        family(
-            encoder,
-            "kafka_consumergroup_lag",
-            "Offsets from the committed one to the end; those of dropped records count, too",
-            lags,
-        )
+        let help = "Offsets from the committed one to the end; those of dropped records count, too";
+        family(encoder, "kafka_consumergroup_lag", help, lags)
     }
 }
 
@@ -231,17 +225,13 @@ impl Collector for Snapshot {
         self.encode_groups(&mut encoder)?;
         self.encode_problems(&mut encoder)?;
         let each = |value: fn(&(u64, u64)) -> u64| {
-            self.volumes.iter().map(move |(path, space)| (vec![("directory", Escaped(path))], value(space)))
+            self.volumes.iter().map(move |(path, space)| ([("directory", Escaped(path))], gauge(value(space))))
         };
         family(&mut encoder, "millrace_disk_bytes", "Size of a data directory's volume", each(|space| space.0))?;
-        family(
-            &mut encoder,
-            "millrace_disk_free_bytes",
-            "Free space of a data directory's volume",
-            each(|space| space.1),
-        )?;
+        let help = "Free space of a data directory's volume";
+        family(&mut encoder, "millrace_disk_free_bytes", help, each(|space| space.1))?;
         let name = "kafka_log_logmanager_offlinelogdirectorycount";
-        single(&mut encoder, name, "Data directories that have failed or are full", self.offline_directories)
+        single(&mut encoder, name, "Data directories that have failed or are full", gauge(self.offline_directories))
     }
 }
 

@@ -164,7 +164,7 @@ impl MirrorTask {
         // A cluster that cannot be reached at the start probably has another address.
         planner.refresh().await?;
         worker.advanced().await;
-        let (stop, mut lag) = (worker.stop(), worker.node_metrics.mirror_lag(&self.connector));
+        let (stop, mut lag) = (worker.stop(), worker.node_metrics.connectors.mirror_lag(&self.connector));
         let is_copying = watch::Sender::new(true);
         let copy = async {
             copy::run(self, stop).await;
