@@ -34,10 +34,9 @@ impl<E> Retry<E> {
         let mut backoff = self.backoff();
         loop {
             match attempt().await {
-                Err(error) if (self.is_retriable)(&error) && backoff.has_time() => {}
+                Err(error) if (self.is_retriable)(&error) => backoff.after(error).await?,
                 outcome => return outcome,
             }
-            backoff.pause().await;
         }
     }
 
@@ -56,14 +55,13 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Returns true if another attempt may follow.
-    pub fn has_time(&self) -> bool {
-        Instant::now() < self.until
-    }
-
-    /// Waits before the next attempt.
-    pub async fn pause(&mut self) {
+    /// Waits before the next attempt. Fails with the error of the last one if the time is over.
+    pub async fn after<E>(&mut self, error: E) -> Result<(), E> {
+        if Instant::now() >= self.until {
+            return Err(error);
+        }
         sleep(self.next).await;
         self.next = self.longest.min(2 * self.next);
+        Ok(())
     }
 }

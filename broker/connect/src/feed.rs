@@ -1,7 +1,7 @@
 //! The partitions of a sink's task, and the fetches that read them. One fetch at a time waits at each leader.
 
 use crate::TaskError;
-use crate::worker::{Retries, Worker, retried};
+use crate::worker::{Worker, retried, retries};
 use millrace_client::{
     ClientError, Destination, FetchOptions, FetchPosition, FetchedPartition, GroupOffset, OffsetSpec, PartitionRef,
     PendingOffsets,
@@ -152,7 +152,7 @@ pub(crate) fn is_saved_by_task(position: &GroupOffset) -> bool {
 impl Feed {
     /// Finds the partitions of a task and their saved positions.
     pub async fn open(worker: &Worker, settings: &ConnectorSettings, setup: &TaskSetup) -> Result<Self, Failure> {
-        let (io, mut retries) = (Arc::clone(&worker.io), Retries::new());
+        let (io, mut retries) = (Arc::clone(&worker.io), retries());
         let mut feed = Self {
             io,
             topics: settings.topics.clone(),

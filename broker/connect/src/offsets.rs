@@ -3,7 +3,7 @@
 //! Keys and values are those of Kafka Connect's offsets topic: `["NAME", PARTITION]` and `OFFSET`, as JSON. All offsets of a connector are in
 //! one partition, which its name determines.
 
-use crate::worker::Retries;
+use crate::worker::retries;
 use crate::{TaskError, topics};
 use millrace_api::ForeignJson;
 use millrace_client::OffsetSpec;
@@ -75,7 +75,7 @@ impl SavedOffsets {
         let partition = PartitionId::new(partition_of_key(name.as_bytes(), output.partitions));
         let mut saved =
             Self { prefix: format!("[{},", Value::from(name)), output, partition, entries: BTreeMap::new(), bytes: 0 };
-        let (mut retries, mut range) = (Retries::new(), None);
+        let (mut retries, mut range) = (retries(), None);
         while let Err(error) = saved.catch_up(io, &mut range).await {
             retries.after(error).await?;
         }

@@ -5,7 +5,7 @@ use crate::ledger::{Fate, Ledger};
 use crate::topics::{self, Refused};
 use crate::transforms::{Effects, Rows, Transforms};
 use crate::wasm::Attempt;
-use crate::worker::{FIRST_PAUSE, Retries, Worker};
+use crate::worker::{FIRST_PAUSE, Worker, retries};
 use millrace_client::{GroupOffset, Producer};
 use millrace_config::connector::ConnectorSettings;
 use millrace_metadata::{ConnectorChange, RunState};
@@ -326,7 +326,7 @@ impl SinkTask<'_> {
 
     /// Commits dead letters and positions. The transaction makes sure that a task which was replaced changes nothing.
     async fn commit(&mut self, letters: Vec<OutputBatch>, positions: &[GroupOffset]) -> Result<(), Failure> {
-        let (mut retries, group) = (Retries::new(), self.worker.connector.group());
+        let (mut retries, group) = (retries(), self.worker.connector.group());
         while !letters.is_empty() || !positions.is_empty() {
             match self.worker.io.commit(&mut self.producer, letters.clone(), &group, positions).await {
                 Ok(()) => break,

@@ -6,7 +6,7 @@ use crate::offsets::{self, Changes, SavedOffsets};
 use crate::topics::{self, Refused};
 use crate::transforms::{Effects, Rows, Transforms};
 use crate::wasm::Attempt;
-use crate::worker::{Retries, Worker, task_subject};
+use crate::worker::{Worker, retries, task_subject};
 use millrace_client::Producer;
 use millrace_config::connector::{ConnectorSettings, Topics};
 use millrace_metadata::{ConnectorChange, MOST_CONNECTOR_TOPICS, check_topic_name};
@@ -238,10 +238,10 @@ pub(crate) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Fai
 impl SourceTask<'_> {
     /// Stores a round. While leaders change, the source stays open, because it may be unable to read these records again.
     async fn store(&mut self, round: Arc<Round>) -> Result<(), StoreError> {
-        let mut retries = Retries::new();
+        let mut retries = retries();
         loop {
             match self.transaction(&round).await {
-                Err(StoreError::Aborted(error)) => retries.after(error).await?,
+                Err(StoreError::Aborted(error)) => retries.after(error).await.map_err(Failure::from)?,
                 other => return other,
             }
             self.producer = self.worker.claim().await?;

@@ -47,22 +47,8 @@ pub(crate) async fn retried<T, E: Display, F: Future<Output = Result<T, E>>>(
 }
 
 /// The pauses of [`retried`], for attempts that change the state of their task.
-#[derive(Debug)]
-pub(crate) struct Retries(Backoff);
-
-impl Retries {
-    pub fn new() -> Self {
-        Self(retry::<()>().backoff())
-    }
-
-    /// Waits before the next attempt. Fails with the error if there have been enough.
-    pub async fn after(&mut self, error: impl Display) -> Result<(), Failure> {
-        if !self.0.has_time() {
-            return Err(Failure::retriable(error));
-        }
-        self.0.pause().await;
-        Ok(())
-    }
+pub(crate) fn retries() -> Backoff {
+    retry::<()>().backoff()
 }
 
 /// Returns the producer for a task of a connector, which fences the one before it.

@@ -27,7 +27,7 @@ pub use error::MirrorError;
 
 use crate::class::ConnectorClass;
 use crate::offsets::{Changes, SavedOffsets};
-use crate::worker::{Retries, Worker};
+use crate::worker::{Worker, retries};
 use crate::{ConnectError, Described};
 use futures::future::BoxFuture;
 use millrace_client::{Client, Producer};
@@ -254,7 +254,7 @@ impl Saver {
     async fn save(&mut self, task: &MirrorTask, worker: &Worker) -> Result<(), Failure> {
         let mut changes: Changes = lock(&task.progress).iter().map(|(name, it)| (name.json(), it.json())).collect();
         changes.retain(|partition, offset| self.saved.entries.get(partition) != offset.as_ref());
-        let mut retries = Retries::new();
+        let mut retries = retries();
         while !changes.is_empty() {
             let batches = self.saved.batches(&task.io, &changes)?;
             match task.io.commit(&mut self.producer, batches, &worker.connector.group(), &[]).await {

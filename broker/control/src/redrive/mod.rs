@@ -26,10 +26,9 @@ use millrace_writers::{TopicError, TopicIo};
 use std::time::Duration;
 use survey::Survey;
 use thiserror::Error;
-use tokio::time::{Instant, sleep};
 
-/// How long requests are repeated while leaders or coordinators change, and the pause before each attempt.
-const RETRY: (Duration, Duration) = (Duration::from_secs(15), Duration::from_millis(50));
+/// How long requests are repeated while leaders or coordinators change.
+const RETRY: Duration = Duration::from_secs(15);
 
 /// The reason why a redrive has ended early. Another one continues there.
 #[derive(Debug, Error)]
@@ -70,18 +69,17 @@ pub(crate) async fn run(
     topic: &Topic,
     request: &RedriveRequest,
 ) -> Result<RedriveReport, RedriveError> {
-    let (id, mut report, mut deadline) = (redrive_group(&topic.name), RedriveReport::default(), None);
+    let (id, mut report, mut retries) = (redrive_group(&topic.name), RedriveReport::default(), None);
     let outcome = loop {
         let attempt = async {
             let producer = Producer::transactional(&io.client, &id).await?;
             let survey = Survey::take(io, topic, request).await?;
             send::all(io, connectors, topic, producer, &survey, &mut report).await
         };
-        match attempt.await {
-            Err(_) if Instant::now() < *deadline.get_or_insert_with(|| Instant::now() + RETRY.0) => {
-                sleep(RETRY.1).await;
-            }
-            outcome => break outcome,
+        let Err(error) = attempt.await else { break Ok(()) };
+        // The time counts from the first error, because an attempt may send letters for much longer.
+        if let Err(error) = retries.get_or_insert_with(|| Retry::<()>::within(RETRY).backoff()).after(error).await {
+            break Err(error);
         }
     };
     // A new epoch aborts an open transaction, and is granted only when the markers of the last one are written.
@@ -94,5 +92,5 @@ pub(crate) async fn run(
 
 /// Repeats a request until it succeeds or [`RETRY`] is over.
 pub(crate) async fn retried<T, E, F: Future<Output = Result<T, E>>>(request: impl Fn() -> F) -> Result<T, E> {
-    Retry::within(RETRY.0).run(request).await
+    Retry::within(RETRY).run(request).await
 }
