@@ -1,7 +1,7 @@
 //! The committed offsets of consumer groups.
 
 use crate::{Client, ClientError, CoordinatorKind, Destination, check, group_id, text, topic_name};
-use millrace_model::{LeaderEpoch, TopicId};
+use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId};
 use millrace_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use millrace_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use millrace_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
@@ -21,6 +21,14 @@ pub struct GroupOffset {
     pub leader_epoch: LeaderEpoch,
     /// The text that is committed with it.
     pub metadata: String,
+}
+
+impl GroupOffset {
+    /// Returns an offset without a leader epoch.
+    pub fn new(topic: &str, partition: PartitionId, offset: Offset, metadata: String) -> Self {
+        let (partition, offset) = (partition.get(), offset.get());
+        Self { topic: topic.into(), partition, offset, leader_epoch: LeaderEpoch::NONE, metadata }
+    }
 }
 
 /// What a read of offsets does while a transaction may change one of them (KIP-447).

@@ -24,17 +24,12 @@ use std::time::Duration;
 const SETTLE: Duration = Duration::from_secs(20);
 
 impl Connectors {
-    /// Returns the current metadata.
-    pub fn image(&self) -> Arc<Image> {
-        self.io.cluster.image()
-    }
-
     /// Returns a connector.
     ///
     /// # Errors
     /// Fails if it does not exist.
     pub fn get(&self, name: &str) -> Result<Arc<Connector>, ConnectError> {
-        self.image().connector(name).cloned().ok_or_else(|| ConnectError::Unknown(name.to_owned()))
+        self.io.cluster.image().connector(name).cloned().ok_or_else(|| ConnectError::Unknown(name.to_owned()))
     }
 
     /// Changes a connector in the metadata. Its tasks follow.
@@ -61,7 +56,7 @@ impl Connectors {
         mut settings: Settings,
         initial: Option<TargetState>,
     ) -> Result<(), ConnectError> {
-        let image = self.image();
+        let image = self.io.cluster.image();
         let withheld = image.connector(name).map(|before| keep_hidden(&mut settings, &before.spec));
         if let Some(problems) = withheld.filter(|problems| !problems.is_empty()) {
             return Err(ConnectError::Config(problems));
@@ -74,23 +69,17 @@ impl Connectors {
             tracing::warn!(connector = name, keys = ?unknown, "the config of a connector has unknown keys, which have no effect");
         }
         let spec = Box::new(spec);
-        self.change(
-            name,
-            if let Some(state) = initial { ConnectorChange::Create(spec, state) } else { ConnectorChange::Put(spec) },
-        )
-        .await
+        match initial {
+            Some(state) => self.change(name, ConnectorChange::Create(spec, state)).await,
+            None => self.change(name, ConnectorChange::Put(spec)).await,
+        }
     }
 
     /// Returns a connector as soon as a condition holds for it, or as it is after some seconds.
     async fn wait(&self, name: &str, is_reached: impl Fn(&Connector) -> bool) -> Result<Arc<Connector>, ConnectError> {
         let mut images = self.io.cluster.watch();
-        drop(
-            tokio::time::timeout(
-                SETTLE,
-                images.wait_for(|image| image.connector(name).is_none_or(|it| is_reached(it))),
-            )
-            .await,
-        );
+        let reached = images.wait_for(|image| image.connector(name).is_none_or(|it| is_reached(it)));
+        drop(tokio::time::timeout(SETTLE, reached).await);
         self.get(name)
     }
 
@@ -134,15 +123,13 @@ impl Connectors {
     pub async fn offsets(&self, name: &str) -> Result<Vec<ConnectorOffset>, ConnectError> {
         let connector = self.get(name)?;
         if connector.spec.kind == ConnectorKind::Source {
-            if self.image().topic(CONNECTOR_OFFSETS).is_none() {
+            if self.io.cluster.image().topic(CONNECTOR_OFFSETS).is_none() {
                 return Ok(Vec::new());
             }
             let object = |text: &str| serde_json::from_str(text).ok();
             let saved = SavedOffsets::read(&self.io, name).await?.entries;
-            return Ok(saved
-                .iter()
-                .map(|(key, it)| ConnectorOffset { partition: object(key), offset: object(it) })
-                .collect());
+            let shown = saved.iter().map(|(key, it)| ConnectorOffset { partition: object(key), offset: object(it) });
+            return Ok(shown.collect());
         }
         let object = |json: Value| json.as_object().cloned();
         let shown = |it: &GroupOffset| ConnectorOffset {
@@ -200,17 +187,15 @@ impl Connectors {
     async fn alter_source(&self, connector: &Connector, wanted: Vec<ConnectorOffset>) -> Result<(), ConnectError> {
         let (mut changes, json) = (Changes::new(), |object: Map<_, _>| Value::Object(object).to_string());
         for ConnectorOffset { partition, offset } in wanted {
-            offsets::add(
-                &mut changes,
-                &SourceOffset { partition: partition.map(json).unwrap_or_default(), offset: offset.map(json) },
-            )?;
+            let change = SourceOffset { partition: partition.map(json).unwrap_or_default(), offset: offset.map(json) };
+            offsets::add(&mut changes, &change)?;
         }
         let batches = SavedOffsets::read(&self.io, &connector.name).await?.batches(&self.io, &changes)?;
         self.commit(connector, batches, &[]).await
     }
 
     async fn alter_sink(&self, connector: &Connector, wanted: &[ConnectorOffset]) -> Result<(), ConnectError> {
-        let (image, group) = (self.image(), connector.group());
+        let (image, group) = (self.io.cluster.image(), connector.group());
         let positions: Vec<_> = wanted.iter().map(|it| sink_position(&image, it)).collect::<Result<_, _>>()?;
         let (deleted, set): (Vec<_>, Vec<_>) = positions.into_iter().partition(|it| it.offset < 0);
         for GroupOffset { topic: name, partition, offset, .. } in &set {
@@ -223,11 +208,9 @@ impl Connectors {
             }
         }
         self.commit(connector, Vec::new(), &set).await?;
-        let saved = self.positions(&group).await?;
-        for it in saved
-            .iter()
-            .filter(|it| deleted.iter().any(|other| (&other.topic, other.partition) == (&it.topic, it.partition)))
-        {
+        let is_deleted =
+            |it: &GroupOffset| deleted.iter().any(|one| one.topic == it.topic && one.partition == it.partition);
+        for it in self.positions(&group).await?.into_iter().filter(is_deleted) {
             let partition = OffsetDeleteRequestPartition::default().with_partition_index(it.partition);
             let topic =
                 OffsetDeleteRequestTopic::default().with_name(topic_name(&it.topic)).with_partitions(vec![partition]);

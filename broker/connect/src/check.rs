@@ -66,8 +66,8 @@ impl Connectors {
     /// # Errors
     /// Fails if there is no such plugin, if it is no connector, or if it does not start.
     pub async fn describe(&self, image: &Image, class: &str) -> Result<Described, ConnectError> {
-        let plugin = find_plugin(image, class).map_err(ConnectError::Class)?;
-        class::of(&plugin).describe(&self.plugins, plugin, Vec::new()).await
+        let plugin = find_plugin(image, class).map_err(ConnectError::Request)?;
+        Ok(class::of(&plugin).describe(&self.plugins, plugin, Vec::new(), None).await?.0)
     }
 
     /// Checks a config. The image must have the plugins that it names.
@@ -81,13 +81,12 @@ impl Connectors {
         let mut resolvable = stored.clone();
         let misplaced = take_misplaced_secrets(&mut resolvable);
         let config = resolve(&self.io, &self.plugins, &resolvable).await?;
-        let plugin = find_plugin(image, stored.get(CLASS).map_or("", String::as_str)).map_err(ConnectError::Class)?;
+        let plugin = find_plugin(image, stored.get(CLASS).map_or("", String::as_str)).map_err(ConnectError::Request)?;
         let class = class::of(&plugin);
         let is_resolved = config.problems.iter().all(|it| it.field.starts_with("grants."));
-        let (Described { plugin, kind, fields }, of_plugin) = match is_resolved {
-            true => class.check(&self.plugins, plugin, &stored, &config).await?,
-            false => (class.describe(&self.plugins, plugin, config.secrets.clone()).await?, Vec::new()),
-        };
+        let usable = is_resolved.then_some((&stored, &config.settings));
+        let (Described { plugin, kind, fields }, of_plugin) =
+            class.describe(&self.plugins, plugin, config.secrets.clone(), usable).await?;
         let Resolved { settings, mut secrets, problems: of_node, .. } = config;
         let (common, mut problems) = ConnectorSettings::read(kind, &settings);
         let name = stored.get("name").map_or("", String::as_str);
@@ -117,10 +116,8 @@ impl Connectors {
                 || before.is_some_and(|it| it.passwords.contains(*key) && it.settings.get(*key) == stored.get(*key))
         };
         secrets.extend(stored.keys().filter(is_password).filter_map(|key| settings.get(key)).cloned());
-        let (unknown, passwords) = (
-            stored.keys().filter(|key| !is_known(key)).cloned().collect(),
-            stored.keys().filter(is_password).cloned().collect(),
-        );
+        let unknown = stored.keys().filter(|key| !is_known(key)).cloned().collect();
+        let passwords = stored.keys().filter(is_password).cloned().collect();
         problems.retain(|problem| misplaced.iter().all(|it| it.field != problem.field));
         problems.extend(misplaced);
         problems.iter_mut().for_each(|problem| problem.reason = without(&secrets, &problem.reason));
@@ -133,13 +130,10 @@ impl Connectors {
             return Some(problem("node", format!("the cluster has no broker {node}")));
         }
         let all = self.plugins.policy().memory;
-        let reason = || {
-            format!(
-                "all connectors of this node have {} together (`memory` in [connectors] of its config)",
-                show_bytes(all)
-            )
-        };
-        (settings.limits.memory > all).then(|| problem("limits.memory", reason()))
+        let shown = show_bytes(all);
+        let reason =
+            format!("all connectors of this node have {shown} together (`memory` in [connectors] of its config)");
+        (settings.limits.memory > all).then(|| problem("limits.memory", reason))
     }
 
     /// Starts each transform and predicate once. Returns their plugins.

@@ -5,28 +5,23 @@ use crate::wasm::WasmConnector;
 use crate::worker::Worker;
 use crate::{ConnectError, Described};
 use futures::future::BoxFuture;
-use millrace_config::connector::Resolved;
 use millrace_metadata::{ConnectorKind, PluginReference, Settings};
 use millrace_plugin_host::connector::{Failure, FieldProblem};
 use millrace_plugins::Plugins;
 
+/// A config with the references to its secrets, and with their values.
+pub(crate) type StoredAndResolved<'a> = (&'a Settings, &'a Settings);
+
 /// An implementation of connectors. Offsets are not part of it: all sources save theirs alike, and so do all sinks.
 pub(crate) trait ConnectorClass: Sync {
-    /// Returns the direction and the settings of a plugin. Its errors do not show the secrets.
+    /// Describes a plugin, and returns the settings that it refuses in a config, if it gets one. Its errors do not show
+    /// the secrets.
     fn describe<'a>(
         &self,
         plugins: &'a Plugins,
         plugin: PluginReference,
         secrets: Vec<String>,
-    ) -> BoxFuture<'a, Result<Described, ConnectError>>;
-
-    /// Describes a plugin, and returns the settings of a config that it refuses.
-    fn check<'a>(
-        &self,
-        plugins: &'a Plugins,
-        plugin: PluginReference,
-        stored: &'a Settings,
-        config: &'a Resolved,
+        config: Option<StoredAndResolved<'a>>,
     ) -> BoxFuture<'a, Result<(Described, Vec<FieldProblem>), ConnectError>>;
 
     /// Returns true if a source may write only to the topics that `topic` or `topic.prefix` names.

@@ -15,16 +15,13 @@ pub enum ConnectError {
     /// A connector with this name exists.
     #[error("the connector {0} already exists")]
     Exists(String),
-    /// The plugin does not exist, is no connector, or does not start.
-    #[error("{0}")]
-    Class(String),
     /// Settings are refused.
     #[error("{}", .0.iter().map(|it| format!("{}: {}", it.field, it.reason)).collect::<Vec<_>>().join("; "))]
     Config(Vec<FieldProblem>),
     /// Offsets can be changed only while the connector is stopped.
     #[error("the connector {0} must be stopped before its offsets can be changed")]
     NotStopped(String),
-    /// The request is invalid in another way.
+    /// The request is invalid in another way, or its plugin does not exist, is no connector or does not start.
     #[error("{0}")]
     Request(String),
     /// The cluster cannot do it now.

@@ -8,7 +8,7 @@ use millrace_client::{
 };
 use millrace_config::connector::{ConnectorSettings, Topics};
 use millrace_metadata::Image;
-use millrace_model::{LeaderEpoch, NodeId, Offset, PartitionId, TopicPartition, partition_of_key};
+use millrace_model::{NodeId, Offset, PartitionId, TopicPartition, partition_of_key};
 use millrace_plugin_host::connector::{Failure, Position, TaskSetup};
 use millrace_protocol::ErrorCode;
 use millrace_writers::chunk::{self, Chunk};
@@ -260,19 +260,11 @@ impl Feed {
     /// Returns the durable positions that are not saved, except those in deleted topics.
     pub fn unsaved(&self) -> Vec<GroupOffset> {
         let image = self.io.cluster.image();
-        let moved = self
-            .partitions
-            .iter()
-            .filter(|(at, it)| it.durable != it.saved && it.durable >= 0 && image.topic_by_id(at.topic).is_some());
-        moved
-            .map(|(at, it)| GroupOffset {
-                topic: Arc::clone(&it.topic),
-                partition: at.partition.get(),
-                offset: it.durable,
-                leader_epoch: LeaderEpoch::NONE,
-                metadata: metadata(*at, it.is_tentative),
-            })
-            .collect()
+        let moved = self.partitions.iter().filter(|(_, it)| it.durable != it.saved && it.durable >= 0);
+        let positions = moved.filter(|(at, _)| image.topic_by_id(at.topic).is_some()).map(|(at, it)| {
+            GroupOffset::new(&it.topic, at.partition, Offset::new(it.durable), metadata(*at, it.is_tentative))
+        });
+        positions.collect()
     }
 
     /// Returns the reason if a partition could not be fetched for some time.

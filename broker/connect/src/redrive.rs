@@ -54,11 +54,8 @@ impl Connectors {
         let resolved = resolve(&self.io, &self.plugins, &spec.settings).await?;
         let (settings, invalid) = ConnectorSettings::read(spec.kind, &resolved.settings);
         // The secrets and the grants of the source itself may exist only on its own node.
-        let of_steps = resolved
-            .problems
-            .iter()
-            .filter(|it| ["transforms.", "predicates."].iter().any(|key| it.field.starts_with(key)));
-        if let Some(problem) = of_steps.chain(&invalid).next() {
+        let is_of_step = |key: &str| key.starts_with("transforms.") || key.starts_with("predicates.");
+        if let Some(problem) = resolved.problems.iter().find(|it| is_of_step(&it.field)).or(invalid.first()) {
             return Err(TaskError::UnusableSetting { connector: name.to_owned(), field: problem.field.clone() });
         }
         let (transforms, mut results, mut rest) =

@@ -267,11 +267,8 @@ impl SinkTask<'_> {
         let (metrics, confirmed) = (&self.worker.metrics, count.saturating_sub(unconfirmed.len()));
         let (rejected, mut again): (Vec<_>, Vec<_>) =
             unconfirmed.into_iter().partition(|it| it.outcome == Outcome::Rejected);
-        refused.extend(rejected.into_iter().map(|it| Refused {
-            source: source(rows, &it),
-            stage: PUT,
-            reason: it.reason,
-        }));
+        let refusal = |it: Unconfirmed| Refused { source: source(rows, &it), stage: PUT, reason: it.reason };
+        refused.extend(rejected.into_iter().map(refusal));
         let uncertain = again.iter().filter(|it| it.outcome == Outcome::Uncertain).count();
         metrics.records.inc_by(confirmed as u64);
         metrics.uncertain.inc_by(uncertain as u64);
@@ -297,10 +294,8 @@ impl SinkTask<'_> {
     /// Lets the sink make its records durable, saves the positions up to which they are, and reports what keeps partitions from advancing.
     async fn flush(&mut self, force: bool) -> Result<(), Failure> {
         let buffered = if self.buffers { self.instance.flush(force).await? } else { Vec::new() };
-        let waiting = self
-            .waiting
-            .values()
-            .find_map(|it| Some(format!("records are not delivered yet: {}", it.waited.as_ref()?.1)));
+        let waiting = self.waiting.values().find_map(|it| it.waited.as_ref());
+        let waiting = waiting.map(|(_, reason)| format!("records are not delivered yet: {reason}"));
         match waiting.or_else(|| self.feed.lasting_error()) {
             Some(trace) => self.worker.report(RunState::Running, Some(trace)).await,
             None if self.buffers || self.feed.is_at_end() => self.worker.advanced().await,
@@ -398,17 +393,12 @@ impl Delivery {
         } else if settings.retry_timeout.is_some_and(|timeout| now - self.first.1 >= timeout) {
             let outcome =
                 if first.outcome == Outcome::Uncertain { "the target may have it" } else { "it is not delivered" };
-            self.refused.push(Refused {
-                source,
-                stage: PUT,
-                reason: format!("errors.retry.timeout is over, and {outcome}: {}", first.reason),
-            });
+            let reason = format!("errors.retry.timeout is over, and {outcome}: {}", first.reason);
+            self.refused.push(Refused { source, stage: PUT, reason });
             again.remove(0);
         } else {
-            let pause = self
-                .waited
-                .as_ref()
-                .map_or(FIRST_PAUSE, |(last, _)| (2 * *last).min(settings.longest_pause).max(FIRST_PAUSE));
+            let last = self.waited.as_ref().map_or(Duration::ZERO, |(last, _)| *last);
+            let pause = (2 * last).min(settings.longest_pause).max(FIRST_PAUSE);
             (self.due, self.waited) = (now + pause, Some((pause, first.reason)));
         }
         let again: BTreeSet<_> = again.iter().map(|it| it.index as usize).collect();

@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
+use thiserror::Error;
 use tokio::time::Instant;
 
 /// The time for which a poll may wait for records. The task cannot stop meanwhile.
@@ -135,29 +136,20 @@ impl Written {
 }
 
 /// Why a transaction was not committed.
+#[derive(Debug, Error)]
 enum StoreError {
     /// The brokers did not accept it now. It can be repeated.
-    Aborted(TaskError),
-    /// It may be committed. Only the saved offsets tell.
+    #[error(transparent)]
+    Aborted(#[from] TaskError),
+    #[error("it may be committed; only the saved offsets tell")]
     Unknown,
-    Failed(Failure),
-}
-
-impl From<TaskError> for StoreError {
-    fn from(error: TaskError) -> Self {
-        Self::Aborted(error)
-    }
+    #[error(transparent)]
+    Failed(#[from] Failure),
 }
 
 impl From<TopicError> for StoreError {
     fn from(error: TopicError) -> Self {
         Self::Aborted(error.into())
-    }
-}
-
-impl From<Failure> for StoreError {
-    fn from(failure: Failure) -> Self {
-        Self::Failed(failure)
     }
 }
 
@@ -258,11 +250,8 @@ impl SourceTask<'_> {
             return Err(error);
         }
         let task = written.balance(round.records, self.settings.dead_letter_topic.is_some());
-        self.worker.ledger.committing(RoundBalance {
-            offsets: round.offsets.clone(),
-            task,
-            transforms: written.transforms,
-        });
+        let balance = RoundBalance { offsets: round.offsets.clone(), task, transforms: written.transforms };
+        self.worker.ledger.committing(balance);
         self.producer.commit_records().await.map_err(|_| StoreError::Unknown)?;
         self.worker.ledger.settle_round(|_| true);
         round.offsets.clone().into_iter().for_each(|(partition, offset)| self.saved.set(partition, offset));
@@ -319,11 +308,9 @@ impl SourceTask<'_> {
         let (mut transformed, mut effects) = (None, Effects::default());
         if !self.transforms.is_empty() {
             let (all, rejected) = (Arc::clone(&round), rejected.clone());
-            let collect = move || {
-                Rows::collect(
-                    all.records().map(|it| it.2).enumerate().skip(from).filter(|(at, _)| !rejected.contains(at)),
-                )
-            };
+            let is_open = move |at: usize| at >= from && !rejected.contains(&at);
+            let collect =
+                move || Rows::collect(all.records().map(|it| it.2).enumerate().filter(|(at, _)| is_open(*at)));
             let rows;
             (rows, effects) = self.transforms.apply(io.compute(collect).await??).await?;
             written.transformed(from..effects.rest.unwrap_or(round.records), &rows);
@@ -356,24 +343,16 @@ impl SourceTask<'_> {
         if self.outputs.0 != image.index() {
             self.outputs = (image.index(), Arc::default());
         }
-        let names: BTreeSet<_> = round
-            .polls
-            .iter()
-            .flat_map(|polled| &polled.topics)
-            .filter(|it| !self.outputs.1.contains_key(*it))
-            .collect();
-        if let Some(name) =
-            names.iter().find(|name| !self.settings.topics.contains(name) || check_topic_name(name).is_err())
-        {
-            let key = if matches!(self.settings.topics, Topics::Prefix(_)) {
-                "a valid name that begins with topic.prefix"
-            } else {
-                "the setting topic"
+        let used = round.polls.iter().flat_map(|polled| &polled.topics);
+        let names: BTreeSet<_> = used.filter(|it| !self.outputs.1.contains_key(*it)).collect();
+        let granted = &self.settings.topics;
+        if let Some(name) = names.iter().find(|name| !granted.contains(name) || check_topic_name(name).is_err()) {
+            let key = match granted {
+                Topics::Prefix(_) => "a valid name that begins with topic.prefix",
+                _ => "the setting topic",
             };
-            return Err(Failure::fatal(format!(
-                "the source may not write to {:?}, which is not {key}",
-                format!("{name:.250}")
-            )));
+            let name = format!("{name:.250}");
+            return Err(Failure::fatal(format!("the source may not write to {name:?}, which is not {key}")));
         }
         let known = image.connector(&self.worker.connector.name).map(|connector| &connector.topics);
         let new: BTreeSet<_> =

@@ -137,13 +137,8 @@ pub(crate) fn skip(worker: &Worker, settings: &ConnectorSettings, record: &str, 
         )));
     }
     if let Some(suppressed) = worker.skipped.admit(worker.io.clock.now()) {
-        tracing::warn!(
-            connector = worker.connector.name,
-            first = record,
-            reason,
-            suppressed,
-            "a connector skips refused records"
-        );
+        let connector = &worker.connector.name;
+        tracing::warn!(connector, first = record, reason, suppressed, "a connector skips refused records");
     }
     Ok(())
 }

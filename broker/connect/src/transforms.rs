@@ -220,9 +220,8 @@ impl Transforms {
             true => balance,
             false => RecordBalance { dead_letters: 0, dropped: balance.dead_letters, ..balance },
         };
-        effects
-            .balances
-            .extend(stage.plugin_metrics().cloned().zip(processed.balances.first().copied().map(by_settings)));
+        let balance = processed.balances.first().copied().map(by_settings);
+        effects.balances.extend(stage.plugin_metrics().cloned().zip(balance));
         let Some(batch) = processed.batch else { return Ok(rows) };
         // The offset delta of each record is the position of the one from which it was made.
         let section = batch.records_section();

@@ -1,7 +1,7 @@
 //! Connectors that are WebAssembly components of the worlds `source` and `sink`.
 
 use crate::check::problem;
-use crate::class::ConnectorClass;
+use crate::class::{ConnectorClass, StoredAndResolved};
 use crate::transforms::Transforms;
 use crate::worker::Worker;
 use crate::{ConnectError, Described, sink, source};
@@ -49,22 +49,14 @@ impl ConnectorClass for WasmConnector {
         plugins: &'a Plugins,
         plugin: PluginReference,
         secrets: Vec<String>,
-    ) -> BoxFuture<'a, Result<Described, ConnectError>> {
-        Box::pin(async move { Ok(start_without_grants(plugins, plugin, secrets).await?.0) })
-    }
-
-    fn check<'a>(
-        &self,
-        plugins: &'a Plugins,
-        plugin: PluginReference,
-        _stored: &'a Settings,
-        config: &'a Resolved,
+        config: Option<StoredAndResolved<'a>>,
     ) -> BoxFuture<'a, Result<(Described, Vec<FieldProblem>), ConnectError>> {
         Box::pin(async move {
-            let (described, mut instance) = start_without_grants(plugins, plugin, config.secrets.clone()).await?;
-            let mut problems = check_types(&described.fields, &config.settings);
+            let (described, mut instance) = start_without_grants(plugins, plugin, secrets).await?;
+            let Some((_, resolved)) = config else { return Ok((described, Vec::new())) };
+            let mut problems = check_types(&described.fields, resolved);
             if problems.is_empty() {
-                let found = instance.validate(for_plugin(&described.fields, &config.settings)).await;
+                let found = instance.validate(for_plugin(&described.fields, resolved)).await;
                 problems = found.unwrap_or_else(|failure| vec![problem(CLASS, failure)]);
             }
             Ok((described, problems))
@@ -113,7 +105,7 @@ async fn start_without_grants(
     plugin: PluginReference,
     secrets: Vec<String>,
 ) -> Result<(Described, ConnectorInstance), ConnectError> {
-    let refused = |reason: &dyn Display| ConnectError::Class(format!("{plugin}: {reason}"));
+    let refused = |reason: &dyn Display| ConnectError::Request(format!("{plugin}: {reason}"));
     let compiled = plugins.components().plugin(plugin.hash).await.map_err(|error| refused(&error))?;
     let kind = compiled.direction().map(kind).ok_or_else(|| refused(&"this plugin is neither a source nor a sink"))?;
     let (name, subject) = (plugin.to_string().into(), connector_subject("").into());

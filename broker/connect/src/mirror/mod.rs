@@ -25,21 +25,22 @@ mod uncopied;
 
 pub use error::MirrorError;
 
-use crate::class::ConnectorClass;
+use crate::class::{ConnectorClass, StoredAndResolved};
 use crate::offsets::{Changes, SavedOffsets};
 use crate::worker::{Worker, retries};
 use crate::{ConnectError, Described};
 use futures::future::BoxFuture;
 use millrace_client::{Client, Producer};
-use millrace_config::connector::{ConnectorSettings, MirrorSettings, Resolved, check_types, mirror_fields};
+use millrace_config::connector::{ConnectorSettings, MirrorSettings, check_types, mirror_fields};
 use millrace_metadata::{ConnectorChange, ConnectorKind, MOST_CONNECTOR_TOPICS, PluginReference, RunState, Settings};
 use millrace_metrics::ConnectorMetrics;
+use millrace_model::lock;
 use millrace_plugin_host::connector::{Failure, FieldProblem};
 use millrace_plugins::Plugins;
 use millrace_writers::TopicIo;
 use progress::{PartitionName, Progress};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
@@ -80,15 +81,7 @@ struct MirrorTask {
     problems: Mutex<BTreeMap<Subject, (Instant, String)>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 pub(crate) struct Mirror;
-
-fn describe(plugin: PluginReference) -> Described {
-    Described { plugin, kind: ConnectorKind::Source, fields: mirror_fields() }
-}
 
 impl ConnectorClass for Mirror {
     fn describe<'a>(
@@ -96,21 +89,12 @@ impl ConnectorClass for Mirror {
         _plugins: &'a Plugins,
         plugin: PluginReference,
         _secrets: Vec<String>,
-    ) -> BoxFuture<'a, Result<Described, ConnectError>> {
-        Box::pin(async { Ok(describe(plugin)) })
-    }
-
-    fn check<'a>(
-        &self,
-        _plugins: &'a Plugins,
-        plugin: PluginReference,
-        stored: &'a Settings,
-        config: &'a Resolved,
+        config: Option<StoredAndResolved<'a>>,
     ) -> BoxFuture<'a, Result<(Described, Vec<FieldProblem>), ConnectError>> {
-        let described = describe(plugin);
-        let mut problems = check_types(&described.fields, &config.settings);
-        if problems.is_empty() {
-            problems = MirrorSettings::read(stored, &ConnectorSettings::read(described.kind, &config.settings).0).1;
+        let described = Described { plugin, kind: ConnectorKind::Source, fields: mirror_fields() };
+        let mut problems = config.map(|(_, resolved)| check_types(&described.fields, resolved)).unwrap_or_default();
+        if let Some((stored, resolved)) = config.filter(|_| problems.is_empty()) {
+            problems = MirrorSettings::read(stored, &ConnectorSettings::read(described.kind, resolved).0).1;
         }
         Box::pin(async { Ok((described, problems)) })
     }
@@ -135,7 +119,7 @@ async fn run(worker: &mut Worker, index: u32) -> Result<(), Failure> {
         return Err(Failure::retriable(format!("{}: {}", problem.field, problem.reason)));
     }
     let (io, memory) = (Arc::clone(&worker.io), usize::try_from(common.limits.memory).unwrap_or(usize::MAX));
-    let (here, other) = (io.client.clone(), remote::client(&settings.bootstrap, config.grants, memory));
+    let (here, other) = (io.client.clone(), remote::client(&settings.bootstrap, config.grants, common.limits.memory));
     let (source, target) = if settings.is_inbound { (other, here) } else { (here, other) };
     let producer = worker.claim().await?;
     let saved = SavedOffsets::read(&io, &worker.connector.name).await?;

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Returns a client that reaches only the granted addresses, and accepts responses of at most `limit` bytes.
-pub(super) fn client(bootstrap: &[Address], grants: Grants, limit: usize) -> Client {
+pub(super) fn client(bootstrap: &[Address], grants: Grants, limit: u64) -> Client {
     let options = BootstrapOptions {
         dial: Arc::new(GrantedDial(Arc::new(grants))),
         client_id: "millrace-mirror",
-        largest_response: limit,
+        largest_response: usize::try_from(limit).unwrap_or(usize::MAX),
         connect_timeout: Duration::from_secs(5),
         request_timeout: Duration::from_secs(30),
         newest_versions: &[],

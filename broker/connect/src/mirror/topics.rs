@@ -255,11 +255,9 @@ impl<'a> Planner<'a> {
         let count = i32::try_from(topic.leaders.len()).unwrap_or(i32::MAX);
         let more = CreatePartitionsTopic::default().with_name(topic_name(copy)).with_count(count);
         let request = CreatePartitionsRequest::default().with_topics(vec![more.with_assignments(None)]);
-        let results =
-            self.task.target.ask(Destination::Controller, &request.with_timeout_ms(TIMEOUT_MS)).await?.results;
-        Ok(results
-            .iter()
-            .try_for_each(|it| check_with("CreatePartitions", it.error_code, it.error_message.as_ref()))?)
+        let response = self.task.target.ask(Destination::Controller, &request.with_timeout_ms(TIMEOUT_MS)).await?;
+        let mut results = response.results.iter();
+        Ok(results.try_for_each(|it| check_with("CreatePartitions", it.error_code, it.error_message.as_ref()))?)
     }
 
     /// Gives new copies the configs of their originals, and all copies if that is due. Retention could otherwise delete their first records.
@@ -331,11 +329,8 @@ async fn describe(
 ) -> Result<BTreeMap<String, Result<Settings, MirrorError>>, MirrorError> {
     let all = DescribeConfigsResource::default().with_resource_type(TOPIC).with_configuration_keys(None);
     let resources = topics.into_iter().map(|topic| all.clone().with_resource_name(text(topic))).collect();
-    let results = cluster
-        .ask(Destination::Controller, &DescribeConfigsRequest::default().with_resources(resources))
-        .await?
-        .results;
-    let each = results.into_iter().map(|it| {
+    let request = DescribeConfigsRequest::default().with_resources(resources);
+    let each = cluster.ask(Destination::Controller, &request).await?.results.into_iter().map(|it| {
         let checked = check_with("DescribeConfigs", it.error_code, it.error_message.as_ref());
         let configs = it.configs.into_iter().filter_map(|it| Some((it.name.to_string(), it.value?.to_string())));
         (it.resource_name.to_string(), checked.map(|()| configs.collect()).map_err(Into::into))

@@ -30,11 +30,7 @@ impl Connectors {
         let config = resolve(&self.io, &self.plugins, &connector.spec.settings).await?;
         let (common, _) = ConnectorSettings::read(connector.spec.kind, &config.settings);
         let (settings, _) = MirrorSettings::read(&connector.spec.settings, &common);
-        let other = remote::client(
-            &settings.bootstrap,
-            config.grants,
-            usize::try_from(common.limits.memory).unwrap_or(usize::MAX),
-        );
+        let other = remote::client(&settings.bootstrap, config.grants, common.limits.memory);
         let layout = other.cluster_metadata().await?;
         let topic = layout.topics.get(original.topic.as_str()).filter(|_| layout.cluster_id == original.cluster);
         let topic = topic.ok_or(MirrorError::NoOriginal)?;

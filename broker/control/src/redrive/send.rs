@@ -7,7 +7,7 @@ use millrace_api::RedriveReport;
 use millrace_client::{GroupOffset, Producer};
 use millrace_connect::Connectors;
 use millrace_metadata::{Topic, redrive_group};
-use millrace_model::{Compression, LeaderEpoch, Offset, PartitionId};
+use millrace_model::{Compression, Offset, PartitionId};
 use millrace_plugin_host::RoutePartition;
 use millrace_writers::letter::{Letter, OwnedRecord};
 use millrace_writers::output::{Batches, Output};
@@ -84,13 +84,7 @@ impl Courier<'_> {
         if let Some(refused) = self.io.produce(&mut self.producer, again.close()?).await?.first() {
             return Err(RedriveError::LetterRefused(refused.reason.clone()));
         }
-        let progress = GroupOffset {
-            topic: topic.name.as_str().into(),
-            partition: partition.get(),
-            offset: chunk.next.get(),
-            leader_epoch: LeaderEpoch::NONE,
-            metadata: String::new(),
-        };
+        let progress = GroupOffset::new(&topic.name, partition, chunk.next, String::new());
         self.producer.commit_with(&redrive_group(&topic.name), &[progress]).await?;
         for (position, (offset, _)) in letters.iter().enumerate() {
             match refused.remove(&position) {

@@ -9,7 +9,7 @@ use crate::{FollowError, lag};
 use millrace_client::{GroupOffset, OffsetSpec, PendingOffsets};
 use millrace_metadata::{Image, Topic};
 use millrace_metrics::RecordBalance;
-use millrace_model::{LeaderEpoch, Offset, PartitionId};
+use millrace_model::{Offset, PartitionId};
 use millrace_writers::chunk::Chunk;
 use millrace_writers::{TopicIo, inbox};
 use std::ops::Range;
@@ -110,13 +110,7 @@ impl Task {
         if let Some(changelog) = changelog {
             changelog.write(&self.io, &mut claim.producer, position).await?;
         }
-        let read = GroupOffset {
-            topic: name.as_str().into(),
-            partition: self.position.partition,
-            offset: next.get(),
-            leader_epoch: LeaderEpoch::NONE,
-            metadata: inbox.id.get().to_string(),
-        };
+        let read = GroupOffset::new(name, self.at.partition, next, inbox.id.get().to_string());
         claim.producer.add_offsets(&self.position.group, &[read]).await?;
         self.position.commit(claim, position).await?;
         self.attached.stage.plugin_metrics().inspect(|metrics| metrics.count(balance));
