@@ -12,12 +12,11 @@
 use crate::{FollowError, StateFiles};
 use millrace_client::{OffsetSpec, Producer};
 use millrace_metadata::{Image, Topic};
-use millrace_model::builder::BatchBuilder;
 use millrace_model::record::RecordView;
 use millrace_model::record::encode::HeaderSource;
 use millrace_model::{Compression, Offset, PartitionId, Timestamp, TopicId};
-use millrace_plugins::{KeyChange, KeyedStore, Route, RoutePartition, StoredValue};
-use millrace_writers::output::{self, Output, OutputBatch};
+use millrace_plugins::{KeyChange, KeyedStore, RoutePartition, StoredValue};
+use millrace_writers::output::{Batches, NewRecord, Output, OutputBatch};
 use millrace_writers::{TopicError, TopicIo, topic_config};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -249,22 +248,20 @@ fn encode(
     topic: TopicId,
     partition: PartitionId,
 ) -> Result<Vec<OutputBatch>, FollowError> {
-    let mut records = BatchBuilder::new();
+    let output = Output { topic, partitions: i32::MAX, most_bytes: BATCH_BYTES };
+    let mut batches = Batches::new(Compression::Lz4);
+    let mut append = |key: &[u8], value: Option<&[u8]>, headers: HeaderSource<'_>| {
+        let record = NewRecord { timestamp: now, key: Some(key), value, headers };
+        batches.append(&output, (partition, RoutePartition::Same), record, 0)
+    };
     for (key, value) in changes {
         let expires = value.as_ref().and_then(|value| value.expires).map(|expires| expires.to_string());
         let header = expires.as_ref().map(|expires| (EXPIRES_HEADER.as_bytes(), Some(expires.as_bytes())));
         let (key, value) = ([ENTRY_PREFIX, &key].concat(), value.as_ref().map(|value| &*value.bytes));
-        records.append(now, Some(&key), value, HeaderSource::Pairs(header.as_slice()))?;
+        append(&key, value, HeaderSource::Pairs(header.as_slice()))?;
     }
     if let Some(checkpoint) = checkpoint {
-        let text = serde_json::to_vec(&checkpoint)?;
-        records.append(now, Some(CHECKPOINT), Some(&text), HeaderSource::None)?;
+        append(CHECKPOINT, Some(&serde_json::to_vec(&checkpoint)?), HeaderSource::None)?;
     }
-    if records.count() == 0 {
-        return Ok(Vec::new());
-    }
-    let route = |(record, _)| Route { record, output: 0, partition: RoutePartition::Same };
-    let routes: Vec<_> = (0..records.count()).enumerate().map(route).collect();
-    let output = [Output { topic, partitions: i32::MAX, most_bytes: BATCH_BYTES }];
-    Ok(output::distribute(&records.build()?, &routes, partition, Compression::Lz4, &output)?)
+    Ok(batches.close()?)
 }

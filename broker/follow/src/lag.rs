@@ -5,13 +5,13 @@
 
 use crate::task::Task;
 use millrace_metrics::PartitionLag;
-use millrace_model::{Offset, Timestamp, TopicPartition};
-use millrace_plugins::{Effect, Plugins, TopicStage};
+use millrace_model::{Offset, Timestamp, lock};
+use millrace_plugins::Effect;
 use millrace_problems::{Code, LagTrend, Probe, Slot};
-use millrace_writers::{SKIPPED_FOR, TopicIo};
+use millrace_writers::SKIPPED_FOR;
 use std::ops::Range;
-use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -22,18 +22,10 @@ const PERIOD: Duration = Duration::from_secs(15);
 
 /// Reports the offsets from the committed position of a task to the last stable offset, until the result is dropped. While the position is
 /// not known, the whole partition counts.
-pub(crate) fn report(task: &Task, stage: &TopicStage) -> (Arc<PartitionLag>, Arc<PositionWatch>) {
-    let (topic, name, problems) = (&task.position.topic, &task.attached.follow.name, task.io.cluster.problems());
-
+pub(crate) fn report(task: &Arc<Task>) -> (Arc<PartitionLag>, Arc<PositionWatch>) {
+    let problems = task.io.cluster.problems();
     let watch = Arc::new(PositionWatch {
-        io: Arc::clone(&task.io),
-        plugins: task.plugins.clone(),
-        at: task.at,
-        committed: Arc::clone(&task.committed),
-        topic: Arc::clone(topic),
-        name: name.clone(),
-        plugin: task.attached.attachment.plugin.to_string(),
-        is_paused: task.control.paused,
+        task: Arc::clone(task),
         halted: problems.slot(Code::PluginHalted, task.subject()),
         growing: problems.slot(Code::LagGrowing, task.subject()),
         seen: Mutex::new(Seen {
@@ -49,7 +41,7 @@ pub(crate) fn report(task: &Task, stage: &TopicStage) -> (Arc<PartitionLag>, Arc
     let lag: Arc<PartitionLag> =
         Arc::new(move || watched.offsets().map_or(0, |(position, end)| end.since(position).max(0).unsigned_abs()));
     let probe: Arc<dyn Probe> = watch.clone();
-    stage.add_lag(&lag);
+    task.attached.stage.add_lag(&lag);
     problems.add_probe(&probe);
     (lag, watch)
 }
@@ -68,16 +60,7 @@ pub(crate) fn report_skipped(task: &Task, topic: &str, Range { start, end }: Ran
 
 /// Watches the position of one task.
 pub(crate) struct PositionWatch {
-    io: Arc<TopicIo>,
-    plugins: Plugins,
-    at: TopicPartition,
-    committed: Arc<AtomicI64>,
-    topic: Arc<str>,
-    /// The name of the attachment.
-    name: String,
-    /// The plugin as `name@version`.
-    plugin: String,
-    is_paused: bool,
+    task: Arc<Task>,
     halted: Slot,
     growing: Slot,
     seen: Mutex<Seen>,
@@ -102,22 +85,22 @@ impl PositionWatch {
     /// such as a redriven record.
     pub fn note_failure(&self, error: String, interval: Duration) {
         let until = Instant::now() + 2 * interval + STANDSTILL.0;
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner).failure = Some((error, until));
+        lock(&self.seen).failure = Some((error, until));
     }
 
     /// Returns the position and the last stable offset.
     fn offsets(&self) -> Option<(Offset, Offset)> {
-        let partition = self.io.partitions.get(self.at)?;
-        let position = Offset::new(self.committed.load(Ordering::Relaxed)).max(partition.log_start());
+        let partition = self.task.io.partitions.get(self.task.at)?;
+        let position = Offset::new(self.task.committed.load(Ordering::Relaxed)).max(partition.log_start());
         Some((position, partition.last_stable_offset()))
     }
 
     /// Returns the reason for which the task has stopped, if that happened after a time.
     fn reason(&self, since: Timestamp) -> Option<String> {
-        let refusals = self.plugins.refusals(&self.topic).into_iter();
-        let halt = refusals.rev().find(|it| {
-            it.effect == Effect::Halted && it.partition == self.at.partition.get() && it.plugin == self.plugin
-        })?;
+        let Task { plugins, position, attached, .. } = &*self.task;
+        let (mut refusals, plugin) = (plugins.refusals(&position.topic), attached.attachment.plugin.to_string());
+        refusals.retain(|it| it.effect == Effect::Halted && it.partition == position.partition && it.plugin == plugin);
+        let halt = refusals.pop()?;
         // The task can have stopped between two checks, just after it had moved.
         let is_current = halt.time_ms >= since.get().saturating_sub(1000);
         is_current.then(|| match halt.offset {
@@ -128,7 +111,7 @@ impl PositionWatch {
 
     /// Returns the next step if the task has named the reason for which it stands.
     fn remedy(&self) -> String {
-        let Self { topic, name, .. } = self;
+        let (topic, name, _) = self.task.names();
         format!(
             "remove the cause, or apply another config or on-fault, and {name} continues by itself; \
              `millrace plugin refusals {topic}` has more"
@@ -137,8 +120,9 @@ impl PositionWatch {
 
     /// Reports what holds up a task although no committed record waits at its position.
     fn report_without_backlog(&self, seen: &Seen, end: Offset) {
-        let (topic, partition) = (&self.topic, self.at.partition);
-        let is_blocked = !self.is_paused && seen.open.is_some_and(|(_, since)| since.elapsed() >= STANDSTILL.1);
+        let (topic, _, partition) = self.task.names();
+        let is_blocked =
+            !self.task.control.paused && seen.open.is_some_and(|(_, since)| since.elapsed() >= STANDSTILL.1);
         match &seen.failure {
             Some((error, _)) => {
                 self.halted.report(format!("it stands in partition {partition}: {error}"), self.remedy())
@@ -156,13 +140,13 @@ impl PositionWatch {
 
     /// Reports a position that has not moved since the last check, although records wait.
     fn report_standstill(&self, seen: &mut Seen, position: Offset, end: Offset) {
-        let Self { topic, name, at, .. } = self;
+        let (topic, name, partition) = self.task.names();
         let stood = seen.since.0.elapsed();
         if stood >= STANDSTILL.0 {
             let failure = seen.failure.as_ref().map(|(error, _)| error.clone());
             seen.reason = self.reason(seen.since.1).or(failure).or(seen.reason.take());
         }
-        let place = format!("it stands at offset {position} of {end} in partition {}", at.partition);
+        let place = format!("it stands at offset {position} of {end} in partition {partition}");
         match &seen.reason {
             Some(reason) => self.halted.report(format!("{place}: {reason}"), self.remedy()),
             None if stood >= STANDSTILL.1 => self.halted.report(
@@ -177,26 +161,26 @@ impl PositionWatch {
 impl Probe for PositionWatch {
     fn check(&self) {
         let Some((position, end)) = self.offsets() else { return };
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_open = self.io.partitions.get(self.at).is_some_and(|partition| end < partition.high_watermark());
+        let mut seen = lock(&self.seen);
+        let (io, is_paused) = (&self.task.io, self.task.control.paused);
+        let is_open = io.partitions.get(self.task.at).is_some_and(|partition| end < partition.high_watermark());
         seen.open = is_open.then(|| seen.open.filter(|(first, _)| *first == end).unwrap_or((end, Instant::now())));
         let has_moved = position != seen.position;
-        if self.is_paused || has_moved || position >= end {
-            seen.failure.take_if(|(_, until)| self.is_paused || has_moved || *until <= Instant::now());
-            (seen.position, seen.since, seen.reason) = (position, (Instant::now(), self.io.clock.now()), None);
+        if is_paused || has_moved || position >= end {
+            seen.failure.take_if(|(_, until)| is_paused || has_moved || *until <= Instant::now());
+            (seen.position, seen.since, seen.reason) = (position, (Instant::now(), io.clock.now()), None);
             self.report_without_backlog(&seen, end);
         } else {
             self.report_standstill(&mut seen, position, end);
         }
         let Some(lag) = seen.trend.observe(position.get(), end.get()) else { return self.growing.clear() };
-        let Self { topic, name, at, .. } = self;
-        let next_step = match self.is_paused {
+        let (topic, name, partition) = self.task.names();
+        let next_step = match is_paused {
             true => format!("it is paused; use `millrace plugin resume {topic} --name {name}`"),
             false => {
                 "`millrace plugin top` shows its cost; raise its rate, or give the topic more partitions".to_owned()
             }
         };
-        self.growing
-            .report(format!("its lag in partition {} only grows, and is {lag} offsets", at.partition), next_step);
+        self.growing.report(format!("its lag in partition {partition} only grows, and is {lag} offsets"), next_step);
     }
 }

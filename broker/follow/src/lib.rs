@@ -121,7 +121,7 @@ impl FollowStage {
     async fn delete_processed(&self, topics: &BTreeMap<TopicId, FollowedTopic>) {
         let mut slowest = BTreeMap::new();
         for (id, topic) in topics.iter().filter(|(_, topic)| topic.deletes_processed()) {
-            for ((partition, _), task) in &topic.tasks {
+            for ((partition, _), RunningTask { task, .. }) in &topic.tasks {
                 let position = slowest.entry(TopicPartition { topic: *id, partition: *partition }).or_insert(i64::MAX);
                 *position = task.committed.load(Ordering::Relaxed).min(*position);
             }
@@ -172,11 +172,11 @@ impl FollowStage {
                 let key = (index, follow.name.clone());
                 let leadership =
                     ((partition.leader == node).then_some(partition.leader_epoch), since, topic.control(&follow.name));
-                let running =
-                    match before.tasks.remove(&key).filter(|running| Arc::ptr_eq(&running.attached, &attached)) {
-                        Some(running) if running.leadership == leadership => running,
-                        former => self.start(topic, index, Arc::clone(&attached), leadership, former),
-                    };
+                let former = before.tasks.remove(&key).filter(|former| Arc::ptr_eq(&former.task.attached, &attached));
+                let running = match former {
+                    Some(running) if running.leadership == leadership => running,
+                    former => self.start(topic, index, Arc::clone(&attached), leadership, former),
+                };
                 now.tasks.insert(key, running);
             }
             now.attachments.push(attached);
@@ -195,30 +195,30 @@ impl FollowStage {
     ) -> RunningTask {
         let limit = attached.follow.state_bytes.unwrap_or(0);
         let empty = || Arc::new(StateCopy::new(limit, &self.state_files).into());
-        let (copy, committed) = (former.map_or_else(empty, |former| Arc::clone(&former.copy)), Arc::default());
-        let group = attached.follow.group(&topic.name);
-        let task = Task {
+        let (group, name) = (attached.follow.group(&topic.name), topic.name.as_str().into());
+        let position = PositionKey {
+            group,
+            topic: name,
+            partition: index.get(),
+            since,
+            epoch: epoch.unwrap_or(LeaderEpoch::NONE),
+        };
+        let task = Arc::new(Task {
             io: Arc::clone(&self.io),
             plugins: self.plugins.clone(),
-            attached: Arc::clone(&attached),
+            attached,
             at: topic.at(index),
-            position: PositionKey {
-                group,
-                topic: topic.name.as_str().into(),
-                partition: index.get(),
-                since,
-                epoch: epoch.unwrap_or(LeaderEpoch::NONE),
-            },
+            position,
             control,
-            committed: Arc::clone(&committed),
-            copy: Arc::clone(&copy),
-        };
-        let mut running = JoinSet::new();
+            committed: AtomicI64::new(0),
+            copy: former.map_or_else(empty, |former| Arc::clone(&former.task.copy)),
+        });
+        let (mut running, own) = (JoinSet::new(), Arc::clone(&task));
         match epoch.map(|_| self.positions.start(topic.id)) {
-            Some(starting) => running.spawn(async move { task.run(|| starting.has_position()).await }),
-            None => running.spawn(task.stand_by()),
+            Some(starting) => running.spawn(async move { own.run(|| starting.has_position()).await }),
+            None => running.spawn(own.stand_by()),
         };
-        RunningTask { leadership, attached, committed, copy, _task: running }
+        RunningTask { leadership, task, _running: running }
     }
 
     /// Returns the committed entries of one partition of a changelog whose keys are wanted, in order and at most `most`. It reads the whole
@@ -256,8 +256,6 @@ impl FollowedTopic {
 #[derive(Debug)]
 struct RunningTask {
     leadership: Leadership,
-    copy: Arc<tokio::sync::Mutex<StateCopy>>,
-    attached: Arc<AttachedPlugin>,
-    committed: Arc<AtomicI64>,
-    _task: JoinSet<()>,
+    task: Arc<Task>,
+    _running: JoinSet<()>,
 }

@@ -14,7 +14,7 @@ use crate::{FollowError, lag};
 use millrace_client::{OffsetSpec, Producer};
 use millrace_metadata::{Attachment, FaultPolicy, Follow, FollowControl, Grants, MetadataVersion, StartAt};
 use millrace_metrics::RecordBalance;
-use millrace_model::{Batch, Compression, LeaderEpoch, LogLimiter, Offset, TopicPartition};
+use millrace_model::{Batch, Compression, LeaderEpoch, LogLimiter, Offset, TopicPartition, lock};
 use millrace_partition::{PartitionHandle, RecordOffsets, StageContext};
 use millrace_plugins::{Effect, Plugins, Processed, Stores, TopicStage};
 use millrace_problems::Slot;
@@ -25,7 +25,7 @@ use redriven::InboxWatch;
 use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -57,7 +57,7 @@ struct Outputs {
 pub(crate) struct AttachedPlugin {
     pub attachment: Attachment,
     pub follow: Follow,
-    stage: Arc<TopicStage>,
+    pub stage: Arc<TopicStage>,
     turns: Semaphore,
     reported: LogLimiter,
     /// The problem of records that were deleted before it had read them.
@@ -89,7 +89,7 @@ impl AttachedPlugin {
     /// Returns the outputs as they are now.
     fn outputs(&self, io: &TopicIo) -> Result<Arc<Outputs>, FollowError> {
         let image = io.cluster.image();
-        let mut known = self.outputs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.outputs);
         if known.0 != image.index() {
             let find = |name: &String| io.output(&image, name);
             let outputs = Outputs {
@@ -112,15 +112,15 @@ pub(crate) struct Task {
     pub position: PositionKey,
     pub control: FollowControl,
     /// The committed position, or 0 while it is not known.
-    pub committed: Arc<AtomicI64>,
+    pub committed: AtomicI64,
     /// What this task and the standby before it have read of the changelog. It is empty while the plugin uses the state.
     pub copy: Arc<tokio::sync::Mutex<StateCopy>>,
 }
 
 impl Task {
     /// Runs until it is dropped. Calls `started` when the position has been committed, so that later records are seen.
-    pub async fn run(self, started: impl Fn()) {
-        let (_lag, watch) = lag::report(&self, &self.attached.stage);
+    pub async fn run(self: Arc<Self>, started: impl Fn()) {
+        let (_lag, watch) = lag::report(&self);
         let (mut backoff, mut stopped_at, mut timekeeper) = (Backoff::new(), None, Timekeeper::new(&self));
         let mut portion = Portion::new();
         loop {
@@ -137,13 +137,16 @@ impl Task {
                 self.attached.stage.keep_refusal(&self.context(RecordOffsets::None), error.to_string(), Effect::Halted);
             }
             if is_stuck && let Some(suppressed) = self.attached.reported.admit(self.io.clock.now()) {
-                tracing::warn!(
-                    topic = &*self.position.topic, partition = self.position.partition, name = self.attached.follow.name,
-                    %error, suppressed, "a plugin at the stage follow does not advance; it is tried again",
-                );
+                let (topic, name, partition) = self.names();
+                tracing::warn!(topic, partition, name, %error, suppressed, "a plugin at the stage follow does not advance; it is tried again");
             }
             sleep(pause).await;
         }
+    }
+
+    /// Returns its topic, the name of its attachment, and its partition.
+    pub fn names(&self) -> (&str, &str, i32) {
+        (&self.position.topic, &self.attached.follow.name, self.position.partition)
     }
 
     /// Returns its subject in the list of problems.
@@ -152,14 +155,13 @@ impl Task {
     }
 
     /// Keeps the copy of the state up to date until it is dropped, so that little is left to read if this node becomes the leader.
-    pub async fn stand_by(self) {
+    pub async fn stand_by(self: Arc<Self>) {
         let (name, mut copy) = (self.attached.follow.changelog(&self.position.topic), self.copy.lock().await);
         loop {
             sleep(STANDBY_INTERVAL).await;
             let Some(topic) = self.io.cluster.image().topic(&name).cloned() else { continue };
-            if let Err(error) =
-                copy.catch_up(&self.io, &topic, self.at.partition, OffsetSpec::LastStable, &|_| true).await
-            {
+            let read = copy.catch_up(&self.io, &topic, self.at.partition, OffsetSpec::LastStable, &|_| true).await;
+            if let Err(error) = read {
                 tracing::debug!(changelog = name, partition = %self.at.partition, %error, "a standby is behind");
             }
         }
@@ -259,13 +261,11 @@ impl Task {
             return Ok(None);
         }
         let creating = creating.lock().await;
-        let topic = changelog::prepare(&self.io, self.at.topic, &follow.changelog(&self.position.topic)).await?;
+        let mut topic = changelog::prepare(&self.io, self.at.topic, &follow.changelog(&self.position.topic)).await?;
         drop(creating);
-        let topic = if position.is_some() {
-            changelog::await_leadership(&self.io, topic, self.at.partition).await
-        } else {
-            topic
-        };
+        if position.is_some() {
+            topic = changelog::await_leadership(&self.io, topic, self.at.partition).await;
+        }
         let _turn = turns.acquire().await.map_err(FollowError::Closed)?;
         let (mut copy, began) = (self.copy.lock().await, Instant::now());
         let restored = Changelog::restore(&self.io, topic, self.at.partition, &mut copy, position).await;
@@ -288,7 +288,7 @@ impl Task {
         self.check_epoch(partition)?;
         self.record_version(partition, claim, position);
         if position < found {
-            let (topic, index, name) = (&*self.position.topic, self.position.partition, &self.attached.follow.name);
+            let (topic, name, index) = self.names();
             tracing::warn!(
                 topic, partition = index, name, %found, %position,
                 "the log has lost records that a plugin at the stage follow has processed; it continues with the new ones",

@@ -12,14 +12,12 @@ use crate::progress::{Progress, timestamps};
 use crate::task::Task;
 use crate::upstream::{Survey, Surveys, Watcher};
 use crate::watermark::Watermark;
-use millrace_metadata::Follow;
-use millrace_model::{Batch, Offset, TopicId};
+use millrace_model::{Batch, Offset, lock};
 use millrace_partition::{PartitionHandle, Waiter};
 use millrace_plugins::{KeyedStore, Processed};
 use millrace_problems::{Code, Slot};
-use millrace_writers::TopicIo;
 use millrace_writers::chunk::{self, Chunk};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
@@ -43,19 +41,17 @@ pub(crate) struct SharedTime {
 }
 
 impl SharedTime {
-    fn lineage(&self, io: &TopicIo, topic: TopicId, follow: &Follow) -> Arc<Lineage> {
-        let (image, mut known) = (io.cluster.image(), self.lineage.lock().unwrap_or_else(PoisonError::into_inner));
+    fn lineage(&self, task: &Task) -> Arc<Lineage> {
+        let (image, mut known) = (task.io.cluster.image(), lock(&self.lineage));
         if known.0 != image.index() {
-            *known = (image.index(), Arc::new(Lineage::of(&image, topic, follow)));
+            *known = (image.index(), Arc::new(Lineage::of(&image, task.at.topic, &task.attached.follow)));
         }
         Arc::clone(&known.1)
     }
 
     fn watcher(&self, task: &Task) -> Arc<Watcher> {
-        let mut known = self.watcher.lock().unwrap_or_else(PoisonError::into_inner);
-        let start =
-            || Watcher::start(Arc::clone(&task.io), task.at.topic, task.attached.follow.clone(), task.subject());
-        let watcher = known.upgrade().unwrap_or_else(|| Arc::new(start()));
+        let mut known = lock(&self.watcher);
+        let watcher = known.upgrade().unwrap_or_else(|| Arc::new(Watcher::start(task)));
         *known = Arc::downgrade(&watcher);
         watcher
     }
@@ -155,7 +151,7 @@ impl Timekeeper {
     /// Takes the current lineage. After a reset upstream, the earlier times say nothing about the next records.
     fn follow_lineage(&mut self, task: &Task, committed: Progress, state: Option<&KeyedStore>) {
         let follow = &task.attached.follow;
-        let lineage = task.attached.time.lineage(&task.io, task.at.topic, follow);
+        let lineage = task.attached.time.lineage(task);
         if lineage.since != self.lineage.since {
             (self.watermark, self.first_survey_by) = (Watermark::default(), Instant::now() + FIRST_SURVEY);
         }

@@ -5,6 +5,7 @@
 
 use crate::lineage::{Feeder, Lineage};
 use crate::progress::Progress;
+use crate::task::Task;
 use crate::{FollowError, VersionHistory};
 use millrace_client::{OffsetSpec, PendingOffsets};
 use millrace_metadata::{Follow, Image};
@@ -125,10 +126,11 @@ pub(crate) struct Watcher {
 }
 
 impl Watcher {
-    /// Starts to watch the upstream partitions of an attachment to a topic. `subject` names the attachment in the list of problems.
-    pub fn start(io: Arc<TopicIo>, topic: TopicId, follow: Follow, subject: String) -> Self {
-        let (sender, surveys) = watch::channel(None);
-        let held = io.cluster.problems().slot(Code::TimeHeld, subject);
+    /// Starts to watch the upstream partitions of the attachment of a task.
+    pub fn start(of: &Task) -> Self {
+        let (io, topic, follow) = (Arc::clone(&of.io), of.at.topic, of.attached.follow.clone());
+        let ((sender, surveys), held) =
+            (watch::channel(None), io.cluster.problems().slot(Code::TimeHeld, of.subject()));
         let read = Arc::<AtomicI64>::default();
         let shared = Arc::clone(&read);
         let mut task = JoinSet::new();

@@ -1,9 +1,8 @@
 //! The part of a transaction that writes: the results of the plugin, and the dead letters for its faults.
 
 use super::Task;
-use crate::FollowError;
 use crate::error::offset_at;
-use crate::retraction::Selection;
+use crate::{FollowError, retraction};
 use millrace_client::Producer;
 use millrace_metadata::FaultPolicy;
 use millrace_metrics::RecordBalance;
@@ -35,9 +34,7 @@ impl Task {
         let retracted = retracts.then(|| records.clone());
         let distribute = move || match &retracted {
             None => output::distribute(&kept, &routes, partition, codec, &to.plugin),
-            Some(read) => {
-                Selection { read, deferred, kept: &kept, routes: &routes }.distribute(partition, codec, &to.plugin)
-            }
+            Some(read) => retraction::distribute((read, deferred), &kept, &routes, partition, codec, &to.plugin),
         };
         let batches = self.io.compute(distribute).await??;
         let refused = self.io.produce(producer, batches).await?;
@@ -116,11 +113,8 @@ impl Task {
 
     fn origin(&self, offsets: Arc<[Offset]>) -> Origin {
         let (topic, plugin) = (Arc::clone(&self.position.topic), self.attached.attachment.plugin.clone());
-        let mark = AttachmentMark {
-            topic: self.at.topic,
-            since: self.position.since,
-            name: self.attached.follow.name.clone(),
-        };
+        let name = self.attached.follow.name.clone();
+        let mark = AttachmentMark { topic: self.at.topic, since: self.position.since, name };
         Origin { topic, partition: self.at.partition, offsets, plugin, mark }
     }
 }
