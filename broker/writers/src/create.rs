@@ -16,13 +16,8 @@ impl TopicIo {
     /// Returns a topic that is to be created, with its replicas spread over the brokers.
     pub fn new_topic(&self, name: &str, partitions: i32, factor: i16, config: Settings) -> NewTopic {
         let placement = Placement::Spread { partitions, factor, seed: self.random.u64() };
-        NewTopic {
-            id: TopicId::random(&*self.random),
-            name: name.to_owned(),
-            placement,
-            config,
-            attachments: Vec::new(),
-        }
+        let id = TopicId::random(&*self.random);
+        NewTopic { id, name: name.to_owned(), placement, config, attachments: Vec::new() }
     }
 
     /// Creates a topic with the partitions of `source`, or adds the missing ones. Returns false if it has them all.

@@ -5,7 +5,7 @@
 //! At the stage follow, the task writes them in its transaction. At the stage produce, [`ProduceStageWriter`] does so without one.
 
 use crate::marks::{ATTACHMENT_HEADER, AttachmentMark, BATCH_HEADER, BatchMark};
-use crate::output::{NewRecord, Refusal, not_accepted};
+use crate::output::{NewRecord, not_accepted, refusal};
 use crate::{TopicError, TopicIo};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -159,7 +159,7 @@ impl ProduceStageWriter {
             match io.client.append(&partition, &batch, Acks::ALL).await {
                 Ok(_) => {}
                 Err(ClientError::Refused { response, .. }) if response.is_of_records() => {
-                    return Err(DeadLetterError::Refused(Refusal::new(&topic, &response).reason));
+                    return Err(DeadLetterError::Refused(refusal(&topic, &response).0));
                 }
                 Err(error) => return Err(not_accepted(error).into()),
             }

@@ -1,7 +1,7 @@
 //! Appends records that arrive over HTTP. They are one batch with `acks=all`, so they pass the topic's plugins, and all are stored or none.
 
 use crate::TopicIo;
-use crate::output::{Refusal, not_accepted};
+use crate::output::{not_accepted, refusal};
 use bytes::Bytes;
 use millrace_client::{Acks, Client, ClientError, PartitionRef};
 use millrace_metadata::{Image, Topic};
@@ -56,14 +56,10 @@ impl TopicIo {
         let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let chosen =
             partition.unwrap_or_else(|| partition_of_key(key.unwrap_or(&self.random.u64().to_le_bytes()), partitions));
-        let at = image.locate(&topic.name, PartitionId::new(chosen));
-        let at = at.ok_or_else(|| {
-            IngestError::NotFound(format!(
-                "{} has no partition {chosen}; choose one from 0 to {}",
-                topic.name,
-                partitions - 1
-            ))
-        })?;
+        let Some(at) = image.locate(&topic.name, PartitionId::new(chosen)) else {
+            let reason = format!("{} has no partition {chosen}; choose one from 0 to {}", topic.name, partitions - 1);
+            return Err(IngestError::NotFound(reason));
+        };
         if key.map_or(0, <[u8]>::len).saturating_mul(values.len()) > KEY_BYTES {
             return Err(IngestError::Refused(
                 format!("the keys of the records have more than {KEY_BYTES} bytes together; post fewer at a time"),
@@ -131,7 +127,7 @@ async fn append(client: &Client, partition: &PartitionRef, batch: &Batch) -> Res
             IngestError::Refused(reason, Vec::new())
         }
         _ if response.is_of_records() => {
-            let Refusal { reason, records } = Refusal::new(topic, response);
+            let (reason, records) = refusal(topic, response);
             IngestError::Refused(reason, records)
         }
         _ => IngestError::Unavailable(not_accepted(error).to_string()),

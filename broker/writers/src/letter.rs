@@ -92,15 +92,8 @@ impl Letter {
                 Some((partition, offset)) => (place(partition, offset)?, Sender::Sink(connector)),
                 None => (place("0", "-1")?, Sender::Source { connector, is_unread: text("stage")? == "TASK_POLL" }),
             };
-            return Some(Self {
-                record,
-                is_whole: text("truncated").is_none(),
-                written,
-                topic,
-                partition,
-                offset,
-                sender,
-            });
+            let is_whole = text("truncated").is_none();
+            return Some(Self { record, is_whole, written, topic, partition, offset, sender });
         };
         let (partition, offset) = place(text(partition)?, text(offset)?)?;
         let sender = if offset < Offset::ZERO {

@@ -180,26 +180,14 @@ impl OpenBatch {
     }
 }
 
-/// Why a partition refuses a batch for good.
-#[derive(Debug)]
-pub(crate) struct Refusal {
-    /// The reason for the whole batch.
-    pub reason: String,
-    /// The records because of which it is refused, by their positions in the batch, if they are known.
-    pub records: Vec<RecordRejection>,
-}
-
-impl Refusal {
-    pub fn new(topic: &str, response: &ErrorResponse) -> Self {
-        let reason = |message: &Option<String>| match message {
-            Some(message) => format!("the topic {topic} refuses the record: {message}"),
-            None => {
-                format!("the topic {topic} refuses the record with {}", response.code().map_or("", ErrorCode::name))
-            }
-        };
-        let records = response.records.iter().map(|(index, it)| RecordRejection { index: *index, reason: reason(it) });
-        Self { records: records.collect(), reason: reason(&response.message) }
-    }
+/// Returns why a topic refuses a batch for good, and the records at fault by their positions in it, if they are known.
+pub(crate) fn refusal(topic: &str, response: &ErrorResponse) -> (String, Vec<RecordRejection>) {
+    let reason = |message: &Option<String>| match message {
+        Some(message) => format!("the topic {topic} refuses the record: {message}"),
+        None => format!("the topic {topic} refuses the record with {}", response.code().map_or("", ErrorCode::name)),
+    };
+    let records = response.records.iter().map(|(index, it)| RecordRejection { index: *index, reason: reason(it) });
+    (reason(&response.message), records.collect())
 }
 
 /// Returns the error of a produce that may succeed later.
@@ -248,8 +236,8 @@ impl TopicIo {
             let outcomes = producer.send(sent).await.map_err(not_accepted)?;
             for ((topic, at, sources), outcome) in origins.into_iter().zip(outcomes) {
                 let Err(RefusedBatch { batch, response }) = outcome else { continue };
-                let (batch, refusal) = (OutputBatch { at, batch, sources }, Refusal::new(&topic.name, &response));
-                let (records, others) = self.compute(move || batch.without_refused(refusal)).await??;
+                let (batch, (reason, records)) = (OutputBatch { at, batch, sources }, refusal(&topic.name, &response));
+                let (records, others) = self.compute(move || batch.without_refused(reason, records)).await??;
                 refused.extend(records);
                 batches.extend(others);
             }
@@ -277,29 +265,24 @@ impl TopicIo {
 impl OutputBatch {
     /// Returns the refused records, by their positions among the records that the plugin got, and batches with the others. If it is not known
     /// which records are refused, there are two smaller batches, of which at least one will be refused as well.
-    fn without_refused(&self, refusal: Refusal) -> Result<(Vec<RecordRejection>, Vec<Self>), TopicError> {
-        let mut reasons = BTreeMap::new();
-        for RecordRejection { index, reason } in refusal.records {
-            if let Some(at) = usize::try_from(index).ok().filter(|at| *at < self.sources.len()) {
-                reasons.insert(at, reason);
-            }
-        }
+    fn without_refused(
+        &self,
+        reason: String,
+        refused: Vec<RecordRejection>,
+    ) -> Result<(Vec<RecordRejection>, Vec<Self>), TopicError> {
+        let position = |index| usize::try_from(index).ok().filter(|at| *at < self.sources.len());
+        let mut reasons: BTreeMap<_, _> =
+            refused.into_iter().filter_map(|it| Some((position(it.index)?, it.reason))).collect();
         if reasons.is_empty() && self.sources.len() > 1 {
             let middle = self.sources.len() / 2;
             return Ok((Vec::new(), vec![self.select(|at| at < middle)?, self.select(|at| at >= middle)?]));
         }
         if reasons.is_empty() {
-            reasons.insert(0, refusal.reason);
+            reasons.insert(0, reason);
         }
-        let others = if reasons.len() < self.sources.len() {
-            vec![self.select(|at| !reasons.contains_key(&at))?]
-        } else {
-            Vec::new()
-        };
-        let refused = reasons
-            .into_iter()
-            .filter_map(|(at, reason)| Some(RecordRejection { index: *self.sources.get(at)?, reason }));
-        Ok((refused.collect(), others))
+        let others = (reasons.len() < self.sources.len()).then(|| self.select(|at| !reasons.contains_key(&at)));
+        let rejection = |(at, reason): (usize, String)| Some(RecordRejection { index: *self.sources.get(at)?, reason });
+        Ok((reasons.into_iter().filter_map(rejection).collect(), Vec::from_iter(others.transpose()?)))
     }
 
     /// Returns a batch with some of the records, given their positions.
@@ -368,23 +351,20 @@ mod tests {
         let records = batch(&["a", "b", "c", "d", "e"].map(|value| (None, value)));
         let batches = distribute(&records, &[], PartitionId::new(0), Compression::Zstd, &[output(1, 1)]).unwrap();
         let [whole] = &batches[..] else { panic!("{batches:?}") };
-        let refusal = |records: &[i32]| Refusal {
-            reason: "too large".to_owned(),
-            records: records
-                .iter()
-                .map(|index| RecordRejection { index: *index, reason: "no key".to_owned() })
-                .collect(),
+        let refuse = |batch: &OutputBatch, records: &[i32]| {
+            let records = records.iter().map(|index| RecordRejection { index: *index, reason: "no key".to_owned() });
+            batch.without_refused("too large".to_owned(), records.collect()).unwrap()
         };
-        let (refused, others) = whole.without_refused(refusal(&[1, 3])).unwrap();
+        let (refused, others) = refuse(whole, &[1, 3]);
         let positions = |refused: &[RecordRejection]| refused.iter().map(|record| record.index).collect::<Vec<_>>();
         assert_eq!((positions(&refused), values(&others)), (vec![1, 3], vec![(1, 0, "ace".to_owned())]));
 
         // If the output does not say which record it refuses, the batch is halved until there is only one.
-        let (refused, halves) = others[0].without_refused(refusal(&[])).unwrap();
+        let (refused, halves) = refuse(&others[0], &[]);
         assert_eq!((refused.len(), values(&halves)), (0, vec![(1, 0, "a".to_owned()), (1, 0, "ce".to_owned())]));
-        let (refused, others) = halves[0].without_refused(refusal(&[])).unwrap();
+        let (refused, others) = refuse(&halves[0], &[]);
         assert_eq!((positions(&refused), refused[0].reason.as_str(), others.len()), (vec![0], "too large", 0));
-        let (refused, others) = halves[1].without_refused(refusal(&[1])).unwrap();
+        let (refused, others) = refuse(&halves[1], &[1]);
         assert_eq!((positions(&refused), values(&others)), (vec![4], vec![(1, 0, "c".to_owned())]));
     }
 }
