@@ -11,74 +11,39 @@ use thiserror::Error;
 
 /// The reason why an operation failed.
 #[derive(Debug, Error)]
+#[expect(missing_docs, reason = "the text of each other variant describes it")]
 pub enum ControlError {
-    /// At least one topic file is invalid. Nothing has changed.
     #[error("the files are invalid; nothing has changed\n{0}")]
     TopicFiles(#[from] Problems),
-    /// The topic files are applied, but a broker has not confirmed it, or cannot run the plugins of a topic. Batches to
-    /// such a topic fail.
+    /// A broker has not confirmed the files, or cannot run the plugins of a topic.
     #[error(
         "the files are applied, but not in force on every broker; a topic whose plugins do not run refuses records\n{0}"
     )]
     NotInForce(Problems),
-    /// The files are applied, but connectors do not run.
     #[error(
         "the files are applied, but not all connectors run; `millrace connector status NAME` shows their state\n{0}"
     )]
     ConnectorsDoNotRun(Problems),
-    /// An operator's change of attached plugins was made, but a broker has not confirmed it.
     #[error("the change was made, but is not in force on every broker yet: {0}")]
     Unconfirmed(PluginError),
-    /// A topic cannot get its earlier plugins. Nothing has changed.
+    /// Nothing has changed.
     #[error("the plugins of {topic} cannot be rolled back: {reason}")]
-    Rollback {
-        /// The topic.
-        topic: String,
-        /// The reason.
-        reason: String,
-    },
-    /// The name or the version of the plugin is invalid.
+    Rollback { topic: String, reason: String },
+    /// The name or the version of a plugin is invalid.
     #[error("{0}")]
     PluginName(String),
-    /// The name belongs to a first-party plugin.
-    #[error("{name} is the name of a plugin that is part of Millrace; choose another name")]
-    ReservedName {
-        /// The name.
-        name: String,
-    },
-    /// The plugin comes with the binary.
-    #[error("{plugin} is part of Millrace and cannot be deleted")]
-    PartOfMillrace {
-        /// `name@version`.
-        plugin: String,
-    },
-    /// Only mirror topics can be promoted.
-    #[error("{topic} is not a mirror topic")]
-    NoMirror {
-        /// Its name.
-        topic: String,
-    },
-    /// The cluster has no such topic.
-    #[error("there is no topic {topic}")]
-    UnknownTopic {
-        /// Its name.
-        topic: String,
-    },
-    /// The registry has no such plugin.
-    #[error("the registry has no plugin {plugin}")]
-    UnknownPlugin {
-        /// `name@version`.
-        plugin: String,
-    },
-    /// The uploaded bytes do not have the hash in the path.
+    #[error("{0} is the name of a plugin that is part of Millrace; choose another name")]
+    ReservedName(String),
+    #[error("{0} is part of Millrace and cannot be deleted")]
+    PartOfMillrace(String),
+    #[error("{0} is not a mirror topic")]
+    NoMirror(String),
+    #[error("there is no topic {0}")]
+    UnknownTopic(String),
+    #[error("the registry has no plugin {0}")]
+    UnknownPlugin(String),
     #[error("the component has the SHA-256 hash {found}, not {expected}")]
-    ComponentHash {
-        /// The hash in the path.
-        expected: ContentHash,
-        /// The hash of the bytes.
-        found: ContentHash,
-    },
-    /// The component is not a plugin, or cannot be stored.
+    ComponentHash { expected: ContentHash, found: ContentHash },
     #[error(transparent)]
     Component(#[from] ComponentError),
     /// Another node cannot fetch, store or compile a component that the change needs.
@@ -86,50 +51,22 @@ pub enum ControlError {
     NotShared(PluginError),
     /// Another node has the component, but the plugin does not start there with its limits, grants and config.
     #[error("nothing has changed, because a plugin of {topic} does not start on every node: {error}")]
-    DoesNotStart {
-        /// The topic.
-        topic: String,
-        /// The node and the reason.
-        error: PluginError,
-    },
-    /// The cluster did not accept the change.
+    DoesNotStart { topic: String, error: PluginError },
     #[error(transparent)]
     Cluster(#[from] ProposeError),
-    /// The topic has no aggregate with this name.
     #[error("{topic} has no plugin {name} with state")]
-    NoState {
-        /// The topic.
-        topic: String,
-        /// The name of the attachment.
-        name: String,
-    },
-    /// The state has no such partition.
-    #[error("{topic} has no such partition")]
-    UnknownPartition {
-        /// The topic.
-        topic: String,
-    },
-    /// A query does not continue an earlier response.
+    NoState { topic: String, name: String },
+    #[error("{0} has no such partition")]
+    UnknownPartition(String),
     #[error("`next` is not that of a response")]
     InvalidNext,
-    /// Posted records were not acknowledged.
     #[error(transparent)]
     Ingest(#[from] IngestError),
     /// A preview names a connector that does not exist.
-    #[error("there is no connector {name:.250}")]
-    UnknownConnector {
-        /// Its name.
-        name: String,
-    },
-    /// The connector has no such task.
+    #[error("there is no connector {0:.250}")]
+    UnknownConnector(String),
     #[error("the connector {connector} has no task {task}")]
-    UnknownTask {
-        /// The name of the connector.
-        connector: String,
-        /// The number of the task.
-        task: i64,
-    },
-    /// An operation on a connector failed.
+    UnknownTask { connector: String, task: i64 },
     #[error(transparent)]
     Connect(#[from] ConnectError),
     /// A leader or a coordinator does not answer.
@@ -143,25 +80,30 @@ pub enum ControlError {
     Encoding(serde_json::Error),
 }
 
-impl From<ControlError> for ErrorAnswer {
-    fn from(error: ControlError) -> Self {
-        let kind = match &error {
-            ControlError::TopicFiles(_) => ErrorKind::InvalidTopicFiles,
-            ControlError::NotInForce(_) => ErrorKind::NotInForce,
-            ControlError::ConnectorsDoNotRun(_) => ErrorKind::ConnectorsDoNotRun,
-            ControlError::Unconfirmed(_) => ErrorKind::NotInForce,
-            ControlError::Rollback { .. } | ControlError::NoMirror { .. } => ErrorKind::Conflict,
-            ControlError::PluginName(_) => ErrorKind::InvalidPluginName,
-            ControlError::ReservedName { .. } | ControlError::PartOfMillrace { .. } => ErrorKind::Conflict,
-            ControlError::UnknownTopic { .. } | ControlError::UnknownPlugin { .. } => ErrorKind::NotFound,
-            ControlError::ComponentHash { .. } => ErrorKind::InvalidComponent,
-            ControlError::Component(error) if error.is_of_component() => ErrorKind::InvalidComponent,
-            ControlError::Component(_) => ErrorKind::Internal,
-            ControlError::NotShared(error) | ControlError::DoesNotStart { error, .. } => match error.kind {
+impl ControlError {
+    pub(crate) fn unavailable(error: impl ToString) -> Self {
+        Self::Unavailable(error.to_string())
+    }
+
+    const fn kind(&self) -> ErrorKind {
+        match self {
+            Self::TopicFiles(_) => ErrorKind::InvalidTopicFiles,
+            Self::NotInForce(_) | Self::Unconfirmed(_) => ErrorKind::NotInForce,
+            Self::ConnectorsDoNotRun(_) => ErrorKind::ConnectorsDoNotRun,
+            Self::Rollback { .. } | Self::NoMirror(_) | Self::ReservedName(_) | Self::PartOfMillrace(_) => {
+                ErrorKind::Conflict
+            }
+            Self::PluginName(_) => ErrorKind::InvalidPluginName,
+            Self::UnknownTopic(_) | Self::UnknownPartition(_) | Self::NoState { .. } => ErrorKind::NotFound,
+            Self::UnknownPlugin(_) | Self::UnknownConnector(_) | Self::UnknownTask { .. } => ErrorKind::NotFound,
+            Self::ComponentHash { .. } => ErrorKind::InvalidComponent,
+            Self::Component(error) if error.is_of_component() => ErrorKind::InvalidComponent,
+            Self::Component(_) | Self::Encoding(_) => ErrorKind::Internal,
+            Self::NotShared(error) | Self::DoesNotStart { error, .. } => match error.kind {
                 PluginErrorKind::NotAPlugin => ErrorKind::InvalidComponent,
                 PluginErrorKind::Failed => ErrorKind::Unavailable,
             },
-            ControlError::Cluster(error) => match error {
+            Self::Cluster(error) => match error {
                 ProposeError::Refused(ApplyError::PluginName { .. }) => ErrorKind::InvalidPluginName,
                 ProposeError::Refused(_) => ErrorKind::Conflict,
                 ProposeError::TooLarge { .. } | ProposeError::MetadataFull { .. } => ErrorKind::TooLarge,
@@ -169,37 +111,26 @@ impl From<ControlError> for ErrorAnswer {
                 ProposeError::TimedOut { .. } | ProposeError::Unknown { .. } => ErrorKind::TimedOut,
                 ProposeError::Stopped { .. } => ErrorKind::Unavailable,
             },
-            ControlError::NoState { .. }
-            | ControlError::UnknownPartition { .. }
-            | ControlError::Ingest(IngestError::NotFound(_))
-            | ControlError::UnknownConnector { .. }
-            | ControlError::UnknownTask { .. }
-            | ControlError::Connect(ConnectError::Unknown(_)) => ErrorKind::NotFound,
-            ControlError::Ingest(IngestError::Closed(_)) | ControlError::Connect(ConnectError::Exists(_)) => {
-                ErrorKind::Conflict
+            Self::Ingest(IngestError::NotFound(_)) | Self::Connect(ConnectError::Unknown(_)) => ErrorKind::NotFound,
+            Self::Ingest(IngestError::Closed(_)) | Self::Connect(ConnectError::Exists(_)) => ErrorKind::Conflict,
+            Self::Ingest(IngestError::NotNow(_) | IngestError::Unavailable(_)) => ErrorKind::Unavailable,
+            Self::Unavailable(_) | Self::NoServices | Self::Connect(ConnectError::Unavailable(_)) => {
+                ErrorKind::Unavailable
             }
-            ControlError::Ingest(IngestError::NotNow(_) | IngestError::Unavailable(_))
-            | ControlError::Unavailable(_)
-            | ControlError::NoServices
-            | ControlError::Connect(ConnectError::Unavailable(_)) => ErrorKind::Unavailable,
-            ControlError::InvalidNext | ControlError::Ingest(IngestError::Refused(..)) | ControlError::Connect(_) => {
-                ErrorKind::InvalidRequest
-            }
-            ControlError::Encoding(_) => ErrorKind::Internal,
-        };
-        let text = error.to_string();
-        // The lines after the first one are the problems, which the response has as data.
-        let text = match &error {
-            ControlError::TopicFiles(_) | ControlError::NotInForce(_) | ControlError::ConnectorsDoNotRun(_) => {
-                text.lines().next().unwrap_or_default()
-            }
-            _ => &text,
-        };
-        let mut answer = Self::new(kind, text);
+            Self::InvalidNext | Self::Ingest(IngestError::Refused(..)) | Self::Connect(_) => ErrorKind::InvalidRequest,
+        }
+    }
+}
+
+impl From<ControlError> for ErrorAnswer {
+    fn from(error: ControlError) -> Self {
+        let mut answer = Self::new(error.kind(), error.to_string());
         match error {
             ControlError::TopicFiles(problems)
             | ControlError::NotInForce(problems)
             | ControlError::ConnectorsDoNotRun(problems) => {
+                // The lines after the first one are the problems, which the response has as data.
+                answer.error = answer.error.lines().next().unwrap_or_default().to_owned();
                 answer.problems = problems.into_vec();
             }
             ControlError::Cluster(ProposeError::NotController { controller }) => {
@@ -208,11 +139,5 @@ impl From<ControlError> for ErrorAnswer {
             _ => {}
         }
         answer
-    }
-}
-
-impl ControlError {
-    pub(crate) fn unavailable(error: impl ToString) -> Self {
-        Self::Unavailable(error.to_string())
     }
 }

@@ -112,6 +112,6 @@ impl Control {
     }
 
     fn topic(&self, name: &str) -> Result<Arc<Topic>, ControlError> {
-        self.image().topic(name).cloned().ok_or_else(|| ControlError::UnknownTopic { topic: name.to_owned() })
+        self.image().topic(name).cloned().ok_or_else(|| ControlError::UnknownTopic(name.to_owned()))
     }
 }

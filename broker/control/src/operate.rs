@@ -88,7 +88,7 @@ impl Control {
         let (topic, image, ShadowRequest { bundle, time_ms }) = (self.topic(name)?, self.image(), request);
         let desired = plan::resolve(parse_all(&bundle.files)?, &image, &bundle.components)?;
         let file = desired.into_iter().find(|it| it.file.name.value == name);
-        let mut attachments = file.ok_or_else(|| ControlError::UnknownTopic { topic: name.to_owned() })?.attachments;
+        let mut attachments = file.ok_or_else(|| ControlError::UnknownTopic(name.to_owned()))?.attachments;
         attachments.retain(|attachment| attachment.stage == Stage::Produce);
         // Otherwise the brokers would begin at different times, each when it has compiled them.
         self.share(attachments.iter().map(|attachment| attachment.plugin.hash).collect()).await?;
@@ -117,6 +117,6 @@ impl Control {
 
 /// Returns the command that makes a mirror topic an ordinary topic.
 pub(crate) fn promotion(topic: &Topic) -> Result<Command, ControlError> {
-    let source = topic.mirror_of.clone().ok_or_else(|| ControlError::NoMirror { topic: topic.name.clone() })?;
+    let source = topic.mirror_of.clone().ok_or_else(|| ControlError::NoMirror(topic.name.clone()))?;
     Ok(Command::SetMirror { topic: topic.id, source: MirrorSource { promoted: true, ..source } })
 }

@@ -17,8 +17,8 @@ impl Control {
     pub async fn preview(&self, caller: &Caller, request: PreviewRequest) -> Result<PlanAnswer, ControlError> {
         self.authorize(caller, Operation::Read, Resource::Cluster)?;
         let image = self.image();
-        let topic = |name: &str| image.topic(name).ok_or_else(|| ControlError::UnknownTopic { topic: name.to_owned() });
-        let connector = |name: String| image.connector(&name).ok_or(ControlError::UnknownConnector { name });
+        let topic = |name: &str| image.topic(name).ok_or_else(|| ControlError::UnknownTopic(name.to_owned()));
+        let connector = |name: String| image.connector(&name).ok_or(ControlError::UnknownConnector(name));
         let only = |command| Plan { commands: vec![command], ..Plan::default() };
         let plan = match request {
             PreviewRequest::Reset { topic: of, name, to } => {

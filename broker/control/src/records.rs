@@ -43,7 +43,7 @@ impl Control {
         let operation = if request.dry_run { Operation::Read } else { Operation::Alter };
         let change = self.authorize(caller, operation, Resource::Topic(name))?;
         let topic = self.image().topic(name).filter(|topic| topic.view_of.is_none()).cloned();
-        let topic = topic.ok_or_else(|| ControlError::UnknownTopic { topic: format!("{name:.250}") })?;
+        let topic = topic.ok_or_else(|| ControlError::UnknownTopic(format!("{name:.250}")))?;
         let (Services { io, connectors, .. }, turn) = (self.services()?.clone(), Arc::clone(&self.redriving));
         // The task continues if this future is dropped, so no transaction stays open.
         let task = tokio::spawn(async move {

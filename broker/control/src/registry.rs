@@ -36,7 +36,7 @@ impl Control {
         }
         // Topic files that name a first-party plugin without a version must continue to get that plugin.
         if name == millrace_metadata::MIRROR || builtins().iter().any(|builtin| builtin.name == name) {
-            return Err(ControlError::ReservedName { name: name.to_owned() });
+            return Err(ControlError::ReservedName(name.to_owned()));
         }
         let hash = ContentHash::of(&component);
         let size = component.len() as u64;
@@ -63,10 +63,10 @@ impl Control {
         let _one = self.one_at_a_time.lock().await;
         let plugin = format!("{name}@{version}");
         if self.metadata.image().plugin(name, version).is_none() {
-            return Err(ControlError::UnknownPlugin { plugin });
+            return Err(ControlError::UnknownPlugin(plugin));
         }
         if builtins().iter().any(|builtin| (builtin.name, builtin.version) == (name, version)) {
-            return Err(ControlError::PartOfMillrace { plugin });
+            return Err(ControlError::PartOfMillrace(plugin));
         }
         self.metadata.propose(Command::RemovePlugin { name: name.to_owned(), version: version.to_owned() }).await?;
         tracing::info!(parent: &change, plugin = name, version, "plugin deleted");
@@ -101,7 +101,7 @@ impl Control {
     pub async fn component(&self, caller: &Caller, hash: ContentHash) -> Result<Bytes, ControlError> {
         self.authorize(caller, Operation::Read, Resource::Registry)?;
         if !self.store.has(hash) {
-            return Err(ControlError::UnknownPlugin { plugin: hash.to_string() });
+            return Err(ControlError::UnknownPlugin(hash.to_string()));
         }
         Ok(self.store.component(hash).await?)
     }

@@ -33,7 +33,7 @@ impl Control {
         let mut partitions: Vec<_> = changelog.numbered().map(|(index, _)| index).collect();
         partitions.retain(|partition| query.partition.is_none_or(|wanted| wanted == partition.get()));
         if partitions.is_empty() {
-            return Err(ControlError::UnknownPartition { topic: topic.to_owned() });
+            return Err(ControlError::UnknownPartition(topic.to_owned()));
         }
         let last = query.next.as_deref().map(|next| parse_next(next).ok_or(ControlError::InvalidNext)).transpose()?;
         let last = last.as_ref().map(|(partition, key)| (*partition, &key[..]));
