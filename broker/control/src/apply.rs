@@ -17,7 +17,7 @@ use millrace_cluster::{PluginError, ProposeError};
 use millrace_config::topic::{PluginUse, named_topic, parse_all};
 use millrace_config::{Place, Problem, Problems, serde_text};
 use millrace_metadata::{ApplyError, Attachment, Command, ConnectorChange, ContentHash, Follow, Image, StartAt, Topic};
-use millrace_model::TopicId;
+use millrace_model::{TopicId, lock};
 use millrace_plugins::{AttachmentError, AttachmentPart};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -76,7 +76,7 @@ impl Control {
             let one = self.one_at_a_time.lock().await;
             // From here on, a topic of these files is created by the files and not by a client.
             for topic in request.files.iter().filter_map(|file| named_topic(&file.text)) {
-                self.expected().remove(&topic);
+                lock(&self.expected).remove(&topic);
             }
             let (desired, plan) = self.commit(request).await.inspect_err(|_| self.expect_topics(&request.files))?;
             // A plugin that does not start, or a broker that does not answer, must not delay the change that mends it.

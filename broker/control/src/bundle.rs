@@ -62,15 +62,10 @@ impl Bundle {
             let reason = "there are no topic files or connector files; such a file is a *.toml that begins with [topic] or [connector]";
             return Err(source.problem(reason).into());
         }
-        let (topics, connectors) = match (parse_all(&files), parse_connectors(&files)) {
-            (Ok(topics), Ok(connectors)) => (topics, connectors),
-            (topics, connectors) => {
-                Problems::check(
-                    [topics.err(), connectors.err()].into_iter().flatten().flat_map(Problems::into_vec).collect(),
-                )?;
-                Default::default()
-            }
-        };
+        let (topics, connectors) = (parse_all(&files), parse_connectors(&files));
+        let problems = [topics.as_ref().err(), connectors.as_ref().err()].into_iter().flatten();
+        Problems::check(problems.flat_map(Problems::iter).cloned().collect())?;
+        let (topics, connectors) = (topics?, connectors?);
         let mut bundle = Self { request: ApplyRequest { files, components: Vec::new() }, components: Vec::new() };
         let of_topics = topics.iter().flat_map(|topic| &topic.plugins).map(|plugin| &plugin.component);
         let components = of_topics.chain(connectors.iter().flat_map(|connector| connector.components.values()));
@@ -80,14 +75,9 @@ impl Bundle {
 
     /// The path of a component is relative to the file that names it.
     fn add_component(&mut self, Located { value, place }: &Located<Component>) -> Result<(), Problem> {
-        if let Component::File(path) = value {
-            let dir = Path::new(&place.file).parent().unwrap_or(Path::new(""));
-            self.add(place, path, read_component(&dir.join(path)).map_err(|reason| place.problem(reason))?);
-        }
-        Ok(())
-    }
-
-    fn add(&mut self, place: &Place, path: &str, bytes: Vec<u8>) {
+        let Component::File(path) = value else { return Ok(()) };
+        let dir = Path::new(&place.file).parent().unwrap_or(Path::new(""));
+        let bytes = read_component(&dir.join(path)).map_err(|reason| place.problem(reason))?;
         let hash = ContentHash::of(&bytes);
         let upload = Upload { file: place.file.clone(), path: path.to_owned(), hash, size: bytes.len() as u64 };
         if !self.request.components.contains(&upload) {
@@ -96,5 +86,6 @@ impl Bundle {
         if !self.components.iter().any(|known| known.hash == hash) {
             self.components.push(ComponentFile { hash, bytes, place: place.clone(), path: path.to_owned() });
         }
+        Ok(())
     }
 }

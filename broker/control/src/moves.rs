@@ -31,12 +31,8 @@ impl Control {
         }
         let info = |Move { at, before, after }| {
             let [before, after] = [before, after].map(|ids| ids.into_iter().map(NodeId::get).collect());
-            Some(MoveInfo {
-                topic: image.topic_by_id(at.topic)?.name.clone(),
-                partition: at.partition.get(),
-                before,
-                after,
-            })
+            let topic = image.topic_by_id(at.topic)?.name.clone();
+            Some(MoveInfo { topic, partition: at.partition.get(), before, after })
         };
         let mut moves: Vec<_> = plan.moves.into_iter().filter_map(info).collect();
         moves.sort();

@@ -9,8 +9,7 @@ use millrace_cluster::ProposeError;
 use millrace_config::Problems;
 use millrace_config::topic::{SourceFile, named_topic};
 use millrace_metadata::Image;
-use std::collections::BTreeMap;
-use std::sync::PoisonError;
+use millrace_model::lock;
 
 /// The result of applying a node's topic files at its start.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,14 +40,8 @@ impl AtStart {
                 for one in &plan.differences {
                     let value = |value: &'_ Option<serde_json::Value>| value.as_ref().map(ToString::to_string);
                     let (before, after) = (value(&one.before), value(&one.after));
-                    tracing::warn!(
-                        topic = one.topic,
-                        what = one.what,
-                        action = one.action.name(),
-                        before,
-                        after,
-                        "file differs from the broker"
-                    );
+                    let (topic, what, action) = (&one.topic, &one.what, one.action.name());
+                    tracing::warn!(topic, what, action, before, after, "file differs from the broker");
                 }
                 tracing::warn!(%dir, "the topics keep their configs and plugins; run millrace apply to change them");
             }
@@ -124,12 +117,12 @@ impl Control {
     pub fn expect_topics(&self, files: &[SourceFile]) {
         let image = self.metadata.image();
         let named = files.iter().filter_map(|file| Some((named_topic(&file.text)?, file.file.clone())));
-        self.expected().extend(named.filter(|(topic, _)| image.topic(topic).is_none()));
+        lock(&self.expected).extend(named.filter(|(topic, _)| image.topic(topic).is_none()));
     }
 
     /// Warns about topics that a client created although their topic files were not applied.
     pub fn warn_of_created(&self, image: &Image) {
-        self.expected().retain(|topic, file| {
+        lock(&self.expected).retain(|topic, file| {
             let is_created = image.topic(topic).is_some();
             if is_created {
                 tracing::warn!(
@@ -141,9 +134,5 @@ impl Control {
             }
             !is_created
         });
-    }
-
-    pub(crate) fn expected(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, String>> {
-        self.expected.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,8 +1,8 @@
 //! Plans connector files. A file describes its connector completely, but not whether it is paused or stopped. No plan deletes a connector.
 
-use crate::plan::{self, Plan};
+use crate::plan::{self, Differences, Plan};
 use crate::{Control, Services};
-use millrace_api::{Action, ApplyRequest, Difference};
+use millrace_api::{ApplyRequest, Difference};
 use millrace_config::connector::{CLASS, ConnectorFile, common_fields, parse_connectors, shown};
 use millrace_config::suggest::did_you_mean;
 use millrace_config::topic::Component;
@@ -88,17 +88,10 @@ async fn plan_file(
 fn differences(name: &str, before: Option<&ConnectorSpec>, after: &ConnectorSpec) -> Vec<Difference> {
     let (old, new) = (before.map(shown).unwrap_or_default(), shown(after));
     let keys: BTreeSet<_> = old.keys().chain(new.keys()).filter(|key| *key != "name").collect();
-    let changed =
-        keys.into_iter().filter(|key| before.and_then(|it| it.settings.get(*key)) != after.settings.get(*key));
-    let difference = |key: &String| {
-        let [before, after] = [&old, &new].map(|settings| settings.get(key).map(|text| text.as_str().into()));
-        Some(Difference {
-            topic: format!("connector {name}"),
-            action: Action::between(&before, &after)?,
-            what: key.clone(),
-            before,
-            after,
-        })
-    };
-    changed.filter_map(difference).collect()
+    let (subject, text) = (format!("connector {name}"), |text: &String| text.as_str().into());
+    let mut differences = Differences::of(&subject);
+    for key in keys.into_iter().filter(|key| before.and_then(|it| it.settings.get(*key)) != after.settings.get(*key)) {
+        differences.push(key, old.get(key).map(text), new.get(key).map(text));
+    }
+    differences.all
 }

@@ -1,6 +1,6 @@
 //! The records that connectors repeat or skip when they are added or deleted, get other topics or offsets, or stop mirroring a topic.
 
-use super::{Count, Counter, Counts, Offsets};
+use super::{Count, Counter, Counts, Offsets, harmless};
 use millrace_api::Impact;
 use millrace_api::connect::ConnectorOffset;
 use millrace_config::connector::ConnectorSettings;
@@ -16,8 +16,7 @@ impl Counter<'_> {
         for old in self.image.connectors() {
             let new = after.connector(&old.name);
             let kept = new.map(|new| topics_of(new, after)).unwrap_or_default();
-            for topic in topics_of(old, self.image).into_iter().filter(|topic| kept.iter().all(|it| it.id != topic.id))
-            {
+            for topic in except(topics_of(old, self.image), &kept) {
                 let counts = async {
                     let positions = self.sink_positions(old, &topic).await?;
                     Ok([Count::default(), self.unread(&topic, &old.group(), &positions).await?])
@@ -37,25 +36,17 @@ impl Counter<'_> {
             }
             if new.is_none() && old.spec.kind == ConnectorKind::Source {
                 let reason = "it is deleted; a new source with its name would continue at its offsets".to_owned();
-                impacts.push(
-                    self.impact(format!("the source {}", old.name), reason, async { Ok(Default::default()) }).await,
-                );
+                impacts.push(harmless(format!("the source {}", old.name), reason));
             }
         }
         for new in after.connectors() {
             let old = self.image.connector(&new.name);
             let twin = self.image.connectors().find(|other| old.is_none() && is_twin(other, new));
             if let Some(twin) = twin.filter(|_| new.spec.kind == ConnectorKind::Source) {
-                let reason = format!(
-                    "it has the settings of {}, but not its offsets; keep that name to continue at them",
-                    twin.name
-                );
-                impacts.push(self.of_source(new, twin, reason).await);
+                impacts.push(self.of_source(new, twin, of_twin(twin)).await);
             }
             let before = old.map(|old| topics_of(old, self.image)).unwrap_or_default();
-            for topic in
-                topics_of(new, self.image).into_iter().filter(|topic| before.iter().all(|it| it.id != topic.id))
-            {
+            for topic in except(topics_of(new, self.image), &before) {
                 let impact = self.of_new_topic(new, twin.map(|twin| &**twin), &topic).await;
                 impacts.extend((old.is_some() || !impact.is_nothing()).then_some(impact));
             }
@@ -79,10 +70,8 @@ impl Counter<'_> {
             impacts.push(self.impact(subject.clone(), reason("its dead-letter topic", topic), counts).await);
         }
         let written = connector.topics.iter().filter(|_| connector.spec.kind == ConnectorKind::Source);
-        for topic in written.filter(|name| letters.as_ref() != Some(name)).filter_map(deleted) {
-            let counts = async { Ok(Default::default()) };
-            impacts.push(self.impact(subject.clone(), reason("its output", topic), counts).await);
-        }
+        let outputs = written.filter(|name| letters.as_ref() != Some(name)).filter_map(deleted);
+        impacts.extend(outputs.map(|topic| harmless(subject.clone(), reason("its output", topic))));
         impacts
     }
 
@@ -90,9 +79,8 @@ impl Counter<'_> {
         let is_promoted =
             |topic: &&Arc<Topic>| topic.is_mirror() && after.topic_by_id(topic.id).is_some_and(|it| !it.is_mirror());
         let mut impacts = Vec::new();
-        for (topic, original) in
-            self.image.topics().filter(is_promoted).filter_map(|it| Some((it, it.mirror_of.as_ref()?)))
-        {
+        for topic in self.image.topics().filter(is_promoted) {
+            let Some(original) = &topic.mirror_of else { continue };
             let counts = async {
                 let records = self.connectors.uncopied(topic, original).await?;
                 Ok([Count::default(), Count { records, is_bound: records > 0 }])
@@ -115,9 +103,7 @@ impl Counter<'_> {
             self.moved_from(topic, &known, &positions).await
         };
         let reason = match (twin, start_of(sink)) {
-            (Some(twin), _) => {
-                format!("it has the settings of {}, but not its offsets; keep that name to continue at them", twin.name)
-            }
+            (Some(twin), _) => of_twin(twin),
             (None, StartAt::Now) => "it continues at its saved offsets, or else begins at the end".to_owned(),
             (None, _) => "it continues at its saved offsets, or else delivers all stored records".to_owned(),
         };
@@ -184,6 +170,10 @@ fn subject(sink: &Connector, topic: &Topic) -> String {
     format!("the sink {} of {}", sink.name, topic.name)
 }
 
+fn of_twin(twin: &Connector) -> String {
+    format!("it has the settings of {}, but not its offsets; keep that name to continue at them", twin.name)
+}
+
 fn settings(connector: &Connector) -> ConnectorSettings {
     ConnectorSettings::read(connector.spec.kind, &connector.spec.settings).0
 }
@@ -199,6 +189,11 @@ fn topics_of(connector: &Connector, image: &Image) -> Vec<Arc<Topic>> {
     }
     let wanted = settings(connector).topics;
     image.topics().filter(|topic| wanted.contains(&topic.name)).cloned().collect()
+}
+
+fn except(mut topics: Vec<Arc<Topic>>, others: &[Arc<Topic>]) -> Vec<Arc<Topic>> {
+    topics.retain(|topic| others.iter().all(|other| other.id != topic.id));
+    topics
 }
 
 /// Returns true if two connectors differ only in their names.

@@ -166,6 +166,11 @@ impl<'a> Counter<'a> {
     }
 }
 
+/// Returns the impact of a change that repeats and skips no record.
+const fn harmless(subject: String, reason: String) -> Impact {
+    Impact { subject, repeated: Some(0), skipped: Some(0), exact: true, reason }
+}
+
 fn offsets(saved: &[GroupOffset]) -> Offsets {
     saved.iter().map(|it| (PartitionId::new(it.partition), Offset::new(it.offset))).collect()
 }

@@ -1,6 +1,6 @@
 //! The records that plugins at the stage follow repeat or skip when they are added, removed, renamed, moved, reset or given other outputs.
 
-use super::{Count, Counter, Counts, Offsets, offsets};
+use super::{Count, Counter, Counts, Offsets, harmless, offsets};
 use crate::redrive::retried;
 use millrace_api::Impact;
 use millrace_follow::VersionHistory;
@@ -165,11 +165,8 @@ impl Counter<'_> {
         let topic = self.image.topic_by_id(new.topic.id)?;
         let earlier = Attached::of(topic, &topic.previous_attachments)
             .find(|old| old.within(self.image).is_none() && old.shares_output(new));
-        let own = tokio::time::timeout(super::READING, self.progress(new))
-            .await
-            .ok()
-            .and_then(Result::ok)
-            .unwrap_or_default();
+        let own = tokio::time::timeout(super::READING, self.progress(new)).await;
+        let own = own.ok().and_then(Result::ok).unwrap_or_default();
         let reason = match earlier {
             _ if own.since == new.since() => "it continues at the position that it had when it was removed".to_owned(),
             Some(old) => format!(
@@ -191,9 +188,7 @@ impl Counter<'_> {
         if added.is_empty() {
             let is_changed =
                 old.follow.from != new.follow.from || old.attachment.outputs.len() != new.attachment.outputs.len();
-            let impact =
-                self.impact(new.subject(), "it continues at its position".to_owned(), async { Ok(Default::default()) });
-            return if is_changed { Some(impact.await) } else { None };
+            return is_changed.then(|| harmless(new.subject(), "it continues at its position".to_owned()));
         }
         let counts = async {
             let Progress { first, next, .. } = self.progress(old).await?;
@@ -228,11 +223,8 @@ impl Counter<'_> {
                 && Attached::of(topic, &topic.attachments).any(|it| it.shares_output(old));
             let progress = retried(|| self.progress(old)).await?;
             if let Some(since) = progress.since.filter(|_| has_state && !is_behind) {
-                commands.push(Command::ControlFollower {
-                    topic: topic.id,
-                    name: old.follow.name.clone(),
-                    action: FollowAction::Continue(since),
-                });
+                let (name, action) = (old.follow.name.clone(), FollowAction::Continue(since));
+                commands.push(Command::ControlFollower { topic: topic.id, name, action });
             }
         }
         Ok(commands)

@@ -7,45 +7,44 @@ use millrace_metadata::{Attachment, HostGrants};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) struct Differences<'a> {
+pub(crate) struct Differences<'a> {
     topic: &'a str,
-    pub(super) all: Vec<Difference>,
+    pub all: Vec<Difference>,
 }
 
 impl<'a> Differences<'a> {
-    pub(super) const fn of(topic: &'a str) -> Self {
+    pub const fn of(topic: &'a str) -> Self {
         Self { topic, all: Vec::new() }
     }
 
-    pub(super) fn push(&mut self, what: impl Into<String>, before: Option<Value>, after: Option<Value>) {
+    pub fn push(&mut self, what: impl Into<String>, before: Option<Value>, after: Option<Value>) {
         let Some(action) = Action::between(&before, &after) else { return };
         self.all.push(Difference { topic: self.topic.to_owned(), action, what: what.into(), before, after });
     }
 
-    pub(super) fn configs(&mut self, before: &BTreeMap<String, String>, after: &BTreeMap<String, String>) {
-        let keys: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
-        for key in keys {
-            let (old, new) = (before.get(key), after.get(key));
-            if old != new {
-                self.push(key, old.map(|text| text.as_str().into()), new.map(|text| text.as_str().into()));
-            }
+    fn compare(&mut self, what: String, before: Option<Value>, after: Option<Value>) {
+        if before != after {
+            self.push(what, before, after);
         }
     }
 
-    pub(super) fn attachments(&mut self, before: &[Attachment], after: &[Attachment]) {
+    pub fn configs(&mut self, before: &BTreeMap<String, String>, after: &BTreeMap<String, String>) {
+        let keys: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
+        for key in keys {
+            let [old, new] = [before, after].map(|configs| configs.get(key).map(|text| text.as_str().into()));
+            self.compare(key.clone(), old, new);
+        }
+    }
+
+    pub fn attachments(&mut self, before: &[Attachment], after: &[Attachment]) {
         for (at, old, new) in paired(before, after) {
             for (name, value) in PARTS {
-                let (before, after) = (old.and_then(value), new.and_then(value));
-                if before != after {
-                    self.push(format!("plugin[{at}]{name}"), before, after);
-                }
+                self.compare(format!("plugin[{at}]{name}"), old.and_then(value), new.and_then(value));
             }
             self.host_grants(at, [old, new]);
             self.with_secrets(format!("plugin[{at}].config"), [old, new].map(|one| Some(one?.config.clone())));
-            self.with_secrets(
-                format!("plugin[{at}].env"),
-                [old, new].map(|one| Some(json!(one?.grants.env).to_string())),
-            );
+            let env = [old, new].map(|one| Some(json!(one?.grants.env).to_string()));
+            self.with_secrets(format!("plugin[{at}].env"), env);
             if let (Some(old), Some(new)) = (old, new)
                 && old.plugin.to_string() == new.plugin.to_string()
                 && old.plugin.hash != new.plugin.hash
@@ -65,9 +64,7 @@ impl<'a> Differences<'a> {
         for (name, has) in [("clock", grants.map(|it| Some(it?.clock))), ("random", grants.map(|it| Some(it?.random)))]
         {
             let [before, after] = has.map(|has| has.filter(|has| *has).map(Value::from));
-            if before != after {
-                self.push(format!("plugin[{at}].{name}"), before, after);
-            }
+            self.compare(format!("plugin[{at}].{name}"), before, after);
         }
     }
 

@@ -13,10 +13,10 @@ mod state_budget;
 mod tests;
 mod warnings;
 
+pub(crate) use differences::Differences;
 pub(crate) use resolve::component;
 pub use resolve::{Desired, resolve};
 
-use differences::Differences;
 use millrace_api::{Difference, PlanAnswer};
 use millrace_config::follow::StateLimits;
 use millrace_config::topic::{Component, TopicFile};
@@ -77,21 +77,17 @@ impl Plan {
                 None => create(topic, &tried, defaults, random),
                 Some(existing) => change(topic, existing, &tried, random),
             });
-            let outcome = step.and_then(|(differences, commands)| {
-                if commands.is_empty() {
-                    return Ok((differences, commands, tried.clone()));
-                }
-                let (next, answer) = tried.apply(tried.index() + 1, &Command::All(commands.clone()));
-                answer.map(|_| (differences, commands, next)).map_err(|error| refused(&topic.file, &error))
-            });
-            match outcome {
-                Ok((differences, commands, next)) => {
-                    plan.differences.extend(differences);
-                    plan.commands.extend(commands);
+            let added = step.and_then(|(differences, commands)| {
+                if !commands.is_empty() {
+                    let (next, answer) = tried.apply(tried.index() + 1, &Command::All(commands.clone()));
+                    answer.map_err(|error| refused(&topic.file, &error))?;
                     tried = next;
                 }
-                Err(problem) => problems.push(problem),
-            }
+                plan.differences.extend(differences);
+                plan.commands.extend(commands);
+                Ok(())
+            });
+            problems.extend(added.err());
         }
         if problems.is_empty() {
             problems = links::check(desired, &tried);
@@ -137,10 +133,8 @@ impl Plan {
             keeps(&|other| other.plugin.name == it.plugin.name, it.stage) || is_file(it) && keeps(&is_file, it.stage)
         };
         if let Some(removed) = topic.attachments.iter().find(|it| it.follow.is_none() && !remains(it)) {
-            return Err(format!(
-                "that would remove {}; to remove it, apply a topic file without it",
-                removed.plugin.name
-            ));
+            let name = &removed.plugin.name;
+            return Err(format!("that would remove {name}; to remove it, apply a topic file without it"));
         }
         attachments.iter().try_for_each(|attachment| image.check_links(&topic.name, attachment))?;
         links::check_unused(&topic.name, &attachments, image)?;
@@ -218,15 +212,9 @@ fn create(topic: &Desired, image: &Image, defaults: Defaults, random: &dyn Rando
     differences.configs(&BTreeMap::new(), &topic.file.configs());
     differences.attachments(&[], &topic.attachments);
     let mut commands = registrations(topic, image);
-    commands.push(Command::CreateTopics {
-        topics: vec![NewTopic {
-            id: TopicId::random(random),
-            name: name.clone(),
-            placement,
-            config: topic.file.configs(),
-            attachments: topic.attachments.clone(),
-        }],
-    });
+    let (config, attachments) = (topic.file.configs(), topic.attachments.clone());
+    let new = NewTopic { id: TopicId::random(random), name: name.clone(), placement, config, attachments };
+    commands.push(Command::CreateTopics { topics: vec![new] });
     Ok((differences.all, commands))
 }
 
