@@ -4,11 +4,11 @@
 //! not enough of a limit.
 
 use super::error::ApiError;
-use axum::body::{Body, Bytes, HttpBody};
+use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use futures::{Stream, StreamExt};
+use futures::StreamExt;
 use millrace_api::ErrorKind;
 use millrace_config::component::MAX_COMPONENT;
 use millrace_model::lock;
@@ -50,28 +50,17 @@ pub(super) async fn limit(State(budget): State<Arc<Semaphore>>, request: Request
         return next.run(Request::from_parts(parts, body)).await;
     }
     let taken = Arc::<Mutex<Taken>>::default();
-    let body = Body::from_stream(counted(body, budget, Arc::clone(&taken)));
-    let response = next.run(Request::from_parts(parts, body)).await;
+    let counted = Arc::clone(&taken);
+    let chunks = body.into_data_stream().map(move |chunk| match chunk? {
+        chunk if lock(&counted).add(&budget, chunk.len()) => Ok(chunk),
+        _ => Err(axum::Error::new(io::Error::from(io::ErrorKind::OutOfMemory))),
+    });
+    let response = next.run(Request::from_parts(parts, Body::from_stream(chunks))).await;
     if lock(&taken).is_refused {
         let error = "the broker is receiving too many uploads at the same time; try again later";
         return ApiError::new(ErrorKind::Unavailable, error).into_response();
     }
     response
-}
-
-fn counted(
-    body: Body,
-    budget: Arc<Semaphore>,
-    taken: Arc<Mutex<Taken>>,
-) -> impl Stream<Item = Result<Bytes, axum::Error>> + Send {
-    body.into_data_stream().map(move |chunk| {
-        let chunk = chunk?;
-        if lock(&taken).add(&budget, chunk.len()) {
-            Ok(chunk)
-        } else {
-            Err(axum::Error::new(io::Error::from(io::ErrorKind::OutOfMemory)))
-        }
-    })
 }
 
 #[cfg(test)]

@@ -22,10 +22,9 @@ use bytes::{Bytes, BytesMut};
 use cache::{Cache, Key, Run};
 use futures::future::Either;
 use futures::{StreamExt, TryFutureExt, stream};
-use millrace_model::{Batch, Clock, Offset, PartitionId};
+use millrace_model::{Batch, Clock, Offset, PartitionId, lock};
 use millrace_partition::{RecordOffsets, StageContext, StageOutcome, View};
-use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use tokio::time::{Instant, timeout_at};
 
 pub use stored::StoredBatch;
@@ -60,15 +59,10 @@ pub struct ShownBatches {
 }
 
 /// Runs the plugins of views, and keeps the results for other consumers.
+#[derive(Debug)]
 pub struct Views {
     clock: Arc<dyn Clock>,
     cache: Mutex<Cache>,
-}
-
-impl fmt::Debug for Views {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Views").field("cache", &*self.cache()).finish_non_exhaustive()
-    }
 }
 
 impl Views {
@@ -134,7 +128,7 @@ impl Views {
         let first = i32::try_from(from.since(header.base_offset).max(0)).unwrap_or(i32::MAX);
         let (key, now) = (Key::new(view, partition, &header, first), self.clock.monotonic_ns());
         let known = {
-            let mut cache = self.cache();
+            let mut cache = lock(&self.cache);
             let earlier = if first > 0 { cache.including(&key) } else { None };
             earlier.map(Either::Left).or_else(|| cache.get(&key, now).map(Either::Right))
         };
@@ -145,7 +139,7 @@ impl Views {
                 let offsets = RecordOffsets::Rest { base: header.base_offset, first };
                 let context = StageContext { topic: Arc::clone(&view.name), partition, now: self.clock.now(), offsets };
                 let batch = read()?;
-                let run = self.cache().run(key, now, header.total_len(), || view.stage.run(batch, context));
+                let run = lock(&self.cache).run(key, now, header.total_len(), || view.stage.run(batch, context));
                 self.result(&key, run).await
             }
         };
@@ -165,12 +159,8 @@ impl Views {
             return outcome.clone();
         }
         let outcome = run.await;
-        self.cache().finish(key, &outcome);
+        lock(&self.cache).finish(key, &outcome);
         outcome
-    }
-
-    fn cache(&self) -> MutexGuard<'_, Cache> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -102,7 +102,7 @@ async fn results_use_limited_memory() {
     for number in 0..200_u32 {
         let shown = show(&views, &view, &batch(&number.to_be_bytes())).await.unwrap();
         assert_eq!(shown.parts, [large.bytes()]);
-        assert!(views.cache().size() <= LIMIT, "{views:?}");
+        assert!(lock(&views.cache).size() <= LIMIT, "{views:?}");
     }
     show(&views, &view, &batch(&199_u32.to_be_bytes())).await.unwrap();
     assert_eq!(pipeline.runs.load(Ordering::Relaxed), 200, "the newest result is kept");
