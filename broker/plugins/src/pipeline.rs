@@ -10,7 +10,7 @@
 
 use super::refusals::KEPT;
 use super::run::{AttachmentRun, Breaker, CallSize, RunResult};
-use super::{Halt, PluginsInner};
+use super::{AttachmentError, Halt, PluginsInner};
 use bytes::Bytes;
 use millrace_api::{Effect, RefusalInfo};
 use millrace_metadata::{Attachment, FaultPolicy, Grants, Stage};
@@ -270,14 +270,24 @@ fn replace(records: &mut Records, results: Applied, base: i64) -> Result<Changed
 }
 
 impl Pipeline {
-    pub(super) fn new(plugins: Arc<PluginsInner>, attachments: Vec<(Attached, Arc<AttachmentState>)>) -> Self {
-        Self { plugins, attachments, buffers: Mutex::default(), is_shadow: false }
+    /// Compiles, starts and configures the plugins of attachments, each of which has its state.
+    pub(super) async fn start(
+        plugins: Arc<PluginsInner>,
+        topic: &Arc<str>,
+        attachments: &[Attachment],
+        states: Vec<Arc<AttachmentState>>,
+    ) -> Result<Self, AttachmentError> {
+        let mut started = Vec::new();
+        for (attachment, state) in attachments.iter().zip(states) {
+            started.push((plugins.attach(Arc::clone(topic), attachment).await?, state));
+        }
+        Ok(Self { plugins, attachments: started, buffers: Mutex::default(), is_shadow: false })
     }
 
-    /// Creates a pipeline that leaves no trace of its records in logs and refusals.
-    pub(super) fn shadow(plugins: Arc<PluginsInner>, attachments: Vec<(Attached, Arc<AttachmentState>)>) -> Self {
-        attachments.iter().for_each(|(attached, _)| attached.mute());
-        Self { is_shadow: true, ..Self::new(plugins, attachments) }
+    /// Makes it leave no trace of its records in logs and refusals.
+    pub(super) fn into_shadow(self) -> Self {
+        self.attachments.iter().for_each(|(attached, _)| attached.mute());
+        Self { is_shadow: true, ..self }
     }
 
     /// Runs a batch through the plugins.

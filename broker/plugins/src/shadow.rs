@@ -131,13 +131,11 @@ impl Side {
     async fn start(plugins: &Arc<PluginsInner>, topic: &str, attachments: &[Attachment]) -> Result<Self, PluginError> {
         // An open circuit breaker would hide the faults, and its error has the reason of a record.
         let unguarded = |it: &Attachment| Attachment { limits: Limits { failures: None, ..it.limits }, ..it.clone() };
-        let (attachments, mut started): (Vec<_>, _) = (attachments.iter().map(unguarded).collect(), Vec::new());
+        let attachments: Vec<_> = attachments.iter().map(unguarded).collect();
         let states = AttachmentState::all(&Metrics::new(), topic, &attachments, &[]);
-        for (attachment, state) in attachments.iter().zip(states) {
-            started.push((plugins.attach(topic.into(), attachment).await?, state));
-        }
-        let measured = started.iter().map(|(attached, state)| (Arc::clone(state), attached.idle_memory())).collect();
-        Ok(Self { plugins: measured, pipeline: Pipeline::shadow(Arc::clone(plugins), started) })
+        let pipeline = Pipeline::start(Arc::clone(plugins), &topic.into(), &attachments, states).await?;
+        let measured = pipeline.attachments.iter().map(|(attached, state)| (Arc::clone(state), attached.idle_memory()));
+        Ok(Self { plugins: measured.collect(), pipeline: pipeline.into_shadow() })
     }
 
     fn totals(&self) -> Vec<PluginTotals> {

@@ -111,12 +111,18 @@ impl TopicStage {
         {
             return started.clone();
         }
-        let start =
-            start(Arc::clone(&self.plugins), Arc::clone(&self.topic), self.attachments.clone(), self.states.clone());
+        let (plugins, topic) = (Arc::clone(&self.plugins), Arc::clone(&self.topic));
+        let (attachments, states) = (self.attachments.clone(), self.states.clone());
         // The future can outlive the stage.
         let standstill = self.standstill.as_ref().map(Arc::downgrade).unwrap_or_default();
-        let start =
-            start.inspect(move |started| drop(standstill.upgrade().inspect(|it| it.started(started.as_ref().err()))));
+        let start = async move {
+            let started = Pipeline::start(plugins, &topic, &attachments, states).await;
+            if let Err(error) = &started {
+                tracing::error!(topic = &*topic, %error, "the plugins of a topic do not start; its clients get a retriable error");
+            }
+            standstill.upgrade().inspect(|it| it.started(started.as_ref().err()));
+            started.map(Arc::new)
+        };
         let started = start.boxed().shared();
         *last = Some((now, started.clone()));
         started
@@ -355,23 +361,6 @@ fn detached() -> StageOutcome {
 
 fn unavailable(reason: impl fmt::Display) -> StageOutcome {
     StageOutcome::Unavailable { message: reason.to_string() }
-}
-
-async fn start(
-    plugins: Arc<PluginsInner>,
-    topic: Arc<str>,
-    attachments: Vec<Attachment>,
-    states: Vec<Arc<AttachmentState>>,
-) -> Result<Arc<Pipeline>, AttachmentError> {
-    let mut attached = Vec::with_capacity(attachments.len());
-    for (attachment, state) in attachments.iter().zip(states) {
-        let started = plugins.attach(Arc::clone(&topic), attachment).await;
-        let started = started.inspect_err(|error| {
-            tracing::error!(topic = &*topic, %error, "the plugins of a topic do not start; its clients get a retriable error");
-        })?;
-        attached.push((started, state));
-    }
-    Ok(Arc::new(Pipeline::new(plugins, attached)))
 }
 
 impl BatchStage for TopicStage {
