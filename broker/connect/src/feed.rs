@@ -202,7 +202,7 @@ impl Feed {
     /// Continues at the position that the target of a sink has stored.
     pub async fn continue_at(&mut self, stored: &Position) -> Result<(), Failure> {
         let io = Arc::clone(&self.io);
-        let Some((at, assigned)) = self.entry(stored) else { return Ok(()) };
+        let Some((at, assigned)) = self.find(stored) else { return Ok(()) };
         let Position { topic, partition, offset } = stored;
         if assigned.is_tentative && *offset > 0 {
             return Err(Failure::fatal(format!(
@@ -243,11 +243,7 @@ impl Feed {
     }
 
     /// Returns the partition that a sink names, if it is one of the task's.
-    pub fn find(&mut self, position: &Position) -> Option<&mut Assigned> {
-        self.entry(position).map(|(_, assigned)| assigned)
-    }
-
-    fn entry(&mut self, position: &Position) -> Option<(TopicPartition, &mut Assigned)> {
+    pub fn find(&mut self, position: &Position) -> Option<(TopicPartition, &mut Assigned)> {
         let at = *self.ids.get(&(position.topic.as_str().into(), position.partition))?;
         Some((at, self.partitions.get_mut(&at)?))
     }

@@ -309,7 +309,8 @@ impl SinkTask<'_> {
     async fn save(&mut self, buffered: &[Position]) -> Result<(), Failure> {
         self.feed.partitions.values_mut().for_each(|partition| partition.durable = partition.next.get());
         for first in buffered {
-            self.feed.find(first).into_iter().for_each(|it| it.durable = it.durable.min(first.offset.max(it.saved)));
+            let Some((_, partition)) = self.feed.find(first) else { continue };
+            partition.durable = partition.durable.min(first.offset.max(partition.saved));
         }
         self.commit(Vec::new(), &self.feed.unsaved()).await?;
         for (at, partition) in &mut self.feed.partitions {
