@@ -230,7 +230,7 @@ fn the_longest_stalls_of_clients_while_a_cluster_is_operated() {
     }
     let (records, errors) = work.finish(&cluster);
     eprintln!("{records} records copied by each job");
-    assert_eq!((errors, longest.errors.load(Ordering::Relaxed)), (0, 0), "failed transactions and records");
+    assert_eq!((errors, longest.errors.load(Ordering::Relaxed)), (vec![], 0), "failed transactions and records");
 }
 
 #[test]
@@ -254,7 +254,11 @@ fn memory_and_descriptors_stay_flat_through_hours_of_random_events() {
         eprintln!("soak: {} s: {name}; node 1: {:?}", began.elapsed().as_secs(), cluster.usage(1));
     }
     let (records, errors) = work.finish(&cluster);
-    eprintln!("soak: {} events, {records} records copied by each job, {errors} failed transactions", samples.len());
+    eprintln!(
+        "soak: {} events, {records} records copied by each job, {} failed transactions",
+        samples.len(),
+        errors.len()
+    );
     let heap: fn(&Usage) -> u64 = |it| it.heap_kb;
     for (what, value) in [("KB of heap", heap), ("descriptors", |it| it.descriptors)] {
         let quarters = samples.chunks(samples.len().div_ceil(4));
@@ -262,5 +266,5 @@ fn memory_and_descriptors_stay_flat_through_hours_of_random_events() {
         eprintln!("soak: {what} in each quarter: {means:?}");
         assert!(means[means.len() - 1] <= means[1] * 5 / 4, "{what} grow");
     }
-    assert_eq!(errors, 0, "transactions have failed");
+    assert!(errors.is_empty(), "transactions have failed: {errors:?}");
 }

@@ -53,9 +53,11 @@ const LIBRARIES: [Library; 2] = [Library::Java, Library::Go];
 /// How franz-go and the Java client report that a transaction must be repeated because the group has rebalanced.
 const REBALANCED: [&str; 2] = ["the session aborted", "consumer group metadata mismatch"];
 
-/// The error of a new franz-go producer that tries a bootstrap address without a node. The drivers keep the addresses with which they were
-/// started, also after those nodes were removed.
-const STALE_BOOTSTRAP: &str = "unable to initialize a producer ID due to request failures: unable to dial";
+/// franz-go asks any address that it knows for a coordinator, also a bootstrap address whose node has stopped or was removed. If two
+/// such addresses follow each other, it fails at once with this error, and no broker was asked.
+const NO_NODE: &str = "unable to dial";
+/// How long franz-go repeats a request to a coordinator that a broker has named. [`NO_NODE`] is the broker's fault after that.
+const RETRIES_END: Duration = Duration::from_secs(25);
 
 /// A member of a group that copies records in transactions.
 struct Copier {
@@ -63,13 +65,15 @@ struct Copier {
     protocol: &'static str,
     id: String,
     transactions: u64,
+    /// When the last producer or transaction began.
+    began: Instant,
 }
 
 impl Copier {
-    /// Copies records until `stop` is set. After an error, a new member and a new producer continue. Returns the number of errors
-    /// other than [`REBALANCED`] and [`STALE_BOOTSTRAP`].
-    fn run(mut self, stop: &AtomicBool) -> u32 {
-        let (began, mut errors, mut failures) = (Instant::now(), 0, 0);
+    /// Copies records until `stop` is set. After an error, a new member and a new producer continue. Returns the errors
+    /// other than [`REBALANCED`] and [`NO_NODE`].
+    fn run(mut self, stop: &AtomicBool) -> Vec<String> {
+        let (began, mut errors, mut failures) = (Instant::now(), 0, Vec::new());
         while !stop.load(Ordering::Relaxed) {
             let member = format!("{}-{errors}", self.id);
             let join = json!({
@@ -80,7 +84,10 @@ impl Copier {
             if let Err(error) = self.copy(&member, stop) {
                 eprintln!("faults: {:.1?}: {member}: {error}", began.elapsed());
                 errors += 1;
-                failures += u32::from(!REBALANCED.iter().chain(&[STALE_BOOTSTRAP]).any(|text| error.contains(text)));
+                let asked_no_broker = error.contains(NO_NODE) && self.began.elapsed() < RETRIES_END;
+                if !asked_no_broker && !REBALANCED.iter().any(|text| error.contains(text)) {
+                    failures.push(format!("{member}: {error}"));
+                }
             }
             // The next producer aborts what this one has left.
             drop(self.client.call(&json!({"op": "close", "producer": self.id})));
@@ -92,6 +99,7 @@ impl Copier {
 
     fn copy(&mut self, member: &str, stop: &AtomicBool) -> Result<(), String> {
         let (id, output) = (self.id.clone(), self.protocol);
+        self.began = Instant::now();
         self.client.call(&json!({"op": "init", "producer": id, "transactional": id, "member": member}))?;
         while !stop.load(Ordering::Relaxed) {
             // Some libraries report that a connection was closed, and connect again.
@@ -100,6 +108,7 @@ impl Copier {
             if records.is_empty() {
                 continue;
             }
+            self.began = Instant::now();
             self.client.call(&json!({"op": "begin", "producer": id}))?;
             let sent = self.client.call(&json!({"op": "send", "producer": id, "topic": output, "records": records}))?;
             acks(&sent).into_iter().collect::<Result<Vec<_>, _>>()?;
@@ -214,7 +223,7 @@ fn follow(bootstrap: &str, topic: &str, read: &AtomicU64, stop: &AtomicBool) -> 
 pub struct Workload {
     dir: tempfile::TempDir,
     producers: Vec<(&'static str, Box<dyn Client>)>,
-    copiers: Vec<JoinHandle<u32>>,
+    copiers: Vec<JoinHandle<Vec<String>>>,
     followers: Vec<(&'static str, Follower)>,
     stop: Arc<AtomicBool>,
 }
@@ -246,7 +255,8 @@ impl Workload {
                 // This also waits until the driver has started.
                 client.await_topic(INPUT, PARTITIONS);
                 let id = format!("{protocol}-{}", library.name());
-                let (copier, stop) = (Copier { client, protocol, id, transactions: 0 }, Arc::clone(&stop));
+                let (copier, stop) =
+                    (Copier { client, protocol, id, transactions: 0, began: Instant::now() }, Arc::clone(&stop));
                 copiers.push(std::thread::spawn(move || copier.run(&stop)));
             }
         }
@@ -259,8 +269,8 @@ impl Workload {
     }
 
     /// Stops the producers, and checks that they had no error and that each job has copied every record once. Returns the number of records, and
-    /// that of the transactions that failed for another reason than a rebalance.
-    pub fn finish(self, cluster: &Cluster) -> (u64, u32) {
+    /// the errors of the transactions that failed for another reason than a rebalance.
+    pub fn finish(self, cluster: &Cluster) -> (u64, Vec<String>) {
         let (Self { dir, producers, copiers, followers, stop }, bootstrap) = (self, cluster.bootstrap());
         let accounts = producers.into_iter().map(|(producer, mut client)| {
             let (done, acks) = (client.must(json!({"op": "stop"})), dir.path().join(producer));
@@ -273,7 +283,7 @@ impl Workload {
         let followed = followers.into_iter().map(|(topic, follower)| (topic, follower.finish(cluster, topic, acked)));
         let followed: Vec<_> = followed.collect();
         stop.store(true, Ordering::Relaxed);
-        let errors = copiers.into_iter().map(|copier| copier.join().expect("a copier ends well")).sum();
+        let errors = copiers.into_iter().flat_map(|copier| copier.join().expect("a copier ends well")).collect();
         for (topic, on_the_way) in followed {
             let afterwards = Follower::start(&bootstrap, topic).finish(cluster, topic, acked);
             for Account { producer, sent, .. } in &accounts {

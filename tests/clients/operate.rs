@@ -1,5 +1,5 @@
 //! An operator restarts, grows, shrinks and repairs a cluster while the clients of `faults.rs` work. No producer may fail, and a transaction
-//! only because its group has rebalanced. A client that starts may have to try another bootstrap address.
+//! only because its group has rebalanced. A client that has asked only stopped nodes may have to try again.
 //!
 //! `.ci/campaign cluster` runs several rounds.
 
@@ -143,7 +143,7 @@ fn clients_see_no_error_while_the_cluster_is_restarted_grown_shrunk_and_repaired
         eprintln!("operate: {name}: {:.1?}", began.elapsed());
     }
     let (records, errors) = work.finish(&cluster);
-    assert_eq!(errors, 0, "transactions have failed");
+    assert!(errors.is_empty(), "transactions have failed: {errors:?}");
     eprintln!("operate: {records} records copied by each job");
 }
 

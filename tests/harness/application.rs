@@ -80,11 +80,6 @@ impl Application {
 impl Drop for Application {
     fn drop(&mut self) {
         self.process = None;
-        if std::thread::panicking() {
-            let log = self.log();
-            let lines: Vec<&str> = log.lines().collect();
-            let last = lines[lines.len().saturating_sub(60)..].join("\n");
-            eprintln!("--- the last lines of {}\n{last}\n---", self.name);
-        }
+        crate::postmortem::show(self.name, || self.log());
     }
 }

@@ -275,11 +275,7 @@ impl Drop for Broker {
             return;
         }
         self.process = None;
-        if std::thread::panicking() {
-            let log = self.log();
-            let lines: Vec<&str> = log.lines().collect();
-            eprintln!("--- the broker's last lines\n{}\n---", lines[lines.len().saturating_sub(60)..].join("\n"));
-        }
+        crate::postmortem::show("the broker", || self.log());
         if std::env::var_os("MILLRACE_KEEP").is_some() {
             eprintln!("kept: {}", self.dir.take().expect("not dropped yet").keep().display());
         }

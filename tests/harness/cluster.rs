@@ -469,14 +469,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         self.nodes.iter_mut().for_each(|node| node.process = None);
-        if std::thread::panicking() {
-            for id in self.ids() {
-                let log = self.log(id);
-                let lines: Vec<&str> = log.lines().collect();
-                let last = lines[lines.len().saturating_sub(40)..].join("\n");
-                eprintln!("--- the last lines of node {id}\n{last}\n---");
-            }
-        }
+        self.ids().for_each(|id| crate::postmortem::show(&format!("node {id}"), || self.log(id)));
         if std::env::var_os("MILLRACE_KEEP").is_some() {
             self.dir.disable_cleanup(true);
             eprintln!("kept: {}", self.dir.path().display());

@@ -24,6 +24,7 @@ pub struct Leashed {
 impl Leashed {
     /// Starts a command in its own process group.
     pub fn spawn(command: &mut Command) -> Self {
+        crate::postmortem::keep_failures();
         let child =
             command.process_group(0).spawn().unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
         let watchdog = Command::new("sh")
