@@ -195,3 +195,17 @@ fn copy_from_file<S: AsyncWrite + Unpin + ?Sized>(
     }
     Pin::new(&mut stream).poll_write(cx, &bytes)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_system_probes_an_accepted_connection_that_is_silent_for_a_minute() {
+        let bound = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let _client = TcpStream::connect(bound.local_addr().unwrap()).await.unwrap();
+        let (stream, _) = Tcp::new(bound, None, None).accept().await.unwrap();
+        assert!(rustix::net::sockopt::socket_keepalive(&stream).unwrap());
+        assert_eq!(rustix::net::sockopt::tcp_keepidle(&stream).unwrap().as_secs(), 60);
+    }
+}
