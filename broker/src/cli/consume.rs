@@ -3,7 +3,7 @@
 use super::client::KafkaConnection;
 use super::error::CliError;
 use super::kafka::{EARLIEST, Kafka, LATEST, Record, describe};
-use super::output::{MOST_LISTED, Output, Paint, printable};
+use super::output::{MOST_LISTED, Output, Paint, counted, printable};
 use clap::Args;
 use millrace_api::as_json;
 use millrace_client::ClientError;
@@ -273,10 +273,8 @@ pub(super) async fn last(
                 break offsets;
             }
             if span >= SEARCH {
-                let records = offsets.len();
-                output.note(format!(
-                    "note: the last {span} offsets of partition {partition} have only {records} records"
-                ));
+                let records = counted(offsets.len(), "record");
+                output.note(format!("note: the last {span} offsets of partition {partition} have only {records}"));
                 break offsets;
             }
             span = span.saturating_mul(8).min(SEARCH);

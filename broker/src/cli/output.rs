@@ -202,6 +202,12 @@ pub fn counted(count: impl fmt::Display, noun: &str) -> String {
     format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
 }
 
+/// Like [`counted`], followed by "is" or "are".
+pub fn counted_are(count: impl fmt::Display, noun: &str) -> String {
+    let verb = if count.to_string() == "1" { "is" } else { "are" };
+    format!("{} {verb}", counted(count, noun))
+}
+
 /// Returns the cell of a table for a value that may be missing.
 pub fn cell(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())

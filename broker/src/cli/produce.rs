@@ -3,7 +3,7 @@
 use super::client::KafkaConnection;
 use super::error::CliError;
 use super::kafka::Kafka;
-use super::output::{Output, counted};
+use super::output::{Output, counted, counted_are};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use millrace_client::ClientError;
@@ -198,8 +198,8 @@ impl<'a> Producer<'a> {
         let reason =
             format!("it takes {size} bytes in a batch of its own, and max.message.bytes of {topic} is {limit}");
         let error = CliError::new(format!("a record is too large for {topic}"));
-        let error = error
-            .next(format!("raise max.message.bytes of {topic}, or send smaller records; {sent} records are stored"));
+        let error =
+            error.next(format!("raise max.message.bytes of {topic}, or send smaller records; {}", stored(sent)));
         CliError { problems: vec![record.place().problem(reason)], ..error }
     }
 
@@ -233,7 +233,8 @@ fn refused(error: ClientError, records: &[&NewRecord], sent: usize) -> CliError 
     let faulty = match error.response() {
         Some(response) if !response.code().is_some_and(is_unknown) => &response.records,
         _ => {
-            let next = format!("{}; the {} records of the last batch may be stored, too", stored(sent), records.len());
+            let last = counted(records.len(), "record");
+            let next = format!("{}; the {last} of the last batch may be stored, too", stored(sent));
             return CliError::from(error).next(next);
         }
     };
@@ -256,7 +257,7 @@ fn refused(error: ClientError, records: &[&NewRecord], sent: usize) -> CliError 
 }
 
 fn stored(count: usize) -> String {
-    format!("{count} records are stored")
+    format!("{} stored", counted_are(count, "record"))
 }
 
 #[cfg(test)]

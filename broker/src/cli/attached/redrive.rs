@@ -4,7 +4,7 @@ use super::letters::{DeadLetterTopic, original};
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};
-use crate::cli::output::{Output, printable};
+use crate::cli::output::{Output, counted_are, printable};
 use crate::cli::produce::batch;
 use clap::Args;
 use millrace_api::{ErrorKind, RedriveReport, RedriveRequest, RedriveStop, StatusAnswer, path_segment};
@@ -119,7 +119,8 @@ fn failure(report: &RedriveReport) -> Option<CliError> {
         )));
     }
     let (reason, refused) = (report.refused.keys().next()?, report.refused.values().sum::<u64>());
-    let error = format!("{refused} records are refused again ({records} others are sent back): {reason}");
+    let (refused, others) = (counted_are(refused, "record"), counted_are(records, "other"));
+    let error = format!("{refused} refused again ({others} sent back): {reason}");
     Some(
         CliError::new(error)
             .next(format!("correct the cause, and run the command again; their letters are at the end of {topic}")),
@@ -141,7 +142,9 @@ async fn append_to_topics(options: &RedriveOptions, kafka: &mut Kafka, output: &
         kafka.read(topic, *partition, range.clone(), |_| count += 1).await?;
     }
     output.note(format!(
-        "warning: this cluster does not answer at the HTTP port, so {count} records are appended to their topics; all readers get those again that were stored"
+        "warning: this cluster does not answer at the HTTP port, so {} appended to {}; all readers get those again that were stored",
+        counted_are(count, "record"),
+        if count == 1 { "its topic" } else { "their topics" }
     ));
     for (partition, range) in waiting.into_iter().filter(|_| !options.dry_run) {
         let mut reading = BTreeMap::from([(partition, range.start)]);

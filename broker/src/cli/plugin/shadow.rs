@@ -12,7 +12,7 @@ use crate::cli::client::{Client, KafkaConnection};
 use crate::cli::consume::last;
 use crate::cli::error::CliError;
 use crate::cli::kafka::{Kafka, Record};
-use crate::cli::output::{Output, Paint, printable};
+use crate::cli::output::{Output, Paint, counted, printable};
 use crate::cli::remote::{progress, upload};
 use clap::Args;
 use millrace_api::{AttachmentInfo, PluginInfo, PluginTotals, ShadowReport, ShadowRequest, TopicInfo};
@@ -224,7 +224,7 @@ async fn arriving_records(
         let records = kafka.fetch(topic, &mut positions).await?;
         records.chunk_by(|one, next| one.partition == next.partition).try_for_each(&mut visit)?;
         count += records.len();
-        working.set_message(format!("{count} records compared"));
+        working.set_message(format!("{} compared", counted(count, "record")));
     }
     working.finish_and_clear();
     Ok(())
@@ -327,7 +327,8 @@ fn print_produced(report: &ShadowReport, output: &mut Output) {
         output.table(&["records", "difference"], rows);
     }
     if *skipped > 0 {
-        output.line(format!("{skipped} records were not compared, because the shadow was slower than the producers"));
+        let (skipped, verb) = (counted(skipped, "record"), if *skipped == 1 { "was" } else { "were" });
+        output.line(format!("{skipped} {verb} not compared, because the shadow was slower than the producers"));
     }
 }
 
