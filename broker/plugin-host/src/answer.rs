@@ -121,10 +121,7 @@ const REASON: usize = 512;
 
 /// Truncates a text to at most `most` bytes, at a character boundary.
 pub(crate) fn cut(text: &mut String, most: usize) {
-    if text.len() > most {
-        let end = (0..=most).rev().find(|&end| text.is_char_boundary(end)).unwrap_or(0);
-        text.truncate(end);
-    }
+    text.truncate(text.floor_char_boundary(most));
 }
 
 impl From<Selection> for Answer {

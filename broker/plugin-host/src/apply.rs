@@ -3,8 +3,9 @@
 use crate::answer::{Answer, AnswerContent, Changes, Emitted, Fault, MOST_RESULTS, Routes, Selection};
 use crate::records::{NULL, Place, Records, WORDS, skip_headers};
 use crate::threads::let_others_run;
-use crate::varint::{Cursor, long_len, put_long};
+use crate::varint::Cursor;
 use millrace_model::batch::HEADER_LEN;
+use millrace_model::record::{varlong_len, write_varlong};
 use std::borrow::Cow;
 use std::ops::Range;
 
@@ -196,9 +197,9 @@ impl Records {
             let [from, upto] = [(); 2].map(|()| cursor.long().map_or(place.end, |_| cursor.at() as u32));
             let (front, delta, back) =
                 (self.part(place.body, from), added + i64::from(place.offset_delta), self.part(upto, place.end));
-            put_long(&mut out, (front.len() + long_len(delta) + back.len()) as i64);
+            write_varlong(&mut out, (front.len() + varlong_len(delta) + back.len()) as i64);
             out.extend_from_slice(front);
-            put_long(&mut out, delta);
+            write_varlong(&mut out, delta);
             out.extend_from_slice(back);
         }
         out
@@ -377,7 +378,7 @@ impl Records {
         let (front, back) = (self.part(place.body, place.value), self.part(place.headers, place.end));
         let len = front.len() + back.len() + field_len(value);
         self.check_size(len, out)?;
-        put_long(&mut out.bytes, len as i64);
+        write_varlong(&mut out.bytes, len as i64);
         out.bytes.extend_from_slice(front);
         put_field(&mut out.bytes, value);
         out.bytes.extend_from_slice(back);
@@ -468,16 +469,16 @@ impl Records {
         let delta =
             time.checked_sub(self.base_timestamp).ok_or_else(|| fault(format!("record {i}: timestamp {time}")))?;
         let body = 1
-            + long_len(delta)
-            + long_len(place.offset_delta.into())
+            + varlong_len(delta)
+            + varlong_len(place.offset_delta.into())
             + field_len(key.as_deref())
             + field_len(value.as_deref())
             + headers.len();
         self.check_size(body, out)?;
-        put_long(&mut out.bytes, body as i64);
+        write_varlong(&mut out.bytes, body as i64);
         out.bytes.push(self.part(place.body, place.body + 1).first().copied().unwrap_or(0));
-        put_long(&mut out.bytes, delta);
-        put_long(&mut out.bytes, place.offset_delta.into());
+        write_varlong(&mut out.bytes, delta);
+        write_varlong(&mut out.bytes, place.offset_delta.into());
         put_field(&mut out.bytes, key.as_deref());
         put_field(&mut out.bytes, value.as_deref());
         out.bytes.extend_from_slice(&headers);
@@ -520,7 +521,7 @@ fn counted_headers(headers: Option<&[u8]>, i: usize) -> Result<Vec<u8>, Fault> {
         count += 1;
     }
     let mut out = Vec::with_capacity(headers.len() + 2);
-    put_long(&mut out, count);
+    write_varlong(&mut out, count);
     out.extend_from_slice(headers);
     Ok(out)
 }
@@ -546,12 +547,12 @@ fn bytes(data: &[u8], [at, len]: [u32; 2], i: usize) -> Result<Option<&[u8]>, Fa
 
 #[inline]
 fn field_len(field: Option<&[u8]>) -> usize {
-    field.map_or(1, |field| long_len(field.len() as i64) + field.len())
+    field.map_or(1, |field| varlong_len(field.len() as i64) + field.len())
 }
 
 #[inline]
 fn put_field(out: &mut Vec<u8>, field: Option<&[u8]>) {
-    put_long(out, field.map_or(-1, |field| field.len() as i64));
+    write_varlong(out, field.map_or(-1, |field| field.len() as i64));
     out.extend_from_slice(field.unwrap_or_default());
 }
 

@@ -9,7 +9,7 @@ use crate::attachment::Attachment;
 use crate::cancel::CancelToken;
 use crate::keyed::{Entries, KeyedStore, Stores};
 use crate::records::{Records, WORDS};
-use crate::varint::put_long;
+use millrace_model::record::write_varlong;
 
 /// No call of an aggregate has this many records.
 const MOST_RECORDS: u32 = 1 << 16;
@@ -154,8 +154,8 @@ impl Attachment {
 /// Returns a record without key, value and headers.
 fn empty_record(timestamp_delta: i64) -> Vec<u8> {
     let (mut body, mut record) = (vec![0], Vec::new());
-    [timestamp_delta, 0, -1, -1, 0].into_iter().for_each(|number| put_long(&mut body, number));
-    put_long(&mut record, body.len() as i64);
+    [timestamp_delta, 0, -1, -1, 0].into_iter().for_each(|number| write_varlong(&mut body, number));
+    write_varlong(&mut record, body.len() as i64);
     [record, body].concat()
 }
 

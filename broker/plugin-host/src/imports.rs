@@ -28,10 +28,7 @@ fn define(linker: &mut Linker<State>, name: &str) -> Result<(), LoadError> {
     if ours.is_some() && !is_our_version(version) {
         return Err(LoadError::Version { name: name.to_owned() });
     }
-    if ours.is_none() && !wasi::is_allowed(interface) {
-        return Err(LoadError::Import { name: name.to_owned() });
-    }
-    if ours.is_some_and(|name| !OURS.contains(&name)) {
+    if !ours.map_or_else(|| wasi::is_allowed(interface), |name| OURS.contains(&name)) {
         return Err(LoadError::Import { name: name.to_owned() });
     }
     let defined = linker.instance(name).and_then(|mut instance| match ours {

@@ -296,10 +296,7 @@ pub(crate) fn fault(state: &mut State, error: &wasmtime::Error) -> Fault {
     if let Some(fault) = refused {
         return fault;
     }
-    let mut reason = match state.last_error.take() {
-        Some(line) => line,
-        None => error.root_cause().to_string(),
-    };
+    let mut reason = state.last_error.take().unwrap_or_else(|| error.root_cause().to_string());
     reason = state.without_secrets(reason);
     crate::answer::cut(&mut reason, 512);
     Fault::Trap(reason)

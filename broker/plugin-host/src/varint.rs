@@ -1,4 +1,4 @@
-//! Reads and writes the zigzag varints of Kafka's records.
+//! Reads the zigzag varints of Kafka's records.
 //!
 //! This runs for each field of each record that a plugin gets, so it is specialised: it keeps positions for the index,
 //! and its errors carry no data. Everything that is not on that path uses the reader of `millrace_protocol::wire`.
@@ -86,35 +86,18 @@ fn longer(bytes: &[u8], mut at: usize, bits: u32) -> Option<(u64, usize)> {
     None
 }
 
-/// Appends a varint.
-#[inline]
-pub(crate) fn put_long(out: &mut Vec<u8>, value: i64) {
-    let mut raw = ((value << 1) ^ (value >> 63)).cast_unsigned();
-    while raw >= 0x80 {
-        out.push((raw & 0x7f) as u8 | 0x80);
-        raw >>= 7;
-    }
-    out.push(raw as u8);
-}
-
-/// Returns the number of bytes that [`put_long`] appends.
-#[inline]
-pub(crate) fn long_len(value: i64) -> usize {
-    let raw = ((value << 1) ^ (value >> 63)).cast_unsigned();
-    ((63 - (raw | 1).leading_zeros() as usize) / 7) + 1
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use millrace_model::record::{varlong_len, write_varlong};
 
     #[test]
     fn varints_are_read_back_and_have_the_computed_length() {
         let edges = (0..63).flat_map(|bit| [(1_i64 << bit) - 1, 1 << bit, -(1 << bit), -(1 << bit) - 1]);
         for value in edges.chain([i64::MIN, i64::MAX]) {
             let mut out = Vec::new();
-            put_long(&mut out, value);
-            assert_eq!(out.len(), long_len(value), "{value}");
+            write_varlong(&mut out, value);
+            assert_eq!(out.len(), varlong_len(value), "{value}");
             assert_eq!(Cursor::new(&out, 0).long(), Some(value));
             let int = i32::try_from(value).ok();
             assert_eq!(Cursor::new(&out, 0).int().filter(|_| int.is_some()), int, "{value}");
