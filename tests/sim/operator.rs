@@ -31,7 +31,7 @@ impl Operator {
             self.vote(node, true).await;
         }
         self.until(|image| (!is_settled(image)).then(Vec::new)).await;
-        self.until(|image| match image.plan_moves(&Goal::Drain(drained), Some(100)) {
+        self.until(|image| match image.plan_moves(&Goal::Drain(drained), Some(100), None) {
             Ok(plan) => (plan.moving > 0 || !plan.commands.is_empty()).then_some(plan.commands),
             Err(_) => Some(Vec::new()),
         })

@@ -35,7 +35,7 @@ pub async fn spread_replicas(
         if !cluster.is_controller() || !image.needs_spreading() || !keys.spreads_replicas() {
             continue;
         }
-        let plan = move || image.plan_moves_and_growth(&Goal::Spread, Some(BATCH), Some(&factors));
+        let plan = move || image.plan_moves(&Goal::Spread, Some(BATCH), Some(&factors));
         let Some(Ok(plan)) = offload.call(plan).await else { continue };
         if !plan.moves.is_empty() {
             tracing::info!(partitions = plan.moves.len(), "moving replicas, because a broker has joined or left");

@@ -20,8 +20,7 @@ impl Control {
         let change = self.authorize(caller, operation, Resource::Cluster)?;
         let image = self.image();
         let (batch, factors) = ((!request.dry_run).then_some(BATCH), self.metadata.internal_factors());
-        let plan =
-            image.plan_moves_and_growth(&request.goal, batch, factors.as_ref()).map_err(ProposeError::Refused)?;
+        let plan = image.plan_moves(&request.goal, batch, factors.as_ref()).map_err(ProposeError::Refused)?;
         let done = plan.commands.is_empty() && plan.moving == 0;
         if !request.dry_run && !plan.commands.is_empty() {
             for command in plan.commands {

@@ -64,19 +64,13 @@ impl Image {
 
     /// Plans moves until `batch` are under way. Those that only balance wait until all others have ended. With `None`, plans all moves.
     ///
-    /// # Errors
-    /// Fails if the goal names something that does not exist, or cannot be reached with the running brokers. Partitions without a leader
-    /// fail it only when all others have moved.
-    pub fn plan_moves(&self, goal: &Goal, batch: Option<usize>) -> Result<MovePlan, ApplyError> {
-        self.plan_moves_and_growth(goal, batch, None)
-    }
-
-    /// Does the same. With `factors`, [`Goal::Rebalance`] and [`Goal::Spread`] also give internal topics the replicas that they lack. Other goals
+    /// With `factors`, [`Goal::Rebalance`] and [`Goal::Spread`] also give internal topics the replicas that they lack. Other goals
     /// do not, so that an operator can lower a replication factor to remove a broker.
     ///
     /// # Errors
-    /// Like [`Self::plan_moves`].
-    pub fn plan_moves_and_growth(
+    /// Fails if the goal names something that does not exist, or cannot be reached with the running brokers. Partitions without a leader
+    /// fail it only when all others have moved.
+    pub fn plan_moves(
         &self,
         goal: &Goal,
         batch: Option<usize>,

@@ -133,32 +133,14 @@ impl<V: Clone, O: Order<V>> Sorted<V, O> {
         let (mut old, mut new) = (Cursor::at(&self.chunks), Cursor::at(&newer.chunks));
         loop {
             while old.skip_shared(&mut new) {}
-            match (old.value(), new.value()) {
+            let order = match (old.value(), new.value()) {
                 (None, None) => return,
-                (Some(gone), None) => {
-                    found(Some(gone), None);
-                    old.step();
-                }
-                (None, Some(fresh)) => {
-                    found(None, Some(fresh));
-                    new.step();
-                }
-                (Some(before), Some(after)) => match O::compare(before, O::key(after)) {
-                    Ordering::Less => {
-                        found(Some(before), None);
-                        old.step();
-                    }
-                    Ordering::Greater => {
-                        found(None, Some(after));
-                        new.step();
-                    }
-                    Ordering::Equal => {
-                        found(Some(before), Some(after));
-                        old.step();
-                        new.step();
-                    }
-                },
-            }
+                (Some(_), None) => Ordering::Less,
+                (None, Some(_)) => Ordering::Greater,
+                (Some(before), Some(after)) => O::compare(before, O::key(after)),
+            };
+            // The map with the smaller key advances, or both if the keys are equal.
+            found(order.is_le().then(|| old.take()).flatten(), order.is_ge().then(|| new.take()).flatten());
         }
     }
 }
@@ -177,13 +159,16 @@ impl<'a, V> Cursor<'a, V> {
         self.chunks.first().and_then(|chunk| chunk.get(self.at))
     }
 
-    fn step(&mut self) {
+    /// Returns the current value and advances to the next one.
+    fn take(&mut self) -> Option<&'a V> {
+        let value = self.value();
         self.at += 1;
         if let [chunk, rest @ ..] = self.chunks
             && self.at >= chunk.len()
         {
             *self = Self::at(rest);
         }
+        value
     }
 
     fn skip_shared(&mut self, other: &mut Self) -> bool {

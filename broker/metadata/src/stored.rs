@@ -14,91 +14,67 @@
 use crate::{Broker, Connector, Image, MetadataVersion, Plugin, Topic};
 use millrace_model::{NodeId, TopicId};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use uuid::Uuid;
 
-#[derive(Serialize)]
+/// An image as it is stored. It borrows from the image that is written.
+#[derive(Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-struct Written<'a> {
+struct Stored<'a> {
     version: MetadataVersion,
     index: u64,
-    cluster_id: Option<&'a str>,
-    topics: Vec<&'a Topic>,
-    brokers: Vec<&'a Broker>,
-    plugins: Vec<&'a Plugin>,
-    config: &'a BTreeMap<String, String>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    broker_configs: &'a BTreeMap<NodeId, BTreeMap<String, String>>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    group_configs: BTreeMap<&'a String, &'a BTreeMap<String, String>>,
-    next_producer_id: i64,
-    #[serde(skip_serializing_if = "VecDeque::is_empty")]
-    deleted: &'a VecDeque<TopicId>,
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    directories: &'a BTreeSet<Uuid>,
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    guarded: &'a BTreeSet<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    spreading_since: Option<u64>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    connectors: Vec<&'a Connector>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    retired: &'a BTreeMap<NodeId, Uuid>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "kebab-case")]
-struct Read {
-    version: MetadataVersion,
-    index: u64,
-    cluster_id: Option<String>,
+    cluster_id: Option<Cow<'a, str>>,
     #[serde(default)]
-    topics: Vec<Topic>,
+    topics: Vec<Cow<'a, Topic>>,
     #[serde(default)]
     brokers: Vec<Broker>,
     #[serde(default)]
     plugins: Vec<Plugin>,
     #[serde(default)]
-    config: BTreeMap<String, String>,
-    #[serde(default)]
-    broker_configs: BTreeMap<NodeId, BTreeMap<String, String>>,
-    #[serde(default)]
-    group_configs: BTreeMap<String, BTreeMap<String, String>>,
+    config: Cow<'a, Configs>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    broker_configs: Cow<'a, BTreeMap<NodeId, Configs>>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    group_configs: BTreeMap<String, Cow<'a, Configs>>,
     #[serde(default)]
     next_producer_id: i64,
-    #[serde(default)]
-    deleted: VecDeque<TopicId>,
-    #[serde(default)]
-    directories: BTreeSet<Uuid>,
-    #[serde(default)]
-    guarded: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
+    deleted: Cow<'a, VecDeque<TopicId>>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    directories: Cow<'a, BTreeSet<Uuid>>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    guarded: Cow<'a, BTreeSet<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     spreading_since: Option<u64>,
-    #[serde(default)]
-    connectors: Vec<Connector>,
-    #[serde(default)]
-    retired: BTreeMap<NodeId, Uuid>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    connectors: Vec<Cow<'a, Connector>>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    retired: Cow<'a, BTreeMap<NodeId, Uuid>>,
 }
+
+type Configs = BTreeMap<String, String>;
 
 impl Serialize for Image {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        Written {
+        Stored {
             version: self.version,
             index: self.index,
-            cluster_id: self.cluster_id(),
-            topics: self.topics().map(AsRef::as_ref).collect(),
-            brokers: self.brokers().map(AsRef::as_ref).collect(),
-            plugins: self.plugins().map(AsRef::as_ref).collect(),
-            config: &self.config,
-            broker_configs: &self.broker_configs,
-            group_configs: self.group_configs().collect(),
+            cluster_id: self.cluster_id().map(Cow::Borrowed),
+            topics: self.topics().map(|topic| Cow::Borrowed(&**topic)).collect(),
+            brokers: self.brokers().map(|broker| Broker::clone(broker)).collect(),
+            plugins: self.plugins().map(|plugin| Plugin::clone(plugin)).collect(),
+            config: Cow::Borrowed(&self.config),
+            broker_configs: Cow::Borrowed(&self.broker_configs),
+            group_configs: self.group_configs().map(|(group, it)| (group.clone(), Cow::Borrowed(it))).collect(),
             next_producer_id: self.next_producer_id,
-            deleted: &self.deleted,
-            directories: &self.directories,
-            guarded: &self.guarded,
-            retired: &self.retired,
+            deleted: Cow::Borrowed(&self.deleted),
+            directories: Cow::Borrowed(&self.directories),
+            guarded: Cow::Borrowed(&self.guarded),
+            retired: Cow::Borrowed(&self.retired),
             spreading_since: self.spreading_since,
-            connectors: self.connectors().map(AsRef::as_ref).collect(),
+            connectors: self.connectors().map(|connector| Cow::Borrowed(&**connector)).collect(),
         }
         .serialize(serializer)
     }
@@ -106,25 +82,27 @@ impl Serialize for Image {
 
 impl<'de> Deserialize<'de> for Image {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let read = Read::deserialize(deserializer)?;
+        let read = Stored::deserialize(deserializer)?;
         let mut image = Self {
             index: read.index,
             version: read.version,
             cluster_id: read.cluster_id.map(Arc::from),
             brokers: Arc::new(read.brokers.into_iter().map(|broker| (broker.id(), Arc::new(broker))).collect()),
             plugins: Arc::new(read.plugins.into_iter().map(keyed).collect()),
-            config: Arc::new(read.config),
-            broker_configs: Arc::new(read.broker_configs),
+            config: Arc::new(read.config.into_owned()),
+            broker_configs: Arc::new(read.broker_configs.into_owned()),
             next_producer_id: read.next_producer_id,
-            deleted: Arc::new(read.deleted),
-            directories: Arc::new(read.directories),
-            guarded: Arc::new(read.guarded),
-            retired: Arc::new(read.retired),
+            deleted: Arc::new(read.deleted.into_owned()),
+            directories: Arc::new(read.directories.into_owned()),
+            guarded: Arc::new(read.guarded.into_owned()),
+            retired: Arc::new(read.retired.into_owned()),
             spreading_since: read.spreading_since,
             ..Self::default()
         };
-        read.group_configs.into_iter().for_each(|(group, configs)| image.group_configs.set(group, configs));
-        read.connectors.into_iter().for_each(|connector| drop(image.connectors.insert(Arc::new(connector))));
+        read.group_configs
+            .into_iter()
+            .for_each(|(group, configs)| image.group_configs.set(group, configs.into_owned()));
+        read.connectors.into_iter().for_each(|it| drop(image.connectors.insert(Arc::new(it.into_owned()))));
         for topic in read.topics {
             if image.colliding_topic(&topic.name).is_some() || image.topic_by_id(topic.id).is_some() {
                 return Err(D::Error::custom(format!(
@@ -133,7 +111,7 @@ impl<'de> Deserialize<'de> for Image {
                     topic.id.get()
                 )));
             }
-            image.put_topic(Arc::new(topic));
+            image.put_topic(Arc::new(topic.into_owned()));
         }
         Ok(image)
     }

@@ -29,7 +29,7 @@ impl Cluster {
     /// Takes steps of three moves until nothing is left. New replicas catch up after each step.
     fn reach(&mut self, goal: &Goal) {
         for _ in 0..200 {
-            let plan = self.image.plan_moves(goal, Some(3)).unwrap();
+            let plan = self.image.plan_moves(goal, Some(3), None).unwrap();
             assert!(plan.moves.len() <= 3);
             if plan.commands.is_empty() {
                 return;
@@ -80,7 +80,7 @@ fn a_new_broker_gets_its_share_of_each_topic_when_no_broker_is_down() {
 fn a_drained_broker_stays_empty_until_the_drain_is_undone() {
     let mut cluster = cluster(&[0; 3], 12, 2);
     cluster.reach(&Goal::Drain(NodeId::new(3)));
-    assert!(cluster.image.plan_moves(&Goal::Drain(NodeId::new(2)), None).is_err(), "one broker would remain");
+    assert!(cluster.image.plan_moves(&Goal::Drain(NodeId::new(2)), None, None).is_err(), "one broker would remain");
     cluster.join(3, 0);
     cluster.join(4, 0);
     cluster.create(2, 12, 2);
@@ -95,7 +95,7 @@ fn undoing_a_drain_cancels_its_moves_and_no_others() {
     let mut cluster = cluster(&[0; 4], 12, 2);
     let replicas = |cluster: &Cluster| Vec::from_iter((0..12).map(|index| cluster.partition(index).replicas.clone()));
     let step = |cluster: &mut Cluster, goal| {
-        let plan = cluster.image.plan_moves(&goal, Some(100)).unwrap();
+        let plan = cluster.image.plan_moves(&goal, Some(100), None).unwrap();
         plan.commands.into_iter().for_each(|command| drop(cluster.run(command)));
         plan.moves.len()
     };
@@ -115,7 +115,7 @@ fn undoing_a_drain_cancels_its_moves_and_no_others() {
 fn replicas_that_a_person_chose_stay_even_against_an_earlier_plan() {
     let mut cluster = cluster(&[0; 2], 6, 1);
     cluster.join(3, 0);
-    let earlier = cluster.image.plan_moves(&Goal::Spread, None).unwrap();
+    let earlier = cluster.image.plan_moves(&Goal::Spread, None, None).unwrap();
     cluster.reach(&Goal::Replicas("t1".into(), PartitionId::new(0), cluster.partition(0).target()));
     assert_eq!(cluster.image.topic("t1").unwrap().pinned.len(), 1, "also without a move");
     for index in 0..6 {
@@ -158,11 +158,11 @@ fn a_partition_without_a_leader_fails_a_goal_after_the_others_have_moved() {
     let mut cluster = Cluster::new(4, &[&[1, 3], &[3, 4]], BTreeMap::new());
     cluster.fence(&[3, 4]);
     let drain = Goal::Drain(NodeId::new(3));
-    cluster.run(cluster.image.plan_moves(&drain, None).unwrap().commands.remove(0));
+    cluster.run(cluster.image.plan_moves(&drain, None, None).unwrap().commands.remove(0));
     assert_eq!(cluster.alter_isr(&[1, 2]).unwrap().replicas, nodes(&[1, 2]));
     cluster.run(Command::UnregisterBroker { id: NodeId::new(3) });
     for goal in [drain, Goal::Rebalance { unpin: false }] {
-        let error = cluster.image.plan_moves(&goal, None).unwrap_err().to_string();
+        let error = cluster.image.plan_moves(&goal, None, None).unwrap_err().to_string();
         assert!(error.contains("orders/1 has no leader"), "{error}");
     }
 }
@@ -172,7 +172,7 @@ fn a_slow_move_can_be_redirected() {
     let mut cluster = Cluster::new(3, &[&[1]], BTreeMap::new());
     cluster.reassign(Some(&[2]), false).unwrap();
     for goal in [Goal::Drain(NodeId::new(2)), Goal::Replicas("orders".into(), PartitionId::new(0), nodes(&[1]))] {
-        assert_eq!(cluster.image.plan_moves(&goal, Some(1)).unwrap().moves[0].after, nodes(&[1]));
+        assert_eq!(cluster.image.plan_moves(&goal, Some(1), None).unwrap().moves[0].after, nodes(&[1]));
     }
 }
 
@@ -245,10 +245,14 @@ fn a_changelog_follows_the_replicas_and_the_leaders_of_its_topic() {
         cluster.reach(&goal);
         cluster.settle_changelog();
     }
-    assert_eq!(cluster.image.plan_moves(&rebalance, None).unwrap().commands, [], "the changelog has kept the balance");
+    assert_eq!(
+        cluster.image.plan_moves(&rebalance, None, None).unwrap().commands,
+        [],
+        "the changelog has kept the balance"
+    );
     cluster.fence(&[2]);
     cluster.settle_changelog();
-    let refused = cluster.image.plan_moves(&Goal::Factor(CHANGELOG.to_owned(), 1), None).unwrap_err().to_string();
+    let refused = cluster.image.plan_moves(&Goal::Factor(CHANGELOG.to_owned(), 1), None, None).unwrap_err().to_string();
     assert!(refused.contains("has the replicas of t1"), "{refused}");
 }
 
@@ -286,7 +290,7 @@ fn only_a_rebalance_or_a_new_broker_raises_the_replicas_of_internal_topics() {
     let factors = InternalFactors { offsets: 4, transactions: 2, transactions_in_sync: 3 };
     let reach = |cluster: &mut Cluster, goal: Goal| {
         for _ in 0..20 {
-            let plan = cluster.image.plan_moves_and_growth(&goal, Some(3), Some(&factors)).unwrap();
+            let plan = cluster.image.plan_moves(&goal, Some(3), Some(&factors)).unwrap();
             cluster.carry_out(plan.commands);
         }
         let least = |name| cluster.image.topic(name).unwrap().partitions.iter().map(|it| it.isr.len()).min().unwrap();
