@@ -194,9 +194,7 @@ impl Journal {
 
     /// Replaces the journal by a file that contains only `frame`.
     pub(super) fn replace(&mut self, frame: &[u8]) -> io::Result<()> {
-        let mut fresh = self.path.clone().into_os_string();
-        fresh.push(".tmp");
-        let fresh = PathBuf::from(fresh);
+        let fresh = self.path.with_added_extension("tmp");
         let file = self.disk.open(&fresh, Open::Truncate)?;
         file.write_all_at(0, &mut [IoSlice::new(frame)])?;
         file.sync_data()?;

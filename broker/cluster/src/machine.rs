@@ -43,11 +43,11 @@ pub(super) struct Machine {
     image: Arc<Image>,
     applied: Option<LogId>,
     membership: StoredMembership,
-    published: Arc<Published>,
+    pub(super) published: Arc<Published>,
     file: SnapshotFile,
     offload: Arc<dyn Offload>,
     closing: Arc<AtomicBool>,
-    newest_snapshot: NewestSnapshot,
+    pub(super) newest_snapshot: NewestSnapshot,
 }
 
 impl Machine {
@@ -70,14 +70,6 @@ impl Machine {
             closing,
             newest_snapshot: Arc::new(Mutex::new(meta.last_log_id)),
         }
-    }
-
-    pub(super) fn published(&self) -> Arc<Published> {
-        Arc::clone(&self.published)
-    }
-
-    pub(super) fn newest_snapshot(&self) -> NewestSnapshot {
-        Arc::clone(&self.newest_snapshot)
     }
 
     /// Writes the snapshot file, unless it contains a newer snapshot. Repeats a failed write until it succeeds or the node shuts down, like the
@@ -133,13 +125,10 @@ fn snapshot(record: &SnapshotRecord) -> io::Result<Snapshot<Types>> {
 
 impl RaftSnapshotBuilder<Types> for Machine {
     async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, StorageError> {
-        match self.persist(self.record()).await {
-            Ok(snapshot) => {
-                tracing::debug!(index = self.image.index(), "wrote a snapshot of the metadata");
-                Ok(snapshot)
-            }
-            Err(error) => Err(StorageIOError::write_snapshot(None, AnyError::new(&error)).into()),
-        }
+        let written = self.persist(self.record()).await;
+        let snapshot = written.map_err(|error| StorageIOError::write_snapshot(None, AnyError::new(&error)))?;
+        tracing::debug!(index = self.image.index(), "wrote a snapshot of the metadata");
+        Ok(snapshot)
     }
 }
 

@@ -49,14 +49,6 @@ pub(super) struct Proposer {
     pub(super) quorum: Option<Arc<Quorum>>,
 }
 
-/// Why an entry was not committed.
-enum Failure {
-    /// This node is not the controller, and the entry was not appended.
-    NotController(Option<NodeId>),
-    /// Another error.
-    Other(ProposeError),
-}
-
 impl Proposer {
     /// Handles proposals until all handles are dropped.
     pub(super) async fn run(self, mut queue: mpsc::Receiver<PendingProposal>) {
@@ -84,7 +76,7 @@ impl Proposer {
                 .unzip();
             let proposal = Proposal::new(commands);
             let written = self.write(&proposal).await;
-            let controller = match written {
+            let error = match written {
                 Ok((index, outcome)) => {
                     for ((answer, ..), result) in callers.into_iter().zip(outcome) {
                         // The caller may have stopped waiting.
@@ -92,11 +84,9 @@ impl Proposer {
                     }
                     return;
                 }
-                Err(Failure::Other(error)) => return fail(callers.into_iter().map(|(answer, ..)| answer), &error),
-                Err(Failure::NotController(controller)) => controller,
+                Err(error) => error,
             };
-            let error = ProposeError::NotController { controller };
-            let Some(quorum) = &self.quorum else {
+            let (Some(quorum), ProposeError::NotController { .. }) = (&self.quorum, &error) else {
                 return fail(callers.into_iter().map(|(answer, ..)| answer), &error);
             };
             let commands = Arc::unwrap_or_clone(proposal.commands).into_iter();
@@ -113,11 +103,11 @@ impl Proposer {
         }
     }
 
-    /// Writes an entry, if this node is the controller.
-    async fn write(&self, proposal: &Proposal) -> Result<(u64, Outcome), Failure> {
+    /// Writes an entry, if this node is the controller. After [`ProposeError::NotController`], the entry was not appended.
+    async fn write(&self, proposal: &Proposal) -> Result<(u64, Outcome), ProposeError> {
         // A controller that the others cannot reach would keep them from an election with its entries.
         if self.quorum.as_ref().is_some_and(|quorum| quorum.is_controller() && !quorum.has_majority()) {
-            return Err(Failure::NotController(None));
+            return Err(ProposeError::NotController { controller: None });
         }
         let written = self.group.raft.client_write(proposal.clone());
         let written = match &self.quorum {
@@ -126,13 +116,10 @@ impl Proposer {
                 biased;
                 written = written => written,
                 // The entry may be in the log of the new controller or not.
-                () = quorum.deposed() => return Err(Failure::Other(unknown("another controller was elected"))),
+                () = quorum.deposed() => return Err(unknown("another controller was elected")),
             },
         };
-        match written {
-            Ok(response) => Ok((response.log_id.index, response.data)),
-            Err(error) => Err(failure(error, proposal)),
-        }
+        written.map(|response| (response.log_id.index, response.data)).map_err(|error| failure(error, proposal))
     }
 }
 
@@ -144,16 +131,16 @@ fn unknown(reason: impl Into<String>) -> ProposeError {
     ProposeError::Unknown { reason: reason.into() }
 }
 
-fn failure(error: RaftError<u64, ClientWriteError<u64, Member>>, proposal: &Proposal) -> Failure {
+fn failure(error: RaftError<u64, ClientWriteError<u64, Member>>, proposal: &Proposal) -> ProposeError {
     match error {
         // openraft returns this error also if the entry was appended and then replaced by another controller.
         RaftError::APIError(ClientWriteError::ForwardToLeader(_)) if proposal.is_appended() => {
-            Failure::Other(unknown("another controller was elected"))
+            unknown("another controller was elected")
         }
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
-            Failure::NotController(forward.leader_id.and_then(super::network::node_id))
+            ProposeError::NotController { controller: forward.leader_id.and_then(super::network::node_id) }
         }
-        other => Failure::Other(ProposeError::Stopped { reason: other.to_string() }),
+        other => ProposeError::Stopped { reason: other.to_string() },
     }
 }
 

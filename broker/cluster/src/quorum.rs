@@ -224,11 +224,15 @@ impl Quorum {
         self.image().retired().iter().filter_map(retired).chain(members).collect()
     }
 
+    /// Returns the Raft id and the entry of a node, if it is a member.
+    pub(super) fn member_of(&self, node: NodeId) -> Option<(u64, Member)> {
+        let id = u64::try_from(node.get()).ok()?;
+        Some((id, self.metrics.borrow().membership_config.membership().get_node(&id)?.clone()))
+    }
+
     /// Returns true if the cluster was recovered without this node.
     pub(super) fn is_lost(&self, node: NodeId) -> bool {
-        let metrics = self.metrics.borrow();
-        u64::try_from(node.get())
-            .is_ok_and(|id| metrics.membership_config.membership().get_node(&id) == Some(&Member::lost()))
+        self.member_of(node).is_some_and(|(_, member)| member == Member::lost())
     }
 
     /// Returns the current address of a node.
@@ -241,9 +245,7 @@ impl Quorum {
 
     /// Returns the address of a node in the metadata.
     pub(super) fn stored_address(&self, node: NodeId) -> Option<String> {
-        let id = u64::try_from(node.get()).ok()?;
-        let member = self.metrics.borrow().membership_config.membership().get_node(&id).cloned();
-        self.client.stored_address(node, member.as_ref())
+        self.client.stored_address(node, self.member_of(node).map(|(_, member)| member).as_ref())
     }
 
     /// Returns the last elected controller, if it is another node, with its address.

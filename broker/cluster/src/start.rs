@@ -72,7 +72,8 @@ impl Cluster {
         Box::pin(async move {
             let node =
                 u64::try_from(options.node_id.get()).map_err(|_| ClusterError::NodeId { id: options.node_id })?;
-            make_dir(&options, &seams)?;
+            let failed = |source| ClusterError::Io { operation: "create", path: options.dir.clone(), source };
+            seams.disk.create_dir_all(&options.dir).map_err(failed)?;
             let file = SnapshotFile::new(Arc::clone(&seams.disk), &options.dir);
             let snapshot = file.read()?;
             let opened = open_journal(&options, &seams, node, snapshot.is_some().then(|| file.path())).await?;
@@ -99,7 +100,7 @@ impl Cluster {
             let closing = Arc::new(AtomicBool::new(false));
             let log = LogStore::new(journal, state, Arc::clone(&seams.offload), Arc::clone(&closing));
             let machine = Machine::restore(snapshot, file, Arc::clone(&seams.offload), Arc::clone(&closing));
-            let (published, newest_snapshot) = (machine.published(), machine.newest_snapshot());
+            let (published, newest_snapshot) = (Arc::clone(&machine.published), Arc::clone(&machine.newest_snapshot));
             let stored_index = last.map_or(0, |last| last.index).max(published.current.load().index());
             let marker = options.dir.join(RESTORED);
             let is_restored = options.others.is_some() && seams.disk.stat(&marker).is_ok();
@@ -352,11 +353,6 @@ impl ClusterHandle {
             }
         }
     }
-}
-
-fn make_dir(options: &ClusterOptions, seams: &Seams) -> Result<(), ClusterError> {
-    let failed = |source| ClusterError::Io { operation: "create", path: options.dir.clone(), source };
-    seams.disk.create_dir_all(&options.dir).map_err(failed)
 }
 
 /// Opens the journal. If there is none, founds a cluster, or asks the other nodes what to do.

@@ -158,8 +158,7 @@ impl Quorum {
 
     /// Returns the Raft id of a member that has this data directory.
     fn raft_id(&self, node: NodeId, directory: Uuid) -> Result<u64, VoterError> {
-        let member = u64::try_from(node.get()).ok().and_then(|id| Some((id, self.members().remove(&id)?)));
-        let (id, member) = member.ok_or(VoterError::UnknownNode(node))?;
+        let (id, member) = self.member_of(node).ok_or(VoterError::UnknownNode(node))?;
         if member.directory == Some(directory) { Ok(id) } else { Err(VoterError::OtherDirectory(node)) }
     }
 
@@ -212,9 +211,7 @@ impl Quorum {
     /// Returns the Raft id and the changed member if the new address of a member has to be stored, because a node that is only a
     /// controller has no registration that would tell it.
     fn with_address(&self, node: NodeId, address: &str) -> Option<(u64, Member)> {
-        let id = u64::try_from(node.get()).ok()?;
-        let known = self.metrics.borrow().membership_config.membership().get_node(&id).cloned();
-        let known = known.filter(|known| known.only_controller && known.addr != address)?;
+        let (id, known) = self.member_of(node).filter(|(_, known)| known.only_controller && known.addr != address)?;
         Some((id, Member { addr: address.to_owned(), ..known }))
     }
 
