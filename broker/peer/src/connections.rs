@@ -12,9 +12,10 @@
 
 use super::error::PeerError;
 use super::shared::SharedConnection;
+use millrace_model::lock;
 use std::collections::VecDeque;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep};
@@ -71,7 +72,7 @@ impl Connections {
 
     /// Leases the free connection that was used last, so that the others become idle.
     pub fn lease(self: &Arc<Self>) -> Option<Lease> {
-        let mut unused = self.unused();
+        let mut unused = lock(&self.unused);
         // A connection still owes a response if the caller of its last request has stopped waiting.
         while let Some(at) = unused.iter().rposition(|(it, _)| it.connection.unanswered() == 0) {
             if let Some((pooled, _)) = unused.remove(at).filter(|(it, _)| !it.connection.is_closed()) {
@@ -106,10 +107,6 @@ impl Connections {
         let place = place.map_err(|_| PeerError::Busy { address: address.to_owned() })?;
         Ok(Lease { pool: Arc::clone(self), pooled: Pooled { connection: open.await?, _place: Arc::new(place) } })
     }
-
-    fn unused(&self) -> MutexGuard<'_, VecDeque<(Pooled, Instant)>> {
-        self.unused.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Lease {
@@ -120,7 +117,7 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        let mut unused = self.pool.unused();
+        let mut unused = lock(&self.pool.unused);
         if self.connection().is_closed() {
             // If the machine has restarted, each of many connections would fail a request.
             let surplus = unused.len().saturating_sub(KEPT - 1);
@@ -137,7 +134,7 @@ async fn close_idle(pool: Weak<Connections>) {
     loop {
         sleep(IDLE).await;
         let Some(pool) = pool.upgrade() else { return };
-        let mut unused = pool.unused();
+        let mut unused = lock(&pool.unused);
         let mut newer = unused.len();
         unused.retain(|(Pooled { connection, .. }, since)| {
             newer -= 1;

@@ -10,12 +10,12 @@ use super::request::{AnyRequest, RawResponse};
 use super::shared::SharedConnection;
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
-use millrace_model::NodeId;
+use millrace_model::{NodeId, lock};
 use millrace_protocol::Request;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -30,14 +30,9 @@ const HEAD_START: Duration = Duration::from_millis(50);
 /// The connections to other nodes. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Peers {
-    shared: Arc<Shared>,
-}
-
-#[derive(Debug)]
-struct Shared {
     dial: Arc<dyn Dial>,
     names: Arc<Names>,
-    state: Mutex<State>,
+    state: Arc<Mutex<State>>,
 }
 
 #[derive(Debug)]
@@ -57,27 +52,20 @@ struct Address {
 impl Peers {
     /// Returns a pool without connections for this node.
     pub fn new(dial: Arc<dyn Dial>, introduction: Introduction) -> Self {
-        Self::with_names(Arc::new(Names::new(Arc::clone(&dial))), dial, introduction)
-    }
-
-    fn with_names(names: Arc<Names>, dial: Arc<dyn Dial>, introduction: Introduction) -> Self {
-        let state = Mutex::new(State { introduction, addresses: BTreeMap::new() });
-        Self { shared: Arc::new(Shared { dial, names, state }) }
+        let state = Arc::new(Mutex::new(State { introduction, addresses: BTreeMap::new() }));
+        Self { names: Arc::new(Names::new(Arc::clone(&dial))), dial, state }
     }
 
     /// Returns a pool for the same nodes with connections, limits and backoffs of its own.
     #[must_use]
     pub fn separate(&self) -> Self {
-        Self::with_names(
-            Arc::clone(&self.shared.names),
-            Arc::clone(&self.shared.dial),
-            self.state().introduction.clone(),
-        )
+        let state = State { introduction: lock(&self.state).introduction.clone(), addresses: BTreeMap::new() };
+        Self { state: Arc::new(Mutex::new(state)), ..self.clone() }
     }
 
     /// Sets the cluster that this node belongs to. Connections on which it introduced itself without one are not used any more.
     pub fn join(&self, cluster: &str) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         if state.introduction.cluster.as_deref() != Some(cluster) {
             state.introduction.cluster = Some(cluster.to_owned());
             state.addresses.clear();
@@ -152,7 +140,7 @@ impl Peers {
 
     /// Returns the error of the last look-up of an address, if that failed. Connections then use the result before it.
     pub fn name_error(&self, address: &str) -> Option<PeerError> {
-        let reason = self.shared.names.error(address)?;
+        let reason = self.names.error(address)?;
         Some(PeerError::Unresolved { address: address.to_owned(), reason })
     }
 
@@ -174,14 +162,14 @@ impl Peers {
     }
 
     fn connections(&self, address: &str, node: Option<NodeId>) -> Arc<Connections> {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         let connections = &mut state.addresses.entry((address.to_owned(), node)).or_default().connections;
         Arc::clone(connections.get_or_insert_with(Connections::new))
     }
 
     /// Waits until the backoff after the last failure is over.
     async fn back_off(&self, address: &str, node: Option<NodeId>, limit: Duration) -> Result<(), PeerError> {
-        let backoff = self.state().addresses.get(&(address.to_owned(), node)).and_then(|address| address.backoff);
+        let backoff = lock(&self.state).addresses.get(&(address.to_owned(), node)).and_then(|address| address.backoff);
         let Some((_, until)) = backoff else { return Ok(()) };
         if until > Instant::now() + limit {
             return Err(unreachable(address, io::ErrorKind::TimedOut.into()));
@@ -194,7 +182,7 @@ impl Peers {
     async fn open(&self, address: &str, node: Option<NodeId>, limit: Duration) -> Result<Opened, PeerError> {
         let opened = self.open_any(address, node, Instant::now() + limit.min(CONNECT_TIMEOUT)).await;
         let has_failed = opened.as_ref().is_err_and(|error| !matches!(error, PeerError::Starting { .. }));
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         let backoff = &mut state.addresses.entry((address.to_owned(), node)).or_default().backoff;
         *backoff = has_failed.then(|| {
             let next = backoff.map_or(FIRST_BACKOFF, |(last, _)| (last * 2).min(LAST_BACKOFF));
@@ -205,7 +193,7 @@ impl Peers {
 
     /// Tries all addresses of a name. The one at which the node has answered before is among them, because the name server may be wrong.
     async fn open_any(&self, address: &str, node: Option<NodeId>, deadline: Instant) -> Result<Opened, PeerError> {
-        let names = &self.shared.names;
+        let names = &self.names;
         let resolved = names.resolve(address, deadline).await;
         let resolved = resolved.map_err(|reason| PeerError::Unresolved { address: address.to_owned(), reason })?;
         let former = resolved.proven.iter().filter(|proven| !resolved.found.contains(proven));
@@ -227,8 +215,8 @@ impl Peers {
 
     /// Connects to one of the resolved addresses, introduces this node, and checks who has answered.
     async fn open_at(&self, target: &str, address: &str, node: Option<NodeId>) -> Result<Opened, PeerError> {
-        let introduction = self.state().introduction.clone();
-        let mut stream = self.shared.dial.dial(target).await.map_err(|source| unreachable(address, source))?;
+        let introduction = lock(&self.state).introduction.clone();
+        let mut stream = self.dial.dial(target).await.map_err(|source| unreachable(address, source))?;
         let welcome = introduce(&mut stream, address, &introduction).await.map_err(|error| match error {
             PeerError::OtherCluster { .. } => error,
             PeerError::Io { source, .. } => unreachable(address, source),
@@ -242,10 +230,6 @@ impl Peers {
             return Err(PeerError::Starting { address: address.to_owned() });
         }
         Ok((stream, welcome))
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -9,12 +9,12 @@ use super::frames::Frames;
 use super::introduction::Welcome;
 use super::request::{AnyRequest, RawResponse, newest_version};
 use bytes::{Bytes, BytesMut};
-use millrace_model::NodeId;
+use millrace_model::{NodeId, lock};
 use millrace_protocol::node;
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::atomic::{AtomicI32, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, oneshot};
@@ -125,10 +125,6 @@ fn closed(sent: bool, reason: impl Into<String>) -> PeerError {
 }
 
 type Waiting = Mutex<VecDeque<ResponseSender>>;
-
-fn lock(waiting: &Waiting) -> MutexGuard<'_, VecDeque<ResponseSender>> {
-    waiting.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Sends requests and receives responses until the connection fails or is no longer used.
 async fn run(
