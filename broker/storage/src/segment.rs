@@ -81,8 +81,8 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// The files that every segment has.
-    pub(crate) const ALL: [Self; 3] = [Self::Log, Self::Index, Self::TimeIndex];
+    /// The files that a segment can have. Only the last one is optional.
+    pub(crate) const ALL: [Self; 4] = [Self::Log, Self::Index, Self::TimeIndex, Self::Aborted];
 
     pub(crate) const fn extension(self) -> &'static str {
         match self {
@@ -246,7 +246,7 @@ impl Segment {
         let mut files = lock(&self.files);
         files.close();
         let mut renamed = Vec::new();
-        for extension in Kind::ALL.map(Kind::extension).into_iter().chain(["txnindex"]) {
+        for extension in Kind::ALL.map(Kind::extension) {
             let path = self.dir.file(self.base, extension);
             let deleted = with_suffix(&path, DELETED);
             match self.dir.disk.rename(&path, &deleted) {
@@ -290,7 +290,7 @@ impl Segment {
             let mut files = lock(&self.files);
             files.used = true;
             let open = files.slot(kind).clone();
-            return open.map(|file| Arc::new(Resident::new(file)) as _).ok_or_else(|| self.would_wait(kind));
+            return open.map(|file| Arc::new(Resident(file)) as _).ok_or_else(|| self.would_wait(kind));
         }
         self.open(kind, Open::Write).map_err(self.failed("open", kind))
     }
@@ -370,7 +370,7 @@ impl Segment {
 
     /// Returns the position in the last index entry for which `holds` is true, or 0 if there is none.
     fn indexed(self: &Arc<Self>, access: Access, holds: impl Fn(i32, u32) -> bool) -> Result<u64, StorageError> {
-        let found = self.search(Kind::Index, self.index_entries(access)?, access, |entry| {
+        let found = self.search(Kind::Index, self.entries(Kind::Index, access)?, access, |entry| {
             let (relative, position) = parse_index(entry);
             holds(relative, position)
         })?;
@@ -402,7 +402,7 @@ impl Segment {
     /// Returns an offset that is larger than those of all batches that begin before `position`, or `None` if the index has no entry from
     /// there on.
     pub(crate) fn offset_from(self: &Arc<Self>, position: u64, access: Access) -> Result<Option<Offset>, StorageError> {
-        let entries = self.index_entries(access)?;
+        let entries = self.entries(Kind::Index, access)?;
         if entries == 0 {
             return Ok(None);
         }
@@ -417,7 +417,7 @@ impl Segment {
 
     /// Returns an offset from which a search for the first record with the timestamp `target` or a later one can begin.
     pub(crate) fn time_floor(self: &Arc<Self>, target: Timestamp, access: Access) -> Result<Offset, StorageError> {
-        let entries = self.time_entries(access)?;
+        let entries = self.entries(Kind::TimeIndex, access)?;
         let found = self.search(Kind::TimeIndex, entries, access, |entry| parse_time(entry).0 <= target)?;
         Ok(found.map_or(self.base, |entry| self.base.plus(parse_time(&entry).1.into())))
     }
@@ -427,7 +427,7 @@ impl Segment {
         if let Some(max) = *lock(&self.max_timestamp) {
             return Ok((max.timestamp > Timestamp::NONE).then_some(max));
         }
-        let max = match self.last_entry(Kind::TimeIndex, self.time_entries(access)?, access)? {
+        let max = match self.last_entry(Kind::TimeIndex, self.entries(Kind::TimeIndex, access)?, access)? {
             Some(entry) => {
                 let (timestamp, relative) = parse_time(&entry);
                 MaxTimestamp { timestamp, offset: self.base.plus(relative.into()) }
@@ -456,14 +456,6 @@ impl Segment {
         let path = self.path(Kind::Log);
         let stat = self.dir.disk.stat(&path).map_err(StorageError::io("stat", path))?;
         Ok(Timestamp::new(stat.modified_ms))
-    }
-
-    pub(crate) fn index_entries(self: &Arc<Self>, access: Access) -> Result<u32, StorageError> {
-        self.entries(Kind::Index, access)
-    }
-
-    pub(crate) fn time_entries(self: &Arc<Self>, access: Access) -> Result<u32, StorageError> {
-        self.entries(Kind::TimeIndex, access)
     }
 
     /// Returns the last of `entries` entries.
@@ -506,7 +498,8 @@ impl Segment {
         entries.map(Some)
     }
 
-    fn entries(self: &Arc<Self>, kind: Kind, access: Access) -> Result<u32, StorageError> {
+    /// Returns the number of entries of the offset index or the time index.
+    pub(crate) fn entries(self: &Arc<Self>, kind: Kind, access: Access) -> Result<u32, StorageError> {
         let counted = match kind {
             Kind::TimeIndex => &self.time_entries,
             _ => &self.index_entries,
@@ -516,10 +509,9 @@ impl Segment {
             NOT_COUNTED => {}
             known => return Ok(known),
         }
-        match self.count(kind, access) {
-            Ok(Some(entries)) => counted.store(entries, Ordering::Release),
-            Ok(None) => self.rebuild(access)?,
-            Err(error) => return Err(error),
+        match self.count(kind, access)? {
+            Some(entries) => counted.store(entries, Ordering::Release),
+            None => self.rebuild(access)?,
         }
         Ok(match counted.load(Ordering::Acquire) {
             NOT_COUNTED => 0,

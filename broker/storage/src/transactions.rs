@@ -217,14 +217,7 @@ impl Segment {
             let into = page.get_mut(..want).unwrap_or_default();
             let read = file.read_at(position, into).map_err(StorageError::io("read", &path))?;
             for entry in into.get(..read).unwrap_or_default().chunks_exact(ENTRY) {
-                let Some(entry) = AbortedTransaction::decode(entry) else {
-                    return Err(StorageError::Corrupt {
-                        path,
-                        position,
-                        reason: "the index entry of an aborted transaction is not valid".to_owned(),
-                    });
-                };
-                if !each(entry) {
+                if !each(AbortedTransaction::at(entry, &path, position)?) {
                     return Ok(false);
                 }
             }

@@ -218,8 +218,8 @@ impl Round {
         self.segments.retain(|segment| segment.base < end);
         let mut parts = parts(&self.segments, None)?;
         for (part, segment) in parts.iter_mut().zip(&self.segments) {
-            part.index_bytes = u64::from(segment.index_entries(Access::WAITS)?) * INDEX_ENTRY;
-            part.time_index_bytes = u64::from(segment.time_entries(Access::WAITS)?) * TIME_ENTRY;
+            part.index_bytes = u64::from(segment.entries(Kind::Index, Access::WAITS)?) * INDEX_ENTRY;
+            part.time_index_bytes = u64::from(segment.entries(Kind::TimeIndex, Access::WAITS)?) * TIME_ENTRY;
         }
         let LogConfig { segment_bytes, segment_index_bytes, .. } = self.config;
         let ranges = plan::groups(&parts, self.upto, segment_bytes, segment_index_bytes);

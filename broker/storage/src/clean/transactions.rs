@@ -6,11 +6,11 @@
 //! The caller must pass the batches in the order of the log.
 
 use crate::StorageError;
+use crate::io::read_if_exists;
 use crate::segment::{Dir, Segment};
 use crate::transactions::{AbortedTransaction, ENTRY};
 use millrace_model::{BatchHeader, Offset, ProducerId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::io;
 use std::sync::Arc;
 
 /// The largest size of a transaction index in bytes. A full segment of the smallest transactions needs less.
@@ -47,11 +47,7 @@ pub(super) fn aborted(
     let mut found = Vec::new();
     for segment in segments {
         let path = dir.file(segment.base, "txnindex");
-        let bytes = match dir.disk.read(&path, INDEX_LIMIT) {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            Err(error) => return Err(StorageError::io("read", &path)(error)),
-        };
+        let Some(bytes) = read_if_exists(&*dir.disk, &path, INDEX_LIMIT)? else { continue };
         // Bytes after the last complete entry were written just before a crash, so they do not concern offsets before `upto`.
         for (entry, at) in bytes.as_chunks::<ENTRY>().0.iter().zip(0..) {
             let entry = AbortedTransaction::at(entry, &path, at * ENTRY as u64)?;

@@ -2,7 +2,7 @@
 
 use crate::StorageError;
 use crate::checkpoint_text;
-use crate::io::{Disk, Open, is_full};
+use crate::io::{Disk, Open, is_full, read_if_exists};
 use millrace_model::{Offset, PartitionId, lock};
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -121,11 +121,7 @@ fn parse_checkpoint(text: &str) -> Option<Offsets> {
 
 /// Reads a text file. Returns `None` if it does not exist.
 pub(super) fn read_text(disk: &dyn Disk, path: &Path, limit: u64) -> Result<Option<String>, StorageError> {
-    match disk.read(path, limit) {
-        Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(StorageError::io("read", path)(error)),
-    }
+    Ok(read_if_exists(disk, path, limit)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
 }
 
 #[cfg(test)]

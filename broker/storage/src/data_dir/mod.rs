@@ -185,13 +185,8 @@ impl DataDir {
             if !self.disk.stat(&path).is_ok_and(|stat| stat.is_dir) {
                 continue;
             }
-            let meta = read_text(&*self.disk, &path.join(PARTITION_META), SMALL_FILE)?;
-            partitions.push(PartitionDir {
-                topic: topic.to_owned(),
-                partition: PartitionId::new(partition),
-                topic_id: meta.as_deref().and_then(parse_partition_meta),
-                path,
-            });
+            let (topic, partition, topic_id) = (topic.to_owned(), PartitionId::new(partition), self.named(&path)?);
+            partitions.push(PartitionDir { topic, partition, topic_id, path });
         }
         Ok(partitions)
     }

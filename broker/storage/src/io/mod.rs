@@ -16,6 +16,7 @@ pub use os::OsDisk;
 pub use reserve::{Priority, ReservingDisk};
 pub(crate) use resident::Resident;
 
+use crate::StorageError;
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
@@ -173,4 +174,12 @@ pub(crate) fn with_suffix(path: &Path, suffix: &str) -> std::path::PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
     name.into()
+}
+
+/// Reads a whole file of at most `limit` bytes. Returns `None` if it does not exist.
+pub(crate) fn read_if_exists(disk: &dyn Disk, path: &Path, limit: u64) -> Result<Option<Vec<u8>>, StorageError> {
+    match disk.read(path, limit) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some).map_err(StorageError::io("read", path)),
+    }
 }

@@ -7,13 +7,7 @@ use std::sync::Arc;
 
 /// A file whose reads fail with [`io::ErrorKind::WouldBlock`] instead of blocking on the disk.
 #[derive(Debug)]
-pub(crate) struct Resident(Arc<dyn DiskFile>);
-
-impl Resident {
-    pub(crate) const fn new(file: Arc<dyn DiskFile>) -> Self {
-        Self(file)
-    }
-}
+pub(crate) struct Resident(pub(crate) Arc<dyn DiskFile>);
 
 impl DiskFile for Resident {
     fn read_at(&self, position: u64, into: &mut [u8]) -> io::Result<usize> {

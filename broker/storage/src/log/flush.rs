@@ -55,7 +55,7 @@ impl FlushTask {
     fn sync(&self) -> Result<(), StorageError> {
         let disk = &*self.shared.dir.disk;
         for segment in &self.sealed {
-            for kind in Kind::ALL.into_iter().chain([Kind::Aborted]) {
+            for kind in Kind::ALL {
                 sync_file(disk, &segment.path(kind))?;
             }
             segment.set_synced();
@@ -199,10 +199,7 @@ impl Log {
             self.snapshot()?;
         }
         let active = &self.active;
-        let sealed = self
-            .unsynced
-            .iter()
-            .flat_map(|segment| Kind::ALL.into_iter().chain([Kind::Aborted]).map(|kind| segment.path(kind)));
+        let sealed = self.unsynced.iter().flat_map(|segment| Kind::ALL.map(|kind| segment.path(kind)));
         let changed = [
             (Kind::Log, self.recovery_point < self.end || cut),
             (Kind::Index, active.index_unsynced),

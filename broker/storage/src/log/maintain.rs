@@ -241,11 +241,7 @@ impl Log {
             }
             return Ok(());
         }
-        let done = self.cut(offset);
-        if done.is_err() {
-            self.fail();
-        }
-        done
+        self.cut(offset).inspect_err(|_| self.fail())
     }
 
     /// Returns the offset from which on a follower's log differs from that of the leader. See [`Epochs::truncation`](crate::Epochs::truncation).
@@ -261,11 +257,7 @@ impl Log {
     /// If the disk fails. The log then rejects writes.
     pub fn restart_at(&mut self, offset: Offset) -> Result<(), StorageError> {
         // The producers of the removed records are forgotten, too.
-        let done = self.remove_snapshots(|_| true).and_then(|()| self.empty_at(offset));
-        if done.is_err() {
-            self.fail();
-        }
-        done
+        self.remove_snapshots(|_| true).and_then(|()| self.empty_at(offset)).inspect_err(|_| self.fail())
     }
 
     fn cut(&mut self, offset: Offset) -> Result<(), StorageError> {

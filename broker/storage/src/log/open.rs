@@ -10,7 +10,7 @@ use super::{Active, INDEX_WAITING, Log, legacy};
 use crate::epochs::Epochs;
 use crate::generations::{self, Generations};
 use crate::index::{INDEX_ENTRY, IndexBuilder, MaxTimestamp, TIME_ENTRY, parse_index, parse_time};
-use crate::io::{Disk, DiskFile, Open};
+use crate::io::{Disk, DiskFile, Open, read_if_exists};
 use crate::log::flush::{EPOCHS_FILE, GENERATIONS_FILE};
 use crate::producers::Producers;
 use crate::reader::Shared;
@@ -24,7 +24,6 @@ use millrace_model::batch::HEADER_LEN;
 use millrace_model::control::Marker;
 use millrace_model::{BatchHeader, Clock, Offset, Timestamp};
 use std::collections::VecDeque;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64};
@@ -310,7 +309,7 @@ impl Log {
                     self.recovered.cut_bytes += later.size();
                     let path = later.path(Kind::Log);
                     tracing::warn!(path = %path.display(), "a segment does not continue the one before it and is removed");
-                    for kind in Kind::ALL.into_iter().chain([Kind::Aborted]) {
+                    for kind in Kind::ALL {
                         self.shared.dir.remove(later.path(kind))?;
                     }
                 }
@@ -463,15 +462,13 @@ impl Log {
 
     fn load_epochs(&mut self) -> Result<(), StorageError> {
         let path = self.shared.dir.path().join(EPOCHS_FILE);
-        match self.shared.dir.disk.read(&path, EPOCHS_LIMIT) {
-            Ok(bytes) => match std::str::from_utf8(&bytes).ok().and_then(Epochs::from_text) {
+        if let Some(bytes) = read_if_exists(&*self.shared.dir.disk, &path, EPOCHS_LIMIT)? {
+            match std::str::from_utf8(&bytes).ok().and_then(Epochs::from_text) {
                 Some(epochs) => self.epochs = epochs,
                 None => {
                     tracing::warn!(path = %path.display(), "the leader epoch checkpoint cannot be parsed; the epochs are read from the log")
                 }
-            },
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(StorageError::io("read", path)(error)),
+            }
         }
         self.shared.epochs.store(Arc::new(self.epochs.clone()));
         Ok(())
@@ -479,20 +476,16 @@ impl Log {
 
     fn load_generations(&mut self) -> Result<(), StorageError> {
         let path = self.shared.dir.path().join(GENERATIONS_FILE);
-        match self.shared.dir.disk.read(&path, generations::LARGEST as u64) {
-            Ok(bytes) => {
-                self.has_generations_file = true;
-                match std::str::from_utf8(&bytes).ok().and_then(Generations::from_text) {
-                    Some(generations) => self.generations = generations,
-                    None => {
-                        tracing::warn!(path = %path.display(), "the file of plugin generations cannot be parsed; they are read from the log");
-                        // Without epochs, all of the log is read.
-                        self.epochs = Epochs::default();
-                    }
+        if let Some(bytes) = read_if_exists(&*self.shared.dir.disk, &path, generations::LARGEST as u64)? {
+            self.has_generations_file = true;
+            match std::str::from_utf8(&bytes).ok().and_then(Generations::from_text) {
+                Some(generations) => self.generations = generations,
+                None => {
+                    tracing::warn!(path = %path.display(), "the file of plugin generations cannot be parsed; they are read from the log");
+                    // Without epochs, all of the log is read.
+                    self.epochs = Epochs::default();
                 }
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(StorageError::io("read", path)(error)),
         }
         self.shared.generations.store(self.generations.entries());
         Ok(())
