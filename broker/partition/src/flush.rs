@@ -7,8 +7,8 @@
 use super::error::AppendError;
 use super::options::Phase;
 use super::state::PartitionState;
-use super::writer::LogLock;
-use millrace_model::{Offset, Timestamp};
+use super::writer::Writer;
+use millrace_model::{Offset, Timestamp, lock};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -49,7 +49,7 @@ impl Flusher {
     pub(super) async fn flush_to(
         &self,
         partition: &PartitionState,
-        log: &LogLock,
+        writer: &std::sync::Mutex<Writer>,
         upto: Offset,
     ) -> Result<(), AppendError> {
         if partition.flushed() >= upto {
@@ -62,7 +62,7 @@ impl Flusher {
             return Ok(());
         }
         self.began.store(partition.options.clock.now().get(), Ordering::Relaxed);
-        let task = log.lock().log()?.flush_task();
+        let task = lock(writer).log()?.flush_task();
         let Some(task) = task else {
             partition.set_flushed(upto);
             return Ok(());
@@ -81,12 +81,12 @@ impl Flusher {
                     tracing::error!(partition = %partition.name, %error, "the flush failed; the partition rejects appends until a restart");
                 } else {
                     tracing::warn!(partition = %partition.name, %error, "the log could not be flushed; the next flush tries again");
-                    log.lock().log()?.not_flushed();
+                    lock(writer).log()?.not_flushed();
                 }
                 return Err(error.into());
             }
         };
-        log.lock().log()?.flushed(flushed);
+        lock(writer).log()?.flushed(flushed);
         partition.set_flushed(flushed);
         Ok(())
     }

@@ -14,7 +14,7 @@ use super::stage::StageOutcome;
 use super::state::{AppendCondition, Appended, CurrentSettings, Origin, PartitionState, Start, TopicRules};
 use super::validate;
 use super::waiters::Waiter;
-use super::writer::{Attempt, Candidate, LogLock, Writer, Written};
+use super::writer::{Attempt, Candidate, Writer, Written};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join};
 use millrace_metadata::Assignment;
@@ -38,7 +38,7 @@ pub(super) struct Partition {
     state: PartitionState,
     /// Determines the order of producers' batches. It is fair, and must be locked before the log.
     order: Mutex<()>,
-    log: LogLock,
+    log: std::sync::Mutex<Writer>,
     /// Wakes the batch that waits for the stage if another stage or leader epoch comes into force or the log is closed.
     interrupt: Notify,
     pub(super) flusher: Flusher,
@@ -58,7 +58,7 @@ impl PartitionHandle {
         Self(Arc::new(Partition {
             state: PartitionState::new(options, &start, &mut log),
             order: Mutex::default(),
-            log: LogLock::new(log),
+            log: Writer { log: Some(log) }.into(),
             interrupt: Notify::new(),
             flusher: Flusher::default(),
             cleaning: Cleaning::default(),
@@ -304,12 +304,12 @@ impl PartitionHandle {
 impl Partition {
     /// Locks the log. Hold the guard for microseconds only.
     pub(super) fn lock(&self) -> MutexGuard<'_, Writer> {
-        self.log.lock()
+        millrace_model::lock(&self.log)
     }
 
     /// Returns true if the log is locked.
     pub(super) fn is_locked(&self) -> bool {
-        self.log.is_locked()
+        matches!(self.log.try_lock(), Err(std::sync::TryLockError::WouldBlock))
     }
 
     /// Returns when everything before `upto` is on the disk.
@@ -339,7 +339,7 @@ impl Partition {
 
     /// Removes the log from the partition. Waiting and later appends fail with `NotLeader`.
     pub(super) fn take_log(&self) -> Option<Log> {
-        let log = self.lock().take_log();
+        let log = self.lock().log.take();
         self.commits.close();
         self.interrupt.notify_waiters();
         self.wake();

@@ -196,16 +196,10 @@ fn open(options: &Arc<Options>, mut start: Start, dir: Option<DirIndex>) -> Opti
     let opened =
         data_dir.create_partition(&start.topic, start.id.partition, start.id.topic).and_then(|(dir, context)| {
             // The checkpoints may have entries of an earlier topic with this name.
-            let context = match context.fresh {
-                true => OpenContext { recovery_point: None, log_start: None, ..context },
-                false => context,
-            };
-            let (clean, high_watermark) = match context.fresh {
-                true => (None, None),
-                false => (
-                    data_dir.cleaned(&start.topic, start.id.partition),
-                    data_dir.high_watermark(&start.topic, start.id.partition),
-                ),
+            let (topic, partition) = (&start.topic, start.id.partition);
+            let (context, clean, high_watermark) = match context.fresh {
+                true => (OpenContext { recovery_point: None, log_start: None, ..context }, None, None),
+                false => (context, data_dir.cleaned(topic, partition), data_dir.high_watermark(topic, partition)),
             };
             start.high_watermark = high_watermark;
             let (disk, clock) = (Arc::clone(&options.disk), Arc::clone(&options.clock));

@@ -20,9 +20,9 @@ use futures::future::BoxFuture;
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_model::batch::add_sequence;
 use millrace_model::validate::TimestampType;
-use millrace_model::{Batch, BatchHeader, LeaderEpoch, Offset, Timestamp, lock};
+use millrace_model::{Batch, BatchHeader, LeaderEpoch, Offset, Timestamp};
 use millrace_storage::{Log, ProducerError, SequenceCheck, StorageError};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 /// The most batches that are appended with one write. Each is compared with those before it.
 const MOST_TOGETHER: usize = 64;
@@ -215,40 +215,17 @@ pub(super) enum Attempt {
     NeedsStage(Arc<dyn BatchStage>, u64),
 }
 
-/// The lock of a partition's log. Hold it for microseconds only.
-#[derive(Debug)]
-pub(super) struct LogLock(Mutex<Writer>);
-
-impl LogLock {
-    pub(super) const fn new(log: Log) -> Self {
-        Self(Mutex::new(Writer { log: Some(log) }))
-    }
-
-    pub(super) fn lock(&self) -> MutexGuard<'_, Writer> {
-        lock(&self.0)
-    }
-
-    pub(super) fn is_locked(&self) -> bool {
-        matches!(self.0.try_lock(), Err(std::sync::TryLockError::WouldBlock))
-    }
-}
-
-/// The log of a partition.
+/// The log of a partition. Hold its lock for microseconds only.
 #[derive(Debug)]
 pub(super) struct Writer {
     /// `None` after the partition was closed. Appends then fail with `NotLeader`.
-    log: Option<Log>,
+    pub(super) log: Option<Log>,
 }
 
 impl Writer {
     /// Returns the log, unless the partition was closed.
     pub(super) fn log(&mut self) -> Result<&mut Log, AppendError> {
         self.log.as_mut().ok_or(AppendError::NotLeader)
-    }
-
-    /// Removes the log. Later appends fail.
-    pub(super) const fn take_log(&mut self) -> Option<Log> {
-        self.log.take()
     }
 
     /// Steps 2 and 4: writes the batch, or returns what has to be done first.
