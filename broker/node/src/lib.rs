@@ -114,19 +114,6 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node without other nodes on a bound listener. `address` is the advertised address. When this returns, requests are served.
-    ///
-    /// # Errors
-    /// Returns the reason if the node cannot start.
-    pub async fn start<L: Listener>(
-        options: &NodeOptions,
-        seams: Seams,
-        listener: L,
-        address: HostPort,
-    ) -> Result<Self, StartError> {
-        Self::start_on(options, seams, Listeners { clients: Some(listener), advertised: address, nodes: None }).await
-    }
-
     /// Starts a node on bound listeners. When this returns, requests are served.
     ///
     /// # Errors
@@ -178,8 +165,7 @@ impl Node {
         let limits = limits(&options.settings).await.map_err(|error| StartError::Config(error.to_string()))?;
         let limits = Arc::new(limits);
         let mut tasks = background_tasks(options, &cluster, &partitions, &limits, &plugins, &metrics, &seams);
-        let of_clocks = cluster.clone();
-        tasks.push(keep_running("clocks", move || clock::watch(Arc::clone(&clock), of_clocks.clone())));
+        tasks.push(keep_running("clocks", (clock, cluster.clone()), |(clock, cluster)| clock::watch(clock, cluster)));
 
         let node_context = NodeContext {
             node: options.node_id,
@@ -226,12 +212,12 @@ impl Node {
         );
         let positions = Positions::default();
         let follow = FollowStage::new(Arc::clone(&io), plugins.clone(), state_files, positions.clone());
-        let (for_tasks, for_logs) = (follow.clone(), (Arc::clone(&io), plugins.clone()));
-        let following = keep_running("plugins at the stage follow", move || for_tasks.clone().run());
-        tasks.push(keep_running("logs of plugins", move || logs::store(Arc::clone(&for_logs.0), for_logs.1.clone())));
+        let following = keep_running("plugins at the stage follow", follow.clone(), FollowStage::run);
+        let for_logs = (Arc::clone(&io), plugins.clone());
+        tasks.push(keep_running("logs of plugins", for_logs, |(io, plugins)| logs::store(io, plugins)));
         let connectors = Connectors::new(Arc::clone(&io), plugins.clone(), Metrics::clone(&metrics));
-        let (running, states) = (connectors.clone(), (cluster.watch(), plugins.runtime().clone()));
-        tasks.push(keep_running("connectors", move || running.clone().run()));
+        let states = (cluster.watch(), plugins.runtime().clone());
+        tasks.push(keep_running("connectors", connectors.clone(), Connectors::run));
         metrics
             .connector_states(options.node_id, move || (Arc::clone(&states.0.borrow()), states.1.connector_memory()));
         let (clients, serving) = (listeners.clients, server_options(options, limits));
@@ -300,10 +286,9 @@ impl Node {
     }
 
     fn watch_for_problems(&mut self) {
-        let (monitor, scraper, io) = (Arc::clone(&self.monitor), self.scraper(), Arc::clone(&self.io));
-        self.tasks.push(keep_running("problems", move || Arc::clone(&monitor).run()));
-        self.tasks
-            .push(keep_running("lag of groups", move || problems::watch_groups(scraper.clone(), Arc::clone(&io))));
+        self.tasks.push(keep_running("problems", Arc::clone(&self.monitor), Monitor::run));
+        let handles = (self.scraper(), Arc::clone(&self.io));
+        self.tasks.push(keep_running("lag of groups", handles, |(scraper, io)| problems::watch_groups(scraper, io)));
     }
 
     /// Returns the handle to the cluster metadata.
@@ -390,60 +375,40 @@ fn background_tasks(
         high_watermarks: options.settings.high_watermark_checkpoint_interval,
         checkpoint: options.settings.recovery_checkpoint_interval,
     };
-    let metadata = {
-        let (cluster, partitions) = (cluster.clone(), partitions.clone());
-        move || follow(cluster.clone(), partitions.clone())
-    };
-    let configs = {
-        let (cluster, options, limits) = (cluster.clone(), options.clone(), Arc::clone(limits));
-        let cleaner = Arc::new(cleaner);
-        move || follow_keys(cluster.clone(), options.clone(), Arc::clone(&limits), Arc::clone(&cleaner))
-    };
-    let housekeeping = {
-        let partitions = partitions.clone();
-        move || partitions.clone().keep_house(intervals)
-    };
-    let cleaning = {
-        let partitions = partitions.clone();
-        // The task ends if `log.cleaner.enable` is false.
-        move || once(partitions.clone().keep_clean(cleaner_follows.clone()))
-    };
-    let replication = {
-        let (cluster, partitions) = (cluster.clone(), partitions.clone());
-        let (replication_options, metrics) = (options.settings.replication, metrics.in_sync.clone());
-        move || millrace_replication::run(cluster.clone(), partitions.clone(), replication_options, metrics.clone())
-    };
-    let unused_plugins = {
-        let (cluster, plugins) = (cluster.clone(), plugins.clone());
-        move || plugins.clone().remove_unused(cluster.watch())
-    };
-    let missing_plugins = {
-        let (cluster, plugins) = (cluster.clone(), plugins.clone());
-        move || plugins.clone().fetch_missing(cluster.watch())
-    };
-    let disks = {
-        let (node, partitions, problems) = (options.node_id, partitions.clone(), cluster.problems().clone());
-        move || disks::watch(node, partitions.clone(), problems.clone())
-    };
+    let (node, settings) = (options.node_id, &options.settings);
+    let for_partitions = || (cluster.clone(), partitions.clone());
+    let for_plugins = || (cluster.clone(), plugins.clone());
+    let for_configs = (cluster.clone(), options.clone(), Arc::clone(limits), Arc::new(cleaner));
     let mut tasks = vec![
-        keep_running("metadata", metadata),
-        keep_running("data directories", disks),
-        keep_running("broker configs", configs),
-        keep_running("retention, flushes and checkpoints", housekeeping),
-        keep_running("log cleaner", cleaning),
-        keep_running("unused plugins", unused_plugins),
+        keep_running("metadata", for_partitions(), |(cluster, partitions)| follow(cluster, partitions)),
+        keep_running("data directories", for_partitions(), move |(cluster, partitions)| {
+            disks::watch(node, partitions, cluster.problems().clone())
+        }),
+        keep_running("broker configs", for_configs, |(cluster, options, limits, cleaner)| {
+            follow_keys(cluster, options, limits, cleaner)
+        }),
+        keep_running("retention, flushes and checkpoints", partitions.clone(), move |it| it.keep_house(intervals)),
+        // The task ends if `log.cleaner.enable` is false.
+        keep_running("log cleaner", partitions.clone(), move |it| once(it.keep_clean(cleaner_follows.clone()))),
+        keep_running("unused plugins", for_plugins(), |(cluster, plugins)| plugins.remove_unused(cluster.watch())),
     ];
     if options.cluster.is_some() {
-        tasks.push(keep_running("replication", replication));
-        let (handle, offload) = (cluster.clone(), Arc::clone(&seams.offload));
-        tasks.push(keep_running("moves of changelogs", move || move_changelogs(handle.clone(), Arc::clone(&offload))));
-        let (cluster, keys, offload) = (cluster.clone(), options.keys.clone(), Arc::clone(&seams.offload));
-        let factors = options.settings.internal_factors();
-        let spreading = move || spread_replicas(cluster.clone(), keys.clone(), factors, Arc::clone(&offload));
-        tasks.push(keep_running("spreading of replicas", spreading));
+        let (replication, in_sync) = (settings.replication, metrics.in_sync.clone());
+        let (keys, factors) = (options.keys.clone(), settings.internal_factors());
+        let for_moves = || (cluster.clone(), Arc::clone(&seams.offload));
+        tasks.extend([
+            keep_running("replication", for_partitions(), move |(cluster, partitions)| {
+                millrace_replication::run(cluster, partitions, replication, in_sync.clone())
+            }),
+            keep_running("moves of changelogs", for_moves(), |(cluster, offload)| move_changelogs(cluster, offload)),
+            keep_running("spreading of replicas", for_moves(), move |(cluster, offload)| {
+                spread_replicas(cluster, keys.clone(), factors, offload)
+            }),
+        ]);
     }
     if options.cluster.is_some() && options.roles().broker {
-        tasks.push(keep_running("missing plugins", missing_plugins));
+        let fetch = |(cluster, plugins): (ClusterHandle, Plugins)| plugins.fetch_missing(cluster.watch());
+        tasks.push(keep_running("missing plugins", for_plugins(), fetch));
     }
     tasks
 }

@@ -86,13 +86,9 @@ impl Running {
             // The HTTP port answers before the node has started, because the start may wait for other nodes.
             let port = HttpPort::new(token.clone(), seams.progress.clone());
             let serving = http_listener.map(|listener| {
-                let (listener, port, stopped) = (Arc::new(listener), Arc::clone(&port), stopped.clone());
-                keep_running("HTTP port", move || {
-                    once(millrace_http::serve(
-                        Arc::clone(&listener),
-                        Arc::clone(&port),
-                        Box::pin(until_true(stopped.clone())),
-                    ))
+                let handles = (Arc::new(listener), Arc::clone(&port), stopped.clone());
+                keep_running("HTTP port", handles, |(listener, port, stopped)| {
+                    once(millrace_http::serve(listener, port, Box::pin(until_true(stopped))))
                 })
             });
             let node = Node::start_on(options, seams, listeners).await;
@@ -100,9 +96,9 @@ impl Running {
             port.open(context(&node, token, options, (opened, stopped)));
             let topics = (node.cluster().clone(), Arc::clone(node.control()));
             let mut tasks = vec![
-                keep_running("topic files", move || watch_topics(topics.0.clone(), Arc::clone(&topics.1))),
-                keep_running("file descriptors", || once(descriptors::watch())),
-                keep_running("free memory", move || give_back_memory(Arc::clone(&offload))),
+                keep_running("topic files", topics, |(cluster, control)| watch_topics(cluster, control)),
+                keep_running("file descriptors", (), |()| once(descriptors::watch())),
+                keep_running("free memory", offload, give_back_memory),
             ];
             tasks.extend(serving);
             let watchdog = Watchdog::start(node.cluster().clone(), node.partitions().clone())

@@ -14,12 +14,14 @@ use tokio::time::{Instant, sleep};
 const FIRST_DELAY: Duration = Duration::from_secs(1);
 const LONGEST_DELAY: Duration = Duration::from_secs(60);
 
-/// Runs a background task. If it panics or ends, this is logged, and it is started again after a delay.
-pub(super) fn keep_running<F: Future<Output = ()> + Send + 'static>(
+/// Runs a background task. If it panics or ends, this is logged, and it is started again after a delay. Each start gets a
+/// clone of `handles`.
+pub(super) fn keep_running<H: Clone + Send + 'static, F: Future<Output = ()> + Send + 'static>(
     task: &'static str,
-    start: impl Fn() -> F + Send + 'static,
+    handles: H,
+    start: impl Fn(H) -> F + Send + 'static,
 ) -> JoinHandle<()> {
-    supervise(task, Box::new(move || start().boxed()))
+    supervise(task, Box::new(move || start(handles.clone()).boxed()))
 }
 
 /// The part of [`keep_running`] that is compiled only once.
@@ -62,8 +64,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_background_task_that_panics_or_ends_is_started_again() {
         let starts = Arc::new(AtomicU32::new(0));
-        let counted = Arc::clone(&starts);
-        let task = keep_running("test", move || {
+        let task = keep_running("test", Arc::clone(&starts), |counted| {
             let start = counted.fetch_add(1, Ordering::Relaxed);
             async move {
                 match start {
