@@ -1,9 +1,7 @@
 //! How bytes and names are written in JSON and in paths.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 
 /// All but the unreserved characters of RFC 3986, section 2.3.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -30,17 +28,4 @@ pub fn from_hex(text: &str) -> Option<Vec<u8>> {
 pub fn as_json(bytes: Option<&[u8]>) -> Value {
     let Some(bytes) = bytes else { return Value::Null };
     std::str::from_utf8(bytes).map_or_else(|_| json!({"hex": to_hex(bytes)}), Value::from)
-}
-
-/// JSON from a record or a guest. [`Value`] would replace an object that begins with the key
-/// `$serde_json::private::RawValue` by the JSON in its text, or refuse it.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(untagged)]
-pub enum ForeignJson {
-    /// An object, with its keys sorted.
-    Object(BTreeMap<String, Self>),
-    /// An array.
-    Array(Vec<Self>),
-    /// A text, a number, a boolean or null.
-    Scalar(Value),
 }

@@ -6,6 +6,7 @@ mod bytes;
 mod cluster;
 pub mod connect;
 mod error;
+mod foreign;
 mod plan;
 mod plugins;
 mod records;
@@ -13,12 +14,13 @@ mod redrive;
 mod shadow;
 mod topics;
 
-pub use bytes::{ForeignJson, as_json, from_hex, path_segment, to_hex};
+pub use bytes::{as_json, from_hex, path_segment, to_hex};
 pub use cluster::{
     BrokerInfo, MoveInfo, MovesAnswer, MovesRequest, ProblemsAnswer, Scope, StatusAnswer, UnansweredBroker,
     VersionInfo, VersionsAnswer,
 };
 pub use error::{ErrorAnswer, ErrorKind};
+pub use foreign::ForeignJson;
 pub use plan::{Action, ApplyRequest, Difference, Impact, PlanAnswer, PreviewRequest, StartInfo, Upload};
 pub use plugins::{Effect, PluginInfo, RefusalInfo, RefusalsAnswer, UsageAnswer};
 pub use records::{Destination, IngestAnswer, StateAnswer, StateEntry, StateQuery};
