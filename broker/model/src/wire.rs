@@ -101,6 +101,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads `count` bytes.
+    #[inline]
     pub fn take(&mut self, count: usize) -> Result<&'a [u8], WireError> {
         let have = self.left();
         let taken = self.at.checked_add(count).and_then(|end| self.bytes.get(self.at..end));
@@ -117,31 +118,37 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads an INT8.
+    #[inline]
     pub fn i8(&mut self) -> Result<i8, WireError> {
         Ok(i8::from_be_bytes(self.array()?))
     }
 
     /// Reads an INT16.
+    #[inline]
     pub fn i16(&mut self) -> Result<i16, WireError> {
         Ok(i16::from_be_bytes(self.array()?))
     }
 
     /// Reads an INT32.
+    #[inline]
     pub fn i32(&mut self) -> Result<i32, WireError> {
         Ok(i32::from_be_bytes(self.array()?))
     }
 
     /// Reads an INT64.
+    #[inline]
     pub fn i64(&mut self) -> Result<i64, WireError> {
         Ok(i64::from_be_bytes(self.array()?))
     }
 
     /// Reads a UUID.
+    #[inline]
     pub fn uuid(&mut self) -> Result<Uuid, WireError> {
         Ok(Uuid::from_bytes(self.array()?))
     }
 
     /// Reads an UNSIGNED_VARINT of at most five bytes.
+    #[inline]
     pub fn varint(&mut self) -> Result<u32, WireError> {
         let at = self.at;
         let mut value = 0_u32;
@@ -156,23 +163,27 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the length of a string. Returns `None` for null.
+    #[inline]
     pub fn string_length(&mut self) -> Result<Option<usize>, WireError> {
         self.length_or(|reader| reader.i16().map(i64::from))
     }
 
     /// Reads the length of an array or of bytes. Returns `None` for null.
+    #[inline]
     pub fn nullable_length(&mut self) -> Result<Option<usize>, WireError> {
         self.length_or(|reader| reader.i32().map(i64::from))
     }
 
     /// Reads the length of an array or of bytes that are not null. It may exceed the remaining bytes, so the caller must
     /// not reserve memory for it.
+    #[inline]
     pub fn length(&mut self) -> Result<usize, WireError> {
         let at = self.at;
         self.nullable_length()?.ok_or(WireError::Null { at })
     }
 
     /// Reads a compact length, which is the length plus one, or else a fixed one. In both, −1 means null.
+    #[inline]
     fn length_or(&mut self, fixed: fn(&mut Self) -> Result<i64, WireError>) -> Result<Option<usize>, WireError> {
         let at = self.at;
         match if self.flexible { i64::from(self.varint()?) - 1 } else { fixed(self)? } {
@@ -216,6 +227,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Skips the tagged fields at the end of a struct.
+    #[inline]
     pub fn skip_tagged_fields(&mut self) -> Result<(), WireError> {
         self.tagged_fields()?.try_for_each(|field| field.map(drop))
     }
@@ -248,6 +260,7 @@ impl Writer {
     }
 
     /// Returns the number of bytes in the buffer.
+    #[inline]
     pub fn at(&self) -> usize {
         self.out.len()
     }
@@ -265,31 +278,37 @@ impl Writer {
     }
 
     /// Writes an INT8.
+    #[inline]
     pub fn i8(&mut self, value: i8) -> &mut Self {
         self.raw(&value.to_be_bytes())
     }
 
     /// Writes an INT16.
+    #[inline]
     pub fn i16(&mut self, value: i16) -> &mut Self {
         self.raw(&value.to_be_bytes())
     }
 
     /// Writes an INT32.
+    #[inline]
     pub fn i32(&mut self, value: i32) -> &mut Self {
         self.raw(&value.to_be_bytes())
     }
 
     /// Writes an INT64.
+    #[inline]
     pub fn i64(&mut self, value: i64) -> &mut Self {
         self.raw(&value.to_be_bytes())
     }
 
     /// Writes a UUID.
+    #[inline]
     pub fn uuid(&mut self, id: Uuid) -> &mut Self {
         self.raw(id.as_bytes())
     }
 
     /// Writes an UNSIGNED_VARINT.
+    #[inline]
     pub fn varint(&mut self, mut value: u32) -> &mut Self {
         while value >= 0x80 {
             self.out.put_u8(value as u8 | 0x80);
@@ -299,6 +318,7 @@ impl Writer {
     }
 
     /// Writes the length of an array or of bytes.
+    #[inline]
     pub fn length(&mut self, length: usize) -> &mut Self {
         match self.flexible {
             true => self.varint(u32::try_from(length + 1).unwrap_or(u32::MAX)),
@@ -307,6 +327,7 @@ impl Writer {
     }
 
     /// Writes null instead of an array or of bytes.
+    #[inline]
     pub fn null(&mut self) -> &mut Self {
         if self.flexible { self.varint(0) } else { self.i32(-1) }
     }
@@ -347,6 +368,7 @@ impl Writer {
     }
 
     /// Ends a struct with the number of its tagged fields, which must follow. Writes nothing unless the version is flexible.
+    #[inline]
     pub fn tags(&mut self, count: u32) -> &mut Self {
         if self.flexible { self.varint(count) } else { self }
     }
