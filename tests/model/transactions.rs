@@ -95,17 +95,17 @@ pub enum Output {
 pub enum TransactionAction {
     /// `partition/src/gate.rs: admission`. A leader gets the producer's batch, and takes a guard unless the transaction is open.
     Admission { leader: Leader, partition: usize },
-    /// `coordinator/src/txn/machine.rs: add`. A coordinator adds the partition of a guarded batch to the transaction.
+    /// `coordinator/src/txn/decide.rs: add`. A coordinator adds the partition of a guarded batch to the transaction.
     Add { coordinator: Leader, batch: usize },
     /// `partition/src/writer.rs: try_write`. A leader appends a verified batch.
     TryWrite { batch: usize },
-    /// `coordinator/src/txn/machine.rs: end`. A coordinator handles EndTxn.
+    /// `coordinator/src/txn/decide.rs: end`. A coordinator handles EndTxn.
     End { coordinator: Leader, commit: bool },
     /// `coordinator/src/txn/machine.rs: abort_overdue`. A coordinator aborts the transaction because of its timeout.
     AbortOverdue { coordinator: Leader },
     /// `coordinator/src/markers/mod.rs: write_here`. A leader gets a marker, possibly from a former coordinator.
     WriteHere { markers: usize, leader: Leader, partition: usize },
-    /// `coordinator/src/txn/machine.rs: markers_written`. A coordinator completes the transaction.
+    /// `coordinator/src/txn/decide.rs: markers_written`. A coordinator completes the transaction.
     MarkersWritten { markers: usize },
 }
 

@@ -293,3 +293,8 @@ fn prepare_v2(txn: &Txn, ask: &EndTxn, now: Timestamp) -> End {
         None => End::NeedsFreshId,
     }
 }
+
+/// Returns the completed transaction, or `None` if it is complete already.
+pub(super) fn markers_written(known: Option<&Txn>, producer: ProducerIdentity, now: Timestamp) -> Option<Txn> {
+    known.filter(|txn| txn.state.is_prepared() && txn.producer() == producer).map(|txn| txn.complete(now))
+}

@@ -124,13 +124,10 @@ impl TxnMachine {
             Request::MarkersWritten { coordinator_epoch, .. } if coordinator_epoch != self.coordinator_epoch => {
                 return Err(TxnError::NotCoordinator);
             }
-            Request::MarkersWritten { id, producer, .. } => match self.txn(&id) {
-                Some(txn) if txn.state.is_prepared() && txn.producer() == producer => {
-                    stored(Ok(Granted::Done), id, txn.complete(now.wall))
-                }
-                // The transaction is already complete.
-                _ => at_once(Granted::Done),
-            },
+            Request::MarkersWritten { id, producer, .. } => {
+                let complete = decide::markers_written(self.txn(&id), producer, now.wall);
+                complete.map_or(at_once(Granted::Done), |txn| stored(Ok(Granted::Done), id, txn))
+            }
             Request::Describe(id) => {
                 at_once(Granted::Described(vec![describe(&id, self.txn(&id).ok_or(TxnError::IdNotFound)?)]))
             }
