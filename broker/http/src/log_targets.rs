@@ -7,10 +7,15 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::ParseError;
 
 /// The modules whose code is not only in the crate of the same name, each with its other targets.
-const MOVED: [(&str, &[&str]); 4] = [
+const MOVED: [(&str, &[&str]); 9] = [
     ("processor", &["millrace_writers", "millrace_follow", "millrace_connect", "millrace_client"]),
     ("processor::connect", &["millrace_connect"]),
+    ("processor::changelog", &["millrace_follow::changelog"]),
+    ("processor::logs", &["millrace_writers::logs"]),
+    ("processor::state_file", &["millrace_follow::state_file"]),
+    ("processor::task", &["millrace_follow::task", "millrace_follow::lag"]),
     ("http", &["millrace_control"]),
+    ("http::routes", &["millrace_control::operate", "millrace_control::registry"]),
     ("http::apply", &["millrace_control::start"]),
 ];
 
@@ -77,6 +82,7 @@ mod tests {
         let others = ["millrace_client", "millrace_follow::task"];
         assert_eq!(selected("millrace::processor::connect=off,millrace::processor=debug"), others);
         assert_eq!(selected("millrace::http=debug"), ["millrace_control::apply"]);
+        assert_eq!(selected("millrace::processor::task=debug"), ["millrace_follow::task"]);
         assert_eq!(selected("millrace::cli=debug"), ["millrace::cli::run"]);
         assert_eq!(selected("millrace_follow=debug,openraft=debug"), ["millrace_follow::task", "openraft"]);
     }
