@@ -266,7 +266,7 @@ impl Connection {
         self.output.clear();
         written.map_err(|error| match error.kind() {
             ErrorKind::WouldBlock => {
-                PostgresError::Network(format!("PostgreSQL has not read a request within {:?}", self.timeout))
+                PostgresError::Network(format!("PostgreSQL has read nothing of a request for {:?}", self.timeout))
             }
             _ => error.into(),
         })
