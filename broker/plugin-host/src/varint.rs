@@ -1,7 +1,7 @@
 //! Reads the zigzag varints of Kafka's records.
 //!
 //! This runs for each field of each record that a plugin gets, so it is specialised: it keeps positions for the index,
-//! and its errors carry no data. Everything that is not on that path uses the reader of `millrace_protocol::wire`.
+//! and its errors carry no data. Everything that is not on that path uses the reader of `millrace_model::wire`.
 
 /// A position in a buffer. A read beyond the end returns `None`. The reads are always inlined, so that the position stays in a register.
 #[derive(Clone, Copy, Debug)]
