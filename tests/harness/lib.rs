@@ -28,7 +28,7 @@ pub mod network;
 pub mod paths;
 pub mod patience;
 pub mod ports;
-mod postmortem;
+pub mod postmortem;
 pub mod record;
 pub mod relay;
 pub mod rest;

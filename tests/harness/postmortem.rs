@@ -23,7 +23,7 @@ pub(crate) fn keep_failures() {
 }
 
 /// If the test fails, prints the end of a log. The failure follows again, because a long output is often cut to its end.
-pub(crate) fn show(of: &str, log: impl FnOnce() -> String) {
+pub fn show(of: &str, log: impl FnOnce() -> String) {
     if std::thread::panicking() {
         let log = log();
         let lines: Vec<&str> = log.lines().collect();

@@ -155,6 +155,7 @@ fn registration(node: usize, lost_unsynced: bool) -> BrokerRegistration {
         id: id(node),
         host: "localhost".to_owned(),
         port: 9092,
+        listeners: Default::default(),
         rack: None,
         incarnation: Uuid::from_u128(node as u128),
         node_address: None,

@@ -443,8 +443,7 @@ impl Start {
         };
         let listen = |port| network.listen(SocketAddr::new(machine, port));
         let listeners = Listeners {
-            clients: Some(listen(PORTS[0])),
-            advertised: HostPort { host: setup.host(number, name_for_clients), port: PORTS[0] },
+            clients: vec![(listen(PORTS[0]), HostPort { host: setup.host(number, name_for_clients), port: PORTS[0] })],
             nodes: (setup.nodes > 1).then(|| listen(PORTS[1])),
         };
         // As in `millrace serve`, a shutdown also ends a start that waits for the cluster.

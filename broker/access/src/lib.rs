@@ -1,22 +1,10 @@
-//! Who asks. Every request, on every port and within the process, has a [`Caller`].
+//! Who asks, and what they may do. Every request, on every port and within the process, has a [`Caller`], and one [`Authorizer`] decides.
 
-use millrace_model::NodeId;
+mod audit;
+mod authorizer;
+mod caller;
 
-/// The sender of a request. The port that receives the request determines it, and passes it to whatever acts on the request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Caller {
-    /// A client of the Kafka port or of the HTTP port.
-    Anonymous,
-    /// A node of this cluster, which may be this one.
-    Node(NodeId),
-}
-
-impl Caller {
-    /// Returns the node that asks, or `None` for a client.
-    pub const fn node(&self) -> Option<NodeId> {
-        match self {
-            Self::Anonymous => None,
-            Self::Node(node) => Some(*node),
-        }
-    }
-}
+pub use audit::{Audit, Event, NoAudit};
+pub use authorizer::{Authorizer, Resource};
+pub use caller::{ANONYMOUS, Caller, Identity, Proof};
+pub use millrace_metadata::security::{Operation, ResourceType};

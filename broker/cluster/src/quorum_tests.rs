@@ -119,6 +119,7 @@ impl Machine {
             id,
             host: "127.0.0.1".into(),
             port: self.port,
+            listeners: Default::default(),
             rack: None,
             incarnation: directory,
             node_address: Some(address.clone()),

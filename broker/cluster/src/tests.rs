@@ -62,6 +62,7 @@ fn options(dir: impl Into<PathBuf>) -> ClusterOptions {
         id: NodeId::new(1),
         host: "127.0.0.1".into(),
         port: 9092,
+        listeners: Default::default(),
         rack: None,
         incarnation: Uuid::from_u128(1),
         node_address: None,

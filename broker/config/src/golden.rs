@@ -50,15 +50,19 @@ fn every_node_file_is_accepted_or_refused_in_the_words_of_its_golden_file() {
     compare("node", |name, text| {
         match NodeOptions::from_text(Some((name, text, Path::new("dir"))), &Overrides::default()) {
             Ok(options) => {
+                let listener = |it: &crate::listeners::Listener| {
+                    let port =
+                        format!("{} ({}) ", it.port.name, it.port.protocol).replace("PLAINTEXT (PLAINTEXT) ", "");
+                    format!("{port}listen {}, advertised {}", it.listen, it.advertised)
+                };
                 let cluster = options.cluster.as_ref().map(|cluster| {
                     let seeds = cluster.seeds.len();
                     format!(", nodes at {} as {} with {seeds} seeds", cluster.listen, cluster.advertised)
                 });
                 format!(
-                    "accepted: node {}, listen {}, advertised {}, http {}, data in {}{}",
+                    "accepted: node {}, {}, http {}, data in {}{}",
                     options.node_id,
-                    options.listen,
-                    options.advertised,
+                    Vec::from_iter(options.ports.clients.iter().map(listener)).join("; "),
                     options.http,
                     options.data_dir.display(),
                     cluster.unwrap_or_default()

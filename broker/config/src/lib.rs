@@ -8,6 +8,7 @@ pub mod connector;
 mod document;
 pub mod follow;
 pub mod kafka_keys;
+pub mod listeners;
 pub mod node;
 pub mod paths;
 mod problem;

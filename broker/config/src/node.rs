@@ -27,6 +27,7 @@ use super::connector::ConnectorPolicy;
 use super::document::{Document, Located, Section};
 use super::follow::StateLimits;
 use super::kafka_keys::{self, BrokerKeys, BrokerSettings, KeyError};
+use super::listeners::{Listener, Ports, Protocol};
 use super::paths::Paths;
 use super::problem::{Place, Problem, Problems};
 use super::suggest::did_you_mean;
@@ -135,10 +136,8 @@ pub struct Overrides {
 pub struct NodeOptions {
     /// The id of the node.
     pub node_id: NodeId,
-    /// The address on which Kafka clients are served.
-    pub listen: HostPort,
-    /// The address that clients connect to. Its port is 0 if the port of `listen` is 0; the system then chooses one.
-    pub advertised: HostPort,
+    /// The listeners for Kafka clients, and the security of all ports.
+    pub ports: Ports,
     /// The address on which HTTP is served.
     pub http: HostPort,
     /// True if `http` was set. If it was not, the node also starts when the default port is in use.
@@ -217,11 +216,16 @@ impl NodeOptions {
     pub fn kafka_configs(&self) -> BTreeMap<&'static str, String> {
         let rack = self.cluster.as_ref().and_then(|cluster| cluster.rack.clone());
         let dirs = std::iter::once(&self.data_dir).chain(&self.further_data_dirs);
+        let list = |address: fn(&Listener) -> &HostPort| {
+            let all =
+                self.ports.clients.iter().map(|listener| format!("{}://{}", listener.port.name, address(listener)));
+            all.collect::<Vec<_>>().join(",")
+        };
         let mut configs = BTreeMap::from([
             ("node.id", self.node_id.to_string()),
             ("broker.id", self.node_id.to_string()),
-            ("listeners", format!("PLAINTEXT://{}", self.listen)),
-            ("advertised.listeners", format!("PLAINTEXT://{}", self.advertised)),
+            ("listeners", list(|listener| &listener.listen)),
+            ("advertised.listeners", list(|listener| &listener.advertised)),
             ("log.dirs", dirs.map(|dir| dir.display().to_string()).collect::<Vec<_>>().join(",")),
             ("log.dir", self.data_dir.display().to_string()),
             ("process.roles", self.roles().name().to_owned()),
@@ -250,7 +254,8 @@ struct Raw {
 impl Raw {
     fn read(root: &Section<'_, '_>, base: &Path) -> Self {
         let plugins = root.table("plugins").map_or(PluginsTable::DEFAULT, plugins_section);
-        let (keys, key_problems) = root.table("config").map(|section| kafka_section(&section)).unwrap_or_default();
+        let (keys, key_problems) =
+            root.table("config").map(|section| kafka_section(&section, base)).unwrap_or_default();
         Self {
             whole: Place { line: 0, ..root.place() },
             node_id: root.integer("node-id", 0, i32::MAX.into()),
@@ -286,6 +291,10 @@ impl Raw {
         problems.extend(self.key_problems);
         let whole = self.whole;
         let http_required = self.http.is_some();
+        if self.keys.contains_key("listeners") {
+            let reason = "cannot be combined with the key \"listeners\" in [config]; remove one of them";
+            problems.extend(self.listen.iter().chain(&self.advertised).map(|given| given.place.problem(reason)));
+        }
         let listen_place = place(&self.listen, &whole, "listen");
         let advertised_place =
             if self.advertised.is_some() { place(&self.advertised, &whole, "advertised") } else { listen_place };
@@ -326,10 +335,10 @@ impl Raw {
         };
         let keys = BrokerKeys::new(set).map_err(&mut complain).ok()?;
         let settings = BrokerSettings::resolve(&keys).map_err(&mut complain).ok()?;
+        let ports = Ports::resolve(&keys, (listen?, advertised?), Protocol::Plaintext).map_err(&mut complain).ok()?;
         Some(NodeOptions {
             node_id: NodeId::new(self.node_id.map_or(DEFAULT_NODE_ID, |id| id.value)),
-            listen: listen?,
-            advertised: advertised?,
+            ports,
             http: http?,
             http_required,
             http_token_file: self.paths.http_token_file.map(|path| path.value),
@@ -392,14 +401,15 @@ fn plugins_section(section: Section<'_, '_>) -> PluginsTable {
 }
 
 /// Returns the valid keys, and the problems of the others. Keys that duplicate an option of the node are problems.
-fn kafka_section(section: &Section<'_, '_>) -> (BTreeMap<String, Located<String>>, Vec<Problem>) {
+fn kafka_section(section: &Section<'_, '_>, base: &Path) -> (BTreeMap<String, Located<String>>, Vec<Problem>) {
     let mut keys = BTreeMap::new();
     let mut problems = Vec::new();
-    for (name, text) in section.scalars() {
+    for (name, mut text) in section.scalars() {
+        if name.ends_with("store.location") {
+            text.value = base.join(text.value.trim()).display().to_string();
+        }
         let option = match name.as_str() {
             "node.id" | "broker.id" => Some("node-id"),
-            "listeners" => Some("listen"),
-            "advertised.listeners" => Some("advertised"),
             "log.dir" | "log.dirs" => Some("data-dir"),
             _ => None,
         };

@@ -58,6 +58,7 @@ impl Node {
             id: node,
             host: "127.0.0.1".into(),
             port: 9092,
+            listeners: Default::default(),
             rack: None,
             incarnation: Uuid::nil(),
             node_address: None,

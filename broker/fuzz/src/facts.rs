@@ -38,6 +38,7 @@ fn commands() -> Vec<Command> {
         id: NodeId::new(0),
         host: "127.0.0.1".into(),
         port: 9092,
+        listeners: Default::default(),
         rack: Some("r".into()),
         incarnation: Uuid::from_u128(5),
         node_address: None,

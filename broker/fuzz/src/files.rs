@@ -108,6 +108,7 @@ fn image() -> Image {
         id: NodeId::new(0),
         host: "h".into(),
         port: 9092,
+        listeners: Default::default(),
         rack: None,
         incarnation: Uuid::from_u128(5),
         node_address: None,

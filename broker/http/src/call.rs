@@ -37,7 +37,13 @@ impl FromRequest<Arc<HttpContext>> for Call {
     async fn from_request(request: Request, context: &Arc<HttpContext>) -> Result<Self, PathRejection> {
         let (mut head, body) = request.into_parts();
         let Path(segments) = Path::from_request_parts(&mut head, &()).await?;
-        Ok(Self { context: Arc::clone(context), caller: Caller::Anonymous, segments, head, body: Mutex::new(body) })
+        Ok(Self {
+            context: Arc::clone(context),
+            caller: Caller::anonymous(std::net::Ipv4Addr::LOCALHOST.into()),
+            segments,
+            head,
+            body: Mutex::new(body),
+        })
     }
 }
 

@@ -188,6 +188,7 @@ impl Port {
             id: NodeId::new(1),
             host: "127.0.0.1".to_owned(),
             port: 9092,
+            listeners: Default::default(),
             rack: None,
             incarnation: uuid::Uuid::from_u128(1),
             node_address: None,

@@ -120,6 +120,7 @@ mod tests {
             id: NodeId::new(id),
             host: "h".into(),
             port: 9092,
+            listeners: Default::default(),
             rack: rack.map(Into::into),
             incarnation: Uuid::nil(),
             node_address: None,

@@ -2,17 +2,30 @@
 
 use millrace_model::NodeId;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use uuid::Uuid;
+
+/// The advertised address of a listener.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Address {
+    /// The host.
+    pub host: String,
+    /// The port.
+    pub port: u16,
+}
 
 /// What a broker sends when it registers with the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerRegistration {
     /// Its node id.
     pub id: NodeId,
-    /// The advertised host, to which clients connect.
+    /// The advertised host of its first listener, to which clients connect.
     pub host: String,
     /// The advertised port.
     pub port: u16,
+    /// The advertised addresses of its listeners by name. Empty if it has only one, with the name `PLAINTEXT`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub listeners: BTreeMap<String, Address>,
     /// Its rack, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
@@ -81,12 +94,22 @@ impl Broker {
         self.registration.rack.as_deref()
     }
 
-    /// Returns the advertised host.
+    /// Returns the advertised host and port of the listener with this name, if the broker has one. `None` asks for its first listener.
+    pub fn address(&self, listener: Option<&str>) -> Option<(&str, u16)> {
+        let (first, named) = ((self.host(), self.port()), &self.registration.listeners);
+        match listener {
+            None => Some(first),
+            Some(name) if named.is_empty() => (name == "PLAINTEXT").then_some(first),
+            Some(name) => named.get(name).map(|address| (address.host.as_str(), address.port)),
+        }
+    }
+
+    /// Returns the advertised host of its first listener.
     pub fn host(&self) -> &str {
         &self.registration.host
     }
 
-    /// Returns the advertised port.
+    /// Returns the advertised port of its first listener.
     pub const fn port(&self) -> u16 {
         self.registration.port
     }

@@ -3,6 +3,7 @@
 //! Both are serialized with serde (as JSON in the Raft log). A field that is added later must have
 //! a default. The name and the meaning of a variant never change.
 
+use crate::security::{Acl, SecurityChange};
 use crate::{
     ApplyError, Attachment, BrokerEpoch, BrokerRegistration, ConnectorChange, ContentHash, LogEnd, MetadataVersion,
     Partition, Plugin,
@@ -23,6 +24,8 @@ pub enum Command {
     },
     /// Raises the metadata version. The proposer has checked that all nodes know it.
     Upgrade(MetadataVersion),
+    /// Changes ACLs, credentials, quotas or delegation tokens. Needs metadata version 10.
+    Security(SecurityChange),
     /// Creates topics. Each topic succeeds or fails independently of the others.
     CreateTopics {
         /// The topics to create.
@@ -424,6 +427,8 @@ pub enum Response {
     Elected(Vec<(TopicPartition, Result<NodeId, ApplyError>)>),
     /// For [`Command::RegisterPlugin`]: the hash of the registered component.
     Plugin(ContentHash),
+    /// For [`SecurityChange::DeleteAcls`]: the ACLs that each filter has removed.
+    DeletedAcls(Vec<Vec<Acl>>),
     /// For [`Command::All`], in the order of its commands.
     All(Vec<Response>),
 }

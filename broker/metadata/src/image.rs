@@ -3,6 +3,7 @@
 use crate::connector::ByConnectorName;
 use crate::group_configs::GroupConfigs;
 use crate::names::compare_loosely;
+use crate::security::Security;
 use crate::sorted::{Order, Sorted};
 use crate::{Broker, Connector, MetadataVersion, Plugin, Topic};
 use millrace_model::{NodeId, PartitionId, ProducerId, TopicId, TopicPartition};
@@ -57,6 +58,7 @@ pub struct Image {
     pub(crate) config: Arc<BTreeMap<String, String>>,
     pub(crate) broker_configs: Arc<BTreeMap<NodeId, BTreeMap<String, String>>>,
     pub(crate) group_configs: GroupConfigs,
+    pub(crate) security: Security,
     pub(crate) next_producer_id: i64,
     pub(crate) deleted: Arc<VecDeque<TopicId>>,
     pub(crate) directories: Arc<BTreeSet<Uuid>>,

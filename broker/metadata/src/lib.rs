@@ -43,6 +43,7 @@ mod reassign;
 mod recover;
 mod registration;
 mod replicas;
+pub mod security;
 mod sorted;
 mod spread;
 mod stored;
@@ -56,7 +57,7 @@ pub use attachment::{
     Attachment, FaultPolicy, Follow, Grants, HostGrants, Limits, LookupTable, Plugin, PluginReference, Stage, StartAt,
     TimeOptions,
 };
-pub use broker::{Broker, BrokerEpoch, BrokerRegistration};
+pub use broker::{Address, Broker, BrokerEpoch, BrokerRegistration};
 pub use command::{
     AlterPartition, Command, ConfigOf, CreatedTopic, DeletedTopic, ElectionKind, Move, NewPartitions, NewTopic,
     Placement, ProducerIds, Reassignment, Response,

@@ -7,10 +7,12 @@
 //! `broker-configs`, `group-configs`, `deleted`, `directories` and `guarded` are omitted if they are empty.
 //! Version 2 adds `spreading-since`, which is present while the controller has to spread the replicas.
 //! Version 6 adds `connectors` and `retired`, which are omitted if they are empty.
+//! Version 10 adds `security`, which is omitted if it is empty.
 //!
 //! Fields that are added later have defaults, so that older snapshots stay readable. A snapshot with an unknown metadata version is
 //! rejected, because it may contain metadata that would be lost.
 
+use crate::security::Security;
 use crate::{Broker, Connector, Image, MetadataVersion, Plugin, Topic};
 use millrace_model::{NodeId, TopicId};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
@@ -52,6 +54,8 @@ struct Stored<'a> {
     connectors: Vec<Cow<'a, Connector>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     retired: Cow<'a, BTreeMap<NodeId, Uuid>>,
+    #[serde(default, skip_serializing_if = "Security::is_empty")]
+    security: Security,
 }
 
 type Configs = BTreeMap<String, String>;
@@ -73,6 +77,7 @@ impl Serialize for Image {
             directories: Cow::Borrowed(&self.directories),
             guarded: Cow::Borrowed(&self.guarded),
             retired: Cow::Borrowed(&self.retired),
+            security: self.security.clone(),
             spreading_since: self.spreading_since,
             connectors: self.connectors().map(|connector| Cow::Borrowed(&**connector)).collect(),
         }
@@ -96,6 +101,7 @@ impl<'de> Deserialize<'de> for Image {
             directories: Arc::new(read.directories.into_owned()),
             guarded: Arc::new(read.guarded.into_owned()),
             retired: Arc::new(read.retired.into_owned()),
+            security: read.security,
             spreading_since: read.spreading_since,
             ..Self::default()
         };

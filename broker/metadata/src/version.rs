@@ -42,11 +42,13 @@ pub enum MetadataVersion {
     /// A plugin that a rollback adds again can continue at its position.
     /// Aggregates have options for late records and idle partitions.
     V9 = 9,
+    /// The cluster has ACLs, credentials, quotas and delegation tokens. Brokers have several listeners.
+    V10 = 10,
 }
 
 impl MetadataVersion {
     /// The newest version that this release knows.
-    pub const NEWEST: Self = Self::V9;
+    pub const NEWEST: Self = Self::V10;
 
     /// Returns its number, which Kafka's tools call the level of a feature.
     pub const fn level(self) -> i16 {
@@ -64,7 +66,8 @@ impl TryFrom<i16> for MetadataVersion {
     type Error = String;
 
     fn try_from(level: i16) -> Result<Self, String> {
-        let known = [Self::V1, Self::V2, Self::V3, Self::V4, Self::V5, Self::V6, Self::V7, Self::V8, Self::V9];
+        let known =
+            [Self::V1, Self::V2, Self::V3, Self::V4, Self::V5, Self::V6, Self::V7, Self::V8, Self::V9, Self::V10];
         let found = known.into_iter().find(|version| version.level() == level);
         found.ok_or_else(|| format!("metadata version {level} is not among the known versions 1 to {}", Self::NEWEST))
     }
@@ -88,6 +91,7 @@ impl Command {
             Self::SetReplicasOffline { .. } => MetadataVersion::V4,
             Self::RetireNode { .. } => MetadataVersion::V6,
             Self::YieldReplicas { .. } | Self::Expect(_) => MetadataVersion::V9,
+            Self::Security(_) => MetadataVersion::V10,
             _ => MetadataVersion::V1,
         }
     }

@@ -21,6 +21,7 @@ fn broker(id: i32) -> Command {
         id: NodeId::new(id),
         host: "127.0.0.1".into(),
         port: 9092,
+        listeners: Default::default(),
         rack: None,
         incarnation: Uuid::from_u128(u128::try_from(id).unwrap() + 1),
         node_address: None,

@@ -7,21 +7,22 @@ use super::seams::Seams;
 use super::shared_configs;
 use millrace_cluster::{Cluster, ClusterHandle, ClusterOptions, NodeRequests, OtherNodes};
 use millrace_config::{ClusterTable, HostPort, NodeOptions};
-use millrace_metadata::BrokerRegistration;
+use millrace_metadata::{Address, BrokerRegistration};
 use millrace_model::{Random, TopicId};
 use millrace_peer::{Introduction, Peers};
 use millrace_storage::StorageError;
 use millrace_storage::data_dir::{DataDir, DataDirs, Meta, decode_uuid, encode_uuid};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// Opens the cluster of the data directory, forms a new one, or joins that of the other nodes. `advertised` is the
-/// address for clients.
+/// Opens the cluster of the data directory, forms a new one, or joins that of the other nodes. `advertised` has the
+/// addresses of the listeners for clients.
 pub(super) async fn join(
     dirs: &mut DataDirs,
     options: &NodeOptions,
     seams: &Seams,
-    advertised: HostPort,
+    advertised: Vec<HostPort>,
     requests: NodeRequests,
 ) -> Result<ClusterHandle, StartError> {
     let known = dirs.iter().find_map(|(_, dir)| dir.meta()?.cluster_id.clone());
@@ -49,10 +50,17 @@ pub(super) async fn join(
         keep_meta(dir, meta(cluster_id.clone()))?;
     }
     let table = options.cluster.as_ref();
-    let registration = BrokerRegistration {
+    let names = options.ports.clients.iter().map(|listener| listener.port.name.clone());
+    let mut listeners: BTreeMap<_, _> =
+        names.zip(advertised.iter().map(|it| Address { host: it.host.clone(), port: it.port })).collect();
+    if listeners.keys().eq(["PLAINTEXT"]) {
+        listeners.clear();
+    }
+    let registration = |first: HostPort| BrokerRegistration {
         id: options.node_id,
-        host: advertised.host,
-        port: advertised.port,
+        host: first.host,
+        port: first.port,
+        listeners,
         rack: table.and_then(|table| table.rack.clone()),
         incarnation,
         node_address: table.map(|table| table.advertised.to_string()),
@@ -75,7 +83,7 @@ pub(super) async fn join(
     };
     let cluster_options = ClusterOptions {
         cluster_id,
-        broker: options.roles().broker.then_some(registration),
+        broker: advertised.into_iter().next().map(registration),
         others: table.map(others),
         ..ClusterOptions::new(options.node_id, cluster_dir)
     };

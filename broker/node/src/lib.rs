@@ -26,7 +26,7 @@ pub use seams::{Seams, new_runtime};
 
 use futures::future::join_all;
 use metadata::AppliedMetadata;
-use millrace_access::Caller;
+use millrace_access::{Authorizer, Caller, NoAudit};
 use millrace_client::Client;
 use millrace_cluster::{ClusterHandle, NodePlugins, NodeRequests, ProposeError, move_changelogs, spread_replicas};
 use millrace_config::kafka_keys::{BrokerKeys, BrokerSettings, TopicSettings};
@@ -50,7 +50,7 @@ use millrace_replication::report_lost_records;
 use millrace_server::api::{Context, KafkaApi};
 use millrace_server::context::Subsystems;
 use millrace_server::net::Listener;
-use millrace_server::{Limits, NodeApi};
+use millrace_server::{Entrance, Limits, NodeApi};
 use millrace_storage::StorageError;
 use millrace_storage::clean::CleanOptions;
 use millrace_storage::data_dir::DataDirs;
@@ -81,10 +81,9 @@ const OPEN_AGAIN: Duration = Duration::from_secs(10);
 /// The sockets of a node. They are bound, but do not accept connections yet.
 #[derive(Debug)]
 pub struct Listeners<L> {
-    /// For Kafka clients. `None` if the node does not have the role of a broker.
-    pub clients: Option<L>,
-    /// The address that clients connect to.
-    pub advertised: HostPort,
+    /// For Kafka clients, in the order of the options, each with the address that clients connect to. Empty if the node does not have the
+    /// role of a broker.
+    pub clients: Vec<(L, HostPort)>,
     /// For the other nodes. A node with a `[cluster]` table needs it.
     pub nodes: Option<L>,
 }
@@ -130,9 +129,11 @@ impl Node {
         let node_api = Arc::new(NodeApi::new(requests.clone()));
         let (stop_nodes, nodes_stopped) = watch::channel(false);
         if let Some(listener) = listeners.nodes {
+            let listener = vec![(listener, Arc::default())];
             tokio::spawn(millrace_server::serve(listener, Arc::clone(&node_api), node_server_options(), nodes_stopped));
         }
-        let cluster = joining::join(&mut dirs, options, &seams, listeners.advertised, requests).await?;
+        let (sockets, advertised): (Vec<_>, Vec<_>) = listeners.clients.into_iter().unzip();
+        let cluster = joining::join(&mut dirs, options, &seams, advertised, requests).await?;
         // The nodes compare their wall clocks as they are. All else uses the guarded one.
         let clock = Arc::new(clock::GuardedClock::of_node(Arc::clone(&seams.clock), &cluster));
         let seams = Seams { clock: Arc::<clock::GuardedClock>::clone(&clock), ..seams };
@@ -178,6 +179,7 @@ impl Node {
         let groups = GroupCoordinator::start(options.settings.groups.clone(), node_context.clone());
         let transactions =
             TxnCoordinator::start(options.settings.transactions.clone(), node_context.clone(), groups.clone());
+        let authorizer = Arc::new(Authorizer::new(options.settings.authorizer.clone(), Arc::new(NoAudit)));
         let context = Context::new(Subsystems {
             node_context,
             groups: groups.clone(),
@@ -186,6 +188,7 @@ impl Node {
             settings: options.settings.clone(),
             node_configs: options.kafka_configs(),
             metrics: counters::Requests::new(&metrics),
+            authorizer: Arc::clone(&authorizer),
         });
         let (stop, stopped) = watch::channel(false);
         let service = Arc::new(KafkaApi(context));
@@ -220,12 +223,11 @@ impl Node {
         tasks.push(keep_running("connectors", connectors.clone(), Connectors::run));
         metrics
             .connector_states(options.node_id, move || (Arc::clone(&states.0.borrow()), states.1.connector_memory()));
-        let (clients, serving) = (listeners.clients, server_options(options, limits));
-        let server = tokio::spawn(async move {
-            if let Some(listener) = clients {
-                millrace_server::serve(listener, service, serving, stopped).await;
-            }
-        });
+        let entrance = |listener: &millrace_config::listeners::Listener| {
+            Arc::new(Entrance { name: Some(listener.port.name.clone()) })
+        };
+        let clients = sockets.into_iter().zip(options.ports.clients.iter().map(entrance)).collect();
+        let server = tokio::spawn(millrace_server::serve(clients, service, server_options(options, limits), stopped));
         if options.cluster.is_some() {
             seams.progress.set("starting the plugins of its topics");
             warm(&plugins, &cluster.image()).await;

@@ -45,11 +45,16 @@ impl Running {
             descriptors::raise_limit();
             allocator::limit_free_memory();
             let settings = &options.settings;
-            let listener = match options.roles().broker {
-                true => Some(listen("--listen", &options.listen, settings.listen_backlog)?),
-                false => None,
-            };
-            let kafka = listener.as_ref().map(|listener| bound("--listen", &options.listen, listener)).transpose()?;
+            let mut sockets = Vec::new();
+            let mut kafka = None;
+            for listener in options.ports.clients.iter().filter(|_| options.roles().broker) {
+                let option = if options.keys.get("listeners").is_some() { "listeners" } else { "--listen" };
+                let socket = listen(option, &listener.listen, settings.listen_backlog)?;
+                let address = bound(option, &listener.listen, &socket)?;
+                let port = if listener.advertised.port == 0 { address.port() } else { listener.advertised.port };
+                kafka.get_or_insert(address);
+                sockets.push((socket, HostPort { port, ..listener.advertised.clone() }));
+            }
             let http_listener = match listen("--http", &options.http, 128) {
                 Ok(listener) => Some(listener),
                 Err(error) if options.http_required => return Err(error),
@@ -65,10 +70,6 @@ impl Running {
             let http = http_listener.as_ref().map(|listener| bound("--http", &options.http, listener)).transpose()?;
             let token = options.http_token_file.as_deref().map(read_token).transpose().map_err(StartError::Config)?;
             let token = token.map(Arc::from);
-            let mut advertised = options.advertised.clone();
-            if let Some(kafka) = kafka.filter(|_| advertised.port == 0) {
-                advertised.port = kafka.port();
-            }
             let gated = |listener, opened| {
                 let tcp = Tcp::new(listener, settings.socket_send_buffer, settings.socket_receive_buffer);
                 GatedListener { tcp, opened }
@@ -78,8 +79,9 @@ impl Running {
                 Ok::<_, StartError>(gated(listener, watch::Sender::new(true).subscribe()))
             });
             let (open, opened) = watch::channel(false);
-            let clients = listener.map(|listener| gated(listener, opened.clone()));
-            let listeners = Listeners { clients, advertised, nodes: nodes.transpose()? };
+            let clients =
+                sockets.into_iter().map(|(socket, address)| (gated(socket, opened.clone()), address)).collect();
+            let listeners = Listeners { clients, nodes: nodes.transpose()? };
             let seams = Seams::of_this_machine(options.plugins.threads);
             let offload = Arc::clone(&seams.offload);
             let (stop, stopped) = watch::channel(false);
@@ -123,7 +125,7 @@ impl Running {
         &self.node
     }
 
-    /// Returns the address for Kafka clients. `None` if the node does not have the role of a broker.
+    /// Returns the address of the first listener for Kafka clients. `None` if the node does not have the role of a broker.
     pub fn kafka(&self) -> Option<SocketAddr> {
         self.kafka
     }

@@ -155,6 +155,7 @@ mod tests {
                 id: NodeId::new(node),
                 host: "localhost".to_owned(),
                 port: 9092,
+                listeners: Default::default(),
                 rack: None,
                 incarnation: uuid::Uuid::from_u128(1),
                 node_address: None,

@@ -59,7 +59,7 @@ async fn a_change_is_in_force_when_the_logs_of_new_partitions_are_open_and_their
     let seams = Seams::of_this_machine(Some(1));
     let mut data_dir = DataDirs::open(Arc::clone(&seams.disk), options.data_dir.clone(), &[]).unwrap();
     let (address, requests) = (HostPort { host: "localhost".into(), port: 9092 }, NodeRequests::new(options.node_id));
-    let cluster = joining::join(&mut data_dir, &options, &seams, address, requests).await.unwrap();
+    let cluster = joining::join(&mut data_dir, &options, &seams, vec![address], requests).await.unwrap();
     let metrics = Metrics::new();
     let plugins = open_plugins(&options, &seams, &cluster, &metrics).await.unwrap();
     let gate = Arc::new(Gate { open: watch::Sender::new(true), runtime: Handle::current() });

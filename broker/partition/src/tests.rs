@@ -157,6 +157,7 @@ impl Bench {
             id: NODE,
             host: "localhost".to_owned(),
             port: 9092,
+            listeners: Default::default(),
             rack: None,
             incarnation: uuid::Uuid::from_u128(1),
             node_address: None,

@@ -1,7 +1,7 @@
 //! The parts of the node that request handlers use.
 
 use crate::fetch_session::Sessions;
-use millrace_access::Caller;
+use millrace_access::{Authorizer, Caller};
 use millrace_config::kafka_keys::{BrokerKeys, BrokerSettings};
 use millrace_coordinator::NodeContext;
 use millrace_coordinator::groups::GroupCoordinator;
@@ -83,6 +83,8 @@ pub struct Subsystems {
     pub node_configs: BTreeMap<&'static str, String>,
     /// Counts requests and connections.
     pub metrics: Arc<dyn Metrics>,
+    /// Decides what callers may do.
+    pub authorizer: Arc<Authorizer>,
 }
 
 impl Deref for Subsystems {

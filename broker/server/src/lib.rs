@@ -14,6 +14,7 @@
 pub mod api;
 mod connection;
 pub mod context;
+mod entrance;
 mod fetch_session;
 mod input;
 mod limits;
@@ -28,6 +29,7 @@ mod tests;
 
 pub use api::KafkaApi;
 pub use context::{Context, Metrics, NoMetrics, Subsystems};
+pub use entrance::Entrance;
 pub use limits::{Limits, Options};
 pub use listener::serve;
 pub use node_api::NodeApi;

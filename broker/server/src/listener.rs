@@ -1,10 +1,12 @@
 //! Accepts connections and spawns a task for each.
 
 use super::connection::Connection;
+use super::entrance::Entrance;
 use super::limits::{Options, Shared};
 use super::net::Listener;
 use super::service::{ConnectionInfo, Service};
-use futures::future::OptionFuture;
+use futures::future::{OptionFuture, select_all};
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,9 +14,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// Accepts and serves connections until `stop` becomes true, then drops the open ones.
+/// Accepts and serves the connections of listeners that share their limits, until `stop` becomes true, then drops the open ones.
 pub async fn serve<L: Listener, V: Service>(
-    mut listener: L,
+    mut listeners: Vec<(L, Arc<Entrance>)>,
     service: Arc<V>,
     options: Options,
     mut stop: watch::Receiver<bool>,
@@ -24,7 +26,7 @@ pub async fn serve<L: Listener, V: Service>(
     let mut last_warning: Option<Instant> = None;
     let mut dismissals = service.dismissals();
     for id in 0.. {
-        let accepted = loop {
+        let (accepted, entrance) = loop {
             let has_room = shared.has_room();
             tokio::select! {
                 biased;
@@ -32,7 +34,7 @@ pub async fn serve<L: Listener, V: Service>(
                 Some(Ok(())) = OptionFuture::from(dismissals.as_mut().map(watch::Receiver::changed)) => tasks.abort_all(),
                 Some(_) = tasks.join_next() => {}
                 () = shared.options.limits.changed(), if !has_room => {}
-                accepted = listener.accept(), if has_room => break accepted,
+                accepted = accept(&mut listeners), if has_room => break accepted,
             }
         };
         let (stream, peer) = match accepted {
@@ -53,7 +55,22 @@ pub async fn serve<L: Listener, V: Service>(
             service.refused();
             continue;
         }
-        let info = ConnectionInfo::new(id, peer);
+        let info = ConnectionInfo::new(id, peer, entrance);
         tasks.spawn(Connection::new(stream, Arc::clone(&service), Arc::clone(&shared), info));
     }
+}
+
+/// Waits for a connection to one of the listeners. They take turns in being asked first.
+async fn accept<L: Listener>(
+    listeners: &mut [(L, Arc<Entrance>)],
+) -> (io::Result<(L::Stream, SocketAddr)>, Arc<Entrance>) {
+    if listeners.is_empty() {
+        return std::future::pending().await;
+    }
+    listeners.rotate_left(1);
+    let mut accepting = Vec::new();
+    for (listener, entrance) in listeners {
+        accepting.push(Box::pin(async move { (listener.accept().await, Arc::clone(entrance)) }));
+    }
+    select_all(accepting).await.0
 }

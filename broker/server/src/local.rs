@@ -39,7 +39,8 @@ impl LocalBroker for KafkaApi {
 
     fn answer(&self, caller: &Caller, mut request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let answer = RequestHeader::split_from(&mut request).map(|header| {
-            let connection = Arc::new(ConnectionInfo::new(0, SocketAddr::from((Ipv4Addr::LOCALHOST, 0))));
+            let connection =
+                Arc::new(ConnectionInfo::new(0, SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), Arc::default()));
             self.call(Call { header, body: request, out: BytesMut::new(), caller: caller.clone(), connection })
         });
         let offload = Arc::clone(&self.0.offload);

@@ -6,6 +6,7 @@
 use super::api::{KafkaApi, refuse};
 use super::service::{Answer, Call, ConnectionInfo, Outcome, Service};
 use bytes::{Bytes, BytesMut};
+use millrace_access::Caller;
 use millrace_cluster::NodeRequests;
 use millrace_protocol::ApiKey;
 use millrace_protocol::node::{encode_response, split_request};
@@ -45,7 +46,7 @@ impl NodeApi {
             // The other node closes the connection. Its next request would be refused.
             return Ok(response);
         }
-        connection.set_node(other.node());
+        connection.set_caller(Caller::Node(other.node()));
         let _ = connection.other_node.set(other);
         Ok(response)
     }

@@ -1,12 +1,13 @@
 //! The interface between connections and request handlers: a [`Service`] takes requests and answers them, at once or
 //! later.
 
+use super::entrance::Entrance;
 use super::fetch_session::Session;
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use millrace_access::Caller;
 use millrace_cluster::NodeConnection;
-use millrace_model::{NodeId, Offset, TopicPartition};
+use millrace_model::{Offset, TopicPartition, lock};
 use millrace_partition::Prefetcher;
 use millrace_protocol::{ApiKey, RequestHeader};
 use millrace_storage::FileSlice;
@@ -24,8 +25,10 @@ pub struct ConnectionInfo {
     pub id: u64,
     /// The address of the client.
     pub peer: SocketAddr,
-    /// The node at the other end, if it has identified itself.
-    node: OnceLock<NodeId>,
+    /// The listener that has accepted it.
+    pub entrance: Arc<Entrance>,
+    /// The sender of its requests.
+    caller: Mutex<Caller>,
     /// The fetch session of the connection; `None` while a request uses it.
     pub(super) session: Mutex<Option<Session>>,
     /// Notified while a request of another node waits behind an earlier one. This ends the wait of a follower's fetch.
@@ -40,11 +43,12 @@ pub struct ConnectionInfo {
 
 impl ConnectionInfo {
     /// Describes a connection that was just accepted.
-    pub fn new(id: u64, peer: SocketAddr) -> Self {
+    pub fn new(id: u64, peer: SocketAddr, entrance: Arc<Entrance>) -> Self {
         Self {
             id,
             peer,
-            node: OnceLock::new(),
+            entrance,
+            caller: Mutex::new(Caller::anonymous(peer.ip())),
             session: Mutex::default(),
             next_request: Notify::new(),
             prefetcher: Arc::default(),
@@ -55,13 +59,17 @@ impl ConnectionInfo {
 
     /// Returns the sender of the requests on this connection.
     pub fn caller(&self) -> Caller {
-        self.node.get().copied().map_or(Caller::Anonymous, Caller::Node)
+        lock(&self.caller).clone()
     }
 
-    /// Records that the other end is a node of this cluster.
-    pub fn set_node(&self, node: NodeId) {
-        // It cannot become another node.
-        let _ = self.node.set(node);
+    /// Records who the other end has proved to be.
+    pub(super) fn set_caller(&self, caller: Caller) {
+        *lock(&self.caller) = caller;
+    }
+
+    /// Returns the name of the listener whose addresses the responses have.
+    pub(super) fn listener(&self) -> Option<&str> {
+        self.entrance.name.as_deref()
     }
 }
 

@@ -253,7 +253,7 @@ pub(super) async fn start_anywhere(
         let is_taken = source.kind() == std::io::ErrorKind::AddrInUse;
         match *option {
             "--listen" if is_taken && std::mem::take(&mut may_move_kafka) => {
-                (options.listen.port, options.advertised.port) = (0, 0);
+                options.ports.clients.iter_mut().for_each(|it| (it.listen.port, it.advertised.port) = (0, 0));
             }
             "--http" if is_taken && std::mem::take(&mut may_move_http) => options.http.port = 0,
             _ => return Err(error.into()),

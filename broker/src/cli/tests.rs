@@ -287,7 +287,8 @@ async fn the_quickstart_uses_free_ports_if_both_default_ports_are_taken() {
     let mut options = NodeOptions::from_text(None, &arguments.node.overrides()).unwrap();
     let taken = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
     let [kafka, http] = taken.each_ref().map(|listener| listener.local_addr().unwrap().port());
-    (options.listen.port, options.advertised.port, options.http.port) = (kafka, kafka, http);
+    let listener = &mut options.ports.clients[0];
+    (listener.listen.port, listener.advertised.port, options.http.port) = (kafka, kafka, http);
     let said = Buffer::default();
     let mut output = Output::plain(Box::new(said.clone()), Box::new(said.clone()));
     let running = super::run::start_anywhere(options, &arguments.node, &mut output).await.unwrap();

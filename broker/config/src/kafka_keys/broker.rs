@@ -20,21 +20,24 @@ const fn key(
     Key { name, kind, default, rule, effect, dynamic, doc, synonyms: &[] }
 }
 
-/// Kafka's dynamic configs without a static one, and those that only Millrace has. DescribeConfigs returns those that are set.
+/// The configs that Kafka's broker does not list, and those that only Millrace has, sorted by name. DescribeConfigs returns those that are set.
 #[rustfmt::skip]
-pub(super) static DYNAMIC_ONLY: &[Key] = &[
+pub(super) static UNLISTED: &[Key] = &[
+    key("allow.everyone.if.no.acl.found", Bool, Some("false"), Any, Acts, false, "Whether everybody may use a resource to which no ACL applies."),
+    key("authorizer.log.only", Bool, Some("false"), Any, Acts, false, "Whether the authorizer only logs what it would refuse."),
     key("auto.replica.rebalance.enable", Bool, Some("true"), Any, Acts, true, "Whether the controller spreads replicas and leaders when a broker joins or is unregistered."),
     key("follower.replication.throttled.rate", Long, None, AtLeast(0), Acts, true, "The most bytes per second that the broker copies for replicas that are listed in follower.replication.throttled.replicas and not in sync."),
     key("leader.replication.throttled.rate", Long, None, AtLeast(0), Acts, true, "The most bytes per second that the broker sends to followers that are not in sync, from replicas that are listed in leader.replication.throttled.replicas."),
     key("reassignment.throttled.rate", Long, Some("104857600"), AtLeast(1), Acts, true, "The most bytes per second that the broker copies for replicas that move to it, unless follower.replication.throttled.rate applies to them."),
     key("replica.alter.log.dirs.io.max.bytes.per.second", Long, None, AtLeast(0), Acts, true, "The most bytes per second that the broker copies between its data directories."),
+    key("super.users", Str, Some(""), Any, Acts, false, "The principals that may do everything, separated by semicolons."),
 ];
 
 #[rustfmt::skip]
 pub(super) static BROKER: &[Key] = &[
     key("add.partitions.to.txn.retry.backoff.max.ms", Int, Some("100"), AtLeast(0), Ignored, false, ""),
     key("add.partitions.to.txn.retry.backoff.ms", Int, Some("20"), AtLeast(1), Ignored, false, ""),
-    key("advertised.listeners", List, None, Any, Acts, false, "The address that clients connect to."),
+    key("advertised.listeners", List, None, Any, Acts, false, "The addresses that clients connect to, as NAME://HOST:PORT."),
     key("alter.config.policy.class.name", Class, None, Any, Refused, false, ""),
     key("alter.log.dirs.replication.quota.window.num", Int, Some("11"), AtLeast(1), Ignored, false, ""),
     key("alter.log.dirs.replication.quota.window.size.seconds", Int, Some("1"), AtLeast(1), Ignored, false, ""),
@@ -56,7 +59,7 @@ pub(super) static BROKER: &[Key] = &[
     key("connections.max.idle.ms", Long, Some("600000"), Any, Acts, false, "A connection without requests for this long is closed."),
     key("connections.max.reauth.ms", Long, Some("0"), Any, Refused, false, ""),
     key("controlled.shutdown.enable", Bool, Some("true"), Any, Ignored, false, ""),
-    key("controller.listener.names", List, None, Any, Ignored, false, ""),
+    key("controller.listener.names", List, None, Any, Acts, false, "The listeners that are not opened, because the nodes use the port of the table [cluster]."),
     key("controller.quorum.append.linger.ms", Int, Some("25"), AtLeast(0), Ignored, false, ""),
     key("controller.quorum.auto.join.enable", Bool, Some("false"), Any, Ignored, false, ""),
     key("controller.quorum.bootstrap.servers", List, Some(""), Any, Ignored, false, ""),
@@ -140,12 +143,12 @@ pub(super) static BROKER: &[Key] = &[
     key("group.streams.num.standby.replicas", Int, Some("0"), AtLeast(0), Ignored, false, ""),
     key("group.streams.session.timeout.ms", Int, Some("45000"), AtLeast(1), Ignored, false, ""),
     key("initial.broker.registration.timeout.ms", Int, Some("60000"), Any, Ignored, false, ""),
-    key("inter.broker.listener.name", Str, None, Any, Ignored, false, ""),
+    key("inter.broker.listener.name", Str, None, Any, Acts, false, "The listener whose protocol and settings the port for the other nodes shares."),
     key("kafka.metrics.polling.interval.secs", Int, Some("10"), AtLeast(1), Ignored, false, ""),
     key("kafka.metrics.reporters", List, Some(""), Any, Ignored, false, ""),
     key("leader.imbalance.check.interval.seconds", Long, Some("300"), AtLeast(1), Acts, false, "How often the controller elects the preferred leaders."),
-    key("listener.security.protocol.map", Str, Some("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT"), Any, Ignored, true, ""),
-    key("listeners", List, Some("PLAINTEXT://:9092"), Any, Acts, true, "The address on which Kafka clients are served."),
+    key("listener.security.protocol.map", Str, Some("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT"), Any, Acts, true, "The protocol of each listener whose name is not that of a protocol."),
+    key("listeners", List, Some("PLAINTEXT://:9092"), Any, Acts, true, "The addresses on which Kafka clients are served, as NAME://HOST:PORT."),
     key("log.cleaner.backoff.ms", Long, Some("15000"), AtLeast(0), Acts, true, "The pause of the cleaner if no log is dirty enough."),
     key("log.cleaner.dedupe.buffer.size", Long, Some("134217728"), Any, Acts, true, "The memory for the cleaner's table of keys, 24 bytes for each key; more keys need more rounds."),
     key("log.cleaner.delete.retention.ms", Long, Some("86400000"), AtLeast(0), Acts, true, "How long tombstones stay readable in compacted topics."),
@@ -316,7 +319,7 @@ pub(super) static BROKER: &[Key] = &[
     key("sasl.oauthbearer.token.endpoint.url", Str, None, Any, Refused, false, ""),
     key("sasl.server.callback.handler.class", Class, None, Any, Refused, false, ""),
     key("sasl.server.max.receive.size", Int, Some("524288"), Any, Refused, false, ""),
-    key("security.inter.broker.protocol", Str, Some("PLAINTEXT"), OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), Refused, false, ""),
+    key("security.inter.broker.protocol", Str, Some("PLAINTEXT"), OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), Acts, false, "The protocol of the port for the other nodes, unless inter.broker.listener.name is set."),
     key("security.providers", Str, None, Any, Refused, false, ""),
     key("share.coordinator.append.linger.ms", Int, Some("-1"), AtLeast(-1), Ignored, false, ""),
     key("share.coordinator.cached.buffer.max.bytes", Int, Some("1048588"), AtLeast(524288), Ignored, true, ""),
@@ -339,7 +342,7 @@ pub(super) static BROKER: &[Key] = &[
     key("ssl.allow.dn.changes", Bool, Some("false"), Any, Refused, false, ""),
     key("ssl.allow.san.changes", Bool, Some("false"), Any, Refused, false, ""),
     key("ssl.cipher.suites", List, Some(""), Any, Refused, true, ""),
-    key("ssl.client.auth", Str, Some("none"), OneOf(&["required", "requested", "none"]), Refused, true, ""),
+    key("ssl.client.auth", Str, Some("none"), OneOf(&["required", "requested", "none"]), Acts, true, "Whether clients must, may or do not present a certificate."),
     key("ssl.enabled.protocols", List, Some("TLSv1.2,TLSv1.3"), Any, Refused, true, ""),
     key("ssl.endpoint.identification.algorithm", Str, Some("https"), Any, Refused, true, ""),
     key("ssl.engine.factory.class", Class, None, Any, Refused, true, ""),

@@ -1,6 +1,6 @@
 //! The response to DescribeConfigs: the value of each key, its source and its synonyms.
 
-use super::broker::DYNAMIC_ONLY;
+use super::broker::UNLISTED;
 use super::keys::{BrokerKeys, Source, topic_value};
 use super::{Key, KeyError, Kind, broker_key, broker_keys, group_keys, parse, topic_keys};
 use std::collections::BTreeMap;
@@ -75,7 +75,7 @@ pub fn describe_broker(
     broker: &BrokerKeys,
     node_configs: &BTreeMap<&'static str, String>,
 ) -> Result<Vec<Entry>, KeyError> {
-    let dynamic = DYNAMIC_ONLY.iter().filter(|key| broker.get(key.name).is_some());
+    let dynamic = UNLISTED.iter().filter(|key| broker.get(key.name).is_some());
     broker_keys().iter().chain(dynamic).map(|key| broker_entry(key, broker, node_configs)).collect()
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 const PER_BROKER: &[&str] = &["listener.security.protocol.map", "listeners", "principal.builder.class"];
 
 fn is_per_broker(name: &str) -> bool {
-    PER_BROKER.contains(&name) || name.starts_with("ssl.") || name.starts_with("sasl.")
+    PER_BROKER.contains(&name) || ["ssl.", "sasl.", "listener.name."].iter().any(|family| name.starts_with(family))
 }
 
 /// Checks the dynamic configs of one broker or of all brokers. `keys` are all that would be in force after the change.
@@ -30,8 +30,8 @@ pub fn check_dynamic(keys: &BTreeMap<String, String>, one_broker: bool) -> Resul
         let reason = "Cannot update these configs at default cluster level, broker id must be specified";
         refuse(named(&is_per_broker), reason)?;
     }
-    // The listener is an option of the node, and cannot be changed while it runs.
-    refuse(named(&|name| name == "listeners"), "Cannot update these configs dynamically")?;
+    // Ports are set in the node file. So no password gets into the metadata.
+    refuse(named(&is_per_broker), "Cannot update these configs dynamically")?;
     keys.iter().try_for_each(|(name, text)| BrokerKeys::check(name, text).map(drop))?;
     let is_zero = |name: &str| keys.get(name).is_some_and(|text| text.trim().parse() == Ok(0));
     let has_exceptions = keys.get(OVERRIDES).is_some_and(|text| !text.trim().is_empty());

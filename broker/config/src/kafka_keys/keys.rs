@@ -30,11 +30,18 @@ impl Source {
 
 /// The broker configs of a node, validated. The dynamic configs of this broker take precedence over the dynamic configs
 /// of all brokers, and those over the node file.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct BrokerKeys {
     set: BTreeMap<String, String>,
     cluster: BTreeMap<String, String>,
     broker: BTreeMap<String, String>,
+}
+
+/// Shows only the names, because some values are passwords.
+impl std::fmt::Debug for BrokerKeys {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_set().entries(self.layers().into_iter().flat_map(|(_, layer)| layer.keys())).finish()
+    }
 }
 
 impl BrokerKeys {
@@ -47,6 +54,16 @@ impl BrokerKeys {
     #[must_use]
     pub fn with_dynamic(&self, cluster: &BTreeMap<String, String>, broker: Option<&BTreeMap<String, String>>) -> Self {
         Self { set: self.set.clone(), cluster: cluster.clone(), broker: broker.cloned().unwrap_or_default() }
+    }
+
+    /// Returns the keys of the node file, in which those with this prefix replace those without it.
+    #[must_use]
+    pub fn under(&self, prefix: &str) -> Self {
+        let mut set = self.set.clone();
+        set.extend(
+            self.iter().filter_map(|(name, text)| Some((name.strip_prefix(prefix)?.to_owned(), text.to_owned()))),
+        );
+        Self::of_file(set)
     }
 
     /// Returns the value that is set, without the default.

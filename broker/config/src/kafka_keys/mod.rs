@@ -6,6 +6,7 @@
 //!
 //! Source: Kafka 4.3's `TopicConfig`, `LogConfig`, `ServerTopicConfigSynonyms` and `DescribeConfigs`.
 
+mod authorizer;
 mod broker;
 mod checks;
 mod describe;
@@ -13,18 +14,23 @@ mod dynamic;
 mod group;
 mod keys;
 mod options;
+mod sasl;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod tls;
 mod topic;
 mod value;
 
+pub use authorizer::{AuthorizerSettings, Enforcement, STANDARD_AUTHORIZER};
 pub use describe::{Entry, Synonym, describe_broker, describe_cluster, describe_group, describe_topic};
 pub use dynamic::check_dynamic;
 pub use group::{GroupSettings, group_keys, validate_group};
 pub use keys::{BrokerKeys, Source};
 pub use options::{GroupOptions, ReplicationOptions, TxnOptions};
+pub use sasl::SaslSettings;
 pub use settings::{BrokerSettings, ThrottledReplicas, TopicSettings};
+pub use tls::TlsSettings;
 pub use value::{Value, parse};
 
 use std::collections::BTreeMap;
@@ -237,9 +243,16 @@ pub fn topic_key(name: &str) -> Option<&'static Key> {
     find(topic::TOPIC, name)
 }
 
-/// Returns the broker config with this name.
+/// Returns the broker config with this name. A key of a listener's security may have the prefix `listener.name.NAME.`, and after that
+/// the name of a SASL mechanism.
 pub fn broker_key(name: &str) -> Option<&'static Key> {
-    find(broker::BROKER, name).or_else(|| find(broker::DYNAMIC_ONLY, name))
+    let plain = |name| find(broker::BROKER, name).or_else(|| find(broker::UNLISTED, name));
+    let Some(prefixed) = name.strip_prefix("listener.name.") else { return plain(name) };
+    let (_, name) = prefixed.split_once('.')?;
+    let mechanisms = ["plain.", "scram-sha-256.", "scram-sha-512.", "oauthbearer."];
+    let name = mechanisms.into_iter().find_map(|mechanism| name.strip_prefix(mechanism)).unwrap_or(name);
+    let families = ["ssl.", "sasl.", "connections.max.reauth.ms", "principal.builder.class"];
+    plain(name).filter(|_| families.iter().any(|family| name.starts_with(family)))
 }
 
 fn find(table: &'static [Key], name: &str) -> Option<&'static Key> {

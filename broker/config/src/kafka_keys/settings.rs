@@ -4,7 +4,7 @@
 //! default of the key, as in Kafka.
 
 use super::keys::{BrokerKeys, Values, as_integer, topic_value, unsuited};
-use super::{GroupOptions, KeyError, ReplicationOptions, TxnOptions, Value, broker_key, topic_key};
+use super::{AuthorizerSettings, GroupOptions, KeyError, ReplicationOptions, TxnOptions, Value, broker_key, topic_key};
 use millrace_model::validate::TimestampType;
 use millrace_model::{Compression, NodeId, PartitionId};
 use millrace_storage::{Cleanup, Compaction, LogConfig};
@@ -351,6 +351,8 @@ pub struct BrokerSettings {
     pub cleaner_bytes_per_second: Option<u64>,
     /// The settings of the group coordinator.
     pub groups: GroupOptions,
+    /// The settings of the authorizer.
+    pub authorizer: AuthorizerSettings,
     /// The settings of the transaction coordinator.
     pub transactions: TxnOptions,
 }
@@ -412,6 +414,7 @@ impl BrokerSettings {
             cleaner_io_bytes: keys.number("log.cleaner.io.buffer.size")?,
             cleaner_bytes_per_second: keys.whole("log.cleaner.io.max.bytes.per.second", 1.0)?,
             groups: GroupOptions::resolve(keys)?,
+            authorizer: AuthorizerSettings::resolve(keys)?,
             transactions: TxnOptions::resolve(keys)?,
         })
     }

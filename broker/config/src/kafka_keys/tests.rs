@@ -175,8 +175,8 @@ fn tiered_storage_cannot_be_enabled() {
 
 #[test]
 fn a_broker_key_that_promises_security_is_refused_and_one_without_effect_is_reported() {
-    let error = BrokerKeys::new(map(&[("ssl.client.auth", "required")])).unwrap_err();
-    assert_eq!(error.to_string(), "ssl.client.auth is not supported by this broker");
+    let error = BrokerKeys::new(map(&[("config.providers", "file")])).unwrap_err();
+    assert_eq!(error.to_string(), "config.providers is not supported by this broker");
     let keys = BrokerKeys::new(map(&[("num.io.threads", "16"), ("num.partitions", "3")])).unwrap();
     assert_eq!(keys.without_effect().collect::<Vec<_>>(), ["num.io.threads"]);
     assert_eq!(BrokerSettings::resolve(&keys).unwrap().default_partitions, 3);

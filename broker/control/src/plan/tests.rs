@@ -15,6 +15,7 @@ fn problems_at(version: MetadataVersion, files: &[(&str, &str)]) -> String {
         id: NodeId::new(1),
         host: "localhost".to_owned(),
         port: 9092,
+        listeners: Default::default(),
         rack: None,
         incarnation: uuid::Uuid::from_u128(1),
         node_address: None,

@@ -24,6 +24,7 @@ pub fn registration(id: i32) -> BrokerRegistration {
         id: NodeId::new(id),
         host: "127.0.0.1".into(),
         port: 9091 + u16::try_from(id).unwrap(),
+        listeners: Default::default(),
         rack: None,
         incarnation: Uuid::from_u128(u128::try_from(id).unwrap()),
         node_address: Some(format!("127.0.0.1:{}", 9190 + id)),

@@ -194,7 +194,7 @@ fn start(disk: &SimDisk, commands: Vec<Command>) -> Result<Started, StartError> 
         let mut dirs = DataDirs::open(Arc::new(disk.clone()), DATA.into(), &[])?;
         let address = HostPort { host: "localhost".to_owned(), port: 9092 };
         let requests = NodeRequests::new(options.node_id);
-        let cluster = joining::join(&mut dirs, &options, &seams, address, requests).await?;
+        let cluster = joining::join(&mut dirs, &options, &seams, vec![address], requests).await?;
         let dir = dirs.first_mut();
         put_in_order(dir, &cluster.image())?;
         let mut ends = BTreeMap::new();

@@ -58,7 +58,7 @@ impl Bench {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let advertised = HostPort { host: "127.0.0.1".to_owned(), port: address.port() };
-        let listeners = Listeners { clients: Some(Tcp::new(listener, None, None)), advertised, nodes: None };
+        let listeners = Listeners { clients: vec![(Tcp::new(listener, None, None), advertised)], nodes: None };
         let node = Node::start_on(&options, seams, listeners).await.unwrap();
         Self { node, client: Peer::connect(address, "test").await.unwrap() }
     }

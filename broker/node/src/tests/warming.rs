@@ -38,7 +38,7 @@ async fn start(dir: &Path, seams: Seams) -> (SocketAddr, JoinHandle<Node>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let advertised = HostPort { host: "127.0.0.1".to_owned(), port: address.port() };
-    let listeners = Listeners { clients: Some(Tcp::new(listener, None, None)), advertised, nodes: None };
+    let listeners = Listeners { clients: vec![(Tcp::new(listener, None, None), advertised)], nodes: None };
     let node = async move { Node::start_on(&options, seams, listeners).await.unwrap() };
     (address, tokio::spawn(node))
 }

@@ -130,6 +130,7 @@ fn broker(id: NodeId) -> BrokerRegistration {
         id,
         host: "localhost".to_owned(),
         port: 9092,
+        listeners: Default::default(),
         rack: None,
         incarnation: uuid::Uuid::from_u128(u128::try_from(id.get()).unwrap()),
         node_address: None,

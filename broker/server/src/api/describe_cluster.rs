@@ -27,11 +27,13 @@ pub(super) async fn handle(cx: RequestContext, request: DescribeClusterRequest) 
         }
     }
     let image = cx.server.cluster.image();
-    let brokers = image.brokers().filter(|broker| request.include_fenced_brokers || !broker.fenced).map(|broker| {
+    let brokers = image.brokers().filter(|broker| request.include_fenced_brokers || !broker.fenced);
+    let brokers = brokers.filter_map(|broker| Some((broker, broker.address(cx.connection.listener())?)));
+    let brokers = brokers.map(|(broker, (host, port))| {
         DescribeClusterBroker::default()
             .with_broker_id(BrokerId(broker.id().get()))
-            .with_host(text(broker.host()))
-            .with_port(broker.port().into())
+            .with_host(text(host))
+            .with_port(port.into())
             .with_rack(broker.registration.rack.as_deref().map(text))
             .with_is_fenced(broker.fenced)
     });

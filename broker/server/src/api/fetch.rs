@@ -534,7 +534,8 @@ impl FetchOperation {
         );
         let mut scratch = Vec::new();
         let context = Arc::clone(&self.context);
-        let mut leaders = CurrentLeaders::new(&context);
+        let connection = Arc::clone(&self.connection);
+        let mut leaders = CurrentLeaders::new(&context, connection.listener());
         let mut included = included.into_iter();
         for (id, name, count) in topics {
             answer.topic(id, &name, count);

@@ -60,12 +60,12 @@ async fn find(cx: &RequestContext, key_type: i8, key: &StrBytes) -> Coordinator 
         Ok(node) => node,
         Err(error) => return nowhere(error, ""),
     };
-    match cx.server.cluster.image().broker(node) {
-        Some(broker) => Coordinator::default()
+    match cx.server.cluster.image().broker(node).and_then(|broker| broker.address(cx.connection.listener())) {
+        Some((host, port)) => Coordinator::default()
             .with_error_message(Some(Default::default()))
             .with_node_id(BrokerId(node.get()))
-            .with_host(text(broker.host()))
-            .with_port(broker.port().into()),
+            .with_host(text(host))
+            .with_port(port.into()),
         None => nowhere(ErrorCode::CoordinatorNotAvailable, ""),
     }
 }

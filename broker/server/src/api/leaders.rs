@@ -11,14 +11,16 @@ use std::sync::Arc;
 /// The leaders that a response names.
 pub(super) struct CurrentLeaders<'a> {
     context: &'a Context,
+    /// The listener of the client.
+    listener: Option<&'a str>,
     /// The metadata, once it was needed.
     image: Option<Arc<Image>>,
     nodes: BTreeSet<NodeId>,
 }
 
 impl<'a> CurrentLeaders<'a> {
-    pub(super) const fn new(context: &'a Context) -> Self {
-        Self { context, image: None, nodes: BTreeSet::new() }
+    pub(super) const fn new(context: &'a Context, listener: Option<&'a str>) -> Self {
+        Self { context, listener, image: None, nodes: BTreeSet::new() }
     }
 
     /// Returns the leader of a partition and its epoch if the client knows another one, according to the error. The topic has an id or a name.
@@ -46,7 +48,8 @@ impl<'a> CurrentLeaders<'a> {
         let image = self.image.as_ref();
         let endpoint = |node: &NodeId| {
             let broker = image?.broker(*node).filter(|broker| !broker.fenced)?;
-            Some(Endpoint { node: *node, host: broker.host(), port: broker.port(), rack: broker.rack() })
+            let (host, port) = broker.address(self.listener)?;
+            Some(Endpoint { node: *node, host, port, rack: broker.rack() })
         };
         self.nodes.iter().filter_map(endpoint).collect()
     }

@@ -57,23 +57,30 @@ pub(super) async fn handle(cx: RequestContext, request: MetadataRequest) -> Meta
         asked_for.map(|topic| one(&image, topic.name.as_ref(), topic.topic_id, operations)).collect()
     };
     if let Some(lost) = context.cluster.lost_broker() {
-        hide_leader(&mut topics, lost);
+        hide_leader(&mut topics, lost, ErrorCode::LeaderNotAvailable);
     }
     // Clients stay with the broker that they are connected to, as long as it lists itself.
     let absent = context.sends_away(&cx.caller).then_some(context.node);
-    absent.into_iter().for_each(|node| hide_leader(&mut topics, node));
+    absent.into_iter().for_each(|node| hide_leader(&mut topics, node, ErrorCode::LeaderNotAvailable));
+    let listener = cx.connection.listener();
+    for broker in image.brokers().filter(|broker| broker.address(listener).is_none()) {
+        let error = if cx.version >= 6 { ErrorCode::ListenerNotFound } else { ErrorCode::LeaderNotAvailable };
+        hide_leader(&mut topics, broker.id(), error);
+    }
     if request.allow_auto_topic_creation && context.settings.auto_create_topics {
         let names = request.topics.iter().flatten().filter(|topic| topic.topic_id.is_nil());
         let names = names.filter_map(|topic| topic.name.as_ref()).map(|name| name.as_str());
         create_missing(context, &image, names);
     }
-    let brokers = image.brokers().filter(|broker| !broker.fenced && Some(broker.id()) != absent).map(|broker| {
-        MetadataResponseBroker::default()
-            .with_node_id(BrokerId(broker.id().get()))
-            .with_host(text(broker.host()))
-            .with_port(broker.port().into())
-            .with_rack(broker.registration.rack.as_deref().map(text))
-    });
+    let brokers = image.brokers().filter(|broker| !broker.fenced && Some(broker.id()) != absent);
+    let brokers =
+        brokers.filter_map(|broker| Some((broker, broker.address(listener)?))).map(|(broker, (host, port))| {
+            MetadataResponseBroker::default()
+                .with_node_id(BrokerId(broker.id().get()))
+                .with_host(text(host))
+                .with_port(port.into())
+                .with_rack(broker.registration.rack.as_deref().map(text))
+        });
     let cluster = cx.version >= 8 && request.include_cluster_authorized_operations;
     MetadataResponse::default()
         .with_brokers(brokers.collect())
@@ -83,13 +90,13 @@ pub(super) async fn handle(cx: RequestContext, request: MetadataRequest) -> Meta
         .with_cluster_authorized_operations(if cluster { CLUSTER_OPERATIONS } else { NOT_ASKED })
 }
 
-/// Reports that partitions have no leader if their leader has ended or is cut off. Clients then send their next request
+/// Reports that partitions have no leader if their leader has ended, is cut off or lacks the listener of the client. Clients then send their next request
 /// after a short time. Otherwise they would try to connect to that node, and wait longer after each attempt.
-fn hide_leader(topics: &mut [MetadataResponseTopic], lost: NodeId) {
+fn hide_leader(topics: &mut [MetadataResponseTopic], lost: NodeId, error: ErrorCode) {
     let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
     for partition in partitions.filter(|partition| partition.leader_id.0 == lost.get()) {
         partition.leader_id = BrokerId(-1);
-        partition.error_code = ErrorCode::LeaderNotAvailable.code();
+        partition.error_code = error.code();
     }
 }
 

@@ -166,7 +166,7 @@ async fn a_follower_gets_its_hot_partitions_while_a_cold_one_is_read_from_the_di
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, (_stop, stopped)) = (listener.local_addr().unwrap(), watch::channel(false));
     let api = Arc::new(AsFollower(KafkaApi(Arc::clone(&node.context))));
-    tokio::spawn(serve(Tcp::new(listener, None, None), api, Options::default(), stopped));
+    tokio::spawn(serve(vec![(Tcp::new(listener, None, None), Arc::default())], api, Options::default(), stopped));
     let mut follower = Peer::connect(address, "follower").await.unwrap();
     let request = |hot| {
         let replica = ReplicaState::default().with_replica_id(BrokerId(2));

@@ -119,7 +119,7 @@ impl Bench {
         let (streams, accepted) = mpsc::channel(1);
         let (stop, stopped) = watch::channel(false);
         let service = Arc::new(Obedient::default());
-        tokio::spawn(serve(Given(accepted), Arc::clone(&service), options, stopped));
+        tokio::spawn(serve(vec![(Given(accepted), Arc::default())], Arc::clone(&service), options, stopped));
         let (client, server) = tokio::io::duplex(1 << 20);
         streams.send(server).await.unwrap();
         Self { client, service, _stop: stop, _streams: streams }
@@ -282,7 +282,12 @@ async fn a_client_that_is_gone_is_noticed_behind_a_request_that_waits() {
     let address = listener.local_addr().unwrap();
     let (_stop, stopped) = watch::channel(false);
     let service = Arc::new(Obedient::default());
-    tokio::spawn(serve(Tcp::new(listener, None, None), Arc::clone(&service), Options::default(), stopped));
+    tokio::spawn(serve(
+        vec![(Tcp::new(listener, None, None), Arc::default())],
+        Arc::clone(&service),
+        Options::default(),
+        stopped,
+    ));
     let mut client = tokio::net::TcpStream::connect(address).await.unwrap();
     let frames = [request(METADATA, 1, "later", 0), request(METADATA, 2, "later", 0), request(METADATA, 3, "now", 0)];
     client.write_all(&frames.concat()).await.unwrap();
@@ -301,7 +306,7 @@ async fn sharing_memory(count: usize) -> (Arc<Obedient>, Vec<DuplexStream>, watc
     let (streams, accepted) = mpsc::channel(1);
     let (stop, stopped) = watch::channel(false);
     let service = Arc::new(Obedient::default());
-    tokio::spawn(serve(Given(accepted), Arc::clone(&service), options, stopped));
+    tokio::spawn(serve(vec![(Given(accepted), Arc::default())], Arc::clone(&service), options, stopped));
     let mut clients = Vec::new();
     for _ in 0..count {
         let (client, server) = tokio::io::duplex(16 << 20);

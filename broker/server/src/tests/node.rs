@@ -98,7 +98,7 @@ impl Node {
         let context = context(machine, address, keys, stages, incidents.clone()).await;
         let (stop, stopped) = watch::channel(false);
         let api = Arc::new(KafkaApi(Arc::clone(&context)));
-        tokio::spawn(serve(Tcp::new(listener, Some(100 << 10), None), api, options, stopped));
+        tokio::spawn(serve(vec![(Tcp::new(listener, Some(100 << 10), None), Arc::default())], api, options, stopped));
         Self { address, context, incidents, stop, dir: None }
     }
 
@@ -130,6 +130,7 @@ async fn context(
         id: NODE,
         host: address.ip().to_string(),
         port: address.port(),
+        listeners: Default::default(),
         rack: None,
         incarnation: uuid::Uuid::from_u128(1),
         node_address: None,
@@ -171,5 +172,6 @@ async fn context(
         settings,
         node_configs: BTreeMap::from([("node.id", NODE.to_string())]),
         metrics: Arc::new(NoMetrics),
+        authorizer: Arc::default(),
     })
 }

@@ -59,7 +59,8 @@ impl Nodes {
         }
         let node = |id: i32| {
             let options = NodeOptions::load(Some(&path(id)), &Overrides::default())?;
-            let (kafka, http) = (options.advertised.to_string(), options.http.to_string());
+            let kafka = options.ports.clients.first().map(|it| it.advertised.to_string()).unwrap_or_default();
+            let http = options.http.to_string();
             Ok(Node { id, file: path(id), kafka, http, log: dir.join(format!("node-{id}.log")), process: None })
         };
         (1..=3).map(node).collect::<Result<_, CliError>>().map(Self)

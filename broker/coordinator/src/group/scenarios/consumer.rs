@@ -22,6 +22,7 @@ impl TestMetadata {
                 id,
                 host: "h".into(),
                 port: 1,
+                listeners: Default::default(),
                 rack: None,
                 incarnation,
                 node_address: None,

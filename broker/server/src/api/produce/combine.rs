@@ -82,7 +82,7 @@ mod tests {
                 let mut body = BytesMut::new();
                 request.encode(&mut body, version).unwrap();
                 let header = RequestHeader { key: ApiKey::Produce, version, correlation_id: 1, client_id: None };
-                let connection = Arc::new(ConnectionInfo::new(1, ([127, 0, 0, 1], 1).into()));
+                let connection = Arc::new(ConnectionInfo::new(1, ([127, 0, 0, 1], 1).into(), Arc::default()));
                 let call =
                     Call { header, body: body.freeze(), out: BytesMut::new(), caller: connection.caller(), connection };
                 assert_eq!(can_batch(&call), expected, "version {version}, {request:?}");

@@ -45,6 +45,7 @@ const ALL: i16 = -1;
 /// A decoded request and the state of its batches.
 struct Production {
     context: Arc<Context>,
+    connection: Arc<crate::ConnectionInfo>,
     out: BytesMut,
     version: i16,
     correlation: i32,

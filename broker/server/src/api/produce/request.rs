@@ -40,7 +40,7 @@ struct RequestFacts {
 
 /// Decodes a request. Returns each of its batches as refused, ready or unverified, and the transactional id.
 pub(super) fn read(context: &Arc<Context>, call: Call) -> Result<(Production, Option<TransactionalId>), Answer> {
-    let Call { header, body, out, caller, .. } = call;
+    let Call { header, body, out, caller, connection } = call;
     let version = header.version;
     let request: ProduceRequest =
         decode(body, version).map_err(|error| refuse(format!("Produce version {version}: {error}")))?;
@@ -64,6 +64,7 @@ pub(super) fn read(context: &Arc<Context>, call: Call) -> Result<(Production, Op
     let production = Production {
         topics: topics.collect(),
         context: Arc::clone(context),
+        connection,
         out,
         version,
         correlation: header.correlation_id,

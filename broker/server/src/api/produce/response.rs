@@ -16,9 +16,9 @@ pub(super) fn encode(production: Production) -> Outcome {
     if production.acks == 0 {
         return without_response(production);
     }
-    let Production { context, out, version, correlation, topics, .. } = production;
+    let Production { context, connection, out, version, correlation, topics, .. } = production;
     let mut response = ProduceResponse::begin(out, version, correlation, topics.len());
-    let (mut leaders, mut room) = (CurrentLeaders::new(&context), MOST_REASONS);
+    let (mut leaders, mut room) = (CurrentLeaders::new(&context, connection.listener()), MOST_REASONS);
     for topic in &topics {
         response.topic(topic.id, &topic.name, topic.partitions.len());
         for (index, batch) in &topic.partitions {

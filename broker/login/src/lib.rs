@@ -1,0 +1,1 @@
+//! Finds out who a client is: SASL mechanisms, passwords and tokens.

@@ -1,0 +1,8 @@
+//! What all connections of one listener share.
+
+/// A listener, as its connections know it. The default one is that of this node's own requests and of the other nodes.
+#[derive(Debug, Default)]
+pub struct Entrance {
+    /// The name of a listener for clients. Responses have the addresses of the listeners with the same name.
+    pub name: Option<String>,
+}

@@ -1,0 +1,13 @@
+//! Tests of TLS, authentication, ACLs and quotas with real broker processes and real clients, all on loopback.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    clippy::print_stderr,
+    reason = "a test fails by panicking, and says why on standard error"
+)]
+
+mod node;
+
+mod listeners;
