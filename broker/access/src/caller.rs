@@ -44,6 +44,8 @@ pub enum Proof {
     DelegationToken,
     /// By the content of `http-token-file`, which gives all rights.
     TokenFile,
+    /// It is the owner of an attachment or a connector, and has proved its principal when it changed that.
+    Owner,
 }
 
 impl Identity {

@@ -3,8 +3,12 @@
 mod audit;
 mod authorizer;
 mod caller;
+mod required;
+pub mod rights;
 
 pub use audit::{Audit, Event, NoAudit};
 pub use authorizer::{Authorizer, Resource};
 pub use caller::{ANONYMOUS, Caller, Identity, Proof};
 pub use millrace_metadata::security::{Operation, ResourceType};
+pub use required::{Denied, KeptDecision};
+pub use rights::Right;

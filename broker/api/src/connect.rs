@@ -52,6 +52,9 @@ pub struct ConnectorStatus {
     pub connector: RunStatus,
     /// Its name.
     pub name: String,
+    /// The principal with whose rights it acts, unless it belongs to the node. Kafka Connect does not have this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
     /// The status of each task.
     pub tasks: Vec<RunStatus>,
     /// Its direction.

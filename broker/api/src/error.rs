@@ -11,9 +11,9 @@ pub enum ErrorKind {
     InvalidRequest,
     /// 400: the name or the version of the plugin is invalid.
     InvalidPluginName,
-    /// 401: the token is missing or wrong.
+    /// 401: the credentials are missing or wrong.
     Unauthorized,
-    /// 403: without a token, only this machine is served.
+    /// 403: the caller lacks a right, or the request is not from this machine or is from a web page.
     Forbidden,
     /// 404: there is no such path, topic or plugin.
     NotFound,

@@ -104,6 +104,9 @@ pub struct AttachmentInfo {
     /// Whether the plugin may read the clock and random numbers. Before metadata version 7, it may read both.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_grants: Option<HostGrants>,
+    /// The principal with whose rights it acts, unless it belongs to the node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
 }
 
 impl From<&Attachment> for AttachmentInfo {
@@ -119,6 +122,7 @@ impl From<&Attachment> for AttachmentInfo {
             follow: attachment.follow.clone(),
             dead_letter_topic: attachment.dead_letters().map(str::to_owned),
             host_grants: attachment.host_grants,
+            owner: attachment.owner.as_ref().map(|owner| owner.principal.clone()),
         }
     }
 }

@@ -124,6 +124,7 @@ fn check_seed() -> Vec<u8> {
         follow: None,
         dead_letter_topic: None,
         host_grants: None,
+        owner: None,
     });
     serde_json::to_vec(&NodeRequest::Plugins(PluginRequest::Check { topic: "a".into(), attachment })).unwrap()
 }

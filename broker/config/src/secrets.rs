@@ -42,6 +42,16 @@ pub fn has_references(config: &str) -> bool {
     REFERENCES.iter().any(|start| config.contains(start))
 }
 
+/// Returns the references in a text without their braces, such as `env:NAME`. It finds those that a node replaces.
+pub fn references(mut text: &str) -> impl Iterator<Item = &str> {
+    let all = std::iter::from_fn(move || {
+        let reference;
+        (reference, text) = text.split_once("${")?.1.split_once('}')?;
+        Some(reference)
+    });
+    all.filter(|reference| matches!(reference.split_once(':'), Some(("env" | "file", _))))
+}
+
 /// Returns true if a text is one reference, and nothing else.
 fn is_reference(text: &str) -> bool {
     REFERENCES.iter().any(|start| text.starts_with(start)) && text.find('}') == Some(text.len() - 1)

@@ -3,6 +3,7 @@
 use crate::offsets::{self, Changes, SavedOffsets};
 use crate::worker::{OPERATOR, fence, producer, retried};
 use crate::{Checked, ConnectError, Connectors};
+use millrace_access::Caller;
 use millrace_api::connect::ConnectorOffset;
 use millrace_client::{CoordinatorKind, GroupOffset, OffsetSpec, PendingOffsets, check, group_id, topic_name};
 use millrace_cluster::ProposeError;
@@ -52,6 +53,7 @@ impl Connectors {
     /// Fails if the config has problems, and like [`Self::change`].
     pub async fn put(
         &self,
+        caller: &Caller,
         name: &str,
         mut settings: Settings,
         initial: Option<TargetState>,
@@ -61,7 +63,7 @@ impl Connectors {
         if let Some(problems) = withheld.filter(|problems| !problems.is_empty()) {
             return Err(ConnectError::Config(problems));
         }
-        let Checked { spec, problems, unknown, .. } = self.check(&image, settings).await?;
+        let Checked { spec, problems, unknown, .. } = self.check(caller, &image, settings).await?;
         if !problems.is_empty() {
             return Err(ConnectError::Config(problems));
         }

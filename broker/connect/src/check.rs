@@ -3,6 +3,7 @@
 use crate::transforms::attachment;
 use crate::wasm::kind;
 use crate::{ConnectError, Connectors, class, resolve};
+use millrace_access::{Caller, rights};
 use millrace_config::connector::{
     CLASS, ConnectorSettings, Resolved, SCHEMA_PLUGIN, check_connector_name, common_fields, find_plugin,
     may_have_password, take_misplaced_secrets,
@@ -70,14 +71,15 @@ impl Connectors {
         Ok(class::of(&plugin).describe(&self.plugins, plugin, Vec::new(), None).await?.0)
     }
 
-    /// Checks a config. The image must have the plugins that it names.
+    /// Checks a config. The image must have the plugins that it names. The caller becomes the owner, unless nothing changes.
     ///
     /// # Errors
-    /// Fails like [`Self::describe`]. Other problems are part of the result.
-    pub async fn check(&self, image: &Image, stored: Settings) -> Result<Checked, ConnectError> {
+    /// Fails like [`Self::describe`], and if the caller lacks a right that the config needs. Other problems are part of the result.
+    pub async fn check(&self, caller: &Caller, image: &Image, stored: Settings) -> Result<Checked, ConnectError> {
         if stored.iter().map(|(key, text)| key.len() + text.len() + 64).sum::<usize>() > CONFIG_BYTES {
             return Err(ConnectError::Request(format!("the config of a connector may have {CONFIG_BYTES} bytes")));
         }
+        self.io.authorizer.require(image, caller, &rights::of_settings(&stored))?;
         let mut resolvable = stored.clone();
         let misplaced = take_misplaced_secrets(&mut resolvable);
         let config = resolve(&self.io, &self.plugins, &resolvable).await?;
@@ -87,6 +89,7 @@ impl Connectors {
         let usable = is_resolved.then_some((&stored, &config.settings));
         let (Described { plugin, kind, fields }, of_plugin) =
             class.describe(&self.plugins, plugin, config.secrets.clone(), usable).await?;
+        self.io.authorizer.require(image, caller, &rights::of_named_topics(kind, &stored))?;
         let Resolved { settings, mut secrets, problems: of_node, .. } = config;
         let (common, mut problems) = ConnectorSettings::read(kind, &settings);
         let name = stored.get("name").map_or("", String::as_str);
@@ -121,7 +124,12 @@ impl Connectors {
         problems.retain(|problem| misplaced.iter().all(|it| it.field != problem.field));
         problems.extend(misplaced);
         problems.iter_mut().for_each(|problem| problem.reason = without(&secrets, &problem.reason));
-        let spec = ConnectorSpec { kind, plugin, settings: stored, transforms, passwords, node: common.node };
+        let owner = before.and_then(|before| before.owner.clone());
+        let mut spec =
+            ConnectorSpec { kind, plugin, settings: stored, transforms, passwords, node: common.node, owner };
+        if before != Some(&spec) {
+            spec.owner = self.io.authorizer.owner(image, caller);
+        }
         Ok(Checked { spec, fields, problems, unknown })
     }
 

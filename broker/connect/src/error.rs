@@ -1,5 +1,6 @@
 //! The errors of requests about connectors, and those of their tasks.
 
+use millrace_access::Denied;
 use millrace_client::ClientError;
 use millrace_model::Offset;
 use millrace_plugin_host::connector::{Failure, FieldProblem};
@@ -15,6 +16,9 @@ pub enum ConnectError {
     /// A connector with this name exists.
     #[error("the connector {0} already exists")]
     Exists(String),
+    /// The config needs a right that the caller does not have.
+    #[error(transparent)]
+    Forbidden(#[from] Denied),
     /// Settings are refused.
     #[error("{}", .0.iter().map(|it| format!("{}: {}", it.field, it.reason)).collect::<Vec<_>>().join("; "))]
     Config(Vec<FieldProblem>),

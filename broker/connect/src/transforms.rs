@@ -85,6 +85,7 @@ pub(crate) fn attachment(plugin: &PluginReference, step: &Step) -> Attachment {
         follow: None,
         dead_letter_topic: None,
         host_grants: None,
+        owner: None,
     }
 }
 

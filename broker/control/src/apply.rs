@@ -6,9 +6,10 @@
 
 mod connectors;
 mod grants;
+mod rights;
 
 use crate::plan::{self, Desired, Plan};
-use crate::{Control, ControlError, Operation, Resource};
+use crate::{Control, ControlError, Operation};
 use futures::FutureExt;
 use futures::future::{BoxFuture, try_join_all};
 use millrace_access::Caller;
@@ -35,8 +36,7 @@ impl Control {
     /// # Errors
     /// Fails with all problems of the files.
     pub async fn plan(&self, caller: &Caller, request: &ApplyRequest) -> Result<PlanAnswer, ControlError> {
-        self.authorize(caller, Operation::Read, Resource::Files)?;
-        let (_, plan) = self.resolve(request, &self.image()).await?;
+        let (_, plan) = self.resolve(caller, request, &self.image()).await?;
         Ok(PlanAnswer { starts: self.starts(&plan).await, impacts: self.impacts(&plan).await, ..plan.into() })
     }
 
@@ -61,26 +61,37 @@ impl Control {
     /// With [`ControlError::NotInForce`] and [`ControlError::ConnectorsDoNotRun`], the files are applied. With [`ProposeError::TimedOut`], they may be. With any
     /// other error nothing has changed.
     pub async fn apply(&self, caller: &Caller, request: &ApplyRequest) -> Result<Plan, ControlError> {
-        let change = self.authorize(caller, Operation::Alter, Resource::Files)?;
-        let plan = self.change(request).await?;
+        let plan = self.change(caller, request).await?;
         self.wait_for_connectors(request).await.map_err(ControlError::ConnectorsDoNotRun)?;
+        let change = tracing::info_span!("change", ?caller);
         tracing::info!(parent: &change, differences = plan.differences.len(), "files applied");
         Ok(plan)
     }
 
     /// Like [`Self::apply`], but does not wait for connectors.
-    pub(crate) fn change<'a>(&'a self, request: &'a ApplyRequest) -> BoxFuture<'a, Result<Plan, ControlError>> {
+    pub(crate) fn change<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: &'a ApplyRequest,
+    ) -> BoxFuture<'a, Result<Plan, ControlError>> {
         async move {
+            for topic in request.files.iter().filter_map(|file| named_topic(&file.text)) {
+                self.authorize_file(caller, &self.image(), &topic)?;
+            }
             // Compiling can take minutes. Other changes do not wait for it.
-            self.compile(request).await.inspect_err(|_| self.expect_topics(&request.files))?;
+            self.compile(caller, request).await.inspect_err(|_| self.expect_topics(&request.files))?;
             let one = self.one_at_a_time.lock().await;
             // From here on, a topic of these files is created by the files and not by a client.
             for topic in request.files.iter().filter_map(|file| named_topic(&file.text)) {
                 lock(&self.expected).remove(&topic);
             }
-            let (desired, plan) = self.commit(request).await.inspect_err(|_| self.expect_topics(&request.files))?;
+            let (desired, plan) =
+                self.commit(caller, request).await.inspect_err(|_| self.expect_topics(&request.files))?;
             // A plugin that does not start, or a broker that does not answer, must not delay the change that mends it.
             drop(one);
+            for subject in BTreeSet::from_iter(plan.differences.iter().map(|difference| &difference.topic)) {
+                self.changed(caller, "apply", subject);
+            }
             self.wait_until_in_force(&desired).await.map_err(ControlError::NotInForce)?;
             Ok(plan)
         }
@@ -88,8 +99,8 @@ impl Control {
     }
 
     /// Compiles the plugins of the files on every running broker, and starts the new ones there once.
-    async fn compile(&self, request: &ApplyRequest) -> Result<(), ControlError> {
-        let (desired, plan) = self.resolve(request, &self.image()).await?;
+    async fn compile(&self, caller: &Caller, request: &ApplyRequest) -> Result<(), ControlError> {
+        let (desired, plan) = self.resolve(caller, request, &self.image()).await?;
         if plan.commands.is_empty() {
             return Ok(());
         }
@@ -102,11 +113,11 @@ impl Control {
     }
 
     /// Plans and proposes. If another node has changed what the plan relies on, the files are planned again.
-    async fn commit(&self, request: &ApplyRequest) -> Result<(Vec<Desired>, Plan), ControlError> {
+    async fn commit(&self, caller: &Caller, request: &ApplyRequest) -> Result<(Vec<Desired>, Plan), ControlError> {
         let mut attempts = 1..ATTEMPTS;
         loop {
             let image = self.metadata.image();
-            let (desired, plan) = self.resolve(request, &image).await?;
+            let (desired, plan) = self.resolve(caller, request, &image).await?;
             if plan.commands.is_empty() {
                 return Ok((desired, plan));
             }
@@ -125,19 +136,25 @@ impl Control {
         try_join_all(shared).await.map(drop).map_err(ControlError::NotShared)
     }
 
-    /// Parses the files, starts their new plugins once, and compares them with an image.
+    /// Parses the files, authorizes their changes, starts their new plugins once, and compares them with an image.
     pub(crate) fn resolve<'a>(
         &'a self,
+        caller: &'a Caller,
         request: &'a ApplyRequest,
         image: &'a Image,
-    ) -> BoxFuture<'a, Result<(Vec<Desired>, Plan), Problems>> {
+    ) -> BoxFuture<'a, Result<(Vec<Desired>, Plan), ControlError>> {
         async move {
-            let mut desired = plan::resolve(parse_all(&request.files)?, image, &request.components)?;
+            self.admit(caller)?;
+            let files = parse_all(&request.files)?;
+            files.iter().try_for_each(|file| self.authorize_file(caller, image, &file.name.value))?;
+            let mut desired = plan::resolve(files, image, &request.components)?;
             let implied = self.settle_grants(&mut desired, image).await;
+            desired.iter_mut().try_for_each(|topic| self.authorize_changes(caller, image, topic))?;
             self.check_attachments(&desired, image).await?;
             let mut plan = Plan::new(&desired, image, self.defaults, self.state_limits, &*self.random)?;
             plan.warnings.extend(implied);
-            self.plan_connectors(request, image, &mut plan).await?;
+            plan.unnamed.retain(|topic| self.may_topic(caller, Operation::DescribeConfigs, topic));
+            self.plan_connectors(caller, request, image, &mut plan).await?;
             Ok((desired, plan))
         }
         .boxed()

@@ -1,47 +1,105 @@
-//! The one place at which every operation meets its caller.
+//! The one place at which every operation meets its caller. `broker/docs/security/http.md` lists the rights.
 
 use crate::{Control, ControlError};
-use millrace_access::Caller;
+use millrace_access::{Authorizer, Caller, Denied, Event, Operation, Resource, ResourceType, Right, rights};
+use millrace_metadata::Image;
 use tracing::Span;
 
-/// What a caller wants to do with a [`Resource`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
-    /// Describe it, or find out what a change would do.
-    Read,
-    /// Append records to it.
-    Write,
-    /// Change it.
-    Alter,
-}
-
-/// What an operation concerns.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Resource<'a> {
-    /// The state of this node, as the probes of an orchestrator show it.
-    Health,
-    /// The cluster, its nodes, and lists of everything in it.
-    Cluster,
-    /// The topics and connectors that a set of files describes.
-    Files,
-    /// The plugins of the registry, and uploaded components.
-    Registry,
-    /// A topic with its plugins.
-    Topic(&'a str),
-    /// A connector.
-    Connector(&'a str),
-}
-
 impl Control {
+    /// Returns the authorizer of the node.
+    pub fn authorizer(&self) -> &Authorizer {
+        &self.authorizer
+    }
+
     /// Decides whether a caller may do something. Each operation calls this before it validates or reveals anything.
-    /// Returns the span that names the caller in the log line of a change.
     ///
     /// # Errors
-    /// None: every caller that a port lets in may do everything.
-    pub fn authorize(&self, caller: &Caller, operation: Operation, _: Resource<'_>) -> Result<Span, ControlError> {
-        Ok(match operation {
-            Operation::Read | Operation::Write => Span::none(),
-            Operation::Alter => tracing::info_span!("change", ?caller),
-        })
+    /// Fails with [`ControlError::Forbidden`], which names the right.
+    pub fn authorize(&self, caller: &Caller, operation: Operation, resource: Resource<'_>) -> Result<(), ControlError> {
+        self.require(caller, &[Right::new(operation, resource)])
+    }
+
+    /// Decides in the same way without an audit event, for the entries of lists.
+    pub fn may(&self, caller: &Caller, operation: Operation, resource: Resource<'_>) -> bool {
+        self.authorizer.would_allow(&self.image(), caller, operation, resource)
+    }
+
+    /// Refuses a caller that has no right at all. Others get the part of a list that they may see.
+    ///
+    /// # Errors
+    /// Fails with [`ControlError::Forbidden`].
+    pub fn admit(&self, caller: &Caller) -> Result<(), ControlError> {
+        if self.authorizer.has_some_right(&self.image(), caller) {
+            return Ok(());
+        }
+        let right = Right::new(Operation::Describe, Resource::CLUSTER);
+        let refused = self.authorizer.require(&self.image(), caller, std::slice::from_ref(&right));
+        Ok(refused.map_err(|_| Denied::new(caller, format!("{right}, and has no other right")))?)
+    }
+
+    /// Refuses a caller that may push no plugin. A component gets its name later.
+    ///
+    /// # Errors
+    /// Fails with [`ControlError::Forbidden`].
+    pub fn authorize_upload(&self, caller: &Caller) -> Result<(), ControlError> {
+        if self.authorizer.would_allow_some(&self.image(), caller, Operation::Write, ResourceType::Plugin) {
+            return Ok(());
+        }
+        let refused = self.authorize(caller, Operation::Write, Resource::plugin("*"));
+        Ok(refused.map_err(|_| Denied::new(caller, "WRITE on a plugin (for a component that a file names by path)"))?)
+    }
+
+    /// Audits a change that was made. Returns the span that names the caller in its log line.
+    pub fn changed(&self, caller: &Caller, action: &str, subject: &str) -> Span {
+        self.authorizer.audit().record(Event::Change { caller, action, subject });
+        tracing::info_span!("change", ?caller)
+    }
+
+    pub(crate) fn require(&self, caller: &Caller, rights: &[Right]) -> Result<(), ControlError> {
+        Ok(self.authorizer.require(&self.image(), caller, rights)?)
+    }
+
+    pub(crate) fn has(&self, caller: &Caller, rights: &[Right]) -> bool {
+        rights.iter().all(|right| self.may(caller, right.operation, right.resource()))
+    }
+
+    /// Like [`Self::authorize`]. A repartition topic has the rights of the topic whose file describes it.
+    ///
+    /// # Errors
+    /// Fails with [`ControlError::Forbidden`].
+    pub fn authorize_topic(&self, caller: &Caller, operation: Operation, name: &str) -> Result<(), ControlError> {
+        self.authorize(caller, operation, Resource::topic(rights::topic_of_file(name)))
+    }
+
+    /// Like [`Self::may`], with the rights of [`Self::authorize_topic`].
+    pub fn may_topic(&self, caller: &Caller, operation: Operation, name: &str) -> bool {
+        self.may(caller, operation, Resource::topic(rights::topic_of_file(name)))
+    }
+
+    /// Requires a right on the source, if the topic is a view. The refusal names the source only to those who may know it.
+    pub(crate) fn authorize_source(
+        &self,
+        caller: &Caller,
+        operation: Operation,
+        (image, view): (&Image, &str),
+    ) -> Result<(), ControlError> {
+        let Some(view) = image.topic(view).filter(|topic| topic.view_of.is_some()) else { return Ok(()) };
+        let source = &image.source(view).name;
+        let right = Right::topic(operation, source).needed_for("the source of a view");
+        Ok(self.authorizer.require(image, caller, &[right]).map_err(|denied| {
+            if self.may(caller, Operation::Describe, Resource::topic(source)) {
+                return denied;
+            }
+            let operation = format!("{operation:?}").to_uppercase();
+            Denied::new(caller, format!("{operation} on the source of the view {:?}", view.name))
+        })?)
+    }
+
+    /// Requires the rights to see the records that the plugins of a topic get. Those of a view get them unmasked.
+    pub(crate) fn authorize_records(&self, caller: &Caller, topic: &str) -> Result<(), ControlError> {
+        let image = self.image();
+        self.authorize_topic(caller, Operation::Read, topic)?;
+        self.authorize_source(caller, Operation::Read, (&image, topic))?;
+        self.require(caller, &rights::to_see_plugins(&image, topic))
     }
 }

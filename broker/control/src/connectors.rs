@@ -1,7 +1,8 @@
 //! Operations on connectors and their plugins. Each fails with [`ConnectError::Unknown`] if its connector is missing.
 
+use crate::visible::WITHHELD;
 use crate::{Control, ControlError, Operation, Resource};
-use millrace_access::Caller;
+use millrace_access::{Caller, Denied, Right, rights};
 use millrace_api::connect::{
     ConnectorInfo, ConnectorOffset, ConnectorStatus, ExpandedConnector, RunStatus, TaskId, TaskInfo,
 };
@@ -14,7 +15,6 @@ use millrace_metadata::{
 use millrace_plugin_host::connector::FieldProblem;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use tracing::Span;
 
 /// What is restarted beside the connector itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,13 +42,15 @@ impl Control {
         &self,
         caller: &Caller,
     ) -> Result<Vec<(PluginReference, Option<ConnectorKind>)>, ControlError> {
-        self.authorize(caller, Operation::Read, Resource::Registry)?;
-        Ok(self.runtime()?.plugins().await)
+        self.admit(caller)?;
+        let mut plugins = self.runtime()?.plugins().await;
+        plugins.retain(|(plugin, _)| self.may(caller, Operation::Describe, Resource::plugin(&plugin.name)));
+        Ok(plugins)
     }
 
     /// Returns the plugin that a config names as its class, with its settings.
     pub async fn describe_connector_plugin(&self, caller: &Caller, class: &str) -> Result<Described, ControlError> {
-        self.authorize(caller, Operation::Read, Resource::Registry)?;
+        self.authorize_class(caller, class)?;
         Ok(self.runtime()?.describe(&self.image(), class).await?)
     }
 
@@ -59,39 +61,46 @@ impl Control {
         class: &str,
         settings: Settings,
     ) -> Result<Validation, ControlError> {
-        self.authorize(caller, Operation::Read, Resource::Registry)?;
+        self.authorize_class(caller, class)?;
         let image = self.image();
         let plugin = |class: &str| find_plugin(&image, class).map(|plugin| plugin.name).ok();
         if let Some(included) = settings.get(CLASS).filter(|included| plugin(included) != plugin(class)) {
             return Err(invalid(format!("Included connector type {included} does not match request type {class}")));
         }
-        let Checked { spec, fields, problems, .. } = self.runtime()?.check(&image, settings).await?;
+        let Checked { spec, fields, problems, .. } = self.runtime()?.check(caller, &image, settings).await?;
         let values = shown(&spec);
         Ok(Validation { described: Described { plugin: spec.plugin, kind: spec.kind, fields }, values, problems })
     }
 
-    /// Returns all connectors, sorted by name.
+    /// Returns the connectors that the caller may describe, sorted by name. A config needs a right of its own.
     pub fn connectors(&self, caller: &Caller) -> Result<Vec<ExpandedConnector>, ControlError> {
-        self.authorize(caller, Operation::Read, Resource::Cluster)?;
+        self.admit(caller)?;
         let image = self.image();
-        let expanded =
-            |it: &Connector| ExpandedConnector { info: info(it, it.tasks.len()), status: status(&image, it) };
-        Ok(image.connectors().map(|connector| expanded(connector)).collect())
+        let expanded = |it: &Arc<Connector>| {
+            let (may, mut info) =
+                (|operation| self.may(caller, operation, Resource::connector(&it.name)), info(it, it.tasks.len()));
+            if !may(Operation::DescribeConfigs) {
+                info.config.retain(|key, _| key == CLASS || key == "name");
+            }
+            may(Operation::Describe).then(|| ExpandedConnector { info, status: self.status_of(caller, it) })
+        };
+        Ok(image.connectors().filter_map(expanded).collect())
     }
 
     /// Returns the config and the tasks of a connector.
     pub fn connector_info(&self, caller: &Caller, name: &str) -> Result<ConnectorInfo, ControlError> {
-        self.read_connector(caller, name).map(|connector| info(&connector, connector.tasks.len()))
+        self.read_connector(caller, Operation::DescribeConfigs, name)
+            .map(|connector| info(&connector, connector.tasks.len()))
     }
 
     /// Returns the states of a connector and its tasks.
     pub fn connector_status(&self, caller: &Caller, name: &str) -> Result<ConnectorStatus, ControlError> {
-        self.read_connector(caller, name).map(|connector| status(&self.image(), &connector))
+        self.read_connector(caller, Operation::Describe, name).map(|connector| self.status_of(caller, &connector))
     }
 
     /// Returns the configs of a connector's tasks.
     pub fn connector_tasks(&self, caller: &Caller, name: &str) -> Result<Vec<TaskInfo>, ControlError> {
-        let connector = self.read_connector(caller, name)?;
+        let connector = self.read_connector(caller, Operation::DescribeConfigs, name)?;
         let tasks = connector.tasks.iter().enumerate().map(|(index, task)| TaskInfo {
             config: shown(&connector.spec).into_iter().chain(task.settings.clone()).collect(),
             id: TaskId { connector: name.to_owned(), task: index },
@@ -101,12 +110,14 @@ impl Control {
 
     /// Returns the topics that a connector has used.
     pub fn connector_topics(&self, caller: &Caller, name: &str) -> Result<BTreeSet<String>, ControlError> {
-        Ok(self.read_connector(caller, name)?.topics.clone())
+        let mut topics = self.read_connector(caller, Operation::Describe, name)?.topics.clone();
+        topics.retain(|topic| self.may(caller, Operation::Describe, Resource::topic(topic)));
+        Ok(topics)
     }
 
     /// Returns the saved offsets of a connector.
     pub async fn connector_offsets(&self, caller: &Caller, name: &str) -> Result<Vec<ConnectorOffset>, ControlError> {
-        self.authorize(caller, Operation::Read, Resource::Connector(name))?;
+        self.require(caller, &rights::to_see_connector(&*self.read_connector(caller, Operation::Read, name)?))?;
         Ok(self.runtime()?.offsets(name).await?)
     }
 
@@ -119,7 +130,10 @@ impl Control {
         mut settings: Settings,
         initial: Option<TargetState>,
     ) -> Result<(ConnectorInfo, bool), ControlError> {
-        let span = self.authorize(caller, Operation::Alter, Resource::Connector(name))?;
+        match initial {
+            Some(_) => self.authorize(caller, Operation::Create, Resource::connector(name))?,
+            None => self.authorize_config(caller, &self.image(), name, Operation::AlterConfigs)?,
+        }
         let named = settings.entry("name".to_owned()).or_insert_with(|| name.to_owned());
         if named != name {
             return Err(invalid(format!(
@@ -130,7 +144,8 @@ impl Control {
             return Err(invalid(format!("Connector config contains no connector type: {CLASS} is missing")));
         }
         let tasks_before = self.connector(name).ok().map(|before| before.tasks.len());
-        self.runtime()?.put(name, settings, initial).await?;
+        self.runtime()?.put(caller, name, settings, initial).await?;
+        let span = self.changed(caller, "put-connector", name);
         tracing::info!(parent: &span, connector = name, "config of a connector stored");
         // The new tasks are not known yet, so the answer has the earlier ones, as that of Kafka does.
         Ok((info(&*self.connector(name)?, tasks_before.unwrap_or(0)), tasks_before.is_none()))
@@ -138,8 +153,9 @@ impl Control {
 
     /// Stops and deletes a connector. Its offsets remain.
     pub async fn delete_connector(&self, caller: &Caller, name: &str) -> Result<(), ControlError> {
-        let span = self.authorize(caller, Operation::Alter, Resource::Connector(name))?;
+        self.authorize(caller, Operation::Delete, Resource::connector(name))?;
         self.runtime()?.delete(name).await?;
+        let span = self.changed(caller, "delete-connector", name);
         tracing::info!(parent: &span, connector = name, "connector deleted");
         Ok(())
     }
@@ -151,8 +167,8 @@ impl Control {
         name: &str,
         target: TargetState,
     ) -> Result<(), ControlError> {
-        let span = self.authorize(caller, Operation::Alter, Resource::Connector(name))?;
-        self.command_connector(&span, name, ConnectorChange::SetTarget(target)).await
+        self.authorize(caller, Operation::Alter, Resource::connector(name))?;
+        self.command_connector(caller, name, ConnectorChange::SetTarget(target)).await
     }
 
     /// Restarts a connector. The result shows what is restarted, even if that has already happened.
@@ -162,12 +178,12 @@ impl Control {
         name: &str,
         Restart { with_tasks, only_failed }: Restart,
     ) -> Result<ConnectorStatus, ControlError> {
-        let span = self.authorize(caller, Operation::Alter, Resource::Connector(name))?;
+        self.authorize(caller, Operation::Alter, Resource::connector(name))?;
         let connector = self.connector(name)?;
         let runs = connector.runs().filter(|(_, run)| !only_failed || run.state == RunState::Failed);
         let chosen: Vec<_> = runs.map(|(id, _)| id.task).filter(|task| with_tasks || task.is_none()).collect();
-        self.command_connector(&span, name, ConnectorChange::Restart(chosen.clone())).await?;
-        let mut status = status(&self.image(), &connector);
+        self.command_connector(caller, name, ConnectorChange::Restart(chosen.clone())).await?;
+        let mut status = self.status_of(caller, &connector);
         for run in status.tasks.iter_mut().chain([&mut status.connector]).filter(|run| chosen.contains(&run.id)) {
             run.state = RunState::Restarting;
         }
@@ -176,17 +192,17 @@ impl Control {
 
     /// Restarts one task of a connector.
     pub async fn restart_task(&self, caller: &Caller, name: &str, task: i64) -> Result<(), ControlError> {
-        let span = self.authorize(caller, Operation::Alter, Resource::Connector(name))?;
+        self.authorize(caller, Operation::Alter, Resource::connector(name))?;
         let found = self.connector(name)?.runs().filter_map(|(id, _)| id.task).find(|it| i64::from(*it) == task);
         let found = found.ok_or_else(|| ControlError::UnknownTask { connector: name.to_owned(), task })?;
-        self.command_connector(&span, name, ConnectorChange::Restart(vec![Some(found)])).await
+        self.command_connector(caller, name, ConnectorChange::Restart(vec![Some(found)])).await
     }
 
     /// Forgets which topics a connector has used. Does nothing if there is no such connector.
     pub async fn reset_connector_topics(&self, caller: &Caller, name: &str) -> Result<(), ControlError> {
-        let span = self.authorize(caller, Operation::Alter, Resource::Connector(name))?;
+        self.authorize(caller, Operation::Alter, Resource::connector(name))?;
         match self.connector(name) {
-            Ok(_) => self.command_connector(&span, name, ConnectorChange::ResetTopics).await,
+            Ok(_) => self.command_connector(caller, name, ConnectorChange::ResetTopics).await,
             Err(_) => Ok(()),
         }
     }
@@ -198,21 +214,63 @@ impl Control {
         name: &str,
         wanted: Option<Vec<ConnectorOffset>>,
     ) -> Result<(), ControlError> {
-        let span = self.authorize(caller, Operation::Alter, Resource::Connector(name))?;
+        self.authorize(caller, Operation::Alter, Resource::connector(name))?;
         self.runtime()?.alter_offsets(name, wanted).await?;
+        let span = self.changed(caller, "alter-connector-offsets", name);
         tracing::info!(parent: &span, connector = name, "offsets of a connector changed");
         Ok(())
     }
 
     /// The change is logged, so it must not have a config.
-    async fn command_connector(&self, span: &Span, name: &str, change: ConnectorChange) -> Result<(), ControlError> {
+    async fn command_connector(
+        &self,
+        caller: &Caller,
+        name: &str,
+        change: ConnectorChange,
+    ) -> Result<(), ControlError> {
         self.runtime()?.change(name, change.clone()).await?;
-        tracing::info!(parent: span, connector = name, ?change, "command for a connector");
+        let span = self.changed(caller, "control-connector", &format!("{name}: {change:?}"));
+        tracing::info!(parent: &span, connector = name, ?change, "command for a connector");
         Ok(())
     }
 
-    fn read_connector(&self, caller: &Caller, name: &str) -> Result<Arc<Connector>, ControlError> {
-        self.authorize(caller, Operation::Read, Resource::Connector(name))?;
+    /// Requires an operation on the config of a connector, or CREATE if there is none. The refusal does not show a stranger whether there is.
+    pub(crate) fn authorize_config(
+        &self,
+        caller: &Caller,
+        image: &Image,
+        name: &str,
+        operation: Operation,
+    ) -> Result<(), ControlError> {
+        let resource = Resource::connector(name);
+        let may_know = [operation, Operation::Describe, Operation::DescribeConfigs, Operation::Create];
+        let exists = image.connector(name).is_some() && may_know.iter().any(|it| self.may(caller, *it, resource));
+        self.authorize(caller, if exists { operation } else { Operation::Create }, resource)
+    }
+
+    /// Requires DESCRIBE on the plugin that a class names. The refusal does not show whether there is one.
+    fn authorize_class(&self, caller: &Caller, class: &str) -> Result<(), ControlError> {
+        let name = find_plugin(&self.image(), class).map_or_else(|_| class.to_owned(), |plugin| plugin.name);
+        let refused = self.authorize(caller, Operation::Describe, Resource::plugin(&name));
+        Ok(refused.map_err(|_| Denied::new(caller, Right::new(Operation::Describe, Resource::plugin(class))))?)
+    }
+
+    fn status_of(&self, caller: &Caller, connector: &Connector) -> ConnectorStatus {
+        let mut status = status(&self.image(), connector);
+        if !self.may_see_errors(caller, connector) {
+            let traces = status.tasks.iter_mut().chain([&mut status.connector]).filter_map(|run| run.trace.as_mut());
+            traces.for_each(|trace| WITHHELD.clone_into(trace));
+        }
+        status
+    }
+
+    fn read_connector(
+        &self,
+        caller: &Caller,
+        operation: Operation,
+        name: &str,
+    ) -> Result<Arc<Connector>, ControlError> {
+        self.authorize(caller, operation, Resource::connector(name))?;
         self.connector(name)
     }
 
@@ -248,6 +306,7 @@ fn status(image: &Image, connector: &Connector) -> ConnectorStatus {
     ConnectorStatus {
         connector: of_run(None, &connector.run),
         name: connector.name.clone(),
+        owner: connector.spec.owner.as_ref().map(|owner| owner.principal.clone()),
         tasks: (0..).zip(&connector.tasks).map(|(id, task)| of_run(Some(id), &task.run)).collect(),
         kind: connector.spec.kind,
     }

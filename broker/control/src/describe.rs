@@ -10,23 +10,21 @@ use millrace_model::NodeId;
 use serde_json::{Value, json};
 
 impl Control {
-    /// Returns true if this node is a broker that is drained.
-    pub fn is_drained(&self, caller: &Caller) -> Result<bool, ControlError> {
-        self.authorize(caller, Operation::Read, Resource::Health)?;
-        Ok(self.image().broker(self.node_id).is_some_and(|broker| broker.drained))
+    /// Returns true if this node is a broker that is drained. The probes show this to everybody.
+    pub fn is_drained(&self) -> bool {
+        self.image().broker(self.node_id).is_some_and(|broker| broker.drained)
     }
 
-    /// Returns the number of this node's replicas that are neither in sync nor being added.
-    pub fn replicas_out_of_sync(&self, caller: &Caller) -> Result<usize, ControlError> {
-        self.authorize(caller, Operation::Read, Resource::Health)?;
+    /// Returns the number of this node's replicas that are neither in sync nor being added. The probes show this to everybody.
+    pub fn replicas_out_of_sync(&self) -> usize {
         let (image, node) = (self.image(), &self.node_id);
         let own = image.topics().flat_map(|topic| &topic.partitions).filter(|it| it.replicas.contains(node));
-        Ok(own.filter(|it| !it.isr.contains(node) && !it.adding.contains(node)).count())
+        own.filter(|it| !it.isr.contains(node) && !it.adding.contains(node)).count()
     }
 
     /// Returns the state of the node and its cluster. `ready` says whether the node serves Kafka's requests.
     pub fn status(&self, caller: &Caller, ready: bool) -> Result<StatusAnswer, ControlError> {
-        self.authorize(caller, Operation::Read, Resource::Cluster)?;
+        self.admit(caller)?;
         let image = self.image();
         let broker = |broker: &Broker| BrokerInfo {
             id: broker.id().get(),
@@ -34,6 +32,9 @@ impl Control {
             fenced: broker.fenced,
             drained: broker.drained,
         };
+        let sees_all = self.may(caller, Operation::Describe, Resource::CLUSTER);
+        let sees = |resource| sees_all || self.may(caller, Operation::Describe, resource);
+        let topics = image.topics().filter(|topic| sees(Resource::topic(&topic.name)));
         Ok(StatusAnswer {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             node_id: self.node_id.get(),
@@ -42,22 +43,23 @@ impl Control {
             brokers: image.brokers().map(|one| broker(one)).collect(),
             controller: self.metadata.controller().map(NodeId::get),
             voters: self.metadata.voters().into_iter().map(NodeId::get).collect(),
-            topics: image.topics().filter(|topic| !topic.internal).count(),
-            partitions: image.partition_count(),
-            plugins: image.plugins().len(),
+            topics: topics.clone().filter(|topic| !topic.internal).count(),
+            partitions: topics.map(|topic| topic.partitions.len()).sum(),
+            plugins: image.plugins().filter(|plugin| sees(Resource::plugin(&plugin.name))).count(),
         })
     }
 
     /// Asks all nodes for their versions.
     pub async fn versions(&self, caller: &Caller) -> Result<VersionsAnswer, ControlError> {
-        self.authorize(caller, Operation::Read, Resource::Cluster)?;
+        self.authorize(caller, Operation::Describe, Resource::CLUSTER)?;
         let nodes = self.metadata.versions().await;
         Ok(VersionsAnswer { nodes, metadata_version: self.image().version().level() })
     }
 
     /// Returns all metadata of the cluster, without the secrets of plugins and connectors.
     pub fn metadata(&self, caller: &Caller) -> Result<Value, ControlError> {
-        self.authorize(caller, Operation::Read, Resource::Cluster)?;
+        // It has the configs of all topics and connectors, and all ACLs.
+        self.authorize(caller, Operation::Alter, Resource::CLUSTER)?;
         let image = self.image();
         let mut json = serde_json::to_value(&*image).map_err(ControlError::Encoding)?;
         secrets::hide_in(&mut json);
@@ -70,11 +72,11 @@ impl Control {
         Ok(json)
     }
 
-    /// Returns all topics with their configs and plugins.
+    /// Returns the topics that the caller may describe, with their configs and plugins.
     pub fn topics(&self, caller: &Caller) -> Result<Vec<TopicInfo>, ControlError> {
-        self.authorize(caller, Operation::Read, Resource::Cluster)?;
+        self.admit(caller)?;
         let image = self.image();
-        Ok(image.topics().map(|topic| TopicInfo::new(topic, &image, self.metadata.generations(topic.id))).collect())
+        Ok(image.topics().filter_map(|topic| self.visible_topic(caller, &image, topic)).collect())
     }
 
     /// Returns the last records that the plugins of a topic refused, or on which they failed, on all brokers with
@@ -83,7 +85,7 @@ impl Control {
     /// # Errors
     /// Fails if the topic does not exist.
     pub async fn refusals(&self, caller: &Caller, topic: &str) -> Result<RefusalsAnswer, ControlError> {
-        self.authorize(caller, Operation::Read, Resource::Topic(topic))?;
+        self.authorize_records(caller, topic)?;
         Ok(self.store.refusals(&self.topic(topic)?.name).await)
     }
 }

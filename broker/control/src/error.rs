@@ -1,5 +1,6 @@
 //! The errors of operations, and their kinds and texts for clients.
 
+use millrace_access::Denied;
 use millrace_api::{ErrorAnswer, ErrorKind};
 use millrace_cluster::{PluginError, PluginErrorKind, ProposeError};
 use millrace_config::Problems;
@@ -13,6 +14,8 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the text of each other variant describes it")]
 pub enum ControlError {
+    #[error("{0}; ask an administrator for the right")]
+    Forbidden(#[from] Denied),
     #[error("the files are invalid; nothing has changed\n{0}")]
     TopicFiles(#[from] Problems),
     /// A broker has not confirmed the files, or cannot run the plugins of a topic.
@@ -68,7 +71,7 @@ pub enum ControlError {
     #[error("the connector {connector} has no task {task}")]
     UnknownTask { connector: String, task: i64 },
     #[error(transparent)]
-    Connect(#[from] ConnectError),
+    Connect(ConnectError),
     /// A leader or a coordinator does not answer.
     #[error("{0}")]
     Unavailable(String),
@@ -80,6 +83,15 @@ pub enum ControlError {
     Encoding(serde_json::Error),
 }
 
+impl From<ConnectError> for ControlError {
+    fn from(error: ConnectError) -> Self {
+        match error {
+            ConnectError::Forbidden(denied) => Self::Forbidden(denied),
+            error => Self::Connect(error),
+        }
+    }
+}
+
 impl ControlError {
     pub(crate) fn unavailable(error: impl ToString) -> Self {
         Self::Unavailable(error.to_string())
@@ -87,6 +99,7 @@ impl ControlError {
 
     const fn kind(&self) -> ErrorKind {
         match self {
+            Self::Forbidden(_) => ErrorKind::Forbidden,
             Self::TopicFiles(_) => ErrorKind::InvalidTopicFiles,
             Self::NotInForce(_) | Self::Unconfirmed(_) => ErrorKind::NotInForce,
             Self::ConnectorsDoNotRun(_) => ErrorKind::ConnectorsDoNotRun,

@@ -2,7 +2,7 @@
 //! replicas. It knows no protocol: a port makes a [`Caller`](millrace_access::Caller), and translates the result.
 //!
 //! Invariants:
-//! - Every operation takes a caller, and passes [`Control::authorize`] first.
+//! - Every operation takes a caller, and passes [`Control::authorize`] for each resource before it validates or reveals anything.
 //! - Topics and plugins change one at a time.
 //! - No result has the secrets of a plugin or a connector.
 //!
@@ -26,15 +26,17 @@ mod redrive;
 mod registry;
 mod start;
 mod state;
+mod visible;
 
-pub use authorize::{Operation, Resource};
 pub use connectors::{Restart, Validation};
 pub use error::ControlError;
+pub use millrace_access::{Operation, Resource};
 pub use millrace_connect::{ConnectError, Described};
 pub use millrace_writers::IngestError;
 pub use node::{ClusterMetadata, PluginStore};
 pub use start::AtStart;
 
+use millrace_access::Authorizer;
 use millrace_config::follow::StateLimits;
 use millrace_connect::Connectors;
 use millrace_follow::FollowStage;
@@ -65,6 +67,7 @@ pub struct Control {
     random: Arc<dyn Random>,
     defaults: Defaults,
     state_limits: StateLimits,
+    authorizer: Arc<Authorizer>,
     services: Option<Services>,
     /// Held by a redrive, which would fence another one of its topic.
     redriving: Arc<tokio::sync::Mutex<()>>,
@@ -82,6 +85,7 @@ impl Control {
         random: Arc<dyn Random>,
         defaults: Defaults,
         state_limits: StateLimits,
+        authorizer: Arc<Authorizer>,
     ) -> Self {
         Self {
             node_id,
@@ -90,6 +94,7 @@ impl Control {
             random,
             defaults,
             state_limits,
+            authorizer,
             services: None,
             redriving: Arc::default(),
             one_at_a_time: tokio::sync::Mutex::default(),

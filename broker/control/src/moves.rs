@@ -16,8 +16,8 @@ impl Control {
     /// # Errors
     /// Fails if the goal cannot be reached, or if the cluster does not accept the moves.
     pub async fn move_replicas(&self, caller: &Caller, request: &MovesRequest) -> Result<MovesAnswer, ControlError> {
-        let operation = if request.dry_run { Operation::Read } else { Operation::Alter };
-        let change = self.authorize(caller, operation, Resource::Cluster)?;
+        let operation = if request.dry_run { Operation::Describe } else { Operation::Alter };
+        self.authorize(caller, operation, Resource::CLUSTER)?;
         let image = self.image();
         let (batch, factors) = ((!request.dry_run).then_some(BATCH), self.metadata.internal_factors());
         let plan = image.plan_moves(&request.goal, batch, factors.as_ref()).map_err(ProposeError::Refused)?;
@@ -26,6 +26,7 @@ impl Control {
             for command in plan.commands {
                 self.metadata.propose(command).await?;
             }
+            let change = self.changed(caller, "move-replicas", &format!("{:?}", request.goal));
             tracing::info!(parent: &change, partitions = plan.moves.len(), "moves of replicas begun");
         }
         let info = |Move { at, before, after }| {

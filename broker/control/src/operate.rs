@@ -3,8 +3,8 @@
 
 use crate::impact::Counter;
 use crate::plan::{self, Plan};
-use crate::{Control, ControlError, Operation, Resource};
-use millrace_access::Caller;
+use crate::{Control, ControlError, Operation};
+use millrace_access::{Caller, rights};
 use millrace_api::{ShadowReport, ShadowRequest};
 use millrace_cluster::ProposeError;
 use millrace_config::topic::parse_all;
@@ -23,13 +23,14 @@ impl Control {
         name: &str,
         action: FollowAction,
     ) -> Result<(), ControlError> {
-        let change = self.authorize(caller, Operation::Alter, Resource::Topic(topic))?;
+        self.authorize_topic(caller, Operation::Alter, topic)?;
         let topic = self.topic(topic)?;
         let (image, command) =
             (self.image(), Command::ControlFollower { topic: topic.id, name: name.to_owned(), action });
         // During an upgrade, older nodes could not read the command in the log.
         image.apply(image.index() + 1, &command).1.map_err(ProposeError::Refused)?;
         self.metadata.propose(command).await?;
+        let change = self.changed(caller, "control-plugin", &format!("{}, plugin {name}: {action:?}", topic.name));
         self.confirm(&topic).await?;
         tracing::info!(parent: &change, topic = topic.name, name, ?action, "command for a plugin at the stage follow");
         Ok(())
@@ -40,9 +41,9 @@ impl Control {
     /// # Errors
     /// Fails if it had none, or if they cannot run any more. With [`ControlError::Unconfirmed`], the change was made.
     pub async fn roll_back(&self, caller: &Caller, name: &str) -> Result<Plan, ControlError> {
-        let change = self.authorize(caller, Operation::Alter, Resource::Topic(name))?;
+        self.authorize_topic(caller, Operation::AlterConfigs, name)?;
         let refused = |reason: String| ControlError::Rollback { topic: name.to_owned(), reason };
-        let topic = self.topic(name)?;
+        let topic = self.with_returning_plugins(caller, &*self.topic(name)?)?;
         // Compiling can take minutes. Other changes do not wait for it.
         for attachment in &topic.previous_attachments {
             self.store.check(name, attachment).await.map_err(|error| refused(error.to_string()))?;
@@ -58,9 +59,17 @@ impl Control {
         let plan = self.rollback_of(&topic, &image).await?;
         self.metadata.propose(plan.command(&image, self.state_limits)).await?;
         drop(one);
+        let change = self.changed(caller, "rollback", name);
         self.confirm(&topic).await?;
         tracing::info!(parent: &change, topic = name, "plugins rolled back");
         Ok(plan)
+    }
+
+    /// Authorizes a rollback. Returns the topic with the caller as the owner of the plugins that return.
+    pub(crate) fn with_returning_plugins(&self, caller: &Caller, topic: &Topic) -> Result<Topic, ControlError> {
+        let (image, name, mut topic) = (self.image(), topic.name.as_str(), topic.clone());
+        let input = rights::input(&image, name);
+        self.authorize_attachments(caller, &image, (name, input), &mut topic.previous_attachments).map(|()| topic)
     }
 
     /// Plans a rollback after which the plugins that return continue at their positions.
@@ -84,12 +93,15 @@ impl Control {
         name: &str,
         request: &ShadowRequest,
     ) -> Result<ShadowReport, ControlError> {
-        self.authorize(caller, Operation::Read, Resource::Topic(name))?;
+        // A shadow gets the records before the plugins in force have masked them.
+        self.authorize_topic(caller, Operation::AlterConfigs, name)?;
+        self.authorize_records(caller, name)?;
         let (topic, image, ShadowRequest { bundle, time_ms }) = (self.topic(name)?, self.image(), request);
         let desired = plan::resolve(parse_all(&bundle.files)?, &image, &bundle.components)?;
         let file = desired.into_iter().find(|it| it.file.name.value == name);
         let mut attachments = file.ok_or_else(|| ControlError::UnknownTopic(name.to_owned()))?.attachments;
         attachments.retain(|attachment| attachment.stage == Stage::Produce);
+        attachments.iter().try_for_each(|it| self.require(caller, &rights::of_attachment(name, name, it)))?;
         // Otherwise the brokers would begin at different times, each when it has compiled them.
         self.share(attachments.iter().map(|attachment| attachment.plugin.hash).collect()).await?;
         let report = self.store.shadow(&topic, &attachments, Duration::from_millis(*time_ms)).await;
@@ -101,9 +113,10 @@ impl Control {
     /// # Errors
     /// Fails if the topic never was a mirror topic. With [`ControlError::Unconfirmed`], the change was made.
     pub async fn promote(&self, caller: &Caller, name: &str) -> Result<(), ControlError> {
-        let change = self.authorize(caller, Operation::Alter, Resource::Topic(name))?;
+        self.authorize_topic(caller, Operation::Alter, name)?;
         let topic = self.topic(name)?;
         self.metadata.propose(promotion(&topic)?).await?;
+        let change = self.changed(caller, "promote", name);
         self.confirm(&topic).await?;
         tracing::info!(parent: &change, topic = name, "mirror topic promoted");
         Ok(())

@@ -15,7 +15,7 @@ impl Control {
     /// # Errors
     /// Fails if the command would fail.
     pub async fn preview(&self, caller: &Caller, request: PreviewRequest) -> Result<PlanAnswer, ControlError> {
-        self.authorize(caller, Operation::Read, Resource::Cluster)?;
+        self.authorize_preview(caller, &request)?;
         let image = self.image();
         let topic = |name: &str| image.topic(name).ok_or_else(|| ControlError::UnknownTopic(name.to_owned()));
         let connector = |name: String| image.connector(&name).ok_or(ControlError::UnknownConnector(name));
@@ -24,7 +24,9 @@ impl Control {
             PreviewRequest::Reset { topic: of, name, to } => {
                 only(Command::ControlFollower { topic: topic(&of)?.id, name, action: FollowAction::Reset(to) })
             }
-            PreviewRequest::Rollback(name) => self.rollback_of(topic(&name)?, &image).await?,
+            PreviewRequest::Rollback(name) => {
+                self.rollback_of(&self.with_returning_plugins(caller, topic(&name)?)?, &image).await?
+            }
             PreviewRequest::DeleteConnector(name) => {
                 only(Command::Connector { name: connector(name)?.name.clone(), change: ConnectorChange::Delete })
             }
@@ -48,6 +50,26 @@ impl Control {
         };
         image.apply(image.index() + 1, &Command::All(plan.commands.clone())).1.map_err(ProposeError::Refused)?;
         Ok(PlanAnswer { impacts: self.impacts(&plan).await, ..plan.into() })
+    }
+
+    /// A preview needs the rights of its command.
+    fn authorize_preview(&self, caller: &Caller, request: &PreviewRequest) -> Result<(), ControlError> {
+        self.admit(caller)?;
+        let each =
+            |operation, names: &[String]| names.iter().try_for_each(|it| self.authorize_topic(caller, operation, it));
+        match request {
+            PreviewRequest::Reset { topic, .. } => self.authorize_topic(caller, Operation::Alter, topic),
+            PreviewRequest::Rollback(topic) => self.authorize_topic(caller, Operation::AlterConfigs, topic),
+            PreviewRequest::DeleteConnector(name) => {
+                self.authorize(caller, Operation::Delete, Resource::connector(name))
+            }
+            PreviewRequest::DeleteTopics(_) if self.may(caller, Operation::Delete, Resource::CLUSTER) => Ok(()),
+            PreviewRequest::DeleteTopics(names) => each(Operation::Delete, names),
+            PreviewRequest::Promote(names) => each(Operation::Alter, names),
+            PreviewRequest::Offsets { connector, .. } => {
+                self.authorize(caller, Operation::Alter, Resource::connector(connector))
+            }
+        }
     }
 
     /// Returns the records that a plan would repeat or skip. One that a concurrent change has made impossible has none.

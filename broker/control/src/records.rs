@@ -19,7 +19,7 @@ impl Control {
         to: &Destination,
         values: &[Bytes],
     ) -> Result<IngestAnswer, ControlError> {
-        self.authorize(caller, Operation::Write, Resource::Topic(topic))?;
+        self.authorize(caller, Operation::Write, Resource::topic(topic))?;
         let key = to.key.as_deref().map(str::as_bytes);
         let (partition, offset) = self.services()?.io.ingest(topic, to.partition, key, values).await?;
         Ok(IngestAnswer {
@@ -40,21 +40,27 @@ impl Control {
         name: &str,
         request: RedriveRequest,
     ) -> Result<RedriveReport, ControlError> {
-        let operation = if request.dry_run { Operation::Read } else { Operation::Alter };
-        let change = self.authorize(caller, operation, Resource::Topic(name))?;
+        let is_change = !request.dry_run;
+        self.authorize(caller, Operation::Read, Resource::topic(name))?;
+        if is_change {
+            // It moves the progress, and appends the letters of records that are refused again.
+            self.authorize(caller, Operation::Write, Resource::topic(name))?;
+        }
         let topic = self.image().topic(name).filter(|topic| topic.view_of.is_none()).cloned();
         let topic = topic.ok_or_else(|| ControlError::UnknownTopic(format!("{name:.250}")))?;
         let (Services { io, connectors, .. }, turn) = (self.services()?.clone(), Arc::clone(&self.redriving));
+        let sender = caller.clone();
         // The task continues if this future is dropped, so no transaction stays open.
         let task = tokio::spawn(async move {
             if request.dry_run {
-                return redrive::forecast(&io, &topic, &request).await;
+                return redrive::forecast(&io, &topic, (&sender, &request)).await;
             }
             let _turn = turn.lock().await;
-            redrive::run(&io, &connectors, &topic, &request).await
+            redrive::run(&io, &connectors, &topic, (&sender, &request)).await
         });
         let report = task.await.map_err(ControlError::unavailable)?.map_err(ControlError::unavailable)?;
-        if operation == Operation::Alter {
+        if is_change {
+            let change = self.changed(caller, "redrive", name);
             tracing::info!(parent: &change, topic = name, records = report.records, "dead letters sent back");
         }
         Ok(report)

@@ -2,18 +2,19 @@
 
 use crate::{Control, ControlError, Operation, Resource};
 use bytes::Bytes;
-use millrace_access::Caller;
+use millrace_access::{Caller, Denied};
 use millrace_api::PluginInfo;
 use millrace_builtins::builtins;
 use millrace_config::topic::{check_plugin_name, check_plugin_version};
 use millrace_metadata::{Command, ContentHash, Plugin};
 
 impl Control {
-    /// Returns the plugins of the registry.
+    /// Returns the plugins of the registry that the caller may describe.
     pub fn plugins(&self, caller: &Caller) -> Result<Vec<PluginInfo>, ControlError> {
-        self.authorize(caller, Operation::Read, Resource::Registry)?;
+        self.admit(caller)?;
         let image = self.image();
-        Ok(image.plugins().map(|plugin| PluginInfo::new(plugin, &image)).collect())
+        let visible = image.plugins().filter(|it| self.may(caller, Operation::Describe, Resource::plugin(&it.name)));
+        Ok(visible.map(|plugin| self.visible_plugin(caller, &image, plugin)).collect())
     }
 
     /// Adds a plugin to the registry.
@@ -28,7 +29,7 @@ impl Control {
         version: &str,
         component: Bytes,
     ) -> Result<PluginInfo, ControlError> {
-        let change = self.authorize(caller, Operation::Alter, Resource::Registry)?;
+        self.authorize(caller, Operation::Write, Resource::plugin(name))?;
         check_plugin_name(name).map_err(ControlError::PluginName)?;
         check_plugin_version(version).map_err(ControlError::PluginName)?;
         if version.split('.').count() != 3 {
@@ -48,10 +49,11 @@ impl Control {
         let plugin = Plugin { name: name.to_owned(), version: version.to_owned(), hash, size };
         self.metadata.propose(Command::RegisterPlugin(plugin.clone())).await?;
         drop(one);
+        let change = self.changed(caller, "push-plugin", &format!("{name}@{version}"));
         // The user's next request may go to another node.
         self.store.metadata_propagated().await;
         tracing::info!(parent: &change, plugin = %name, %version, %hash, "plugin registered");
-        Ok(PluginInfo::new(&plugin, &self.image()))
+        Ok(self.visible_plugin(caller, &self.image(), &plugin))
     }
 
     /// Removes a plugin from the registry.
@@ -59,7 +61,7 @@ impl Control {
     /// # Errors
     /// Fails if the plugin does not exist, is part of Millrace, or is attached to a topic.
     pub async fn delete_plugin(&self, caller: &Caller, name: &str, version: &str) -> Result<(), ControlError> {
-        let change = self.authorize(caller, Operation::Alter, Resource::Registry)?;
+        self.authorize(caller, Operation::Delete, Resource::plugin(name))?;
         let _one = self.one_at_a_time.lock().await;
         let plugin = format!("{name}@{version}");
         if self.metadata.image().plugin(name, version).is_none() {
@@ -69,6 +71,7 @@ impl Control {
             return Err(ControlError::PartOfMillrace(plugin));
         }
         self.metadata.propose(Command::RemovePlugin { name: name.to_owned(), version: version.to_owned() }).await?;
+        let change = self.changed(caller, "delete-plugin", &plugin);
         tracing::info!(parent: &change, plugin = name, version, "plugin deleted");
         Ok(())
     }
@@ -83,13 +86,14 @@ impl Control {
         hash: ContentHash,
         component: Bytes,
     ) -> Result<(), ControlError> {
-        self.authorize(caller, Operation::Alter, Resource::Registry)?;
+        self.authorize_upload(caller)?;
         let found = ContentHash::of(&component);
         if found != hash {
             return Err(ControlError::ComponentHash { expected: hash, found });
         }
         if !self.store.has(hash) {
             self.store.store(hash, component).await?;
+            self.changed(caller, "upload-component", &hash.to_string());
         }
         Ok(())
     }
@@ -99,7 +103,13 @@ impl Control {
     /// # Errors
     /// Fails if this node does not have it.
     pub async fn component(&self, caller: &Caller, hash: ContentHash) -> Result<Bytes, ControlError> {
-        self.authorize(caller, Operation::Read, Resource::Registry)?;
+        let image = self.image();
+        let mut plugins = image.plugins().filter(|plugin| plugin.hash == hash);
+        if !plugins.any(|plugin| self.may(caller, Operation::Read, Resource::plugin(&plugin.name))) {
+            // The refusal does not show whether a plugin has this component.
+            let refused = self.authorize(caller, Operation::Alter, Resource::CLUSTER);
+            refused.map_err(|_| Denied::new(caller, "READ on a plugin with this component"))?;
+        }
         if !self.store.has(hash) {
             return Err(ControlError::UnknownPlugin(hash.to_string()));
         }

@@ -62,15 +62,15 @@ impl Control {
     /// # Errors
     /// Fails like [`Control::apply`], and only if the cluster has no topics.
     pub async fn at_start(&self, caller: &Caller, files: &Result<Bundle, Problems>) -> Result<AtStart, ControlError> {
-        self.authorize(caller, Operation::Alter, Resource::Files)?;
+        self.authorize(caller, Operation::Alter, Resource::CLUSTER)?;
         if self.has_topics() {
-            return Ok(self.compare(files).await);
+            return self.compare(caller, files).await;
         }
         match files {
             Ok(bundle) => match self.apply_bundle(caller, bundle).await {
                 // Another node applied its files at the same time.
                 Err(ControlError::Cluster(ProposeError::Refused(_))) if self.has_topics() => {
-                    Ok(self.compare(files).await)
+                    self.compare(caller, files).await
                 }
                 applied => applied.map(AtStart::Applied),
             },
@@ -83,22 +83,25 @@ impl Control {
     /// # Errors
     /// Fails like [`Control::apply`].
     pub async fn apply_bundle(&self, caller: &Caller, bundle: &Bundle) -> Result<Plan, ControlError> {
-        self.authorize(caller, Operation::Alter, Resource::Files)?;
+        self.authorize(caller, Operation::Alter, Resource::CLUSTER)?;
         self.store_components(bundle).await?;
-        self.change(&bundle.request).await
+        self.change(caller, &bundle.request).await
     }
 
     fn has_topics(&self) -> bool {
         self.metadata.image().topics().any(|topic| !topic.internal)
     }
 
-    async fn compare(&self, files: &Result<Bundle, Problems>) -> AtStart {
+    async fn compare(&self, caller: &Caller, files: &Result<Bundle, Problems>) -> Result<AtStart, ControlError> {
         let compared = async {
             let bundle = files.as_ref().map_err(Problems::clone)?;
             self.store_components(bundle).await?;
-            self.resolve(&bundle.request, &self.image()).await.map(|(_, plan)| plan)
+            self.resolve(caller, &bundle.request, &self.image()).await.map(|(_, plan)| plan)
         };
-        compared.await.map_or_else(AtStart::Refused, AtStart::Compared)
+        match compared.await {
+            Err(ControlError::TopicFiles(problems)) => Ok(AtStart::Refused(problems)),
+            compared => compared.map(AtStart::Compared),
+        }
     }
 
     async fn store_components(&self, bundle: &Bundle) -> Result<(), Problems> {

@@ -1,6 +1,6 @@
 //! Reads the committed state of an aggregate, by partition and key. Every node can do that.
 
-use crate::{Control, ControlError, Operation, Resource};
+use crate::{Control, ControlError};
 use millrace_access::Caller;
 use millrace_api::{StateAnswer, StateEntry, StateQuery, as_json, from_hex, to_hex};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ impl Control {
         name: &str,
         query: &StateQuery,
     ) -> Result<StateAnswer, ControlError> {
-        self.authorize(caller, Operation::Read, Resource::Topic(topic))?;
+        self.authorize_records(caller, topic)?;
         let image = self.image();
         let find = || {
             let (_, follow) = image.topic(topic)?.followers().find(|(_, follow)| follow.name == name)?;

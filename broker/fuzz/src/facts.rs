@@ -55,6 +55,7 @@ fn commands() -> Vec<Command> {
         follow: None,
         dead_letter_topic: None,
         host_grants: None,
+        owner: None,
     };
     let configs: BTreeMap<_, _> = [("retention.ms".to_owned(), "1000".to_owned())].into();
     let set: BTreeMap<_, _> = [("retention.ms".to_owned(), Some("7".to_owned())), ("x".to_owned(), None)].into();

@@ -3,6 +3,8 @@
 //! axum compiles its code for extraction and routing once for each type of handler. [`to`] gives all the same type.
 
 use crate::HttpContext;
+use crate::error::ApiError;
+use crate::rule::Rule;
 use axum::Json;
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::{BytesRejection, JsonRejection, PathRejection, QueryRejection};
@@ -11,15 +13,20 @@ use axum::handler::Handler;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt};
 use millrace_access::Caller;
-use millrace_control::Control;
+use millrace_api::ErrorKind;
+use millrace_control::{Control, ControlError};
 use millrace_model::lock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// The time for which the body of a refused request is read.
+const DISCARDING: Duration = Duration::from_secs(5);
 
 /// A request that the guard has let in, with its caller.
 pub(crate) struct Call {
@@ -31,23 +38,19 @@ pub(crate) struct Call {
     body: Mutex<Body>,
 }
 
-impl FromRequest<Arc<HttpContext>> for Call {
-    type Rejection = PathRejection;
-
-    async fn from_request(request: Request, context: &Arc<HttpContext>) -> Result<Self, PathRejection> {
+impl Call {
+    async fn new(request: Request, context: Arc<HttpContext>, caller: Caller) -> Result<Self, PathRejection> {
         let (mut head, body) = request.into_parts();
         let Path(segments) = Path::from_request_parts(&mut head, &()).await?;
-        Ok(Self {
-            context: Arc::clone(context),
-            caller: Caller::anonymous(std::net::Ipv4Addr::LOCALHOST.into()),
-            segments,
-            head,
-            body: Mutex::new(body),
-        })
+        Ok(Self { context, caller, segments, head, body: Mutex::new(body) })
     }
-}
 
-impl Call {
+    /// Reads the body and drops it, because a client that is still sending would miss the response.
+    async fn discard_body(&self) {
+        let mut chunks = self.take_request().into_body().into_data_stream();
+        drop(tokio::time::timeout(DISCARDING, async { while let Some(Ok(_)) = chunks.next().await {} }).await);
+    }
+
     pub(crate) fn control(&self) -> &Control {
         &self.context.control
     }
@@ -94,14 +97,34 @@ impl Call {
 
 /// A handler of any route.
 #[derive(Clone)]
-pub(crate) struct Endpoint(Arc<dyn Fn(Call) -> BoxFuture<'static, Response> + Send + Sync>);
+pub(crate) struct Endpoint {
+    handler: Arc<dyn Fn(Call) -> BoxFuture<'static, Response> + Send + Sync>,
+    rule: Rule,
+    /// Makes the response to a caller that the rule refuses, in the form of the handler's errors.
+    refuse: fn(ControlError) -> Response,
+    /// Makes the response to a path that cannot be decoded.
+    invalid_path: fn(PathRejection) -> Response,
+}
 
-/// Makes an endpoint of a handler.
-pub(crate) fn to<F>(handler: fn(Call) -> F) -> Endpoint
+/// Makes an endpoint of a handler. Only an endpoint gets a [`Call`], so no route is without a rule.
+pub(crate) fn to<F, E>(rule: Rule, handler: fn(Call) -> F) -> Endpoint
 where
-    F: Future<Output: IntoResponse> + Send + 'static,
+    F: Future<Output = Result<Response, E>> + Send + 'static,
+    E: From<ControlError> + IntoResponse + 'static,
 {
-    Endpoint(Arc::new(move |call| handler(call).map(IntoResponse::into_response).boxed()))
+    Endpoint {
+        handler: Arc::new(move |call| handler(call).map(IntoResponse::into_response).boxed()),
+        rule,
+        refuse: |error| E::from(error).into_response(),
+        invalid_path: IntoResponse::into_response,
+    }
+}
+
+impl Endpoint {
+    /// Replaces the response to a path that cannot be decoded.
+    pub(crate) fn on_invalid_path(self, invalid_path: fn(PathRejection) -> Response) -> Self {
+        Self { invalid_path, ..self }
+    }
 }
 
 impl Handler<(), Arc<HttpContext>> for Endpoint {
@@ -109,10 +132,18 @@ impl Handler<(), Arc<HttpContext>> for Endpoint {
 
     fn call(self, request: Request, context: Arc<HttpContext>) -> Self::Future {
         Box::pin(async move {
-            match Call::from_request(request, &context).await {
-                Ok(call) => (self.0)(call).await,
-                Err(rejection) => rejection.into_response(),
+            let Some(caller) = request.extensions().get::<Caller>().cloned() else {
+                return ApiError::new(ErrorKind::Internal, "the request has not passed the guard").into_response();
+            };
+            let call = match Call::new(request, context, caller).await {
+                Ok(call) => call,
+                Err(rejection) => return (self.invalid_path)(rejection),
+            };
+            if let Err(refusal) = self.rule.check(&call).map_err(self.refuse) {
+                call.discard_body().await;
+                return refusal;
             }
+            (self.handler)(call).await
         })
     }
 }

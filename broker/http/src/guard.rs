@@ -6,8 +6,10 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use millrace_access::{Caller, Identity, Proof};
 use millrace_api::ErrorKind;
 use millrace_config::HostPort;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use subtle::ConstantTimeEq;
 
@@ -20,11 +22,21 @@ pub(super) fn is_probe(path: &str) -> bool {
     OPEN.contains(&path)
 }
 
-pub(super) async fn check(State(context): State<Arc<HttpContext>>, request: Request, next: Next) -> Response {
+pub(super) async fn check(State(context): State<Arc<HttpContext>>, mut request: Request, next: Next) -> Response {
     let open = is_probe(request.uri().path());
     match refusal(context.token.as_deref(), request.headers()).filter(|_| !open) {
         Some(refusal) => refusal.into_response(),
-        None => next.run(request).await,
+        None => {
+            let host = Ipv4Addr::LOCALHOST.into();
+            let has_token = context.token.is_some() && !open;
+            let caller = if has_token {
+                Identity::user("token", host, Proof::TokenFile).into()
+            } else {
+                Caller::anonymous(host)
+            };
+            request.extensions_mut().insert(caller);
+            next.run(request).await
+        }
     }
 }
 

@@ -9,6 +9,7 @@ use crate::routes::Answer;
 use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, PathRejection};
 use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
 use millrace_api::ErrorKind;
 use millrace_control::{ControlError, IngestError};
 use serde::de::IgnoredAny;
@@ -73,9 +74,12 @@ fn unread(rejection: BytesRejection) -> ApiError {
     error
 }
 
-/// Unlike other handlers, it also gets the error of an invalid path, because each error says whether records are stored.
-pub(super) async fn store(call: Result<Call, PathRejection>) -> Answer {
-    let call = call.map_err(|error| unstored(ApiError::new(ErrorKind::InvalidRequest, error.body_text())))?;
+/// Unlike that of other routes, it says that no records are stored.
+pub(super) fn invalid_path(rejection: PathRejection) -> Response {
+    unstored(ApiError::new(ErrorKind::InvalidRequest, rejection.body_text())).into_response()
+}
+
+pub(super) async fn store(call: Call) -> Answer {
     let body = call.bytes().await;
     let to = call.query().map_err(|error| unstored(error.into()))?;
     let (lines, values) = body.map_err(unread).and_then(|body| values(call.headers(), body)).map_err(unstored)?;

@@ -5,6 +5,7 @@
 //! Invariants:
 //! - Without a token, only this machine is served. The Host header is checked, too, because a web page can use a name
 //!   of its own that resolves to 127.0.0.1.
+//! - Every route has a rule, which is checked before its body is read.
 //! - The size of bodies is limited, and silent connections are closed.
 //!
 //! This crate only translates: a handler passes the caller to an operation of [`Control`], and turns the result into a
@@ -19,6 +20,7 @@ mod ingest;
 mod log_targets;
 mod probes;
 mod routes;
+mod rule;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]

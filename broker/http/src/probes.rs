@@ -10,7 +10,6 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use millrace_api::{ErrorKind, Scope};
 use millrace_cluster::StartProgress;
-use millrace_control::{Operation, Resource};
 use millrace_problems::Code;
 use std::sync::Arc;
 
@@ -36,7 +35,6 @@ fn not_started(token: Option<&str>, progress: &StartProgress, request: &Request)
 /// Names the problems of this node's disks. The status is 200 nevertheless, because an orchestrator would restart a
 /// node that still serves consumers.
 pub(crate) async fn health(call: Call) -> Answer {
-    call.control().authorize(&call.caller, Operation::Read, Resource::Health)?;
     let problems = (call.context.problems)(Scope::Node).await;
     let codes = [Code::DiskFull, Code::DiskFailed].map(Code::name).into_iter();
     let found: Vec<_> = codes.filter(|code| problems.iter().any(|problem| problem.code == *code)).collect();
@@ -45,7 +43,7 @@ pub(crate) async fn health(call: Call) -> Answer {
 }
 
 pub(crate) async fn ready(call: Call) -> Answer {
-    Ok(match ((call.context.ready)(), call.control().is_drained(&call.caller)?) {
+    Ok(match ((call.context.ready)(), call.control().is_drained()) {
         (true, false) => line(StatusCode::OK, "ready"),
         (true, true) => line(StatusCode::SERVICE_UNAVAILABLE, "drained"),
         (false, _) => line(StatusCode::SERVICE_UNAVAILABLE, "not ready"),
@@ -54,7 +52,7 @@ pub(crate) async fn ready(call: Call) -> Answer {
 
 /// Tells an orchestrator whether this node's replicas count, so that it may stop another node.
 pub(crate) async fn in_sync(call: Call) -> Answer {
-    Ok(match ((call.context.ready)(), call.control().replicas_out_of_sync(&call.caller)?) {
+    Ok(match ((call.context.ready)(), call.control().replicas_out_of_sync()) {
         (true, 0) => line(StatusCode::OK, "in sync"),
         (true, behind) => line(StatusCode::SERVICE_UNAVAILABLE, &format!("{behind} replicas are not in sync")),
         (false, _) => line(StatusCode::SERVICE_UNAVAILABLE, "not ready"),

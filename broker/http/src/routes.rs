@@ -2,6 +2,7 @@
 
 use crate::call::{Call, json, to};
 use crate::error::ApiError;
+use crate::rule::Rule::{Cluster, Each, Open, Plugin, Topic, Upload};
 use crate::{HttpContext, MAX_REQUEST, connect, connections, guard, ingest, probes, uploads};
 use axum::extract::DefaultBodyLimit;
 use axum::http::{Method, StatusCode, Uri, header};
@@ -10,9 +11,10 @@ use axum::routing::{get, post, put};
 use axum::{Router, middleware};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use millrace_access::Operation::{Alter, AlterConfigs, Delete, Describe, Read, Write};
 use millrace_api::{ErrorKind, PlanAnswer, ProblemsAnswer, Scope};
 use millrace_config::component::MAX_COMPONENT;
-use millrace_control::{ControlError, Operation, Resource};
+use millrace_control::{ControlError, Resource};
 use millrace_metadata::ContentHash;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -27,36 +29,36 @@ const PLUGIN_LIMIT: Duration = Duration::from_secs(580);
 pub(super) fn router(context: HttpContext) -> Router {
     let context = Arc::new(context);
     let components = Router::new()
-        .route("/v1/plugins/{name}/{version}", put(to(push)).delete(to(delete_plugin)))
-        .route("/v1/components/{hash}", put(to(store_component)).get(to(component)))
+        .route("/v1/plugins/{name}/{version}", put(to(Plugin(Write), push)).delete(to(Plugin(Delete), delete_plugin)))
+        .route("/v1/components/{hash}", put(to(Upload, store_component)).get(to(Each, component)))
         .layer(DefaultBodyLimit::max(MAX_COMPONENT));
     Router::new()
-        .route("/health", get(to(probes::health)))
-        .route("/healthz", get(to(probes::health)))
-        .route("/ready", get(to(probes::ready)))
-        .route("/readyz", get(to(probes::ready)))
-        .route("/in-sync", get(to(probes::in_sync)))
-        .route("/metrics", get(to(metrics)))
-        .route("/v1/status", get(to(status)))
-        .route("/v1/problems", get(to(problems)))
-        .route("/v1/versions", get(to(versions)))
-        .route("/v1/metadata", get(to(metadata)))
-        .route("/v1/topics", get(to(topics)))
-        .route("/v1/topics/{name}/refusals", get(to(refusals)))
-        .route("/v1/topics/{name}/plugins/{plugin}", post(to(control_follower)))
-        .route("/v1/topics/{name}/plugins/{plugin}/state", get(to(state)))
-        .route("/v1/topics/{name}/rollback", post(to(roll_back)))
-        .route("/v1/topics/{name}/redrive", post(to(redrive)))
-        .route("/v1/topics/{name}/shadow", post(to(shadow)))
-        .route("/v1/topics/{name}/promote", post(to(promote)))
-        .route("/v1/topics/{name}/records", post(ingest::store))
+        .route("/health", get(to(Open, probes::health)))
+        .route("/healthz", get(to(Open, probes::health)))
+        .route("/ready", get(to(Open, probes::ready)))
+        .route("/readyz", get(to(Open, probes::ready)))
+        .route("/in-sync", get(to(Open, probes::in_sync)))
+        .route("/metrics", get(to(Cluster(Describe), metrics)))
+        .route("/v1/status", get(to(Each, status)))
+        .route("/v1/problems", get(to(Each, problems)))
+        .route("/v1/versions", get(to(Cluster(Describe), versions)))
+        .route("/v1/metadata", get(to(Cluster(Alter), metadata)))
+        .route("/v1/topics", get(to(Each, topics)))
+        .route("/v1/topics/{name}/refusals", get(to(Topic(Read), refusals)))
+        .route("/v1/topics/{name}/plugins/{plugin}", post(to(Topic(Alter), control_follower)))
+        .route("/v1/topics/{name}/plugins/{plugin}/state", get(to(Topic(Read), state)))
+        .route("/v1/topics/{name}/rollback", post(to(Topic(AlterConfigs), roll_back)))
+        .route("/v1/topics/{name}/redrive", post(to(Topic(Read), redrive)))
+        .route("/v1/topics/{name}/shadow", post(to(Topic(AlterConfigs), shadow)))
+        .route("/v1/topics/{name}/promote", post(to(Topic(Alter), promote)))
+        .route("/v1/topics/{name}/records", post(to(Topic(Write), ingest::store).on_invalid_path(ingest::invalid_path)))
         .merge(connect::router())
-        .route("/v1/usage", get(to(usage)))
-        .route("/v1/plugins", get(to(plugins)))
-        .route("/v1/plan", post(to(plan)))
-        .route("/v1/preview", post(to(preview)))
-        .route("/v1/apply", post(to(apply)))
-        .route("/v1/moves", post(to(moves)))
+        .route("/v1/usage", get(to(Each, usage)))
+        .route("/v1/plugins", get(to(Each, plugins)))
+        .route("/v1/plan", post(to(Each, plan)))
+        .route("/v1/preview", post(to(Each, preview)))
+        .route("/v1/apply", post(to(Each, apply)))
+        .route("/v1/moves", post(to(Cluster(Describe), moves)))
         .layer(DefaultBodyLimit::max(MAX_REQUEST))
         .merge(components)
         .fallback(nothing_here)
@@ -99,14 +101,13 @@ async fn within_limit<T>(request: BoxFuture<'_, Result<T, ControlError>>) -> Res
 }
 
 async fn metrics(call: Call) -> Answer {
-    call.control().authorize(&call.caller, Operation::Read, Resource::Cluster)?;
+    call.control().authorize(&call.caller, Describe, Resource::CLUSTER)?;
     let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     Ok(([(header::CONTENT_TYPE, kind)], (call.context.metrics)().await).into_response())
 }
 
 async fn usage(call: Call) -> Answer {
-    call.control().authorize(&call.caller, Operation::Read, Resource::Cluster)?;
-    Ok(json(&(call.context.plugin_usage)().await))
+    Ok(json(&call.control().visible_usage(&call.caller, (call.context.plugin_usage)().await)))
 }
 
 #[derive(serde::Deserialize)]
@@ -117,9 +118,9 @@ struct ProblemsQuery {
 }
 
 async fn problems(call: Call) -> Answer {
-    call.control().authorize(&call.caller, Operation::Read, Resource::Cluster)?;
     let ProblemsQuery { scope } = call.query()?;
-    Ok(json(&ProblemsAnswer { problems: (call.context.problems)(scope).await }))
+    let problems = call.control().visible_problems(&call.caller, (call.context.problems)(scope).await);
+    Ok(json(&ProblemsAnswer { problems }))
 }
 
 async fn status(call: Call) -> Answer {

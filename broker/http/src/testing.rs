@@ -209,6 +209,7 @@ impl Port {
             Arc::new(SystemRandom),
             defaults,
             StateLimits::DEFAULT,
+            Arc::default(),
         );
         let control = Arc::new(control);
         let context = HttpContext {

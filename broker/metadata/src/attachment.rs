@@ -2,6 +2,7 @@
 //! The WebAssembly components themselves are stored in files named after the hash of their content.
 
 use crate::names::CHANGELOGS;
+use crate::security::Owner;
 use crate::{Image, MetadataVersion};
 use millrace_model::ContentHash;
 use serde::{Deserialize, Serialize};
@@ -183,13 +184,18 @@ pub struct Attachment {
     /// These have both, as far as their node allows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_grants: Option<HostGrants>,
+    /// The client with whose rights it acts. Without one, it belongs to the node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<Owner>,
 }
 
 impl Attachment {
     /// Returns the first metadata version that has its options, and the names of those. Older nodes would ignore them.
     pub(crate) fn version(&self) -> (MetadataVersion, &'static str) {
         let has = |option: fn(&Follow) -> bool| self.follow.as_ref().is_some_and(option);
-        if has(|it| it.retracts) {
+        if self.owner.is_some() {
+            (MetadataVersion::V10, "owners")
+        } else if has(|it| it.retracts) {
             (MetadataVersion::V9, "tombstones from retract")
         } else if has(|it| !it.time.is_default()) {
             (MetadataVersion::V9, "late, idle-timeout and upstream-idle")
@@ -208,6 +214,11 @@ impl Attachment {
         } else {
             (MetadataVersion::V1, "")
         }
+    }
+
+    /// Returns true if the other attachment differs at most in its owner.
+    pub fn is_like(&self, other: &Self) -> bool {
+        *self == Self { owner: self.owner.clone(), ..other.clone() }
     }
 
     /// Returns all topics to which it can write.

@@ -7,6 +7,7 @@
 //! - A run is on a broker that is not fenced, or on none.
 //! - A run that was replaced is in [`Connector::ending`] until its broker reports its end or is fenced. Its successor waits for that.
 
+use crate::security::Owner;
 use crate::sorted::Order;
 use crate::{ApplyError, BrokerEpoch, CONNECTOR_OFFSETS, Image, MetadataVersion, PluginReference, Response, Topic};
 use millrace_model::NodeId;
@@ -81,6 +82,9 @@ pub struct ConnectorSpec {
     /// The only broker that may run it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeId>,
+    /// The client with whose rights it acts. Without one, it belongs to the node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<Owner>,
 }
 
 impl ConnectorSpec {
@@ -338,6 +342,9 @@ impl Image {
         }
         if let ConnectorChange::Create(spec, _) | ConnectorChange::Put(spec) = change {
             spec.plugins().try_for_each(|plugin| self.check_registered(plugin))?;
+            if spec.owner.is_some() {
+                self.require(MetadataVersion::V10)?;
+            }
             if spec.plugin.is_mirror() {
                 self.check_mirror_version()?;
             }

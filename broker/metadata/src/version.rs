@@ -43,6 +43,7 @@ pub enum MetadataVersion {
     /// Aggregates have options for late records and idle partitions.
     V9 = 9,
     /// The cluster has ACLs, credentials, quotas and delegation tokens. Brokers have several listeners.
+    /// Attachments and connectors have owners.
     V10 = 10,
 }
 

@@ -63,6 +63,7 @@ fn attachment(name: &str, version: &str, byte: u8) -> Attachment {
         follow: None,
         dead_letter_topic: None,
         host_grants: None,
+        owner: None,
     }
 }
 

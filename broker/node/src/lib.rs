@@ -196,6 +196,7 @@ impl Node {
         let io = Arc::new(TopicIo {
             cluster: cluster.clone(),
             partitions: partitions.clone(),
+            authorizer: Arc::clone(&authorizer),
             keys: options.keys.clone(),
             clock: Arc::clone(&seams.clock),
             random: Arc::clone(&seams.random),
@@ -258,6 +259,7 @@ impl Node {
                     replication_factor: i16::try_from(options.settings.default_replication_factor).unwrap_or(i16::MAX),
                 },
                 options.plugins.state,
+                Arc::clone(&authorizer),
             )
             .with_services(Services { io: Arc::clone(&io), follow, connectors: connectors.clone() }),
         );

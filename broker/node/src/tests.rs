@@ -46,6 +46,7 @@ fn topic(id: TopicId) -> NewTopic {
         follow: None,
         dead_letter_topic: None,
         host_grants: None,
+        owner: None,
     };
     let placement = Placement::Spread { partitions: 1, factor: 1, seed: 0 };
     NewTopic { id, name: "orders".into(), placement, config: BTreeMap::new(), attachments: vec![attachment] }

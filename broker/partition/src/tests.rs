@@ -244,6 +244,7 @@ fn attachment(name: &str) -> Attachment {
         follow: None,
         dead_letter_topic: None,
         host_grants: None,
+        owner: None,
     }
 }
 

@@ -108,6 +108,7 @@ fn attachment(name: &str, config: &str, on_fault: FaultPolicy) -> Attachment {
         follow: None,
         dead_letter_topic: None,
         host_grants: None,
+        owner: None,
     }
 }
 

@@ -49,6 +49,8 @@ codes! {
     UnderReplicated = "under-replicated",
     /// An internal topic has fewer replicas than it should have.
     TooFewReplicas = "too-few-replicas",
+    /// The owner of a plugin lacks a right that the plugin needs.
+    RightMissing = "right-missing",
     /// A plugin processes no records.
     PluginHalted = "plugin-halted",
     /// The task of a connector has failed, or tries again and again.

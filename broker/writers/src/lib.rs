@@ -22,6 +22,7 @@ pub use create::topic_config;
 pub use error::TopicError;
 pub use ingest::IngestError;
 
+use millrace_access::Authorizer;
 use millrace_client::Client;
 use millrace_cluster::ClusterHandle;
 use millrace_config::kafka_keys::BrokerKeys;
@@ -43,6 +44,8 @@ pub struct TopicIo {
     pub partitions: Partitions,
     /// Sends requests to all brokers.
     pub client: Client,
+    /// Decides about the callers and the owners for which the node acts.
+    pub authorizer: Arc<Authorizer>,
     /// The broker's static configs, which are the defaults for topics.
     pub keys: BrokerKeys,
     /// The wall clock.

@@ -1,13 +1,14 @@
 //! Plans connector files. A file describes its connector completely, but not whether it is paused or stopped. No plan deletes a connector.
 
 use crate::plan::{self, Differences, Plan};
-use crate::{Control, Services};
+use crate::{Control, ControlError, Services};
+use millrace_access::{Caller, Operation, Resource};
 use millrace_api::{ApplyRequest, Difference};
+use millrace_config::Problems;
 use millrace_config::connector::{CLASS, ConnectorFile, common_fields, parse_connectors, shown};
 use millrace_config::suggest::did_you_mean;
 use millrace_config::topic::Component;
-use millrace_config::{Problem, Problems};
-use millrace_connect::{Checked, Connectors};
+use millrace_connect::{Checked, ConnectError};
 use millrace_metadata::{Command, ConnectorChange, ConnectorSpec, Image, MIRROR, PluginReference, Settings};
 use std::collections::BTreeSet;
 
@@ -15,19 +16,19 @@ impl Control {
     /// Adds the differences of the connector files, and the commands that remove them, to a plan.
     pub(super) async fn plan_connectors(
         &self,
+        caller: &Caller,
         request: &ApplyRequest,
         image: &Image,
         plan: &mut Plan,
-    ) -> Result<(), Problems> {
+    ) -> Result<(), ControlError> {
         let mut problems = Vec::new();
         for file in parse_connectors(&request.files)? {
-            let planned = match &self.services {
-                Some(services) => plan_file(&services.connectors, &file, request, image, plan).await,
-                None => Err(vec![file.name.place.problem("this node runs no connectors")]),
-            };
-            problems.extend(planned.err().unwrap_or_default());
+            match plan_file(self, caller, &file, request, image, plan).await {
+                Err(ControlError::TopicFiles(found)) => problems.extend(found.into_vec()),
+                planned => planned?,
+            }
         }
-        Problems::check(problems)
+        Ok(Problems::check(problems)?)
     }
 
     /// Waits until the connectors of these files have started.
@@ -41,21 +42,27 @@ impl Control {
 }
 
 async fn plan_file(
-    connectors: &Connectors,
+    control: &Control,
+    caller: &Caller,
     file: &ConnectorFile,
     request: &ApplyRequest,
     image: &Image,
     plan: &mut Plan,
-) -> Result<(), Vec<Problem>> {
+) -> Result<(), ControlError> {
     let (name, mut commands) = (&file.name.value, Vec::new());
+    control.authorize_config(caller, image, name, Operation::DescribeConfigs)?;
+    let Some(Services { connectors, .. }) = &control.services else {
+        return Err(Problems::from(file.name.place.problem("this node runs no connectors")).into());
+    };
     let mut settings: Settings = file.settings.iter().map(|(key, text)| (key.clone(), text.value.clone())).collect();
     settings.insert("name".to_owned(), name.clone());
     for (key, component) in &file.components {
         let (plugin, register) = match &component.value {
             Component::Registered { name, version: None } if name == MIRROR => (PluginReference::mirror(), None),
-            _ => plan::component(component, image, &request.components).map_err(|problem| vec![problem])?,
+            _ => plan::component(component, image, &request.components).map_err(Problems::from)?,
         };
         settings.insert(key.clone(), plugin.to_string());
+        register.iter().try_for_each(|it| control.authorize(caller, Operation::Write, Resource::plugin(&it.name)))?;
         commands.extend(register.map(Command::RegisterPlugin));
     }
     let before = image.connector(name).map(|connector| &connector.spec);
@@ -64,21 +71,22 @@ async fn plan_file(
         return Ok(());
     }
     let (registered, _) = image.apply(image.index(), &Command::All(commands.clone()));
-    let checked =
-        connectors.check(&registered, settings).await.map_err(|error| vec![file.problem(CLASS, &error.to_string())])?;
+    control.authorize_config(caller, image, name, Operation::AlterConfigs)?;
+    let checked = connectors.check(caller, &registered, settings).await.map_err(|error| match error {
+        ConnectError::Forbidden(denied) => ControlError::Forbidden(denied),
+        error => Problems::from(file.problem(CLASS, &error.to_string())).into(),
+    })?;
     let Checked { spec, fields, problems, unknown } = checked;
     let known: Vec<_> = fields.into_iter().chain(common_fields(spec.kind)).map(|field| field.name).collect();
     let unknown = unknown
         .iter()
         .map(|key| file.problem(key, &format!("unknown key{}", did_you_mean(key, known.iter().map(String::as_str)))));
     let problems: Vec<_> = problems.iter().map(|it| file.problem(&it.field, &it.reason)).chain(unknown).collect();
-    if !problems.is_empty() {
-        return Err(problems);
-    }
+    Problems::check(problems)?;
     let differences = differences(name, before, &spec);
     commands.push(Command::Connector { name: name.clone(), change: ConnectorChange::Put(Box::new(spec)) });
     let (_, tried) = image.apply(image.index(), &Command::All(commands.clone()));
-    tried.map_err(|error| vec![file.name.place.problem(error.to_string())])?;
+    tried.map_err(|error| Problems::from(file.name.place.problem(error.to_string())))?;
     plan.differences.extend(differences);
     plan.commands.extend(commands);
     Ok(())
@@ -92,6 +100,10 @@ fn differences(name: &str, before: Option<&ConnectorSpec>, after: &ConnectorSpec
     let mut differences = Differences::of(&subject);
     for key in keys.into_iter().filter(|key| before.and_then(|it| it.settings.get(*key)) != after.settings.get(*key)) {
         differences.push(key, old.get(key).map(text), new.get(key).map(text));
+    }
+    let [old, new] = [before, Some(after)].map(|spec| Some(text(&spec?.owner.as_ref()?.principal)));
+    if old != new {
+        differences.push("owner", old, new);
     }
     differences.all
 }

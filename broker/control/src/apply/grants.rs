@@ -16,7 +16,7 @@ impl Control {
                     (plugin.unstated_grants, self.store.needed_grants(attachment.plugin.hash).await);
                 grants.clock &= needed.clock || !unstated.clock;
                 grants.random &= needed.random || !unstated.random;
-                if image.topic(topic).is_some_and(|topic| topic.attachments.contains(attachment)) {
+                if image.topic(topic).is_some_and(|topic| topic.attachments.iter().any(|it| it.is_like(attachment))) {
                     continue;
                 }
                 let kept = [

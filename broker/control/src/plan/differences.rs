@@ -96,9 +96,10 @@ fn paired<'a>(
 type PartOf = fn(&Attachment) -> Option<Value>;
 
 /// The parts of an attachment in the notation of topic files. Empty parts have no value.
-const PARTS: [(&str, PartOf); 20] = [
+const PARTS: [(&str, PartOf); 21] = [
     ("", |one| Some(one.plugin.to_string().into())),
     (".stage", |one| Some(one.stage.name().into())),
+    (".owner", |one| Some(one.owner.as_ref()?.principal.as_str().into())),
     (".on-fault", |one| Some(one.on_fault.name().into())),
     (".limits", |one| {
         let time = format!("{}ms", one.limits.time_ms);

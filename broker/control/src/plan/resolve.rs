@@ -134,5 +134,6 @@ fn attachment(topic: &str, plugin: &PluginUse, reference: PluginReference, versi
         follow,
         dead_letter_topic,
         host_grants: (version >= MetadataVersion::V7).then_some(plugin.host_grants),
+        owner: None,
     }
 }

@@ -1,8 +1,10 @@
 //! Decides where one letter goes, or why it goes nowhere.
 
 use super::batches::{self, Fate};
+use super::rights::Permits;
 use super::unmarked::IncompleteBatches;
 use super::{RedriveError, retried};
+use millrace_access::Caller;
 use millrace_api::{RedriveReport, RedriveRequest};
 use millrace_client::{GroupOffset, OffsetSpec, PendingOffsets};
 use millrace_connect::{SinkProgress, is_sink_of};
@@ -28,6 +30,7 @@ const APPEND_MS: i64 = 30_000;
 /// How long a survey waits until sinks have saved their positions, and the pause between two requests.
 const SINK_WAIT: (Duration, Duration) = (Duration::from_secs(3), Duration::from_millis(100));
 
+const GRANT: &str = "ask an administrator for the right";
 const READ_AGAIN: &str = "its reader has begun anew, and reads the record from the topic";
 
 /// The recipient of a record.
@@ -155,6 +158,7 @@ pub(super) struct Judge<'a> {
     /// The name of the dead-letter topic.
     letters: &'a str,
     request: &'a RedriveRequest,
+    permits: Permits<'a>,
     sink_deadline: Option<Instant>,
     targets: BTreeSet<Arc<Target>>,
     /// The positions of readers by their groups.
@@ -167,12 +171,13 @@ pub(super) struct Judge<'a> {
 }
 
 impl<'a> Judge<'a> {
-    pub fn new(io: &'a TopicIo, letters: &'a str, request: &'a RedriveRequest) -> Self {
+    pub fn new(io: &'a TopicIo, letters: &'a str, caller: &'a Caller, request: &'a RedriveRequest) -> Self {
         Self {
             io,
             image: io.cluster.image(),
             letters,
             request,
+            permits: Permits::new(io, caller),
             sink_deadline: None,
             targets: BTreeSet::new(),
             positions: BTreeMap::new(),
@@ -189,6 +194,9 @@ impl<'a> Judge<'a> {
             return Ok(Verdict::blocked(reason, "check that this is the dead-letter topic"));
         };
         let (image, name, partition) = (Arc::clone(&self.image), &letter.topic, letter.partition);
+        if let Err(denied) = self.permits.for_letter(&letter) {
+            return Ok(Verdict::blocked(denied.to_string(), GRANT));
+        }
         let topic = image.topic(name).filter(|_| !is_internal_topic(name) && !is_plugin_topic(name));
         let Some(topic) = topic.filter(|topic| image.source(topic).partition(partition).is_some()) else {
             let reason = format!("its record is for partition {partition} of {name:.250}, which does not exist");
@@ -203,6 +211,9 @@ impl<'a> Judge<'a> {
             Sender::Source { connector, is_unread } => self.of_source(&letter, connector, *is_unread),
         };
         let Verdict::Send(target, _) = &verdict else { return Ok(verdict) };
+        if let Err(denied) = self.permits.for_target(target) {
+            return Ok(Verdict::blocked(denied.to_string(), GRANT));
+        }
         if target.inbox().is_none() && (topic.view_of.is_some() || topic.is_mirror()) {
             let reason = format!("{name} is a view or a mirror topic, to which nothing can be written");
             return Ok(Verdict::blocked(reason, "make it a topic that accepts records"));

@@ -9,14 +9,17 @@
 //! Invariants:
 //! - Letters are sent in the transaction that moves the progress over them, and a redrive fences the one before it. So none is sent twice.
 //! - A record that a producer has sent is published only if its batch was stored and its transaction was committed (`batches`).
+//! - Anybody who can write to a dead-letter topic can forge a letter. So the caller needs the rights to write where each one goes.
 //! - The progress passes only letters that were sent, or that are counted under a reason.
 
 mod batches;
 mod judge;
+mod rights;
 mod send;
 mod survey;
 mod unmarked;
 
+use millrace_access::Caller;
 use millrace_api::{RedriveReport, RedriveRequest};
 use millrace_client::{Producer, Retry};
 use millrace_connect::{Connectors, TaskError};
@@ -57,7 +60,7 @@ impl<E: Into<TopicError>> From<E> for RedriveError {
 pub(crate) async fn forecast(
     io: &TopicIo,
     topic: &Topic,
-    request: &RedriveRequest,
+    request: (&Caller, &RedriveRequest),
 ) -> Result<RedriveReport, RedriveError> {
     Ok(retried(|| Survey::take(io, topic, request)).await?.forecast())
 }
@@ -67,7 +70,7 @@ pub(crate) async fn run(
     io: &TopicIo,
     connectors: &Connectors,
     topic: &Topic,
-    request: &RedriveRequest,
+    request: (&Caller, &RedriveRequest),
 ) -> Result<RedriveReport, RedriveError> {
     let (id, mut report, mut retries) = (redrive_group(&topic.name), RedriveReport::default(), None);
     let outcome = loop {

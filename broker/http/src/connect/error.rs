@@ -85,6 +85,7 @@ impl From<ConnectError> for RestError {
                     problems.len()
                 ))
             }
+            ConnectError::Forbidden(denied) => ControlError::Forbidden(denied).into(),
             ConnectError::Request(reason) => Self::invalid(reason),
             ConnectError::NotStopped(name) => Self::invalid(format!(
                 "Connectors must be in the STOPPED state before their offsets can be modified. This can be done for the specified \

@@ -122,12 +122,12 @@ impl LogLevels {
 }
 
 pub(super) async fn list(call: Call) -> Answer {
-    call.control().authorize(&call.caller, Operation::Read, Resource::Cluster)?;
+    call.control().authorize(&call.caller, Operation::DescribeConfigs, Resource::CLUSTER)?;
     Ok(json(&LogLevels::lock()?.loggers.iter().map(|(name, logger)| (name.as_str(), logger.json())).collect::<Value>()))
 }
 
 pub(super) async fn level(call: Call) -> Answer {
-    call.control().authorize(&call.caller, Operation::Read, Resource::Cluster)?;
+    call.control().authorize(&call.caller, Operation::DescribeConfigs, Resource::CLUSTER)?;
     let name = call.name();
     let logger = LogLevels::lock()?.loggers.get(&name.replace("::", ".")).map(Logger::json);
     logger.as_ref().map(json).ok_or_else(|| RestError::new(StatusCode::NOT_FOUND, format!("Logger {name} not found.")))
@@ -139,7 +139,7 @@ struct NewLevel {
 }
 
 pub(super) async fn set_level(call: Call) -> Answer {
-    let change = call.control().authorize(&call.caller, Operation::Alter, Resource::Cluster)?;
+    call.control().authorize(&call.caller, Operation::AlterConfigs, Resource::CLUSTER)?;
     let NewLevel { level } = call.json().await?;
     let text = level.ok_or_else(|| RestError::invalid("Desired 'level' parameter was not specified in request."))?;
     let level = find_level(&text)
@@ -154,6 +154,7 @@ pub(super) async fn set_level(call: Call) -> Answer {
         ));
     }
     let changed = LogLevels::lock()?.set(&name, level)?;
+    let change = call.control().changed(&call.caller, "set-log-level", &name);
     tracing::info!(parent: &change, logger = name, level = level.0, "log level set");
     Ok(if of_cluster { StatusCode::NO_CONTENT.into_response() } else { json(&changed) })
 }

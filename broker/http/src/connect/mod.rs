@@ -12,11 +12,13 @@ pub use loggers::LogLevels;
 
 use crate::HttpContext;
 use crate::call::{Call, json, to};
+use crate::rule::Rule::{Cluster, Connector, Each};
 use axum::Router;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post, put};
 use error::RestError;
+use millrace_access::Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read};
 use serde_json::json;
 use std::sync::Arc;
 
@@ -25,27 +27,43 @@ type Answer<T = Response> = Result<T, RestError>;
 pub(super) fn router() -> Router<Arc<HttpContext>> {
     use connectors::{alter_offsets, config, offsets, patch_config, put_config, reset_offsets};
     let routes = [
-        ("/connectors", get(to(connectors::list)).post(to(connectors::create))),
-        ("/connectors/{name}", get(to(connectors::info)).delete(to(connectors::delete))),
-        ("/connectors/{name}/config", get(to(config)).put(to(put_config)).patch(to(patch_config))),
-        ("/connectors/{name}/status", get(to(connectors::status))),
-        ("/connectors/{name}/pause", put(to(connectors::pause))),
-        ("/connectors/{name}/resume", put(to(connectors::resume))),
-        ("/connectors/{name}/stop", put(to(connectors::stop))),
-        ("/connectors/{name}/restart", post(to(connectors::restart))),
-        ("/connectors/{name}/tasks", get(to(connectors::tasks))),
-        ("/connectors/{name}/tasks/{task}/status", get(to(connectors::task_status))),
-        ("/connectors/{name}/tasks/{task}/restart", post(to(connectors::restart_task))),
-        ("/connectors/{name}/topics", get(to(connectors::topics))),
-        ("/connectors/{name}/topics/reset", put(to(connectors::reset_topics))),
-        ("/connectors/{name}/offsets", get(to(offsets)).patch(to(alter_offsets)).delete(to(reset_offsets))),
-        ("/connector-plugins", get(to(plugins::list))),
-        ("/connector-plugins/{class}/config", get(to(plugins::fields))),
-        ("/connector-plugins/{class}/config/validate", put(to(plugins::validate))),
-        ("/admin/loggers", get(to(loggers::list))),
-        ("/admin/loggers/{name}", get(to(loggers::level)).put(to(loggers::set_level))),
+        ("/connectors", get(to(Each, connectors::list)).post(to(Each, connectors::create))),
+        (
+            "/connectors/{name}",
+            get(to(Connector(DescribeConfigs), connectors::info)).delete(to(Connector(Delete), connectors::delete)),
+        ),
+        (
+            "/connectors/{name}/config",
+            get(to(Connector(DescribeConfigs), config))
+                .put(to(Each, put_config))
+                .patch(to(Connector(AlterConfigs), patch_config)),
+        ),
+        ("/connectors/{name}/status", get(to(Connector(Describe), connectors::status))),
+        ("/connectors/{name}/pause", put(to(Connector(Alter), connectors::pause))),
+        ("/connectors/{name}/resume", put(to(Connector(Alter), connectors::resume))),
+        ("/connectors/{name}/stop", put(to(Connector(Alter), connectors::stop))),
+        ("/connectors/{name}/restart", post(to(Connector(Alter), connectors::restart))),
+        ("/connectors/{name}/tasks", get(to(Connector(DescribeConfigs), connectors::tasks))),
+        ("/connectors/{name}/tasks/{task}/status", get(to(Connector(Describe), connectors::task_status))),
+        ("/connectors/{name}/tasks/{task}/restart", post(to(Connector(Alter), connectors::restart_task))),
+        ("/connectors/{name}/topics", get(to(Connector(Describe), connectors::topics))),
+        ("/connectors/{name}/topics/reset", put(to(Connector(Alter), connectors::reset_topics))),
+        (
+            "/connectors/{name}/offsets",
+            get(to(Connector(Read), offsets))
+                .patch(to(Connector(Alter), alter_offsets))
+                .delete(to(Connector(Alter), reset_offsets)),
+        ),
+        ("/connector-plugins", get(to(Each, plugins::list))),
+        ("/connector-plugins/{class}/config", get(to(Each, plugins::fields))),
+        ("/connector-plugins/{class}/config/validate", put(to(Each, plugins::validate))),
+        ("/admin/loggers", get(to(Cluster(DescribeConfigs), loggers::list))),
+        (
+            "/admin/loggers/{name}",
+            get(to(Cluster(DescribeConfigs), loggers::level)).put(to(Cluster(AlterConfigs), loggers::set_level)),
+        ),
     ];
-    let mut router = Router::new().route("/", get(to(server)));
+    let mut router = Router::new().route("/", get(to(Each, server)));
     for (path, methods) in routes {
         // Kafka ignores a slash at the end, and its documentation has such paths.
         router = router.route(&format!("{path}/"), methods.clone()).route(path, methods);

@@ -25,9 +25,9 @@ pub enum ResourceType {
     Plugin = 101,
     /// A connector.
     Connector = 102,
-    /// A secret to which a config refers.
+    /// A secret to which a config refers: `env:NAME` or `file:PATH`. A reference needs READ.
     Secret = 103,
-    /// A grant of a plugin or a connector, such as an address or a directory.
+    /// A grant of a plugin or a connector: `network:HOST:PORT` and `listen:IP:PORT` need WRITE, and `dir:PATH/` needs READ or WRITE.
     Grant = 104,
 }
 

@@ -4,10 +4,12 @@
 
 mod acls;
 mod credentials;
+mod owner;
 mod quotas;
 
 pub use acls::{Acl, AclFilter, Acls, Operation, Pattern, PatternFilter, Permission, ResourceType, Rule};
 pub use credentials::{DelegationToken, Hidden, ScramCredential, ScramMechanism};
+pub use owner::Owner;
 pub use quotas::{Quota, QuotaEntity, QuotaName};
 
 use crate::{ApplyError, Image, Response};

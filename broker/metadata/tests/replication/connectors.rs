@@ -16,6 +16,7 @@ fn spec(node: Option<i32>) -> Box<ConnectorSpec> {
         transforms,
         passwords,
         node: node.map(NodeId::new),
+        owner: None,
     })
 }
 

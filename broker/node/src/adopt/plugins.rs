@@ -31,6 +31,7 @@ fn attachment(plugin: PluginReference) -> Attachment {
         follow: None,
         dead_letter_topic: None,
         host_grants: None,
+        owner: None,
     }
 }
 

@@ -84,6 +84,7 @@ fn masked(hash: ContentHash) -> Attachment {
         follow: None,
         dead_letter_topic: None,
         host_grants: None,
+        owner: None,
     }
 }
 

@@ -1,0 +1,116 @@
+//! Decisions that name the missing right, for those who can be told more than an error code, and for owners.
+
+use crate::{ANONYMOUS, Authorizer, Caller, Identity, Operation, Proof, Resource, ResourceType, Right};
+use millrace_metadata::security::{Owner, Pattern, Rule, Security};
+use millrace_metadata::{Image, MetadataVersion};
+use millrace_model::lock;
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Mutex;
+
+/// A right that a principal does not have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Denied {
+    /// The principal.
+    pub principal: String,
+    /// The right, in the words of [`Right`].
+    pub right: String,
+}
+
+impl Denied {
+    /// Returns the refusal of a right.
+    pub fn new(caller: &Caller, right: impl ToString) -> Self {
+        let principal = caller.client().map_or(ANONYMOUS, |identity| &identity.principal);
+        Self { principal: principal.to_owned(), right: right.to_string() }
+    }
+}
+
+impl fmt::Display for Denied {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} lacks {}", self.principal.escape_debug(), self.right)
+    }
+}
+
+impl std::error::Error for Denied {}
+
+impl From<&Owner> for Caller {
+    fn from(Owner { principal, groups, host }: &Owner) -> Self {
+        Identity { principal: principal.clone(), groups: groups.clone(), host: *host, proof: Proof::Owner }.into()
+    }
+}
+
+impl Authorizer {
+    /// Decides about rights that the caller needs. The first refusal is audited.
+    ///
+    /// # Errors
+    /// Fails with the first right that is missing.
+    pub fn require(&self, image: &Image, caller: &Caller, rights: &[Right]) -> Result<(), Denied> {
+        let missing = rights.iter().find(|right| !self.allows(image, caller, right.operation, right.resource()));
+        missing.map_or(Ok(()), |right| Err(Denied::new(caller, right)))
+    }
+
+    /// Decides whether the caller may create a topic. As in Kafka, CREATE on the cluster covers all topics.
+    ///
+    /// # Errors
+    /// Fails with the right on the topic.
+    pub fn require_creation(&self, image: &Image, caller: &Caller, topic: &str) -> Result<(), Denied> {
+        match self.would_allow(image, caller, Operation::Create, Resource::CLUSTER) {
+            true => Ok(()),
+            false => self.require(image, caller, &[Right::topic(Operation::Create, topic)]),
+        }
+    }
+
+    /// Returns true if the caller may do this with some resource of a type. Nothing is audited.
+    pub fn would_allow_some(&self, image: &Image, caller: &Caller, operation: Operation, kind: ResourceType) -> bool {
+        let may = |name| self.would_allow(image, caller, operation, Resource { kind, name });
+        // No ACL has the empty name, so it stands for the resources without ACLs of their own.
+        may("") || acls_of(image, kind).any(|(name, _)| may(name))
+    }
+
+    /// Returns true if the caller may do anything at all with a topic, a group, a plugin, a connector or the cluster. Nothing is audited.
+    pub fn has_some_right(&self, image: &Image, caller: &Caller) -> bool {
+        use ResourceType::{Cluster, Connector, Group, Plugin, Topic};
+        [Cluster, Connector, Plugin, Topic, Group].into_iter().any(|kind| {
+            let may = |operation, name| self.would_allow(image, caller, operation, Resource { kind, name });
+            may(Operation::Describe, "")
+                || acls_of(image, kind).any(|(name, rules)| rules.iter().any(|rule| may(rule.operation, name)))
+        })
+    }
+
+    /// Returns the owner of what the caller adds or changes. `None` stands for the node.
+    pub fn owner(&self, image: &Image, caller: &Caller) -> Option<Owner> {
+        let Identity { principal, groups, host, proof } = caller.client()?;
+        let is_stored = self.is_on() && image.version() >= MetadataVersion::V10 && *proof != Proof::TokenFile;
+        is_stored.then(|| Owner { principal: principal.clone(), groups: groups.clone(), host: *host })
+    }
+}
+
+fn acls_of(image: &Image, kind: ResourceType) -> impl Iterator<Item = (&str, &BTreeSet<Rule>)> {
+    [Pattern::Literal, Pattern::Prefixed]
+        .into_iter()
+        .flat_map(move |pattern| image.security().acls.of_type(kind, pattern))
+}
+
+/// A decision that is repeated only when the ACLs have changed. So it costs little for each batch, and is audited once.
+#[derive(Debug, Default)]
+pub struct KeptDecision(Mutex<Option<(u64, Security, Decision)>>);
+
+type Decision = Result<(), Denied>;
+
+impl KeptDecision {
+    /// Returns the decision for an image.
+    ///
+    /// # Errors
+    /// Fails if `decide` has failed for these ACLs.
+    pub fn get(&self, image: &Image, decide: impl FnOnce() -> Result<(), Denied>) -> Result<(), Denied> {
+        let mut kept = lock(&self.0);
+        let decision = match &*kept {
+            // A caller with an older image must not bring a revoked right back.
+            Some((index, _, decision)) if *index >= image.index() => return decision.clone(),
+            Some((_, security, decision)) if security == image.security() => decision.clone(),
+            _ => decide(),
+        };
+        *kept = Some((image.index(), image.security().clone(), decision.clone()));
+        decision
+    }
+}

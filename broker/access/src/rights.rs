@@ -1,0 +1,234 @@
+//! The rights that attachments and connectors need. They are required of whoever adds one, and of its owner while it runs.
+
+use crate::{Operation, Resource, ResourceType};
+use millrace_config::connector::{ConnectorSettings, Topics};
+use millrace_config::secrets;
+use millrace_metadata::{Attachment, Connector, ConnectorKind, Image, REPARTITION_PREFIX, Settings, Stage};
+use serde_json::Value;
+use std::fmt;
+use std::path::{Component, Path, PathBuf};
+
+/// An operation on a resource.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Right {
+    /// The operation.
+    pub operation: Operation,
+    /// The type of the resource.
+    pub kind: ResourceType,
+    /// Its name.
+    pub name: String,
+    /// What the right is needed for, if that is not obvious.
+    pub purpose: Option<&'static str>,
+}
+
+impl Right {
+    /// Returns the right to an operation on a resource.
+    pub fn new(operation: Operation, Resource { kind, name }: Resource<'_>) -> Self {
+        Self { operation, kind, name: name.to_owned(), purpose: None }
+    }
+
+    /// Returns a right on a topic or a view.
+    pub fn topic(operation: Operation, name: &str) -> Self {
+        Self::new(operation, Resource::topic(name))
+    }
+
+    /// Adds what it is needed for.
+    #[must_use]
+    pub fn needed_for(self, purpose: &'static str) -> Self {
+        Self { purpose: Some(purpose), ..self }
+    }
+
+    /// Returns its resource.
+    pub fn resource(&self) -> Resource<'_> {
+        Resource { kind: self.kind, name: &self.name }
+    }
+}
+
+impl fmt::Display for Right {
+    /// Writes it as in `DESCRIBE_CONFIGS on the topic "orders"`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (operation, kind) = (words(self.operation, '_').to_uppercase(), words(self.kind, ' '));
+        write!(f, "{operation} on the {kind}")?;
+        if self.kind != ResourceType::Cluster {
+            write!(f, " {:?}", format!("{:.300}", self.name))?;
+        }
+        self.purpose.map_or(Ok(()), |purpose| write!(f, " (for {purpose})"))
+    }
+}
+
+/// Returns the words of the name of a variant in lower case.
+fn words(variant: impl fmt::Debug, separator: char) -> String {
+    let mut text = String::new();
+    for letter in format!("{variant:?}").chars() {
+        text.extend((letter.is_uppercase() && !text.is_empty()).then_some(separator));
+        text.push(letter.to_ascii_lowercase());
+    }
+    text
+}
+
+impl<'a> Resource<'a> {
+    /// A plugin of the registry, in all its versions.
+    pub const fn plugin(name: &'a str) -> Self {
+        Self { kind: ResourceType::Plugin, name }
+    }
+
+    /// A connector.
+    pub const fn connector(name: &'a str) -> Self {
+        Self { kind: ResourceType::Connector, name }
+    }
+}
+
+/// Returns the topic whose file describes this one: the topic itself, unless `repartition` has made it.
+pub fn topic_of_file(name: &str) -> &str {
+    name.strip_prefix(REPARTITION_PREFIX).and_then(|rest| rest.rsplit_once('.')).map_or(name, |(topic, _)| topic)
+}
+
+/// Returns the topic whose records the plugins of this one get: the source of a view, or else [`topic_of_file`].
+pub fn input<'a>(image: &'a Image, name: &'a str) -> &'a str {
+    let view = image.topic(name).filter(|topic| topic.view_of.is_some());
+    view.map_or_else(|| topic_of_file(name), |view| &image.source(view).name)
+}
+
+/// Returns the rights of an attachment to `topic`, whose [`input`] is `input`.
+pub fn of_attachment(topic: &str, input: &str, attachment: &Attachment) -> Vec<Right> {
+    use Operation::{Delete, Read, Write};
+    let mut rights = vec![Right::topic(Read, input).needed_for("the records that the plugin gets")];
+    if attachment.stage == Stage::Produce {
+        rights.push(Right::topic(Write, input).needed_for("a plugin at the stage produce"));
+    }
+    let outputs = attachment.outputs.iter().filter(|output| topic_of_file(output) != input);
+    rights.extend(outputs.map(|output| Right::topic(Write, output).needed_for("an output")));
+    rights.extend(attachment.dead_letters().map(|letters| Right::topic(Write, letters).needed_for("dead letters")));
+    if let Some(follow) = &attachment.follow {
+        rights.extend(follow.table.as_ref().map(|table| Right::topic(Read, &table.topic).needed_for("a table")));
+        if follow.deletes_processed && topic == input {
+            rights.push(Right::topic(Delete, input).needed_for("keep = false"));
+        }
+    }
+    rights.extend(attachment.grants.network.iter().map(|address| on_address("network", address)));
+    rights.extend(attachment.grants.dirs.iter().map(|dir| on_directory(Read, dir)));
+    rights.extend(attachment.grants.env.values().flat_map(|text| on_secrets(text)));
+    add_secrets(&serde_json::from_str(&attachment.config).unwrap_or_default(), &mut rights);
+    rights
+}
+
+/// Returns the rights on the grants and the secrets in the config of a connector.
+pub fn of_settings(settings: &Settings) -> Vec<Right> {
+    let items = |key: &str| {
+        settings.get(key).into_iter().flat_map(|text| text.split(',')).map(str::trim).filter(|item| !item.is_empty())
+    };
+    let mut rights: Vec<_> = settings.values().flat_map(|text| on_secrets(text)).collect();
+    rights.extend(items("grants.network").map(|address| on_address("network", address)));
+    rights.extend(items("grants.listen").map(|address| on_address("listen", address)));
+    rights.extend(items("grants.read").map(|dir| on_directory(Operation::Read, dir)));
+    // A connector can also read a directory that it can write.
+    let operations = [Operation::Read, Operation::Write];
+    rights.extend(items("grants.write").flat_map(|dir| operations.map(|it| on_directory(it, dir))));
+    rights.extend(items("grants.env").map(|name| on_secret(format!("env:{name}"))));
+    rights
+}
+
+/// Returns the rights on the topics that the config of a connector names. Others are checked when a task meets them.
+pub fn of_named_topics(kind: ConnectorKind, settings: &Settings) -> Vec<Right> {
+    let (ConnectorSettings { topics, dead_letter_topic, .. }, _) = ConnectorSettings::read(kind, settings);
+    let operation = if kind == ConnectorKind::Source { Operation::Write } else { Operation::Read };
+    let names = if let Topics::Named(names) = topics { names } else { Vec::new() };
+    let letters = dead_letter_topic.map(|letters| Right::topic(Operation::Write, &letters).needed_for("dead letters"));
+    names.iter().map(|name| Right::topic(operation, name)).chain(letters).collect()
+}
+
+/// Returns the rights to see what the plugins of a topic have seen: their state, refusals and logs.
+pub fn to_see_plugins(image: &Image, topic: &str) -> Vec<Right> {
+    let of_file = image.topics().filter(|other| topic_of_file(&other.name) == topic_of_file(topic));
+    let tables = of_file.flat_map(|topic| topic.followers()).filter_map(|(_, follow)| follow.table.as_ref());
+    let tables = tables.map(|table| Right::topic(Operation::Read, &table.topic).needed_for("the records of a table"));
+    std::iter::once(Right::topic(Operation::Read, input(image, topic))).chain(tables).collect()
+}
+
+/// Returns the rights to see what a connector has seen: its offsets, errors and logs.
+pub fn to_see_connector(connector: &Connector) -> Vec<Right> {
+    let (settings, _) = ConnectorSettings::read(connector.spec.kind, &connector.spec.settings);
+    let named = if let Topics::Named(names) = settings.topics { names } else { Vec::new() };
+    let topics = named.iter().chain(&connector.topics);
+    let topics = topics.map(|topic| Right::topic(Operation::Read, topic).needed_for("the records of the connector"));
+    std::iter::once(Right::new(Operation::Read, Resource::connector(&connector.name))).chain(topics).collect()
+}
+
+fn add_secrets(value: &Value, rights: &mut Vec<Right>) {
+    match value {
+        Value::String(text) => rights.extend(on_secrets(text)),
+        Value::Array(items) => items.iter().for_each(|item| add_secrets(item, rights)),
+        Value::Object(fields) => fields.values().for_each(|field| add_secrets(field, rights)),
+        _ => {}
+    }
+}
+
+fn on_secrets(text: &str) -> Vec<Right> {
+    let right = |reference: &str| {
+        let Some(place) = reference.strip_prefix("file:") else { return on_secret(reference.to_owned()) };
+        // Without a key, a reference gives the whole file. So the right is that on the file.
+        let file = place.split_once(':').map_or(place, |(file, _)| file);
+        plain(file).map_or_else(|right| right, |file| on_secret(format!("file:{}", file.display())))
+    };
+    secrets::references(text).map(right).collect()
+}
+
+fn on_secret(name: String) -> Right {
+    Right { operation: Operation::Read, kind: ResourceType::Secret, name, purpose: None }
+}
+
+fn on_grant(operation: Operation, name: String) -> Right {
+    Right { operation, kind: ResourceType::Grant, name, purpose: None }
+}
+
+fn on_address(key: &str, address: &str) -> Right {
+    on_grant(Operation::Write, format!("{key}:{}", address.trim().to_ascii_lowercase()))
+}
+
+/// The name ends with a slash, so that the prefix `dir:/a/` covers `/a`, and not `/ab`.
+fn on_directory(operation: Operation, dir: &str) -> Right {
+    let right = |dir: PathBuf| on_grant(operation, format!("dir:{}", dir.join("").display()));
+    plain(dir).map_or_else(|right| right, right)
+}
+
+/// Returns a path without `.` and repeated slashes. One with `..` could leave the prefix of an ACL, so it needs the right to make ACLs.
+fn plain(path: &str) -> Result<PathBuf, Right> {
+    match Path::new(path).components().any(|part| part == Component::ParentDir) {
+        true => Err(Right::new(Operation::Alter, Resource::CLUSTER).needed_for("a path with ..")),
+        false => Ok(Path::new(path).components().collect()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn needed(key: &str, text: &str) -> Vec<String> {
+        of_settings(&[(key.to_owned(), text.to_owned())].into()).iter().map(Right::to_string).collect()
+    }
+
+    #[test]
+    fn every_reference_and_every_grant_needs_a_right() {
+        let secrets = [r#"READ on the secret "env:A""#, r#"READ on the secret "file:/etc/db""#];
+        assert_eq!(needed("url", "${topic}/${env:A}:${file:/etc//./db:password}"), secrets);
+        assert_eq!(needed("grants.env", "A, "), secrets[..1]);
+        assert_eq!(needed("grants.network", "DB:5432"), [r#"WRITE on the grant "network:db:5432""#]);
+        assert_eq!(needed("grants.listen", "0.0.0.0:80"), [r#"WRITE on the grant "listen:0.0.0.0:80""#]);
+        let both = [r#"READ on the grant "dir:/out/""#, r#"WRITE on the grant "dir:/out/""#];
+        assert_eq!(needed("grants.write", "/out"), both);
+        assert_eq!(needed("grants.read", "/out/"), both[..1]);
+    }
+
+    #[test]
+    fn a_path_cannot_leave_the_prefix_of_an_acl() {
+        let administrator = ["ALTER on the cluster (for a path with ..)"];
+        assert_eq!(needed("url", "${file:/etc/mine/../yours:key}"), administrator);
+        assert_eq!(needed("grants.read", "/mine/../yours"), administrator);
+    }
+
+    #[test]
+    fn a_repartition_topic_belongs_to_the_topic_of_its_file() {
+        assert_eq!(topic_of_file("__repartition.shop.orders.set-key"), "shop.orders");
+        assert_eq!(topic_of_file("shop.orders"), "shop.orders");
+    }
+}

@@ -1,0 +1,54 @@
+//! The rights to send a letter back. Each is decided once in a survey, so that a refusal is audited once.
+
+use super::judge::{Reader, Target};
+use millrace_access::{Caller, Denied, Operation, Resource, ResourceType, Right, rights};
+use millrace_metadata::Image;
+use millrace_writers::TopicIo;
+use millrace_writers::letter::Letter;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The decisions about the caller of a redrive.
+pub(super) struct Permits<'a> {
+    io: &'a TopicIo,
+    image: Arc<Image>,
+    caller: &'a Caller,
+    decided: BTreeMap<(Operation, ResourceType, String), Result<(), Denied>>,
+}
+
+impl<'a> Permits<'a> {
+    pub fn new(io: &'a TopicIo, caller: &'a Caller) -> Self {
+        Self { io, image: io.cluster.image(), caller, decided: BTreeMap::new() }
+    }
+
+    /// Decides whether the topic that a letter names may be looked at. It supplies the record if the letter has only a part.
+    pub fn for_letter(&mut self, letter: &Letter) -> Result<(), Denied> {
+        let operation = if letter.is_whole { Operation::Describe } else { Operation::Read };
+        self.require(Right::topic(operation, rights::topic_of_file(&letter.topic)))
+    }
+
+    /// Decides whether a recipient may be given records.
+    pub fn for_target(&mut self, Target { topic, reader }: &Target) -> Result<(), Denied> {
+        let (image, of_file) = (Arc::clone(&self.image), rights::topic_of_file(topic));
+        match reader {
+            Reader::All | Reader::AllInPart | Reader::AllAgain => self.require(Right::topic(Operation::Write, of_file)),
+            Reader::Source(name) => {
+                self.require(Right::new(Operation::Alter, Resource::connector(name)))?;
+                self.require(Right::topic(Operation::Write, of_file))
+            }
+            Reader::Sink { name, .. } => self.require(Right::new(Operation::AlterConfigs, Resource::connector(name))),
+            Reader::Plugin { name, .. } => {
+                self.require(Right::topic(Operation::Alter, of_file))?;
+                let plugin = image.topic(topic).and_then(|topic| topic.followers().find(|(_, it)| it.name == *name));
+                let mut outputs = plugin.into_iter().flat_map(|(attachment, _)| &attachment.outputs);
+                outputs.try_for_each(|it| self.require(Right::topic(Operation::Write, rights::topic_of_file(it))))
+            }
+        }
+    }
+
+    fn require(&mut self, right: Right) -> Result<(), Denied> {
+        let key = (right.operation, right.kind, format!("{:.300}", right.name));
+        let decide = || self.io.authorizer.require(&self.image, self.caller, &[right]);
+        self.decided.entry(key).or_insert_with(decide).clone()
+    }
+}

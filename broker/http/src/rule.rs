@@ -1,0 +1,42 @@
+//! What a route requires of its caller before its body is read. The operation then decides about each resource that it meets.
+
+use crate::call::Call;
+use millrace_access::{Operation, Resource};
+use millrace_control::ControlError;
+
+/// The least that a route requires.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Rule {
+    /// Nothing: it is a probe.
+    Open,
+    /// Some right. The response has only what the caller may see, or the body names the resources.
+    Each,
+    /// A right on the cluster.
+    Cluster(Operation),
+    /// A right on the topic in the path.
+    Topic(Operation),
+    /// A right on the plugin in the path.
+    Plugin(Operation),
+    /// A right on the connector in the path.
+    Connector(Operation),
+    /// The right to push some plugin.
+    Upload,
+}
+
+impl Rule {
+    /// Fails with the missing right.
+    pub(crate) fn check(self, call: &Call) -> Result<(), ControlError> {
+        let (control, caller, name) = (call.control(), &call.caller, call.name());
+        let (operation, resource) = match self {
+            Self::Open => return Ok(()),
+            Self::Each => return control.admit(caller),
+            Self::Upload => return control.authorize_upload(caller),
+            Self::Cluster(operation) => (operation, Resource::CLUSTER),
+            Self::Topic(operation) => (operation, Resource::topic(millrace_access::rights::topic_of_file(name))),
+            Self::Plugin(operation) => (operation, Resource::plugin(name)),
+            Self::Connector(operation) => (operation, Resource::connector(name)),
+        };
+        // The operation asks again. If refusals are only logged, each would otherwise be logged twice.
+        if control.may(caller, operation, resource) { Ok(()) } else { control.authorize(caller, operation, resource) }
+    }
+}
