@@ -8,6 +8,7 @@
     reason = "a test fails by panicking, and says why on standard error"
 )]
 
+mod certificates;
 mod node;
 
 mod listeners;

@@ -110,6 +110,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         let (correlation, mut out) = (self.correlation(), BytesMut::new());
         encode_request(&mut out, version, correlation, &self.client_id, request)?;
         self.stream.write_all(&out).await.map_err(PeerError::io("send"))?;
+        self.stream.flush().await.map_err(PeerError::io("send"))?;
         Ok(Sent { correlation, version, request: std::marker::PhantomData })
     }
 
@@ -145,6 +146,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         let correlation = self.correlation();
         let frame = request.frame(version, correlation, &self.client_id)?;
         self.stream.write_all(&frame).await.map_err(PeerError::io("send"))?;
+        self.stream.flush().await.map_err(PeerError::io("send"))?;
         Ok(RawResponse { frame: self.frame().await?, version, correlation })
     }
 

@@ -26,6 +26,11 @@ pub trait Dial: Send + Sync + fmt::Debug {
 
     /// Connects to an address, `host:port`. Fails with [`io::ErrorKind::ConnectionRefused`] if the machine answers and nobody listens there.
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn PeerStream>>>;
+
+    /// Connects to `target`, which [`Self::resolve`] has returned for `address`. A certificate must be valid for the host of `address`.
+    fn dial_resolved(&self, target: &str, _address: &str) -> BoxFuture<'static, io::Result<Box<dyn PeerStream>>> {
+        self.dial(target)
+    }
 }
 
 /// Opens TCP connections.

@@ -54,6 +54,7 @@ pub(super) async fn introduce<S: AsyncRead + AsyncWrite + Unpin>(
     let malformed = |error: serde_json::Error| DecodeError::Decoder(error.to_string());
     let text = serde_json::to_vec(introduction).map_err(malformed)?;
     stream.write_all(&encode_request(0, &text, &[])?).await.map_err(PeerError::io("send"))?;
+    stream.flush().await.map_err(PeerError::io("send"))?;
     let frame = Frames::default().next(stream).await?;
     let welcome: Welcome = serde_json::from_slice(&response_text(frame, 0)?).map_err(malformed)?;
     match introduction.other_cluster(&welcome.introduction) {

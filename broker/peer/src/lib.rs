@@ -23,6 +23,7 @@ mod request;
 mod shared;
 #[cfg(test)]
 mod tests;
+mod tls;
 
 pub use client::{Peer, Sent};
 pub use dial::{Dial, NoDial, PeerStream, TcpDial};
@@ -32,3 +33,4 @@ pub use introduction::{Introduction, Welcome};
 pub use pool::{Peers, first_success};
 pub use request::{AnyRequest, RawResponse};
 pub use shared::SharedConnection;
+pub use tls::{TlsDial, host_of};

@@ -216,7 +216,8 @@ impl Peers {
     /// Connects to one of the resolved addresses, introduces this node, and checks who has answered.
     async fn open_at(&self, target: &str, address: &str, node: Option<NodeId>) -> Result<Opened, PeerError> {
         let introduction = lock(&self.state).introduction.clone();
-        let mut stream = self.dial.dial(target).await.map_err(|source| unreachable(address, source))?;
+        let mut stream =
+            self.dial.dial_resolved(target, address).await.map_err(|source| unreachable(address, source))?;
         let welcome = introduce(&mut stream, address, &introduction).await.map_err(|error| match error {
             PeerError::OtherCluster { .. } => error,
             PeerError::Io { source, .. } => unreachable(address, source),

@@ -158,6 +158,7 @@ async fn send(
     while let Some(PendingRequest { frame, response }) = queue.recv().await {
         lock(waiting).push_back(response);
         writer.write_all(&frame).await.map_err(PeerError::io("send"))?;
+        writer.flush().await.map_err(PeerError::io("send"))?;
     }
     Ok(())
 }

@@ -30,7 +30,7 @@ pub use keys::{BrokerKeys, Source};
 pub use options::{GroupOptions, ReplicationOptions, TxnOptions};
 pub use sasl::SaslSettings;
 pub use settings::{BrokerSettings, ThrottledReplicas, TopicSettings};
-pub use tls::TlsSettings;
+pub use tls::{ClientAuth, Store, TlsSettings};
 pub use value::{Value, parse};
 
 use std::collections::BTreeMap;

@@ -1,0 +1,106 @@
+//! What messages and decisions need to know of a certificate.
+
+use crate::name::rfc2253;
+use crate::rustls::pki_types::{CertificateDer, UnixTime};
+use std::net::IpAddr;
+use x509_parser::prelude::{ASN1Time, GeneralName, X509Version};
+
+/// The explanation for a certificate of version 1, after "the certificate".
+pub(crate) const VERSION_1: &str = "has X.509 version 1, which `openssl x509 -req` makes without extensions; issue it again \
+     with -extfile <(echo subjectAltName=DNS:HOST)";
+
+/// A certificate whose signature is not checked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Certificate {
+    /// Its encoding.
+    pub der: CertificateDer<'static>,
+    /// Its subject as in RFC 2253.
+    pub subject: String,
+    /// Its issuer, likewise.
+    pub issuer: String,
+    /// The host names and addresses for which it is valid. If it has none, its common name counts, as in Java and OpenSSL.
+    pub hosts: Vec<String>,
+    /// The begin of its validity in seconds since 1970.
+    pub not_before: i64,
+    /// The end of its validity, likewise.
+    pub not_after: i64,
+    pub(crate) has_alternative_names: bool,
+    pub(crate) is_version_1: bool,
+    /// Whether it may issue others.
+    pub(crate) is_authority: bool,
+    pub(crate) public_key: Vec<u8>,
+}
+
+impl Certificate {
+    /// Reads a certificate in DER. Returns `None` if it is malformed.
+    pub fn parse(der: &[u8]) -> Option<Self> {
+        let (_, parsed) = x509_parser::parse_x509_certificate(der).ok().filter(|(rest, _)| rest.is_empty())?;
+        let alternatives = parsed.subject_alternative_name().ok()?;
+        let names = alternatives.iter().flat_map(|extension| &extension.value.general_names);
+        let mut hosts: Vec<_> = names.filter_map(host).collect();
+        let has_alternative_names = !hosts.is_empty();
+        if !has_alternative_names {
+            let common_name = parsed.subject().iter_common_name().last();
+            hosts.extend(common_name.and_then(|name| name.as_str().ok()).map(str::to_owned));
+        }
+        let (subject, issuer) = (rfc2253(parsed.subject()), rfc2253(parsed.issuer()));
+        let is_version_1 = parsed.version() == X509Version::V1;
+        Some(Self {
+            der: der.to_vec().into(),
+            is_authority: parsed.is_ca() || (is_version_1 && subject == issuer),
+            subject,
+            issuer,
+            hosts,
+            not_before: parsed.validity().not_before.timestamp(),
+            not_after: parsed.validity().not_after.timestamp(),
+            has_alternative_names,
+            is_version_1,
+            public_key: parsed.public_key().subject_public_key.data.to_vec(),
+        })
+    }
+
+    /// Returns the seconds until it expires.
+    pub fn seconds_left(&self) -> i64 {
+        self.not_after.saturating_sub(now())
+    }
+
+    /// Returns why it is not valid now, as the words after "the certificate".
+    pub(crate) fn invalidity(&self) -> Option<String> {
+        if self.is_version_1 {
+            Some(VERSION_1.to_owned())
+        } else if self.seconds_left() < 0 {
+            Some(format!("has expired at {}; renew it", date(self.not_after)))
+        } else if now() < self.not_before {
+            Some(format!("is not valid before {}; check the clocks", date(self.not_before)))
+        } else {
+            None
+        }
+    }
+}
+
+fn host(name: &GeneralName<'_>) -> Option<String> {
+    match *name {
+        GeneralName::DNSName(name) => Some(name.to_owned()),
+        GeneralName::IPAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+            Some(v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()?.to_string())
+        }
+        _ => None,
+    }
+}
+
+/// Returns the seconds since 1970.
+pub(crate) fn now() -> i64 {
+    i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX)
+}
+
+/// Returns the text for a time in seconds since 1970.
+pub fn date(seconds: i64) -> String {
+    ASN1Time::from_timestamp(seconds).map_or_else(
+        |_| format!("{seconds} s after 1970"),
+        |time| {
+            let time = time.to_datetime();
+            format!("{} {:02}:{:02} UTC", time.date(), time.hour(), time.minute())
+        },
+    )
+}

@@ -1,0 +1,94 @@
+//! The errors of settings and stores, and the explanations of failed handshakes.
+
+use crate::certificate::date;
+use crate::rustls::pki_types::UnixTime;
+use crate::rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
+use millrace_config::kafka_keys::Store;
+use std::io;
+
+/// The reason why TLS cannot be set up.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TlsError {
+    /// A store or a setting cannot be used.
+    #[error("{place}: {reason}")]
+    Unusable {
+        /// The file with the setting that names it, or only the setting.
+        place: String,
+        /// The cause and the next step.
+        reason: String,
+    },
+    /// A certificate cannot be made.
+    #[error("the certificate cannot be made: {0}")]
+    Issue(String),
+}
+
+impl TlsError {
+    pub(crate) fn of_store(store: &Store, reason: impl Into<String>) -> Self {
+        Self::of_setting(&store.to_string(), reason)
+    }
+
+    pub(crate) fn of_setting(key: &str, reason: impl Into<String>) -> Self {
+        Self::Unusable { place: key.to_owned(), reason: reason.into() }
+    }
+}
+
+/// Returns the cause and the next step for an error of a TLS stream, or `None` if it is an error of the network.
+pub fn explain(error: &io::Error) -> Option<String> {
+    Some(match error.get_ref()?.downcast_ref::<Error>()? {
+        Error::InvalidCertificate(error) => format!("its certificate {}", of_certificate(error)),
+        Error::NoCertificatesPresented => "it has presented no certificate, and this port requires one".to_owned(),
+        Error::AlertReceived(alert) => of_alert(*alert),
+        Error::InvalidMessage(InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion) => {
+            "it does not speak TLS; check the port and security.protocol".to_owned()
+        }
+        Error::PeerIncompatible(cause) => format!("{NOTHING_IN_COMMON} ({cause:?})"),
+        other => other.to_string(),
+    })
+}
+
+const NOTHING_IN_COMMON: &str =
+    "it has no protocol version or cipher in common with this side; check ssl.enabled.protocols and ssl.cipher.suites";
+
+fn of_certificate(error: &CertificateError) -> String {
+    let day = |time: &UnixTime| date(i64::try_from(time.as_secs()).unwrap_or(i64::MAX));
+    match error {
+        CertificateError::ExpiredContext { not_after, .. } => format!("has expired at {}; renew it", day(not_after)),
+        CertificateError::NotValidYetContext { not_before, .. } => {
+            format!("is not valid before {}; check the clocks", day(not_before))
+        }
+        // An authority with the same name and another key gives the second error.
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+            "is not issued by a trusted authority; add that to ssl.truststore.location".to_owned()
+        }
+        CertificateError::InvalidPurposeContext { required, .. } => {
+            format!("does not permit {required}; issue it with extendedKeyUsage = serverAuth, clientAuth")
+        }
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. } => {
+            "is signed with an algorithm that is not supported, such as SHA-1; issue it with SHA-256".to_owned()
+        }
+        CertificateError::Other(other) if other.0.is::<io::Error>() => other.0.to_string(),
+        other => format!("is not valid: {other}"),
+    }
+}
+
+fn of_alert(alert: AlertDescription) -> String {
+    let refused = "it has refused the certificate of this side";
+    match alert {
+        AlertDescription::CertificateRequired => {
+            "it requires a client certificate; set ssl.keystore.location".to_owned()
+        }
+        AlertDescription::UnknownCA | AlertDescription::DecryptError => {
+            format!("{refused}, because it does not trust the authority; check its trust store")
+        }
+        AlertDescription::CertificateExpired => format!("{refused} as expired or not yet valid"),
+        AlertDescription::BadCertificate
+        | AlertDescription::CertificateUnknown
+        | AlertDescription::UnsupportedCertificate => {
+            format!("{refused} ({alert:?}); check its trust store, and the names in the certificate")
+        }
+        AlertDescription::ProtocolVersion | AlertDescription::HandshakeFailure => {
+            format!("{NOTHING_IN_COMMON}; or it requires a client certificate ({alert:?})")
+        }
+        other => format!("it has ended the connection with the alert {other:?}"),
+    }
+}

@@ -1,0 +1,85 @@
+//! The side of TLS that accepts.
+
+use crate::certificate::Certificate;
+use crate::error::TlsError;
+use crate::mapping::Mapping;
+use crate::material::{Material, no_cipher};
+use crate::rustls::ServerConfig;
+use crate::rustls::pki_types::ServerName;
+use crate::rustls::server::NoServerSessionStorage;
+use crate::trust::{self, Trust};
+use millrace_config::kafka_keys::ClientAuth;
+use std::sync::Arc;
+
+/// The configuration of a TLS port.
+#[derive(Debug)]
+pub struct Server {
+    config: Arc<ServerConfig>,
+    own: Certificate,
+    /// The issuers of the own certificate that the stores have.
+    issuers: Vec<Certificate>,
+    mapping: Mapping,
+}
+
+impl Server {
+    /// Makes the configuration.
+    ///
+    /// # Errors
+    /// Fails if a store or a rule cannot be used, or the certificate is not valid now.
+    pub fn of(material: &Material) -> Result<Self, TlsError> {
+        let (settings, provider) = (&material.settings, material.provider());
+        let missing = |key| TlsError::of_setting(key, "it is not set");
+        let pair = material.key_pair()?.ok_or_else(|| missing("ssl.keystore.location"))?;
+        let (own, issuers) = pair.chain.split_first().ok_or_else(|| missing("ssl.keystore.location"))?;
+        let trusted = material.trusted()?;
+        let builder = ServerConfig::builder_with_provider(Arc::clone(&provider));
+        let builder = builder.with_protocol_versions(&material.versions()).map_err(|_| no_cipher())?;
+        let builder = match (settings.client_auth, &trusted) {
+            (ClientAuth::None, _) => builder.with_no_client_auth(),
+            (_, None) => return Err(missing("ssl.truststore.location")),
+            (auth, Some(trusted)) => {
+                builder.with_client_cert_verifier(Trust::new(trusted, &provider, auth == ClientAuth::Required))
+            }
+        };
+        let mut config = builder.with_cert_resolver(pair.resolver());
+        config.ignore_client_order = true;
+        // A session that is resumed has no check of the certificates.
+        (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
+        let mapping = Mapping::parse(&settings.mapping_rules)
+            .map_err(|reason| TlsError::of_setting("ssl.principal.mapping.rules", reason))?;
+        // A root that was renewed is in the store twice.
+        let roots = trusted.iter().flatten().filter(|it| it.subject == issuers.last().unwrap_or(own).issuer);
+        let issuers = issuers.iter().chain(roots.max_by_key(|root| root.not_after)).cloned().collect();
+        Ok(Self { config: Arc::new(config), own: own.clone(), issuers, mapping })
+    }
+
+    /// Returns the configuration for a new connection.
+    pub fn config(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.config)
+    }
+
+    /// Returns the port's own certificate.
+    pub const fn certificate(&self) -> &Certificate {
+        &self.own
+    }
+
+    /// Returns the one that expires first among the own certificate and its issuers.
+    pub fn first_to_expire(&self) -> &Certificate {
+        self.issuers.iter().fold(&self.own, |first, it| if it.not_after < first.not_after { it } else { first })
+    }
+
+    /// Returns true if the own certificate is valid for a host name or an address.
+    pub fn is_for(&self, host: &str) -> bool {
+        ServerName::try_from(host).is_ok_and(|name| trust::is_for(&self.own, &name))
+    }
+
+    /// Returns the name of the user whose certificate this is, without `User:`.
+    ///
+    /// # Errors
+    /// Fails with the reason if the rules give it no name.
+    pub fn user(&self, certificate: &Certificate) -> Result<String, String> {
+        let subject = &certificate.subject;
+        let name = self.mapping.apply(subject).filter(|name| !name.is_empty());
+        name.ok_or_else(|| format!("ssl.principal.mapping.rules gives no name to its certificate {subject:?}"))
+    }
+}

@@ -1,0 +1,106 @@
+//! Reads the certificates and private keys of a store, whose content shows its format: PEM, PKCS#12, or one certificate in DER.
+
+use crate::certificate::Certificate;
+use crate::pem::{self, element};
+use crate::rustls::pki_types::PrivateKeyDer;
+use p12_keystore::Pkcs12Archive;
+use p12_keystore::error::Error as Pkcs12Error;
+
+/// What a store has.
+#[derive(Debug, Default)]
+pub struct Entries {
+    /// The certificates that count if it is a trust store.
+    pub(crate) certificates: Vec<Certificate>,
+    /// The certificates that a PKCS#12 store has only as the chain of a key. As in Java, they are not trusted.
+    pub(crate) chains: Vec<Certificate>,
+    pub(crate) keys: Vec<PrivateKeyDer<'static>>,
+}
+
+/// Reads a store. `password_key` is the name of the setting for the passwords.
+///
+/// # Errors
+/// Fails with the cause and the next step, in which FILE stands for the store.
+pub fn parse(content: &[u8], passwords: &[String], password_key: &str) -> Result<Entries, String> {
+    let open = |archive: &[u8]| decrypt(archive, passwords, password_key);
+    let text = pem::text(content);
+    match content {
+        [0xfe, 0xed, 0xfe, 0xed, ..] | [0xce, 0xce, 0xce, 0xce, ..] => {
+            Err("it is a JKS or JCEKS store; convert it with: \
+                 keytool -importkeystore -srckeystore FILE -destkeystore NEW.p12 -deststoretype PKCS12"
+                .to_owned())
+        }
+        _ if text.contains("-----BEGIN ") => of_pem(&text, open),
+        [0x30, ..] => match Certificate::parse(content) {
+            Some(certificate) => Ok(Entries { certificates: vec![certificate], ..Entries::default() }),
+            None => of_archive(&open(content)?),
+        },
+        _ if text.trim().is_empty() => Err("it is empty".to_owned()),
+        _ => Err("it is neither PEM (with lines like -----BEGIN CERTIFICATE-----) nor PKCS#12".to_owned()),
+    }
+}
+
+fn of_pem(text: &str, open: impl Fn(&[u8]) -> Result<Pkcs12Archive, String>) -> Result<Entries, String> {
+    let mut entries = Entries::default();
+    for (label, der) in pem::blocks(text)? {
+        match label {
+            "CERTIFICATE" | "X509 CERTIFICATE" => entries.certificates.push(certificate(&der)?),
+            "PRIVATE KEY" => entries.keys.push(PrivateKeyDer::Pkcs8(der.into())),
+            "RSA PRIVATE KEY" => entries.keys.push(PrivateKeyDer::Pkcs1(der.into())),
+            "EC PRIVATE KEY" => entries.keys.push(PrivateKeyDer::Sec1(der.into())),
+            "ENCRYPTED PRIVATE KEY" => entries.keys.extend(of_archive(&open(&archive_of_key(&der))?)?.keys),
+            "PKCS7" => return Err("it is PKCS#7; convert it with: openssl pkcs7 -print_certs -in FILE".to_owned()),
+            "TRUSTED CERTIFICATE" => {
+                return Err("it has OpenSSL's trust settings; remove them with: openssl x509 -in FILE".to_owned());
+            }
+            "X509 CRL" => return Err("it has a revocation list, which would not be checked; remove that".to_owned()),
+            // Such as EC PARAMETERS and CERTIFICATE REQUEST.
+            _ => {}
+        }
+    }
+    Ok(entries)
+}
+
+fn of_archive(archive: &Pkcs12Archive) -> Result<Entries, String> {
+    let keys = archive.keys.iter().map(|bag| PrivateKeyDer::Pkcs8(bag.key.as_der().to_vec().into()));
+    let mut entries = Entries { keys: keys.collect(), ..Entries::default() };
+    for bag in &archive.certs {
+        let is_of_chain = !archive.keys.is_empty() && !bag.trusted && bag.local_key_id.is_none();
+        let list = if is_of_chain { &mut entries.chains } else { &mut entries.certificates };
+        list.push(certificate(bag.cert.as_der())?);
+    }
+    Ok(entries)
+}
+
+fn certificate(der: &[u8]) -> Result<Certificate, String> {
+    Certificate::parse(der).ok_or_else(|| "a certificate in it is damaged".to_owned())
+}
+
+fn decrypt(archive: &[u8], passwords: &[String], password_key: &str) -> Result<Pkcs12Archive, String> {
+    let mut first = None;
+    for password in passwords.iter().map(String::as_str).chain([""]) {
+        match Pkcs12Archive::from_pkcs12(archive, password) {
+            Ok(archive) => return Ok(archive),
+            Err(error) => first = first.or(Some(error)),
+        }
+    }
+    Err(match first {
+        Some(Pkcs12Error::UnsupportedEncryptionScheme | Pkcs12Error::UnsupportedMacAlgorithm) => {
+            "its encryption is not supported; export it again with AES-256, the default of OpenSSL 3".to_owned()
+        }
+        // A wrong password gives any of the other errors, because it decrypts to arbitrary bytes.
+        _ if passwords.is_empty() => format!("it is encrypted or damaged; set {password_key}"),
+        Some(Pkcs12Error::MacError(_)) => format!("the password is wrong; check {password_key}"),
+        _ => format!("the password is wrong, or it is damaged; check {password_key}"),
+    })
+}
+
+/// Returns a PKCS#12 store with only this encrypted key. Its reader limits the work, and also knows PBE-SHA1-3DES, which is the encryption
+/// of PEM keys that were made for Kafka (RFC 7292, section 4).
+fn archive_of_key(encrypted: &[u8]) -> Vec<u8> {
+    const DATA: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07\x01";
+    const SHROUDED_KEY_BAG: &[u8] = b"\x06\x0b\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x0a\x01\x02";
+    const VERSION: &[u8] = b"\x02\x01\x03";
+    let typed = |oid: &[u8], content: &[u8]| element(0x30, &[oid, &element(0xa0, &[content])]);
+    let list_of = |item: &[u8]| typed(DATA, &element(0x04, &[&element(0x30, &[item])]));
+    element(0x30, &[VERSION, &list_of(&list_of(&typed(SHROUDED_KEY_BAG, encrypted)))])
+}
