@@ -47,6 +47,7 @@ const NONDETERMINISM: [(&str, &[&str], &[&str]); 8] = [
             "plugin-host/src/ticker.rs",
             "plugin-host/src/compiler.rs",
             "plugin-host/src/shortage.rs",
+            "src/cli/attached/logs.rs",
             "src/cli/cluster/moves.rs",
             "src/cli/connector/operate.rs",
             "src/cli/plugin/shadow.rs",

@@ -1,6 +1,7 @@
 //! The sender of a request.
 
 use millrace_model::NodeId;
+use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ pub enum Caller {
 }
 
 /// Who a client is.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// Its principal, such as `User:alice`. The client or its identity provider has chosen the name, so it is logged with `?`.
     pub principal: String,
@@ -30,7 +31,8 @@ pub struct Identity {
 }
 
 /// How a client has proved its principal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Proof {
     /// It has not, so it is anonymous.
     None,

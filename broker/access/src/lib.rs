@@ -3,6 +3,7 @@
 mod audit;
 mod authorizer;
 mod caller;
+mod forwarded;
 mod required;
 pub mod rights;
 

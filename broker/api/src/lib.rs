@@ -22,7 +22,7 @@ pub use cluster::{
 pub use error::{ErrorAnswer, ErrorKind};
 pub use foreign::ForeignJson;
 pub use plan::{Action, ApplyRequest, Difference, Impact, PlanAnswer, PreviewRequest, StartInfo, Upload};
-pub use plugins::{Effect, PluginInfo, RefusalInfo, RefusalsAnswer, UsageAnswer};
+pub use plugins::{Effect, LogsAnswer, LogsQuery, PluginInfo, RefusalInfo, RefusalsAnswer, UsageAnswer};
 pub use records::{Destination, IngestAnswer, StateAnswer, StateEntry, StateQuery};
 pub use redrive::{RedriveReport, RedriveRequest, RedriveStop};
 pub use shadow::{PluginTotals, ShadowReport, ShadowRequest};

@@ -47,6 +47,25 @@ pub struct UsageAnswer {
     pub unanswered: Vec<UnansweredBroker>,
 }
 
+/// The query of `GET /v1/topics/TOPIC/logs` and `GET /v1/connectors/NAME/logs`.
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct LogsQuery {
+    /// Continues an earlier response: its [`LogsAnswer::next`].
+    pub from: i64,
+    /// Only so many of the last lines.
+    pub last: Option<usize>,
+}
+
+/// What the plugins of a topic, or a connector, have logged.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogsAnswer {
+    /// The lines, oldest first, as the topic `__plugin_logs` has them.
+    pub lines: Vec<serde_json::Value>,
+    /// The place after them.
+    pub next: i64,
+}
+
 /// The records that the plugins of a topic refused, or on which they failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefusalsAnswer {

@@ -60,6 +60,15 @@ impl Client {
         Self(Transport::Node(Arc::new(NodeTransport { local, peers, caller })))
     }
 
+    /// Returns a client whose requests all nodes handle as those of `caller`. A client of another cluster keeps its own credentials.
+    #[must_use]
+    pub fn acting_for(&self, caller: &Caller) -> Self {
+        match &self.0 {
+            Transport::Node(node) => Self::of_node(Arc::clone(&node.local), node.peers.clone(), caller.clone()),
+            Transport::Bootstrap(_) => self.clone(),
+        }
+    }
+
     /// Returns a client of the cluster that has brokers at these addresses. It connects with its first request.
     pub fn bootstrap(servers: Vec<String>, options: BootstrapOptions) -> Self {
         Self(Transport::Bootstrap(Arc::new(BootstrapTransport::new(servers, options))))

@@ -1,13 +1,14 @@
 //! Sends requests within the cluster of this node. The node answers its own without a connection.
 
 use crate::{ClientError, CoordinatorKind, Destination, TransportError};
-use bytes::{Buf, Bytes};
+use bytes::{Buf, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use millrace_access::Caller;
 use millrace_metadata::Image;
 use millrace_model::NodeId;
 use millrace_peer::{AnyRequest, PeerError, Peers, RawResponse};
 use millrace_protocol::header::SIZE_LEN;
+use millrace_protocol::{EncodeError, Versions};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,7 +60,12 @@ impl NodeTransport {
 
     async fn to_node(&self, node: NodeId, request: &dyn AnyRequest) -> Result<RawResponse, TransportError> {
         let address = self.local.address_of(node).ok_or(TransportError::NoAddress)?;
-        Ok(self.peers.exchange((node, &address), request, TIMEOUT).await?)
+        let Some(client) = self.caller.client() else {
+            return Ok(self.peers.exchange((node, &address), request, TIMEOUT).await?);
+        };
+        let too_large = || TransportError::Local("the principal and the groups of the caller are too long".to_owned());
+        let request = Forwarded { request, client_id: client.forwarding_id().ok_or_else(too_large)? };
+        Ok(self.peers.exchange((node, &address), &request, TIMEOUT).await?)
     }
 
     async fn in_process(&self, request: &dyn AnyRequest) -> Result<RawResponse, TransportError> {
@@ -69,5 +75,25 @@ impl NodeTransport {
         let answer = tokio::time::timeout(TIMEOUT, self.local.answer(&self.caller, frame.freeze())).await;
         let frame = answer.map_err(|_| TransportError::Timeout)?.map_err(TransportError::Local)?;
         Ok(RawResponse { frame, version, correlation: 0 })
+    }
+}
+
+/// A request that another node handles with the rights of a client, and not with those of this node.
+struct Forwarded<'a> {
+    request: &'a dyn AnyRequest,
+    client_id: String,
+}
+
+impl AnyRequest for Forwarded<'_> {
+    fn key(&self) -> i16 {
+        self.request.key()
+    }
+
+    fn versions(&self) -> Option<Versions> {
+        self.request.versions()
+    }
+
+    fn frame(&self, version: i16, correlation: i32, _: &str) -> Result<BytesMut, EncodeError> {
+        self.request.frame(version, correlation, &self.client_id)
     }
 }

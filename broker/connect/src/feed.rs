@@ -1,10 +1,12 @@
 //! The partitions of a sink's task, and the fetches that read them. One fetch at a time waits at each leader.
 
 use crate::TaskError;
+use crate::owner::Owner;
 use crate::worker::{Worker, retried, retries};
+use millrace_access::{Denied, KeptDecision, Operation};
 use millrace_client::{
-    ClientError, Destination, FetchOptions, FetchPosition, FetchedPartition, GroupOffset, OffsetSpec, PartitionRef,
-    PendingOffsets,
+    Client, ClientError, Destination, FetchOptions, FetchPosition, FetchedPartition, GroupOffset, OffsetSpec,
+    PartitionRef, PendingOffsets,
 };
 use millrace_config::connector::{ConnectorSettings, Topics};
 use millrace_metadata::Image;
@@ -88,6 +90,10 @@ type Answers = BTreeMap<TopicPartition, Result<Option<Fetched>, String>>;
 #[derive(Debug)]
 pub(crate) struct Feed {
     io: Arc<TopicIo>,
+    owner: Arc<Owner>,
+    /// Whether the owner may read the topics of the partitions.
+    may_read: KeptDecision,
+    connector: String,
     topics: Topics,
     /// The consumer group with the positions.
     group: String,
@@ -115,10 +121,14 @@ pub(crate) fn is_of_task(topic: &str, partition: PartitionId, (task, tasks): (u3
 type Names = (Arc<str>, Option<Arc<str>>);
 
 /// Returns the partitions of a task. That of an inbox belongs to the task that has the partition of its source.
-fn share_of(image: &Image, topics: &Topics, group: &str, task: (u32, u32)) -> BTreeMap<TopicPartition, Names> {
+fn share_of(image: &Image, feed: &Feed) -> BTreeMap<TopicPartition, Names> {
+    let (Feed { owner, connector, topics, group, .. }, task) = (feed, feed.share);
     let wanted: Vec<_> = match topics {
         Topics::Named(names) => names.iter().filter_map(|name| image.topic(name)).collect(),
-        _ => image.topics().filter(|topic| topics.contains(&topic.name)).collect(),
+        _ => image
+            .topics()
+            .filter(|topic| topics.contains(&topic.name) && owner.sees(image, connector, &topic.name))
+            .collect(),
     };
     let mut share = BTreeMap::new();
     for topic in wanted {
@@ -155,6 +165,9 @@ impl Feed {
         let (io, mut retries) = (Arc::clone(&worker.io), retries());
         let mut feed = Self {
             io,
+            owner: Arc::clone(&worker.owner),
+            may_read: KeptDecision::default(),
+            connector: worker.connector.name.clone(),
             topics: settings.topics.clone(),
             group: worker.connector.group(),
             share: (setup.index, setup.count),
@@ -169,12 +182,27 @@ impl Feed {
         while let Err(error) = feed.assign(settings.begins_at_end).await {
             retries.after(error).await?;
         }
+        feed.check_rights().map_err(|denied| worker.owner.stop(denied))?;
         Ok(feed)
+    }
+
+    /// Fails if the owner lacks a right for the config, or for a topic of the task. It is cheap enough for each fetch.
+    pub fn check_rights(&self) -> Result<(), Denied> {
+        if self.owner.caller.node().is_some() {
+            return Ok(());
+        }
+        let image = self.io.cluster.image();
+        let decide = || {
+            let topics: BTreeSet<_> =
+                self.partitions.values().map(|it| it.inbox_of.as_ref().unwrap_or(&it.topic)).collect();
+            topics.into_iter().try_for_each(|topic| self.owner.check_topic(&image, &[Operation::Read], topic))
+        };
+        self.owner.check_config().and_then(|()| self.may_read.get(&image, decide))
     }
 
     async fn assign(&mut self, begins_at_end: bool) -> Result<(), TaskError> {
         let image = self.io.cluster.image();
-        let share = share_of(&image, &self.topics, &self.group, self.share);
+        let share = share_of(&image, self);
         let wanted: Vec<_> = share.iter().map(|(at, (topic, _))| (Arc::clone(topic), at.partition.get())).collect();
         let saved = self.io.client.group_offsets(&self.group, Some(&wanted), PendingOffsets::Fail).await?;
         let saved: BTreeMap<_, _> = saved.into_iter().map(|it| ((Arc::clone(&it.topic), it.partition), it)).collect();
@@ -234,7 +262,7 @@ impl Feed {
     pub fn is_outdated(&mut self) -> bool {
         let image = self.io.cluster.image();
         std::mem::replace(&mut self.index, image.index()) != image.index()
-            && !share_of(&image, &self.topics, &self.group, self.share).keys().eq(self.partitions.keys())
+            && !share_of(&image, self).keys().eq(self.partitions.keys())
     }
 
     /// Returns true if no partition has further records.
@@ -308,15 +336,17 @@ impl Feed {
             wanted.rotate_left(first);
             self.asked.insert(leader, wanted.iter().map(|it| it.partition.id()).collect());
             let (io, most) = (Arc::clone(&self.io), self.most);
-            self.fetches.spawn(async move { (leader, fetch(&io, leader, &wanted, most).await) });
+            // A view can show each principal other records.
+            let client = io.client.acting_for(&self.owner.caller);
+            self.fetches.spawn(async move { (leader, fetch(&io, &client, leader, &wanted, most).await) });
         }
     }
 }
 
 /// Returns the records that a leader has. If there are none because of errors, returns after a pause.
-async fn fetch(io: &TopicIo, leader: NodeId, wanted: &[FetchPosition], most: usize) -> Answers {
+async fn fetch(io: &TopicIo, client: &Client, leader: NodeId, wanted: &[FetchPosition], most: usize) -> Answers {
     let mut answers = Answers::new();
-    match io.client.fetch(Destination::Broker(leader), wanted, FETCH).await {
+    match client.fetch(Destination::Broker(leader), wanted, FETCH).await {
         Ok(results) => {
             for (FetchPosition { partition, offset, .. }, result) in wanted.iter().zip(results) {
                 let fetched = read(io, partition.id(), *offset, result, most).await;

@@ -12,6 +12,7 @@
 //!   read its offsets. So a task that was replaced commits nothing, wherever it still runs.
 //! - A connector gets other tasks only after the producers of all earlier ones are fenced, because their work may be divided differently.
 //! - No transaction is open while a guest runs, so a connector that hangs blocks no consumer.
+//! - A task reads and writes only what the owner of its connector may. Without a right, it stops in order and waits.
 //! - A task that stops in order stores what it has, before its successor begins.
 
 mod admin;
@@ -23,6 +24,7 @@ mod feed;
 mod ledger;
 mod mirror;
 mod offsets;
+mod owner;
 mod redrive;
 mod sink;
 mod source;

@@ -82,7 +82,7 @@ pub(crate) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Fai
         SinkTask { worker, instance, settings, transforms, producer, feed, waiting: BTreeMap::new(), buffers: false };
     task.open(setup).await?;
     let (mut flushed, mut due) = (Instant::now(), Instant::now() + IDLE_INTERVAL);
-    while !task.worker.must_stop() {
+    while !task.worker.must_stop() && task.feed.check_rights().is_ok() {
         let again = task.waiting.iter().map(|(at, delivery)| (delivery.due, *at)).min();
         tokio::select! {
             biased;
@@ -141,7 +141,8 @@ impl SinkTask<'_> {
     async fn receive(&mut self, Fetched { at, chunk, missing }: Fetched) -> Result<(), Failure> {
         let assigned =
             self.feed.partitions.get(&at).filter(|_| !self.worker.must_stop() && self.waiting.len() < MOST_WAITING);
-        let Some(assigned) = assigned else { return Ok(()) };
+        // A fetch may have waited since before a right was revoked.
+        let Some(assigned) = assigned.filter(|_| self.feed.check_rights().is_ok()) else { return Ok(()) };
         let ((topic, partition), name, from) = (assigned.for_sink(at), Arc::clone(&assigned.topic), assigned.next);
         let (chunk, origins) = match assigned.inbox_of {
             Some(_) => inbox::restore(chunk, |_, _| true).map(|(chunk, origins)| (chunk, Some(origins)))?,

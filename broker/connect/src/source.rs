@@ -201,7 +201,7 @@ pub(crate) async fn run(worker: &mut Worker, attempt: Attempt) -> Result<(), Fai
     worker.opened().await;
     let mut waiting = WaitingInput::of(worker);
     let mut task = SourceTask { worker, settings, transforms, producer, saved, outputs: Default::default() };
-    while !task.worker.must_stop() {
+    while !task.worker.must_stop() && task.worker.owner.check_config().is_ok() {
         let (began, mut round) = (Instant::now(), Round::new());
         let polled = round.gather(&mut instance, task.settings.rate).await;
         round.offsets.retain(|partition, offset| task.saved.entries.get(partition) != offset.as_ref());
@@ -364,7 +364,7 @@ impl SourceTask<'_> {
             self.worker.propose(ConnectorChange::UseTopics(new)).await?;
         }
         for name in names {
-            let output = topics::output(&self.worker.io, name, &self.settings.creation).await?;
+            let output = topics::permitted_output(self.worker, name, &self.settings.creation).await?;
             Arc::make_mut(&mut self.outputs.1).insert(name.clone(), output);
         }
         Ok(Arc::clone(&self.outputs.1))

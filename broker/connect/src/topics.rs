@@ -2,6 +2,7 @@
 
 use crate::TaskError;
 use crate::worker::{Worker, retried};
+use millrace_access::Operation;
 use millrace_client::OffsetSpec;
 use millrace_cluster::ProposeError;
 use millrace_config::connector::{ConnectorSettings, TopicCreation};
@@ -18,6 +19,17 @@ use millrace_writers::{TopicError, TopicIo};
 /// A dead letter that is too large has this header with the size of the value, and only the first bytes of key and value.
 const TRUNCATED: &str = "__connect.errors.truncated";
 const KEPT: usize = 1024;
+
+/// Like [`output`], for the records of a connector. Fails unless its owner may write to the topic, and create it if it is missing.
+pub(crate) async fn permitted_output(worker: &Worker, name: &str, creation: &TopicCreation) -> Result<Output, Failure> {
+    let (Worker { io, owner, .. }, image) = (worker, worker.io.cluster.image());
+    let needed: &[_] = match image.topic(name) {
+        Some(_) => &[Operation::Write],
+        None => &[Operation::Write, Operation::Create],
+    };
+    owner.check_topic(&image, needed, name).map_err(|denied| owner.stop(denied))?;
+    output(io, name, creation).await
+}
 
 /// Returns a topic as an output. Creates it if it does not exist.
 pub(crate) async fn output(io: &TopicIo, name: &str, creation: &TopicCreation) -> Result<Output, Failure> {
@@ -121,7 +133,7 @@ pub(crate) async fn tolerate(
     };
     skip(worker, settings, &record, reason)?;
     let Some(name) = &settings.dead_letter_topic else { return Ok(Vec::new()) };
-    let output = output(&worker.io, name, &TopicCreation { is_set: true, ..settings.creation.clone() }).await?;
+    let output = permitted_output(worker, name, &TopicCreation { is_set: true, ..settings.creation.clone() }).await?;
     let mut batches = Batches::new(settings.codec);
     for letter in letters {
         letter.append_to(&mut batches, &output, worker)?;

@@ -2,12 +2,14 @@
 
 use crate::class::{self, ConnectorClass};
 use crate::ledger::Ledger;
+use crate::owner::{self, Owner};
 use crate::{Connectors, resolve};
+use millrace_access::Denied;
 use millrace_client::{Backoff, Producer, Retry};
 use millrace_cluster::ProposeError;
 use millrace_config::connector::{ConnectorSettings, Resolved};
 use millrace_config::secrets::without;
-use millrace_metadata::{Command, Connector, ConnectorChange, RunId, RunState, TargetState};
+use millrace_metadata::{Command, Connector, ConnectorChange, Image, RunId, RunState, TargetState};
 use millrace_metrics::{ConnectorMetrics, Metrics};
 use millrace_model::LogLimiter;
 use millrace_plugin_host::connector::Failure;
@@ -31,6 +33,8 @@ const LEAST_LONGEST_PAUSE: Duration = Duration::from_secs(1);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// The time after which a task that works begins with the first pause again.
 const STABLE: Duration = Duration::from_secs(3);
+/// The time after which a task that lacks a right tries again although the ACLs are the same. It may no longer need the right.
+const RIGHTS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How requests to the brokers are repeated before the task is opened again and reports the error. Errors are usual while
 /// a leader or a coordinator changes.
@@ -76,6 +80,7 @@ pub(crate) struct Worker {
     pub node_metrics: Metrics,
     /// The connector as it was when the run began.
     pub connector: Arc<Connector>,
+    pub owner: Arc<Owner>,
     pub id: RunId,
     pub metrics: ConnectorMetrics,
     pub ledger: Ledger,
@@ -108,6 +113,7 @@ impl Worker {
         let metrics = connectors.metrics.connectors.of(&connector, connector_subject(&connector.name), id.task);
         Self {
             missed: io.cluster.problems().slot(Code::RecordsSkipped, task_subject(&connector, id)),
+            owner: Arc::new(Owner::new(&io, &connector.spec)),
             io,
             plugins: connectors.plugins.clone(),
             node_metrics: connectors.metrics.clone(),
@@ -242,17 +248,43 @@ impl Worker {
         let (settings, _) = ConnectorSettings::read(self.connector.spec.kind, &self.connector.spec.settings);
         let class = class::of(&self.connector.spec.plugin);
         while !self.must_stop() {
+            let image = self.io.cluster.image();
+            if let Err(denied) = self.owner.check_config() {
+                self.await_rights(&denied, &image).await;
+                continue;
+            }
             let outcome = match self.id.task {
                 None => self.divide(class).await.map(|()| true),
                 // A task returns without a failure if it must stop, or if it must be opened again.
                 Some(task) => class.run_task(self, task).await.map(|()| false),
             };
+            if let Some(denied) = self.owner.take_refusal() {
+                self.await_rights(&denied, &image).await;
+                continue;
+            }
             match outcome {
                 Ok(true) => return,
                 Ok(false) => {}
                 Err(failure) if self.recovers(failure.clone(), &settings).await => {}
                 Err(_) => return,
             }
+        }
+    }
+
+    /// Reports a missing right, and waits until the ACLs are no longer those of the image with which the attempt began.
+    async fn await_rights(&mut self, denied: &Denied, began: &Image) {
+        let trace = Some(owner::trace(denied));
+        if self.reported.as_ref().is_none_or(|(_, reason, _)| *reason != trace) {
+            tracing::warn!(connector = self.connector.name, task = self.id.task, %denied, "a connector waits for a right");
+            self.reported = None;
+        }
+        self.report(RunState::Restarting, trace).await;
+        let mut images = self.io.cluster.watch();
+        tokio::select! {
+            biased;
+            () = self.stop() => {}
+            _ = images.wait_for(|image| image.security() != began.security()) => {}
+            () = sleep(RIGHTS_INTERVAL) => {}
         }
     }
 

@@ -264,7 +264,7 @@ impl Control {
         status
     }
 
-    fn read_connector(
+    pub(crate) fn read_connector(
         &self,
         caller: &Caller,
         operation: Operation,

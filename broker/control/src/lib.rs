@@ -16,6 +16,7 @@ mod connectors;
 mod describe;
 mod error;
 mod impact;
+mod logs;
 mod moves;
 mod node;
 mod operate;

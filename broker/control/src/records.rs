@@ -21,7 +21,7 @@ impl Control {
     ) -> Result<IngestAnswer, ControlError> {
         self.authorize(caller, Operation::Write, Resource::topic(topic))?;
         let key = to.key.as_deref().map(str::as_bytes);
-        let (partition, offset) = self.services()?.io.ingest(topic, to.partition, key, values).await?;
+        let (partition, offset) = self.services()?.io.ingest(caller, topic, to.partition, key, values).await?;
         Ok(IngestAnswer {
             offset: offset.get(),
             partition: partition.get(),

@@ -15,7 +15,7 @@ use millrace_client::{OffsetSpec, Producer};
 use millrace_metadata::{Attachment, FaultPolicy, Follow, FollowControl, Grants, MetadataVersion, StartAt};
 use millrace_metrics::RecordBalance;
 use millrace_model::{Batch, Compression, LeaderEpoch, LogLimiter, Offset, TopicPartition, lock};
-use millrace_partition::{PartitionHandle, RecordOffsets, StageContext};
+use millrace_partition::{BatchStage as _, PartitionHandle, RecordOffsets, StageContext};
 use millrace_plugins::{Effect, Plugins, Processed, Stores, TopicStage};
 use millrace_problems::Slot;
 use millrace_writers::chunk::{self, Chunk};
@@ -202,6 +202,7 @@ impl Task {
             tokio::select! {
                 biased;
                 arrival = inbox.next(self) => {
+                    self.await_rights().await;
                     self.check_epoch(&partition)?;
                     let processed = self.process_redriven(arrival?, &mut claim, changelog.as_ref(), position).await;
                     attempt.has_advanced = processed.is_ok();
@@ -210,6 +211,7 @@ impl Task {
                 }
                 waited = timekeeper.wait(self, &partition, (position, claim.progress), state) => waited?,
             }
+            self.await_rights().await;
             let turn = self.attached.turns.acquire().await.map_err(FollowError::Closed)?;
             let began = Instant::now();
             // The record at which the plugin stopped gets a transaction of its own, after one with the records before it.
@@ -239,6 +241,19 @@ impl Task {
             let shorter = std::mem::replace(&mut took, began.elapsed()).min(took);
             let interval = (5 * shorter).clamp(TRANSACTION_INTERVAL.0, TRANSACTION_INTERVAL.1);
             sleep_until(began + due.max(interval)).await;
+        }
+    }
+
+    /// Waits while the owner of the attachment lacks a right. No transaction is open meanwhile.
+    async fn await_rights(&self) {
+        while let Some(reason) = self.attached.stage.objection() {
+            let mut images = self.io.cluster.watch();
+            self.attached.stage.keep_refusal(&self.context(RecordOffsets::None), reason.clone(), Effect::Halted);
+            while self.attached.stage.objection().as_ref() == Some(&reason) {
+                if images.changed().await.is_err() {
+                    std::future::pending().await
+                }
+            }
         }
     }
 

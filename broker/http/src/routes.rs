@@ -2,7 +2,7 @@
 
 use crate::call::{Call, json, to};
 use crate::error::ApiError;
-use crate::rule::Rule::{Cluster, Each, Open, Plugin, Topic, Upload};
+use crate::rule::Rule::{Cluster, Connector, Each, Open, Plugin, Topic, Upload};
 use crate::{HttpContext, MAX_REQUEST, connect, connections, guard, ingest, probes, uploads};
 use axum::extract::DefaultBodyLimit;
 use axum::http::{Method, StatusCode, Uri, header};
@@ -45,6 +45,8 @@ pub(super) fn router(context: HttpContext) -> Router {
         .route("/v1/metadata", get(to(Cluster(Alter), metadata)))
         .route("/v1/topics", get(to(Each, topics)))
         .route("/v1/topics/{name}/refusals", get(to(Topic(Read), refusals)))
+        .route("/v1/topics/{name}/logs", get(to(Topic(Read), plugin_logs)))
+        .route("/v1/connectors/{name}/logs", get(to(Connector(Read), connector_logs)))
         .route("/v1/topics/{name}/plugins/{plugin}", post(to(Topic(Alter), control_follower)))
         .route("/v1/topics/{name}/plugins/{plugin}/state", get(to(Topic(Read), state)))
         .route("/v1/topics/{name}/rollback", post(to(Topic(AlterConfigs), roll_back)))
@@ -141,6 +143,16 @@ async fn topics(call: Call) -> Answer {
 
 async fn refusals(call: Call) -> Answer {
     Ok(json(&call.control().refusals(&call.caller, call.name()).await?))
+}
+
+async fn plugin_logs(call: Call) -> Answer {
+    let query = call.query()?;
+    Ok(json(&call.control().plugin_logs(&call.caller, call.name(), query).await?))
+}
+
+async fn connector_logs(call: Call) -> Answer {
+    let query = call.query()?;
+    Ok(json(&call.control().connector_logs(&call.caller, call.name(), query).await?))
 }
 
 async fn state(call: Call) -> Answer {

@@ -180,6 +180,7 @@ impl Node {
         let transactions =
             TxnCoordinator::start(options.settings.transactions.clone(), node_context.clone(), groups.clone());
         let authorizer = Arc::new(Authorizer::new(options.settings.authorizer.clone(), Arc::new(NoAudit)));
+        plugins.set_authorizer(&authorizer, &cluster);
         let context = Context::new(Subsystems {
             node_context,
             groups: groups.clone(),

@@ -124,4 +124,9 @@ pub trait BatchStage: Send + Sync + fmt::Debug {
     /// Processes a batch, whose checksum has been verified. The next batch of the partition waits for the result. If
     /// another pipeline replaces this one, the future is dropped, and the new pipeline processes the batch.
     fn run(&self, batch: Batch, context: StageContext) -> BoxFuture<'static, StageOutcome>;
+
+    /// Returns the reason if the plugins must not run now, because an owner lacks a right. Earlier results must not be shown either.
+    fn objection(&self) -> Option<String> {
+        None
+    }
 }

@@ -20,6 +20,7 @@ mod components;
 mod dead_letters;
 mod error;
 mod job;
+mod owners;
 mod pipeline;
 mod refusals;
 mod run;
@@ -41,6 +42,7 @@ pub use millrace_plugin_host::{KeyChange, KeyedStore, Route, RoutePartition, Sto
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
+use millrace_access::Authorizer;
 use millrace_api::RefusalInfo;
 use millrace_builtins::builtins;
 use millrace_cluster::ClusterHandle;
@@ -102,6 +104,7 @@ struct PluginsInner {
     stages: Mutex<BTreeMap<TopicId, Weak<TopicStage>>>,
     refusals: RecentRefusals,
     dead_letters: OnceLock<Weak<dyn DeadLetterWriter>>,
+    authority: owners::Authority,
     /// A permit for each shadow that may run.
     shadows: Semaphore,
 }
@@ -138,6 +141,7 @@ impl Plugins {
             stages: Mutex::default(),
             refusals: RecentRefusals::default(),
             dead_letters: OnceLock::new(),
+            authority: Arc::default(),
             shadows: Semaphore::new(shadow::AT_ONCE),
         })))
     }
@@ -145,6 +149,11 @@ impl Plugins {
     /// Sets the writer for the dead letters of the stage produce, once. Without it, batches with dead letters get a retriable error.
     pub fn set_dead_letter_writer(&self, writer: &Arc<dyn DeadLetterWriter>) {
         self.0.dead_letters.get_or_init(|| Arc::downgrade(writer));
+    }
+
+    /// Sets what decides about the owners of attachments, once. Until then, no plugin with an owner runs.
+    pub fn set_authorizer(&self, authorizer: &Arc<Authorizer>, cluster: &ClusterHandle) {
+        self.0.authority.get_or_init(|| (Arc::clone(authorizer), cluster.clone()));
     }
 
     /// Returns the commands that put the first-party plugins of this binary into the cluster's registry.

@@ -5,6 +5,7 @@ mod windows;
 
 use super::dead_letters::{DeadLetterError, DeadLetters};
 use super::error::AttachmentError;
+use super::owners::Owners;
 use super::pipeline::{AttachmentState, Pipeline, Processed};
 use super::shadow::Taps;
 use super::standstill::Standstill;
@@ -49,6 +50,7 @@ pub struct TopicStage {
     /// Limits the log lines about batches for which the plugins could not run.
     unavailable: LogLimiter,
     standstill: Option<Arc<Standstill>>,
+    owners: Option<Arc<Owners>>,
     /// The last start and its time.
     started: Mutex<Option<(u64, Started)>>,
     weak: Weak<Self>,
@@ -82,6 +84,7 @@ impl TopicStage {
             metrics: plugins.metrics.pipeline(topic),
             states: AttachmentState::all(&plugins.metrics, topic, &attachments, earlier),
             standstill: Standstill::new(&plugins.options.problems, topic, &attachments),
+            owners: Owners::new(&plugins.authority, &plugins.options.problems, topic, &attachments),
             plugins,
             topic: topic.into(),
             attachments,
@@ -98,7 +101,9 @@ impl TopicStage {
 
     /// Begins to compile and start the plugins before the first batch arrives.
     pub(super) fn prepared(self: Arc<Self>) -> Arc<Self> {
-        drop(tokio::spawn(self.started()));
+        if self.objection().is_none() {
+            drop(tokio::spawn(self.started()));
+        }
         self
     }
 
@@ -364,9 +369,16 @@ fn unavailable(reason: impl fmt::Display) -> StageOutcome {
 }
 
 impl BatchStage for TopicStage {
+    fn objection(&self) -> Option<String> {
+        self.owners.as_ref()?.objection()
+    }
+
     fn run(&self, batch: Batch, context: StageContext) -> BoxFuture<'static, StageOutcome> {
         if batch.header().attributes.is_control() || batch.header().records_count == 0 {
             return ready(StageOutcome::Unchanged).boxed();
+        }
+        if let Some(reason) = self.objection() {
+            return ready(unavailable(format!("a plugin has stopped, because {reason}"))).boxed();
         }
         self.metrics.batches.inc();
         let (stage, started) = (self.weak.clone(), self.started());

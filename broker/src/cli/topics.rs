@@ -268,7 +268,11 @@ fn head(topic: &TopicInfo, output: &mut Output) {
     }
     for (at, plugin) in topic.plugins.iter().enumerate() {
         let (stage, policy) = (plugin.stage, plugin.on_fault);
-        output.line(format!("  plugin[{at}] = {} (stage {stage}, on-fault {policy}) {}", plugin.plugin, plugin.config));
+        let owner = plugin.owner.as_ref().map(|owner| format!(", owner {}", printable(owner))).unwrap_or_default();
+        output.line(format!(
+            "  plugin[{at}] = {} (stage {stage}, on-fault {policy}{owner}) {}",
+            plugin.plugin, plugin.config
+        ));
     }
     output.line("");
 }

@@ -120,6 +120,9 @@ impl Views {
         (partition, from): (PartitionId, Offset),
         mut stored: StoredBatch,
     ) -> Result<Batch, ViewError> {
+        if view.stage.objection().is_some() {
+            return Err(ViewError::Unavailable);
+        }
         let header = *stored.header();
         let mut read = || stored.read().ok_or(ViewError::Unavailable);
         if header.attributes.is_control() || header.records_count == 0 {

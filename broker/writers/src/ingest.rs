@@ -3,6 +3,7 @@
 use crate::TopicIo;
 use crate::output::{not_accepted, refusal};
 use bytes::Bytes;
+use millrace_access::Caller;
 use millrace_client::{Acks, Client, ClientError, PartitionRef};
 use millrace_metadata::{Image, Topic};
 use millrace_model::builder::BatchBuilder;
@@ -40,12 +41,14 @@ pub enum IngestError {
 }
 
 impl TopicIo {
-    /// Appends values with a common key to one partition. Returns the partition and the offset of the first.
+    /// Appends values with a common key to one partition. Returns the partition and the offset of the first. The leader and its plugins
+    /// get the batch as one of the caller.
     ///
     /// # Errors
     /// Fails unless all in-sync replicas have the records.
     pub async fn ingest(
         &self,
+        caller: &Caller,
         topic: &str,
         partition: Option<i32>,
         key: Option<&[u8]>,
@@ -71,8 +74,9 @@ impl TopicIo {
         let batch = appended
             .and_then(|()| batch.build())
             .map_err(|error| IngestError::Refused(error.to_string(), Vec::new()))?;
+        let client = self.client.acting_for(caller);
         for _ in 0..ATTEMPTS.0 {
-            if let Some(offset) = append(&self.client, &PartitionRef::of(topic, at.partition), &batch).await? {
+            if let Some(offset) = append(&client, &PartitionRef::of(topic, at.partition), &batch).await? {
                 return Ok((at.partition, offset));
             }
             tokio::time::sleep(ATTEMPTS.1).await;
@@ -113,6 +117,10 @@ async fn append(client: &Client, partition: &PartitionRef, batch: &Batch) -> Res
         // The topic is no mirror topic here, so its leader has not heard of the promotion yet.
         Some(ErrorCode::InvalidRequest) => {
             IngestError::NotNow(format!("the leader of {topic} still takes it for a mirror topic"))
+        }
+        // This node has permitted it, so one of the two has not heard of a change of the ACLs yet.
+        Some(ErrorCode::TopicAuthorizationFailed) => {
+            IngestError::NotNow(format!("the leader of {topic} finds no right to write to it"))
         }
         // These are checked before the append. Plugins that cannot run have the same code, and a message.
         Some(ErrorCode::NotEnoughReplicas) => {

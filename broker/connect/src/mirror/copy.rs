@@ -93,8 +93,8 @@ impl Member {
     /// Returns `None` if the partition is not ready for records.
     fn new(task: &MirrorTask, name: &PartitionName, pair: &Arc<Pair>) -> Option<Self> {
         let progress = lock(&task.progress).get(name).filter(|it| it.ids == Some(pair.ids()) && !it.is_new)?.clone();
-        let (name, pair) = (name.clone(), Arc::clone(pair));
-        Some(Self { name, pair, progress, parcels: VecDeque::new(), start: 0, outcome: Ok(()) })
+        let (may_copy, name, pair) = (task.may_copy(pair), name.clone(), Arc::clone(pair));
+        may_copy.then(|| Self { name, pair, progress, parcels: VecDeque::new(), start: 0, outcome: Ok(()) })
     }
 
     fn position(&self) -> FetchPosition {
@@ -175,7 +175,8 @@ impl Round {
             partition_max_bytes: most,
             ..FetchOptions::COMMITTED
         };
-        let results = self.task.source.fetch(self.leaders.0, &positions, options).await?;
+        let results =
+            self.task.source.acting_for(&self.task.owner.caller).fetch(self.leaders.0, &positions, options).await?;
         for (member, result) in asked.into_iter().zip(results) {
             member.outcome = unpack(&self.task, self.leaders.0, member, result).await;
         }

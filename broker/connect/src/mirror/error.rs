@@ -1,5 +1,6 @@
 //! The problems of a mirror with single topics, partitions and groups.
 
+use millrace_access::Denied;
 use millrace_client::ClientError;
 use millrace_metadata::NameFault;
 use millrace_model::{Offset, PartitionId};
@@ -18,6 +19,8 @@ pub enum MirrorError {
     Topic(TopicError),
     #[error(transparent)]
     Name(NameFault),
+    #[error("the owner {0}")]
+    Forbidden(Denied),
     #[error("{copy} {reason}")]
     NameTaken { copy: String, reason: &'static str },
     #[error(

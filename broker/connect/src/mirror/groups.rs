@@ -39,14 +39,20 @@ async fn copy_from(task: &MirrorTask, topics: &Topics, broker: Destination) -> R
     check("ListGroups", listed.error_code)?;
     let of_consumers =
         listed.groups.iter().filter(|it| ["", "consumer", "streams"].contains(&it.protocol_type.as_str()));
-    let groups: Vec<_> =
-        of_consumers.map(|it| it.group_id.as_str()).filter(|it| task.settings.copies_group(it)).collect();
+    let groups: Vec<_> = of_consumers
+        .map(|it| it.group_id.as_str())
+        .filter(|it| task.settings.copies_group(it) && task.sees_group(it))
+        .collect();
     let mut outcome = Ok(());
     for some in groups.chunks(AT_ONCE) {
         let mut wanted = BTreeMap::new();
         for (group, offsets) in task.source.fetch_group_offsets(broker, some, None, PendingOffsets::Ignore).await? {
             match offsets.map(|offsets| translate(task, topics, offsets)) {
-                Ok(offsets) => wanted.extend((!offsets.is_empty()).then_some((group, offsets))),
+                Ok(offsets) if offsets.is_empty() => {}
+                Ok(offsets) => match task.authorize_commit(&group) {
+                    Ok(()) => drop(wanted.insert(group, offsets)),
+                    Err(denied) => outcome = Err(MirrorError::Forbidden(denied)),
+                },
                 Err(source) => outcome = Err(MirrorError::Group { group, source: source.into() }),
             }
         }

@@ -20,6 +20,7 @@ mod error;
 mod groups;
 mod progress;
 mod remote;
+mod rights;
 mod topics;
 mod uncopied;
 
@@ -27,6 +28,7 @@ pub use error::MirrorError;
 
 use crate::class::{ConnectorClass, StoredAndResolved};
 use crate::offsets::{Changes, SavedOffsets};
+use crate::owner::Owner;
 use crate::worker::{Worker, retries};
 use crate::{ConnectError, Described};
 use futures::future::BoxFuture;
@@ -64,6 +66,7 @@ enum Subject {
 struct MirrorTask {
     io: Arc<TopicIo>,
     connector: String,
+    owner: Arc<Owner>,
     settings: MirrorSettings,
     /// The number of the task, and that of all tasks.
     share: (u32, u32),
@@ -127,6 +130,7 @@ async fn run(worker: &mut Worker, index: u32) -> Result<(), Failure> {
     let task = Arc::new(MirrorTask {
         io,
         connector: worker.connector.name.clone(),
+        owner: Arc::clone(&worker.owner),
         settings,
         share,
         memory,
@@ -148,7 +152,8 @@ impl MirrorTask {
         // A cluster that cannot be reached at the start probably has another address.
         planner.refresh().await?;
         worker.advanced().await;
-        let (stop, mut lag) = (worker.stop(), worker.node_metrics.connectors.mirror_lag(&self.connector));
+        let (stop, mut lag) =
+            (self.stop_or_refusal(worker.stop()), worker.node_metrics.connectors.mirror_lag(&self.connector));
         let is_copying = watch::Sender::new(true);
         let copy = async {
             copy::run(self, stop).await;

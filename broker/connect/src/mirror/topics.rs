@@ -172,13 +172,17 @@ impl<'a> Planner<'a> {
     ) -> Result<bool, MirrorError> {
         check_topic_name(&topic.name).and_then(|()| check_topic_name(copy)).map_err(MirrorError::Name)?;
         let image = self.task.io.cluster.image();
+        let origin = image.topic(copy).and_then(|copy| copy.mirror_of.as_ref());
+        let is_promoted = self.task.settings.is_inbound && origin.is_some_and(|origin| origin.promoted);
+        if is_promoted || !self.task.authorize_topic(&topic.name, copy).map_err(MirrorError::Forbidden)? {
+            return Ok(false);
+        }
         if !self.task.settings.is_inbound {
             let origin = image.topic(&topic.name).and_then(|topic| image.source(topic).mirror_of.as_ref());
             return Ok(origin.is_none_or(|origin| origin.cluster != target.cluster_id));
         }
         let Some(existing) = image.topic(copy) else { return Ok(true) };
         let reason = match &existing.mirror_of {
-            Some(origin) if origin.promoted => return Ok(false),
             Some(origin) if origin.cluster != source.cluster_id || *origin.topic != *topic.name => {
                 "is the mirror of another topic; delete or promote it"
             }

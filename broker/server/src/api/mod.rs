@@ -89,6 +89,11 @@ pub struct KafkaApi(pub Arc<Context>);
 impl KafkaApi {
     /// Answers a request on the listener for other nodes, which also serves what Kafka serves only on the listeners of its controllers.
     pub(super) fn call_from_node(&self, call: Call) -> Answer {
+        match Caller::forwarded(call.header.client_id.as_deref().unwrap_or_default()) {
+            Ok(Some(caller)) => return self.call(Call { caller, ..call }),
+            Ok(None) => {}
+            Err(error) => return refuse(format!("the caller of a forwarded request is malformed: {error}")),
+        }
         match call.header.key {
             key @ ApiKey::UpdateRaftVoter if key.understood().contains(call.header.version) => {
                 answer(&self.0, call, update_raft_voter::handle)

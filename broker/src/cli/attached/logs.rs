@@ -1,14 +1,15 @@
 //! `millrace plugin logs`: what the plugins of a topic have logged on all nodes.
 
 use super::find_topic;
-use crate::cli::client::KafkaConnection;
+use crate::cli::client::{Client, KafkaConnection};
 use crate::cli::error::CliError;
 use crate::cli::kafka::Record;
 use crate::cli::output::{Output, Paint, printable};
 use clap::Args;
+use millrace_api::{ErrorKind, LogsAnswer, path_segment};
 use millrace_metadata::PLUGIN_LOGS;
 use millrace_model::Offset;
-use millrace_writers::logs::PluginLog;
+use millrace_writers::logs::{PluginLog, connector_subject};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -48,6 +49,11 @@ pub fn tail(subject: &str, options: &TailOptions, output: &mut Output) -> Result
     let http = &options.connection.http;
     let mut exists = find_topic(PLUGIN_LOGS, http).is_ok();
     if !exists {
+        // The topic may be hidden from this user. A node of an earlier release has no other way.
+        match tail_over_http(subject, options, output) {
+            Err(error) if error.kind == Some(ErrorKind::NotFound) => {}
+            done => return done,
+        }
         output.note("no plugin has logged anything yet");
     }
     options.connection.run(async |mut kafka| {
@@ -72,6 +78,26 @@ pub fn tail(subject: &str, options: &TailOptions, output: &mut Output) -> Result
             tokio::time::sleep(PAUSE).await;
         }
     })
+}
+
+/// Asks the broker for the lines of one subject, which needs no right on those of others.
+fn tail_over_http(subject: &str, options: &TailOptions, output: &mut Output) -> Result<(), CliError> {
+    let (http, connector) = (&options.connection.http, subject.strip_prefix(&connector_subject("")));
+    let (kind, name) = connector.map_or(("topics", subject), |name| ("connectors", name));
+    let (client, path) = (Client::new(http)?, format!("/v1/{kind}/{}/logs", path_segment(name)));
+    let mut answer: LogsAnswer = client.get(&format!("{path}?last={}", options.last))?;
+    if answer.next == 0 {
+        output.note("no plugin has logged anything yet");
+    }
+    loop {
+        let logs = answer.lines.into_iter().filter_map(|line| serde_json::from_value(line).ok());
+        let text: String = logs.map(|log| shown(&log, http.json, output)).collect();
+        if !output.write(text.as_bytes()) || !options.follow {
+            return Ok(());
+        }
+        std::thread::sleep(PAUSE);
+        answer = client.get(&format!("{path}?from={}", answer.next))?;
+    }
 }
 
 fn shown(log: &PluginLog, json: bool, output: &Output) -> String {

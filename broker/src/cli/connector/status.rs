@@ -35,6 +35,8 @@ pub(super) struct Status {
     name: String,
     #[serde(rename = "type")]
     pub kind: ConnectorKind,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    owner: Option<String>,
     pub connector: RunStatus,
     pub tasks: Vec<RunStatus>,
 }
@@ -170,7 +172,8 @@ pub(super) fn advice(connector: &RemoteConnector<'_>) -> String {
 
 fn print(Description { status, plugin, positions }: &Description, output: &mut Output) {
     let (name, state) = (output.paint(Paint::Bold, printable(&status.name)), painted(status.state(), output));
-    output.line(format!("{name}  {state}, {} {}\n", word(status.kind), printable(plugin)));
+    let owner = status.owner.as_ref().map(|owner| format!(", owner {}", printable(owner))).unwrap_or_default();
+    output.line(format!("{name}  {state}, {} {}{owner}\n", word(status.kind), printable(plugin)));
     let row = |run: &RunStatus| {
         let task = run.id.map_or_else(|| "connector".to_owned(), |task| task.to_string());
         vec![task, word(run.state), cell(run.node), or_dash(run.worker_id.clone().unwrap_or_default())]

@@ -1,0 +1,80 @@
+//! The rights with which a run acts: those of the connector's owner.
+
+use millrace_access::{Caller, Denied, KeptDecision, Operation, Right, rights};
+use millrace_metadata::{ConnectorSpec, Image};
+use millrace_model::lock;
+use millrace_plugin_host::connector::Failure;
+use millrace_writers::TopicIo;
+use std::sync::{Arc, Mutex};
+
+/// The owner of a connector, or the node if it has none.
+#[derive(Debug)]
+pub(crate) struct Owner {
+    io: Arc<TopicIo>,
+    pub caller: Caller,
+    /// The rights that the config needs.
+    needed: Vec<Right>,
+    decision: KeptDecision,
+    /// The refusal that has ended the present attempt.
+    refusal: Mutex<Option<Denied>>,
+}
+
+impl Owner {
+    pub fn new(io: &Arc<TopicIo>, spec: &ConnectorSpec) -> Self {
+        let of_config = |_| [rights::of_settings(&spec.settings), rights::of_named_topics(spec.kind, &spec.settings)];
+        Self {
+            io: Arc::clone(io),
+            caller: spec.owner.as_ref().map_or(Caller::Node(io.cluster.node_id()), Caller::from),
+            needed: spec.owner.iter().flat_map(of_config).flatten().collect(),
+            decision: KeptDecision::default(),
+            refusal: Mutex::default(),
+        }
+    }
+
+    /// Decides about the rights that the config needs. It is cheap enough for each round of a task.
+    pub fn check_config(&self) -> Result<(), Denied> {
+        if self.needed.is_empty() {
+            return Ok(());
+        }
+        let image = self.io.cluster.image();
+        self.decision.get(&image, || self.io.authorizer.require(&image, &self.caller, &self.needed))
+    }
+
+    /// Decides about operations on a topic that a task has met.
+    pub fn check_topic(&self, image: &Image, operations: &[Operation], topic: &str) -> Result<(), Denied> {
+        operations.iter().try_for_each(|operation| match operation {
+            Operation::Create => self.io.authorizer.require_creation(image, &self.caller, topic),
+            _ => self.io.authorizer.require(image, &self.caller, &[Right::topic(*operation, topic)]),
+        })
+    }
+
+    /// Decides about a right without an audit event.
+    pub fn has(&self, image: &Image, right: &Right) -> bool {
+        self.io.authorizer.would_allow(image, &self.caller, right.operation, right.resource())
+    }
+
+    /// Returns true if a pattern of the connector covers a topic of this cluster. As for a consumer, it leaves out those that the owner may
+    /// not describe. One that the connector has used stays, so that the loss of its right is a problem and not a silent gap.
+    pub fn sees(&self, image: &Image, connector: &str, topic: &str) -> bool {
+        self.caller.node().is_some()
+            || image.connector(connector).is_some_and(|connector| connector.topics.contains(topic))
+            || self.has(image, &Right::topic(Operation::Describe, topic))
+    }
+
+    /// Returns the failure that ends an attempt because of a refusal. The run then waits for the right, whatever its timeout for retries is.
+    pub fn stop(&self, denied: Denied) -> Failure {
+        let failure = Failure::retriable(trace(&denied));
+        *lock(&self.refusal) = Some(denied);
+        failure
+    }
+
+    /// Returns the refusal that has ended the last attempt, once.
+    pub fn take_refusal(&self) -> Option<Denied> {
+        lock(&self.refusal).take()
+    }
+}
+
+/// Returns what operators are shown.
+pub(crate) fn trace(denied: &Denied) -> String {
+    format!("the owner {denied}; grant the right, and it continues by itself")
+}

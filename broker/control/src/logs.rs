@@ -1,0 +1,61 @@
+//! The log lines of one topic's plugins, or of one connector. The topic that stores them has those of all, so only administrators read it.
+
+use crate::{Control, ControlError, Operation};
+use millrace_access::{Caller, rights};
+use millrace_api::{LogsAnswer, LogsQuery};
+use millrace_client::OffsetSpec;
+use millrace_metadata::PLUGIN_LOGS;
+use millrace_model::{Offset, PartitionId};
+use millrace_writers::letter::OwnedRecord;
+use millrace_writers::logs::connector_subject;
+use millrace_writers::{TopicError, TopicIo};
+use std::collections::VecDeque;
+
+/// The most lines of a response.
+const MOST: usize = 10_000;
+
+impl Control {
+    /// Returns the last lines that the plugins of a topic have logged.
+    ///
+    /// # Errors
+    /// Fails if the topic does not exist, or if the lines cannot be read now.
+    pub async fn plugin_logs(
+        &self,
+        caller: &Caller,
+        topic: &str,
+        query: LogsQuery,
+    ) -> Result<LogsAnswer, ControlError> {
+        self.authorize_records(caller, topic)?;
+        read(&self.services()?.io, &self.topic(topic)?.name, query).await.map_err(ControlError::unavailable)
+    }
+
+    /// Returns the last lines that a connector and its transforms have logged.
+    ///
+    /// # Errors
+    /// Fails if the connector does not exist, or if the lines cannot be read now.
+    pub async fn connector_logs(
+        &self,
+        caller: &Caller,
+        name: &str,
+        query: LogsQuery,
+    ) -> Result<LogsAnswer, ControlError> {
+        self.require(caller, &rights::to_see_connector(&*self.read_connector(caller, Operation::Read, name)?))?;
+        read(&self.services()?.io, &connector_subject(name), query).await.map_err(ControlError::unavailable)
+    }
+}
+
+async fn read(io: &TopicIo, subject: &str, LogsQuery { from, last }: LogsQuery) -> Result<LogsAnswer, TopicError> {
+    let (image, partition) = (io.cluster.image(), PartitionId::new(0));
+    let Some(logs) = image.topic(PLUGIN_LOGS) else { return Ok(LogsAnswer::default()) };
+    let mut next = io.client.offset(logs, partition, OffsetSpec::LogStart).await?.max(Offset::new(from));
+    let (end, mut lines) = (io.client.offset(logs, partition, OffsetSpec::LastStable).await?, VecDeque::new());
+    while next < end {
+        let chunk = io.read(logs, partition, next..end).await?;
+        let own = OwnedRecord::all(&chunk)?.into_iter().filter(|(_, it)| it.key.as_deref() == Some(subject.as_bytes()));
+        lines.extend(own.filter_map(|(_, record)| record.value));
+        lines.drain(..lines.len().saturating_sub(last.unwrap_or(MOST).min(MOST)));
+        next = chunk.next;
+    }
+    let lines = lines.iter().filter_map(|line| serde_json::from_slice(line).ok()).collect();
+    Ok(LogsAnswer { lines, next: end.get() })
+}

@@ -1,0 +1,64 @@
+//! Stops the plugins of a pipeline while the owner of one of them lacks a right that it needs.
+
+use millrace_access::{Authorizer, Caller, Denied, KeptDecision, rights};
+use millrace_cluster::ClusterHandle;
+use millrace_metadata::Attachment;
+use millrace_problems::{Code, Probe, Problems, Slot};
+use std::sync::{Arc, OnceLock};
+
+/// What decides about owners. The node sets it when it has both parts.
+pub(super) type Authority = Arc<OnceLock<(Arc<Authorizer>, ClusterHandle)>>;
+
+/// The attachments of a pipeline that have an owner. The problem ends with it.
+#[derive(Debug)]
+pub(super) struct Owners {
+    authority: Authority,
+    topic: String,
+    attachments: Vec<Attachment>,
+    decision: KeptDecision,
+    problem: Slot,
+}
+
+impl Owners {
+    /// Returns `None` if all attachments belong to the node.
+    pub fn new(authority: &Authority, problems: &Problems, topic: &str, all: &[Attachment]) -> Option<Arc<Self>> {
+        let attachments: Vec<_> = all.iter().filter(|attachment| attachment.owner.is_some()).cloned().collect();
+        let subject = match &attachments.first()?.follow {
+            Some(follow) => format!("topic {topic}, plugin {}", follow.name),
+            None => format!("topic {topic}"),
+        };
+        let owners = Arc::new(Self {
+            authority: Arc::clone(authority),
+            topic: topic.to_owned(),
+            attachments,
+            decision: KeptDecision::default(),
+            problem: problems.slot(Code::RightMissing, subject),
+        });
+        problems.add_probe(&(Arc::<Self>::clone(&owners) as _));
+        Some(owners)
+    }
+
+    /// Returns the reason if the plugins must not run now.
+    pub fn objection(&self) -> Option<String> {
+        let Some((authorizer, cluster)) = self.authority.get() else { return Some("the node starts".to_owned()) };
+        let image = cluster.image();
+        let of_one = |attachment: &Attachment| -> Result<(), Denied> {
+            let needed = rights::of_attachment(&self.topic, rights::input(&image, &self.topic), attachment);
+            attachment.owner.iter().try_for_each(|owner| authorizer.require(&image, &Caller::from(owner), &needed))
+        };
+        let denied = self.decision.get(&image, || self.attachments.iter().try_for_each(of_one)).err()?;
+        Some(format!("the owner {denied}"))
+    }
+}
+
+impl Probe for Owners {
+    fn check(&self) {
+        match self.objection() {
+            Some(reason) => self.problem.report(
+                format!("it has stopped, because {reason}"),
+                "grant the right, and it continues by itself; whoever changes or adds a plugin becomes its owner",
+            ),
+            None => self.problem.clear(),
+        }
+    }
+}
