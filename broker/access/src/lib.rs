@@ -6,6 +6,7 @@ mod caller;
 mod forwarded;
 mod required;
 pub mod rights;
+pub mod scram;
 
 pub use audit::{Audit, Event, NoAudit};
 pub use authorizer::{Authorizer, Resource};

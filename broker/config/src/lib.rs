@@ -7,6 +7,7 @@ pub mod component;
 pub mod connector;
 mod document;
 pub mod follow;
+pub mod jaas;
 pub mod kafka_keys;
 pub mod listeners;
 pub mod node;

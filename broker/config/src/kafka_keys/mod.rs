@@ -28,7 +28,7 @@ pub use dynamic::check_dynamic;
 pub use group::{GroupSettings, group_keys, validate_group};
 pub use keys::{BrokerKeys, Source};
 pub use options::{GroupOptions, ReplicationOptions, TxnOptions};
-pub use sasl::SaslSettings;
+pub use sasl::{Mechanism, MechanismSettings, SaslSettings};
 pub use settings::{BrokerSettings, ThrottledReplicas, TopicSettings};
 pub use tls::{ClientAuth, Store, TlsSettings};
 pub use value::{Value, parse};

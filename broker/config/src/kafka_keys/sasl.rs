@@ -1,17 +1,139 @@
 //! The `sasl.*` settings of a port.
 
+use super::keys::Values;
 use super::{BrokerKeys, KeyError};
+use crate::jaas::Jaas;
+use millrace_metadata::security::ScramMechanism;
+use std::fmt;
+use std::time::Duration;
+
+const MECHANISMS: &str = "sasl.enabled.mechanisms";
+const JAAS: &str = "sasl.jaas.config";
+const HANDLER: &str = "sasl.server.callback.handler.class";
+
+/// A SASL mechanism.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mechanism {
+    /// A name and a password (RFC 4616).
+    Plain,
+    /// A proof of a password or of a delegation token (RFC 5802).
+    Scram(ScramMechanism),
+    /// A token of an identity provider (RFC 7628).
+    OAuthBearer,
+}
+
+impl Mechanism {
+    /// All mechanisms.
+    pub const ALL: [Self; 4] =
+        [Self::Plain, Self::Scram(ScramMechanism::Sha256), Self::Scram(ScramMechanism::Sha512), Self::OAuthBearer];
+
+    /// Returns the name in SASL.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Plain => "PLAIN",
+            Self::Scram(mechanism) => mechanism.name(),
+            Self::OAuthBearer => "OAUTHBEARER",
+        }
+    }
+
+    /// Returns the mechanism with this name, in any case.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|mechanism| mechanism.name().eq_ignore_ascii_case(name.trim()))
+    }
+
+    /// Returns the names of Kafka's own callback handlers, whose work this broker does.
+    const fn handlers(self) -> &'static [&'static str] {
+        match self {
+            Self::Plain => &["org.apache.kafka.common.security.plain.internals.PlainServerCallbackHandler"],
+            Self::Scram(_) => &["org.apache.kafka.common.security.scram.internals.ScramServerCallbackHandler"],
+            Self::OAuthBearer => &[
+                "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler",
+                "org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
+            ],
+        }
+    }
+}
+
+impl fmt::Display for Mechanism {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+/// The settings of one mechanism on one port.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MechanismSettings {
+    /// The mechanism.
+    pub mechanism: Mechanism,
+    /// `sasl.jaas.config`. It has no options if the key is not set.
+    pub jaas: Jaas,
+    /// `connections.max.reauth.ms`
+    pub max_session: Option<Duration>,
+}
 
 /// The SASL settings of a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SaslSettings {}
+pub struct SaslSettings {
+    /// `sasl.enabled.mechanisms`. There is at least one.
+    pub mechanisms: Vec<MechanismSettings>,
+    /// `sasl.server.max.receive.size`
+    pub max_receive_size: usize,
+    /// `connection.failed.authentication.delay.ms`
+    pub failure_delay: Duration,
+}
 
 impl SaslSettings {
     /// Reads the keys of one port, whose prefix is already removed.
-    pub(crate) fn resolve(_keys: &BrokerKeys) -> Result<Self, KeyError> {
-        Err(KeyError::Conflict {
-            name: "listeners".to_owned(),
-            reason: "SASL is not supported by this broker".to_owned(),
+    pub(crate) fn resolve(keys: &BrokerKeys) -> Result<Self, KeyError> {
+        const CHOICE: &str = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER";
+        let mut mechanisms: Vec<MechanismSettings> = Vec::new();
+        for name in keys.get(MECHANISMS).unwrap_or_default().split(',').filter(|name| !name.trim().is_empty()) {
+            let unknown = || conflict(MECHANISMS, format!("the mechanism {name:?} is not among {CHOICE}"));
+            let mechanism = Mechanism::named(name).ok_or_else(unknown)?;
+            if mechanisms.iter().all(|known| known.mechanism != mechanism) {
+                mechanisms.push(MechanismSettings::resolve(mechanism, keys)?);
+            }
+        }
+        if mechanisms.is_empty() {
+            return Err(conflict(MECHANISMS, format!("SASL needs {MECHANISMS}, with some of {CHOICE}")));
+        }
+        Ok(Self {
+            mechanisms,
+            max_receive_size: keys.number("sasl.server.max.receive.size")?,
+            failure_delay: keys.ms("connection.failed.authentication.delay.ms")?,
         })
     }
+
+    /// Returns the settings of a mechanism if it is enabled.
+    pub fn get(&self, mechanism: Mechanism) -> Option<&MechanismSettings> {
+        self.mechanisms.iter().find(|it| it.mechanism == mechanism)
+    }
+}
+
+impl MechanismSettings {
+    fn resolve(mechanism: Mechanism, of_port: &BrokerKeys) -> Result<Self, KeyError> {
+        let prefix = format!("{}.", mechanism.name().to_ascii_lowercase());
+        let keys = of_port.under(&prefix);
+        let refuse = |key: &str, reason: String| {
+            let prefixed = format!("{prefix}{key}");
+            conflict(if of_port.get(&prefixed).is_some() { &prefixed } else { key }, format!("{mechanism}: {reason}"))
+        };
+        if mechanism == Mechanism::OAuthBearer {
+            return Err(refuse(MECHANISMS, "this broker does not support it".to_owned()));
+        }
+        if let Some(class) = keys.get(HANDLER).map(str::trim).filter(|class| !mechanism.handlers().contains(class)) {
+            return Err(refuse(
+                HANDLER,
+                format!("this broker runs no Java classes, such as {class}; remove {HANDLER}"),
+            ));
+        }
+        let jaas = keys.get(JAAS).map(str::parse::<Jaas>).transpose();
+        let jaas = jaas.map_err(|error| refuse(JAAS, error.to_string()))?.unwrap_or_default();
+        let max_session = u64::try_from(keys.integer("connections.max.reauth.ms")?).ok().filter(|ms| *ms > 0);
+        Ok(Self { mechanism, jaas, max_session: max_session.map(Duration::from_millis) })
+    }
+}
+
+fn conflict(key: &str, reason: String) -> KeyError {
+    KeyError::Conflict { name: key.to_owned(), reason }
 }
