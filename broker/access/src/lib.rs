@@ -3,6 +3,7 @@
 mod audit;
 mod authorizer;
 mod caller;
+mod for_plugins;
 mod forwarded;
 mod required;
 pub mod rights;

@@ -208,6 +208,7 @@ impl Transforms {
             partition: PartitionId::new(0),
             now: self.io.clock.now(),
             offsets: millrace_partition::RecordOffsets::None,
+            caller: None,
         };
         let processed =
             stage.follow(batch, context, Stores::default()).await.map_err(|halt| TaskError::Halted(halt.reason))?;

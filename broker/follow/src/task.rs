@@ -442,7 +442,7 @@ impl Task {
 
     fn context(&self, offsets: RecordOffsets) -> StageContext {
         let topic = Arc::clone(&self.position.topic);
-        StageContext { topic, partition: self.at.partition, now: self.io.clock.now(), offsets }
+        StageContext { topic, partition: self.at.partition, now: self.io.clock.now(), offsets, caller: None }
     }
 
     async fn call_plugin(

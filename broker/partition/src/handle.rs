@@ -17,6 +17,7 @@ use super::waiters::Waiter;
 use super::writer::{Attempt, Candidate, Writer, Written};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join};
+use millrace_access::Identity;
 use millrace_metadata::Assignment;
 use millrace_model::{Batch, BatchHeader, LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, TopicPartition};
 use millrace_storage::{ClosedLog, GenerationStart, Log, LogReader, ProducerFacts, StorageError};
@@ -217,12 +218,12 @@ impl PartitionHandle {
         self.append_with(batch, origin, AppendCondition::default())
     }
 
-    /// Appends several batches of producers with one write if possible. The effect is that of one [`Self::append`] after the
+    /// Appends several batches of one caller with one write if possible. The effect is that of one [`Self::append_for`] after the
     /// other.
-    pub fn append_together(&self, batches: Vec<Batch>) -> Vec<Append> {
+    pub fn append_together(&self, caller: Option<&Arc<Identity>>, batches: Vec<Batch>) -> Vec<Append> {
         let checked = batches
             .into_iter()
-            .map(|batch| Candidate::check(&self.0, batch, Origin::Client, AppendCondition::default()));
+            .map(|batch| Candidate::check(&self.0, batch, Origin::Client, caller.cloned(), AppendCondition::default()));
         let (mut candidates, mut refused) = (Vec::new(), Vec::new());
         for (place, checked) in checked.enumerate() {
             match checked {
@@ -252,10 +253,14 @@ impl PartitionHandle {
 
     /// Appends a batch like [`Self::append`], if the condition holds.
     pub fn append_with(&self, batch: Batch, origin: Origin, condition: AppendCondition) -> Append {
-        match Candidate::check(&self.0, batch, origin, condition) {
-            Ok(candidate) => self.append_checked(candidate),
-            Err(error) => Append::failed(error),
-        }
+        Candidate::check(&self.0, batch, origin, None, condition)
+            .map_or_else(Append::failed, |it| self.append_checked(it))
+    }
+
+    /// Appends a producer's batch like [`Self::append_with`], and names its caller to the produce stage.
+    pub fn append_for(&self, caller: Option<&Arc<Identity>>, batch: Batch, condition: AppendCondition) -> Append {
+        Candidate::check(&self.0, batch, Origin::Client, caller.cloned(), condition)
+            .map_or_else(Append::failed, |it| self.append_checked(it))
     }
 
     fn append_checked(&self, candidate: Candidate) -> Append {

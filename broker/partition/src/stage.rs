@@ -2,6 +2,7 @@
 //! partitions do not depend on the module `plugins`.
 
 use futures::future::BoxFuture;
+use millrace_access::Identity;
 use millrace_model::codec::CodecError;
 use millrace_model::{Batch, Offset, PartitionId, Timestamp, TopicId};
 use std::fmt;
@@ -18,6 +19,8 @@ pub struct StageContext {
     pub now: Timestamp,
     /// Where its records are in the partition.
     pub offsets: RecordOffsets,
+    /// The producer, or the consumer of a view. `None` if that is no client.
+    pub caller: Option<Arc<Identity>>,
 }
 
 /// The offsets of the records of a batch.
@@ -128,5 +131,10 @@ pub trait BatchStage: Send + Sync + fmt::Debug {
     /// Returns the reason if the plugins must not run now, because an owner lacks a right. Earlier results must not be shown either.
     fn objection(&self) -> Option<String> {
         None
+    }
+
+    /// Returns true if the result may depend on [`StageContext::caller`]. Otherwise a view passes none, and its consumers share the result.
+    fn may_use_caller(&self) -> bool {
+        false
     }
 }

@@ -405,7 +405,7 @@ async fn an_append_that_is_given_up_lets_the_next_one_go_on() {
 /// Appends batches together. Returns their base offsets, negative for duplicates, or their errors.
 async fn together(partition: &PartitionHandle, batches: Vec<Batch>) -> Vec<Result<i64, AppendError>> {
     let mut outcomes = Vec::new();
-    for append in partition.append_together(batches) {
+    for append in partition.append_together(None, batches) {
         outcomes.push(append.await.map(|it| if it.duplicate { -it.base_offset.get() } else { it.base_offset.get() }));
     }
     outcomes

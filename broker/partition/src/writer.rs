@@ -17,6 +17,7 @@ use super::stage::{BatchStage, StageContext, StageOutcome};
 use super::state::{AppendCondition, Appended, Origin, PartitionState, TopicRules};
 use super::validate;
 use futures::future::BoxFuture;
+use millrace_access::Identity;
 use millrace_config::kafka_keys::TopicSettings;
 use millrace_model::batch::add_sequence;
 use millrace_model::validate::TimestampType;
@@ -43,6 +44,8 @@ pub(super) struct Candidate {
     /// The version of the topic's rules under which the fields above were computed.
     rules: u64,
     origin: Origin,
+    /// The client that has produced it.
+    caller: Option<Arc<Identity>>,
     condition: AppendCondition,
     /// The leadership under which it must be appended.
     leader_epoch: LeaderEpoch,
@@ -55,6 +58,7 @@ impl Candidate {
         partition: &PartitionState,
         batch: Batch,
         origin: Origin,
+        caller: Option<Arc<Identity>>,
         condition: AppendCondition,
     ) -> Result<Self, AppendError> {
         let mut candidate = Self {
@@ -65,6 +69,7 @@ impl Candidate {
             restamp: None,
             rules: 0,
             origin,
+            caller,
             condition,
             leader_epoch: condition.epoch.unwrap_or_else(|| partition.assignment().leader_epoch),
             now: partition.options.clock.now(),
@@ -139,7 +144,13 @@ impl Candidate {
         let (topic, offsets) = (Arc::clone(&partition.topic), super::RecordOffsets::None);
         stage.run(
             self.produced.clone(),
-            StageContext { topic, partition: partition.id.partition, now: self.now, offsets },
+            StageContext {
+                topic,
+                partition: partition.id.partition,
+                now: self.now,
+                offsets,
+                caller: self.caller.clone(),
+            },
         )
     }
 

@@ -91,6 +91,7 @@ fn context() -> StageContext {
         partition: PartitionId::new(3),
         now: Timestamp::new(0),
         offsets: millrace_partition::RecordOffsets::None,
+        caller: None,
     }
 }
 

@@ -74,7 +74,10 @@ impl Material {
 
     /// Returns the cryptography with the permitted ciphers, in the order of preference.
     pub(crate) fn provider(&self) -> Arc<CryptoProvider> {
-        #[expect(deprecated, reason = "ring has no post-quantum key exchange, but the alternative is a large C library")]
+        #[expect(
+            deprecated,
+            reason = "ring has no post-quantum key exchange, but the alternative is a large C library"
+        )]
         let mut provider = ring::default_provider();
         let listed = &self.settings.cipher_suites;
         let position = |suite: &SupportedCipherSuite| listed.iter().position(|it| *it == name(suite));

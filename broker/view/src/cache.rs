@@ -1,9 +1,10 @@
 //! The results of pipelines, within a limit on their memory.
 
+use crate::Reading;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
-use millrace_model::{BatchHeader, Offset, PartitionId, TopicId};
-use millrace_partition::{StageOutcome, View};
+use millrace_model::{BatchHeader, ContentHash, Offset, PartitionId, TopicId};
+use millrace_partition::StageOutcome;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 
@@ -16,7 +17,7 @@ const AGAIN: u64 = 1_000_000_000;
 /// The run of a pipeline over a batch, which may have ended.
 pub(super) type Run = Shared<BoxFuture<'static, StageOutcome>>;
 
-/// A batch and the pipeline of a view. The checksum distinguishes the batch from another one that replaced it in the log.
+/// A batch, the pipeline of a view, and the caller that this gets. The checksum distinguishes the batch from another one that replaced it in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     view: TopicId,
@@ -25,14 +26,16 @@ pub(super) struct Key {
     offset: Offset,
     len: usize,
     crc: u32,
+    caller: Option<ContentHash>,
     /// The offset delta at which the run begins. It is the last field, so that the runs of a batch follow each other.
     first: i32,
 }
 
 impl Key {
-    pub(super) const fn new(view: &View, partition: PartitionId, batch: &BatchHeader, first: i32) -> Self {
+    pub(super) const fn new(reading: &Reading<'_>, partition: PartitionId, batch: &BatchHeader, first: i32) -> Self {
+        let (view, caller) = (reading.view, reading.fingerprint);
         let (generation, len) = (view.generation, batch.total_len());
-        Self { view: view.id, generation, partition, offset: batch.base_offset, len, crc: batch.crc, first }
+        Self { view: view.id, generation, partition, offset: batch.base_offset, len, crc: batch.crc, caller, first }
     }
 }
 

@@ -10,10 +10,12 @@
 //!   in the response, and the consumer's next request begins a run for the rest.
 //! - Plugins get neither control batches nor batches without records.
 //! - Consumers of one view that read the same batch at about the same time cause one run of its pipeline.
+//! - If the plugins use the caller, only consumers with the same principal and the same groups share a run, its result or its failure.
 //!
 //! This module does not know requests.
 
 mod cache;
+mod reading;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -23,10 +25,11 @@ use cache::{Cache, Key, Run};
 use futures::future::Either;
 use futures::{StreamExt, TryFutureExt, stream};
 use millrace_model::{Batch, Clock, Offset, PartitionId, lock};
-use millrace_partition::{RecordOffsets, StageContext, StageOutcome, View};
+use millrace_partition::{RecordOffsets, StageContext, StageOutcome};
 use std::sync::{Arc, Mutex};
 use tokio::time::{Instant, timeout_at};
 
+pub use reading::Reading;
 pub use stored::StoredBatch;
 
 /// The memory for results on this node.
@@ -78,7 +81,7 @@ impl Views {
     /// Fails if there is no result for the first batch.
     pub async fn show(
         &self,
-        view: &View,
+        reading: &Reading<'_>,
         (partition, from): (PartitionId, Offset),
         batches: impl Iterator<Item = StoredBatch>,
         most: usize,
@@ -86,7 +89,7 @@ impl Views {
     ) -> Result<ShownBatches, ViewError> {
         let outcome = |batch: StoredBatch| {
             let end = batch.header().next_offset();
-            self.outcome(view, (partition, from), batch)
+            self.outcome(reading, (partition, from), batch)
                 .map_ok(move |shown| (shown.header().next_offset() >= end, shown))
         };
         let mut outcomes = stream::iter(batches).map(outcome).buffered(AHEAD);
@@ -116,11 +119,11 @@ impl Views {
     /// Fails if the plugins have no result for it.
     pub async fn outcome(
         &self,
-        view: &View,
+        reading: &Reading<'_>,
         (partition, from): (PartitionId, Offset),
         mut stored: StoredBatch,
     ) -> Result<Batch, ViewError> {
-        if view.stage.objection().is_some() {
+        if reading.view.stage.objection().is_some() {
             return Err(ViewError::Unavailable);
         }
         let header = *stored.header();
@@ -129,7 +132,7 @@ impl Views {
             return read();
         }
         let first = i32::try_from(from.since(header.base_offset).max(0)).unwrap_or(i32::MAX);
-        let (key, now) = (Key::new(view, partition, &header, first), self.clock.monotonic_ns());
+        let (key, now) = (Key::new(reading, partition, &header, first), self.clock.monotonic_ns());
         let known = {
             let mut cache = lock(&self.cache);
             let earlier = if first > 0 { cache.including(&key) } else { None };
@@ -140,7 +143,9 @@ impl Views {
             Some(Either::Right(run)) => self.result(&key, run).await,
             None => {
                 let offsets = RecordOffsets::Rest { base: header.base_offset, first };
-                let context = StageContext { topic: Arc::clone(&view.name), partition, now: self.clock.now(), offsets };
+                let (view, caller) = (reading.view, reading.caller.clone());
+                let context =
+                    StageContext { topic: Arc::clone(&view.name), partition, now: self.clock.now(), offsets, caller };
                 let batch = read()?;
                 let run = lock(&self.cache).run(key, now, header.total_len(), || view.stage.run(batch, context));
                 self.result(&key, run).await

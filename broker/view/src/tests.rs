@@ -2,9 +2,10 @@
 
 use super::*;
 use futures::future::{BoxFuture, FutureExt, join, pending};
+use millrace_access::{Caller, Identity, Proof};
 use millrace_model::record::encode::HeaderSource;
-use millrace_model::{BatchBuilder, Timestamp, TopicId};
-use millrace_partition::BatchStage;
+use millrace_model::{BatchBuilder, NodeId, Timestamp, TopicId};
+use millrace_partition::{BatchStage, View};
 use millrace_storage::FileSlice;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -63,9 +64,13 @@ fn stored(batches: Bytes) -> impl Iterator<Item = StoredBatch> {
     Batch::all(batches).map(|batch| StoredBatch::Read(batch.unwrap()))
 }
 
+fn reading(view: &View) -> Reading<'_> {
+    Reading::new(view, &Caller::anonymous([127, 0, 0, 1].into()))
+}
+
 async fn show(views: &Views, view: &View, batch: &Batch) -> Result<ShownBatches, ViewError> {
     let until = Instant::now() + Duration::from_secs(60);
-    views.show(view, START, stored(batch.bytes().clone()), usize::MAX, until).await
+    views.show(&reading(view), START, stored(batch.bytes().clone()), usize::MAX, until).await
 }
 
 #[tokio::test]
@@ -123,7 +128,7 @@ async fn a_slow_batch_does_not_hold_up_those_before_it() {
     );
     let batches = [emptied.unwrap().bytes().clone(), batch(b"slow").bytes().clone()].concat();
     let until = Instant::now() + Duration::from_secs(1);
-    let shown = views.show(&view, START, stored(batches.into()), usize::MAX, until).await.unwrap();
+    let shown = views.show(&reading(&view), START, stored(batches.into()), usize::MAX, until).await.unwrap();
     assert_eq!((shown.end, shown.emptied), (Offset::new(1), Some(Offset::ZERO)));
 }
 
@@ -137,7 +142,7 @@ async fn a_slow_batch_is_shown_when_it_is_done_and_does_not_run_again() {
     let mut late = 0;
     let shown = loop {
         let until = Instant::now() + Duration::from_secs(1);
-        match views.show(&view, START, stored(batch.bytes().clone()), usize::MAX, until).await {
+        match views.show(&reading(&view), START, stored(batch.bytes().clone()), usize::MAX, until).await {
             Err(ViewError::Late) => late += 1,
             shown => break shown.unwrap(),
         }
@@ -151,7 +156,7 @@ async fn results_that_are_larger_than_their_source_end_at_the_limit_of_the_reque
     let (views, (view, _)) = (Views::new(Arc::<Time>::default()), view(Some(StageOutcome::Replaced(large.clone()))));
     let (batches, until) = (Bytes::from(batch(b"a").bytes().repeat(5)), Instant::now() + Duration::from_secs(1));
     for (most, count) in [(10, 1), (2500, 2)] {
-        let shown = views.show(&view, START, stored(batches.clone()), most, until).await.unwrap();
+        let shown = views.show(&reading(&view), START, stored(batches.clone()), most, until).await.unwrap();
         assert_eq!(shown.parts, [large.bytes().repeat(count)]);
     }
 }
@@ -162,9 +167,64 @@ async fn a_cached_result_is_shown_without_reading_or_copying_records() {
     let (views, (view, _)) = (Views::new(Arc::<Time>::default()), view(Some(StageOutcome::Replaced(large.clone()))));
     let (source, until) = (batch(b"a"), Instant::now() + Duration::from_secs(60));
     let unreadable = || std::iter::repeat_n(StoredBatch::InFile(*source.header(), FileSlice::empty()), 2);
-    let shown = || views.show(&view, START, unreadable(), usize::MAX, until);
+    let reading = reading(&view);
+    let shown = || views.show(&reading, START, unreadable(), usize::MAX, until);
     assert_eq!(shown().await, Err(ViewError::Unavailable));
     show(&views, &view, &source).await.unwrap();
     let parts = shown().await.unwrap().parts;
     assert_eq!(Vec::from_iter(parts.iter().map(|part| part.as_ptr())), [large.bytes().as_ptr(); 2]);
+}
+
+/// Answers with the principals of its caller, and halts for the group `halted`.
+#[derive(Debug, Default)]
+struct NamesItsCaller {
+    runs: AtomicUsize,
+    uses_caller: bool,
+}
+
+impl BatchStage for NamesItsCaller {
+    fn run(&self, _: Batch, context: StageContext) -> BoxFuture<'static, StageOutcome> {
+        self.runs.fetch_add(1, Ordering::Relaxed);
+        let names = Vec::from_iter(context.caller.iter().flat_map(|it| it.principals())).join(" ");
+        let outcome = match names.ends_with("halted") {
+            true => StageOutcome::Rejected { records: Vec::new(), message: String::new() },
+            false => StageOutcome::Replaced(batch(names.as_bytes())),
+        };
+        tokio::task::yield_now().map(|()| outcome).boxed()
+    }
+
+    fn may_use_caller(&self) -> bool {
+        self.uses_caller
+    }
+}
+
+#[tokio::test]
+async fn only_consumers_with_the_same_principal_and_groups_share_the_results_of_plugins_that_use_the_caller() {
+    let client = |name, groups: &[&str], host: u8| {
+        let groups = groups.iter().map(|group| (*group).to_owned()).collect();
+        Caller::from(Identity { groups, ..Identity::user(name, [127, 0, 0, host].into(), Proof::Password) })
+    };
+    let cases = [
+        (client("alice", &["halted"], 1), None),
+        (client("alice", &[], 1), Some("User:alice")),
+        (client("alice", &[], 2), Some("User:alice")),
+        (client("alice", &["ab"], 1), Some("User:alice ab")),
+        (client("alice", &["a", "b"], 1), Some("User:alice a b")),
+        (client("bob", &[], 1), Some("User:bob")),
+        (Caller::Node(NodeId::new(1)), Some("")),
+    ];
+    for (uses_caller, runs) in [(true, cases.len() - 1), (false, 1)] {
+        let stage = Arc::new(NamesItsCaller { uses_caller, ..NamesItsCaller::default() });
+        let (views, view) = (Views::new(Arc::<Time>::default()), View { stage: stage.clone(), ..view(None).0 });
+        let check = async |(caller, names): &(Caller, Option<&str>)| {
+            let shown = views.outcome(&Reading::new(&view, caller), START, StoredBatch::Read(batch(b"a"))).await;
+            let names = if uses_caller { names.ok_or(ViewError::Halted) } else { Ok("") };
+            assert_eq!(shown, names.map(|names| batch(names.as_bytes())), "{caller:?}");
+        };
+        // First they meet in the runs, and then in the cache.
+        for _ in 0..2 {
+            futures::future::join_all(cases.iter().map(check)).await;
+        }
+        assert_eq!(stage.runs.load(Ordering::Relaxed), runs);
+    }
 }

@@ -71,7 +71,7 @@ async fn a_batch_that_unfolds_to_much_is_opened_by_another_thread_and_keeps_its_
         let mut appends = vec![partition.append(large, Origin::Client)];
         assert_eq!(held.jobs.lock().unwrap().len(), 1);
         appends.push(partition.append(batch(&["small"], Some(1)), Origin::Client));
-        appends.extend(partition.append_together(vec![batch(&["c"], Some(2)), compressed("d", 3)]));
+        appends.extend(partition.append_together(None, vec![batch(&["c"], Some(2)), compressed("d", 3)]));
         assert!(appends.iter().all(|append| matches!(append, Append::Pending(_))), "{appends:?}");
         held.holds.store(false, Ordering::Relaxed);
         let jobs = std::mem::take(&mut *held.jobs.lock().unwrap());
@@ -117,7 +117,7 @@ async fn more_batches_than_are_written_together_keep_their_order_beside_refused_
     let bench = Bench::new(None, &[]).await;
     let damaged = |at: usize| at % 3 == 1;
     let batches = (0..200).map(|at| if damaged(at) { empty() } else { batch(&["a"], None) });
-    let appends = bench.partition().append_together(batches.collect());
+    let appends = bench.partition().append_together(None, batches.collect());
     let outcomes = futures::future::join_all(appends).await;
     let mut next = 0;
     for (at, outcome) in outcomes.iter().enumerate() {

@@ -102,7 +102,7 @@ async fn only_producers_of_the_same_partition_wait_for_a_stage_that_never_answer
     at_once("another topic", bench.follow()).await;
     assert!(bench.partitions.topic_named("another").is_some());
     let batches = vec![batch(&["d"], Some(2))];
-    assert!(matches!(partition.append_together(batches).remove(0), Append::Pending(_)));
+    assert!(matches!(partition.append_together(None, batches).remove(0), Append::Pending(_)));
     assert_eq!(*stuck.seen.lock().unwrap(), ["a"], "a change of configs does not run the plugins again");
 
     bench.apply(Command::DeleteTopics { topics: vec![bench.topic] });

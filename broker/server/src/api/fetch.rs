@@ -60,6 +60,7 @@ const MAX_PARTITION_BYTES: u32 = i32::MAX as u32;
 struct FetchOperation {
     context: Arc<Context>,
     connection: Arc<ConnectionInfo>,
+    caller: Caller,
     out: BytesMut,
     version: i16,
     correlation: i32,
@@ -161,6 +162,7 @@ pub(super) fn handle(context: &Arc<Context>, call: Call) -> Answer {
     let fetch = FetchOperation {
         context: Arc::clone(context),
         connection,
+        caller,
         out,
         version,
         correlation: header.correlation_id,

@@ -21,7 +21,7 @@ use millrace_protocol::messages::list_offsets_response::{
 };
 use millrace_protocol::messages::{ListOffsetsRequest, TopicName};
 use millrace_storage::scan_records;
-use millrace_view::StoredBatch;
+use millrace_view::{Reading, StoredBatch};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -191,12 +191,13 @@ async fn first_shown(
     mut from: FoundOffset,
     end: Offset,
 ) -> FoundOffset {
+    let reading = Reading::new(view, &cx.caller);
     let search = async {
         while from.offset < end {
             let (start, time) = (from.offset, from.timestamp);
             let read = source.read(ReadRequest::new(start, end, 1)).batches().await.ok()?;
             let stored = StoredBatch::all(read.slice).next()?;
-            let shown = cx.server.views.outcome(view, (source.index(), start), stored).await.ok()?;
+            let shown = cx.server.views.outcome(&reading, (source.index(), start), stored).await.ok()?;
             let (epoch, next) = (shown.header().leader_epoch, shown.header().next_offset());
             let find = move || match shown.header() {
                 header if header.attributes.is_control() || header.records_count == 0 => Ok(None),

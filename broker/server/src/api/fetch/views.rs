@@ -8,7 +8,7 @@ use millrace_partition::{Batches, PartitionHandle, Partitions, ReadRequest, Topi
 use millrace_protocol::ErrorCode;
 use millrace_protocol::fetch_response::PartitionHead;
 use millrace_storage::FileSlice;
-use millrace_view::{ShownBatches, StoredBatch, ViewError};
+use millrace_view::{Reading, ShownBatches, StoredBatch, ViewError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -76,9 +76,10 @@ impl FetchOperation {
         let failed = |error| Some(PartitionResult::empty(PartitionHead::error(head.partition, error)));
         // The batches before the slice. They have no records.
         let mut skipped = None;
+        let reading = Reading::new(view, &self.caller);
         loop {
             let shown =
-                self.context.views.show(view, (head.partition, from), StoredBatch::all(slice), most, until).await;
+                self.context.views.show(&reading, (head.partition, from), StoredBatch::all(slice), most, until).await;
             let ShownBatches { parts, end, emptied } = match shown {
                 Ok(shown) => shown,
                 // The client advances to this place first.

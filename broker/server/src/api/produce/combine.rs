@@ -3,6 +3,7 @@
 use super::{BatchState, Production, request};
 use crate::api::Context;
 use crate::service::{Answer, Call};
+use millrace_access::Identity;
 use millrace_model::TopicPartition;
 use millrace_partition::PartitionHandle;
 use std::sync::Arc;
@@ -27,11 +28,11 @@ pub(in crate::api) fn handle_batch(context: &Arc<Context>, calls: Vec<Call>) -> 
             }
         }
     }
-    let all = productions.iter_mut().flat_map(Production::batches_mut);
-    let mut ready: Vec<_> = all.filter(|batch| matches!(batch, BatchState::Ready(..))).collect();
+    let all = productions.iter_mut().flat_map(Production::batches_with_caller);
+    let mut ready: Vec<_> = all.filter(|(_, batch)| matches!(batch, BatchState::Ready(..))).collect();
     // The sort is stable: the batches of one partition stay in order.
-    ready.sort_by_key(|batch| partition(batch));
-    for batches in ready.chunk_by_mut(|one, other| partition(one) == partition(other)) {
+    ready.sort_by_key(|(_, batch)| partition(batch));
+    for batches in ready.chunk_by_mut(|one, other| partition(one.1) == partition(other.1) && one.0 == other.0) {
         append_all(batches);
     }
     productions.into_iter().map(Production::answer).chain(refused).collect()
@@ -48,18 +49,20 @@ fn partition(batch: &BatchState) -> Option<TopicPartition> {
     handle(batch).map(PartitionHandle::id)
 }
 
-/// Appends ready batches of one partition.
-fn append_all(ready: &mut [&mut BatchState]) {
-    if let [batch] = ready {
-        return batch.append();
+/// Appends ready batches of one caller for one partition.
+fn append_all(ready: &mut [(Option<&Arc<Identity>>, &mut BatchState)]) {
+    if let [(caller, batch)] = ready {
+        return batch.append(*caller);
     }
-    let Some(handle) = ready.first().and_then(|first| handle(first).cloned()) else { return };
-    let batches = ready.iter().filter_map(|state| match state {
+    let Some((caller, Some(handle))) = ready.first().map(|(caller, first)| (*caller, handle(first).cloned())) else {
+        return;
+    };
+    let batches = ready.iter().filter_map(|(_, state)| match state {
         BatchState::Ready(batch, _) => Some(batch.clone()),
         _ => None,
     });
-    let appends = handle.append_together(batches.collect());
-    for (state, append) in ready.iter_mut().zip(appends) {
+    let appends = handle.append_together(caller, batches.collect());
+    for ((_, state), append) in ready.iter_mut().zip(appends) {
         **state = BatchState::appending(append, handle.clone());
     }
 }

@@ -27,8 +27,9 @@ use super::{Context, errors};
 use crate::service::{Answer, Call, Outcome};
 use bytes::BytesMut;
 use futures::future::join_all;
+use millrace_access::Identity;
 use millrace_model::{Batch, Offset, PartitionId, TopicId};
-use millrace_partition::{Append, AppendError, Appended, Guard, Origin, PartitionHandle, RecordRejection};
+use millrace_partition::{Append, AppendCondition, AppendError, Appended, Guard, PartitionHandle, RecordRejection};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::TopicName;
 use std::sync::Arc;
@@ -46,6 +47,8 @@ const ALL: i16 = -1;
 struct Production {
     context: Arc<Context>,
     connection: Arc<crate::ConnectionInfo>,
+    /// The client that plugins get as the producer.
+    caller: Option<Arc<Identity>>,
     out: BytesMut,
     version: i16,
     correlation: i32,
@@ -97,7 +100,7 @@ pub(super) fn handle(context: &Arc<Context>, call: Call) -> Answer {
         Ok(read) => read,
         Err(refused) => return refused,
     };
-    production.batches_mut().for_each(BatchState::append);
+    production.batches_with_caller().for_each(|(caller, batch)| batch.append(caller));
     if let Some(id) = transaction
         && production.any(|batch| matches!(batch, BatchState::Unverified(_)))
     {
@@ -113,6 +116,11 @@ pub(super) fn handle(context: &Arc<Context>, call: Call) -> Answer {
 impl Production {
     fn batches_mut(&mut self) -> impl Iterator<Item = &mut BatchState> {
         self.topics.iter_mut().flat_map(|topic| topic.partitions.iter_mut().map(|(_, batch)| batch))
+    }
+
+    fn batches_with_caller(&mut self) -> impl Iterator<Item = (Option<&Arc<Identity>>, &mut BatchState)> {
+        let caller = self.caller.as_ref();
+        self.topics.iter_mut().flat_map(|topic| &mut topic.partitions).map(move |(_, batch)| (caller, batch))
     }
 
     fn any(&self, is: impl Fn(&BatchState) -> bool) -> bool {
@@ -143,9 +151,10 @@ impl BatchState {
     }
 
     /// Appends the batch if it is ready.
-    fn append(&mut self) {
+    fn append(&mut self, caller: Option<&Arc<Identity>>) {
         if let Self::Ready(batch, handle) = self {
-            *self = Self::appending(handle.append(batch.clone(), Origin::Client), handle.clone());
+            *self =
+                Self::appending(handle.append_for(caller, batch.clone(), AppendCondition::default()), handle.clone());
         }
     }
 

@@ -65,6 +65,7 @@ pub(super) fn read(context: &Arc<Context>, call: Call) -> Result<(Production, Op
         topics: topics.collect(),
         context: Arc::clone(context),
         connection,
+        caller: caller.as_producer().cloned(),
         out,
         version,
         correlation: header.correlation_id,

@@ -3,9 +3,10 @@
 use super::{ADDS_PARTITIONS, BatchState, Failure, Production, Unverified};
 use crate::api::Context;
 use crate::api::txn_wire::{self, Retries};
+use millrace_access::Identity;
 use millrace_coordinator::txn::{ProducerIdentity, TxnError, TxnPartition};
 use millrace_model::{ProducerEpoch, ProducerId};
-use millrace_partition::{Admission, AppendCondition, AppendError, Origin, RefusalReason};
+use millrace_partition::{Admission, AppendCondition, AppendError, RefusalReason};
 use millrace_protocol::ErrorCode;
 use millrace_storage::ProducerError;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,11 +32,11 @@ pub(super) async fn verify(production: &mut Production, transactional_id: &str) 
             }
         }
     };
-    for batch in production.batches_mut() {
+    for (caller, batch) in production.batches_with_caller() {
         let BatchState::Unverified(it) = batch else { continue };
         let key = (it.batch.header().producer_id, Arc::clone(it.handle.topic()), it.handle.index().get());
         let verdict = verdicts.get(&key).copied().unwrap_or(Some(TxnError::Unknown));
-        *batch = it.conclude(verdict, version);
+        *batch = it.conclude(verdict, version, caller);
     }
 }
 
@@ -90,7 +91,7 @@ impl Unverified {
     }
 
     /// Appends the batch if the coordinator agreed.
-    fn conclude(&self, verdict: Option<TxnError>, version: i16) -> BatchState {
+    fn conclude(&self, verdict: Option<TxnError>, version: i16, caller: Option<&Arc<Identity>>) -> BatchState {
         let producer = self.batch.header().producer_id;
         if let Some(error) = verdict {
             let code = error_code(error, version);
@@ -117,7 +118,7 @@ impl Unverified {
             return BatchState::Done(Err(Failure::of(error.into(), self.handle.log_start())));
         }
         let condition = AppendCondition { guard: Some(self.guard), ..AppendCondition::default() };
-        match self.handle.append_with(self.batch.clone(), Origin::Client, condition).now() {
+        match self.handle.append_for(caller, self.batch.clone(), condition).now() {
             Ok(Ok(appended)) => BatchState::appended(Ok(appended), self.handle.clone()),
             Ok(outcome) => BatchState::Done(outcome.map_err(|error| {
                 self.handle.abandon(producer, self.guard);
