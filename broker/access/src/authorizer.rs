@@ -1,11 +1,9 @@
 //! The decisions of ACLs, with the semantics of Kafka's `StandardAuthorizer`.
 
 use crate::{Audit, Caller, Event, Identity, NoAudit, Operation, Proof, ResourceType};
-use ipnet::IpNet;
 use millrace_config::kafka_keys::{AuthorizerSettings, Enforcement};
 use millrace_metadata::Image;
-use millrace_metadata::security::{Permission, Rule};
-use std::net::IpAddr;
+use millrace_metadata::security::{Pattern, Permission, Rule, Rules};
 use std::sync::Arc;
 
 /// What an operation concerns.
@@ -70,7 +68,7 @@ impl Authorizer {
     pub fn allows(&self, image: &Image, caller: &Caller, operation: Operation, resource: Resource<'_>) -> bool {
         let Some(identity) = self.subject(caller) else { return true };
         self.permits(image, identity, operation, resource) || {
-            let enforced = self.settings.enforcement == Enforcement::On;
+            let enforced = self.is_enforced();
             self.audit.record(Event::Refusal { identity, operation, resource, enforced });
             !enforced
         }
@@ -78,8 +76,40 @@ impl Authorizer {
 
     /// Decides in the same way without an audit event, for the entries of a list and for the first of two alternative rights.
     pub fn would_allow(&self, image: &Image, caller: &Caller, operation: Operation, resource: Resource<'_>) -> bool {
-        self.settings.enforcement != Enforcement::On
+        !self.is_enforced()
             || self.subject(caller).is_none_or(|identity| self.permits(image, identity, operation, resource))
+    }
+
+    /// Returns true if the caller may do the operation with at least one resource of the type, whether it exists or not. Takes a time that
+    /// grows with the number of ACLs. No refusal is audited.
+    pub fn would_allow_some(&self, image: &Image, caller: &Caller, operation: Operation, kind: ResourceType) -> bool {
+        let Some(identity) = self.subject(caller).filter(|_| self.is_enforced()) else { return true };
+        let acls = &image.security().acls;
+        let has = |rules: &Rules, wanted| relevant(rules, identity, operation).any(|rule| rule.permission == wanted);
+        let is_prefix_open = |prefix: &str| {
+            let mut is_denied = false;
+            acls.prefixes_of(kind, prefix, &mut |rules| is_denied |= has(rules, Permission::Deny));
+            !is_denied
+        };
+        let allowed = |pattern| acls.of_type(kind, pattern).filter(|(_, rules)| has(rules, Permission::Allow));
+        // No ACL has the empty name or prefix, so that name stands for those to which only `*` applies.
+        let permits = |name| self.permits(image, identity, operation, Resource { kind, name });
+        let mut is_all_denied = false;
+        acls.applying_to(kind, "", &mut |rules| is_all_denied |= has(rules, Permission::Deny));
+        !is_all_denied
+            && (permits("")
+                || allowed(Pattern::Literal).any(|(name, _)| permits(name))
+                || allowed(Pattern::Prefixed).any(|(prefix, _)| is_prefix_open(prefix)))
+    }
+
+    /// Returns true if ACLs decide about the caller, or would if refusals were not only logged.
+    pub fn is_subject(&self, caller: &Caller) -> bool {
+        self.subject(caller).is_some()
+    }
+
+    /// Returns true if the node refuses what the ACLs do not permit.
+    pub fn is_enforced(&self) -> bool {
+        self.settings.enforcement == Enforcement::On
     }
 
     /// Returns the client if ACLs decide about it.
@@ -92,7 +122,7 @@ impl Authorizer {
         let (mut has_acls, mut is_allowed, mut is_denied) = (false, false, false);
         image.security().acls.applying_to(resource.kind, resource.name, &mut |rules| {
             has_acls = true;
-            for rule in rules.iter().filter(|rule| covers(rule, operation) && concerns(rule, identity)) {
+            for rule in relevant(rules, identity, operation) {
                 is_allowed |= rule.permission == Permission::Allow;
                 is_denied |= rule.permission == Permission::Deny;
             }
@@ -111,13 +141,8 @@ fn covers(rule: &Rule, operation: Operation) -> bool {
     rule.operation == All || rule.operation == operation || (implies && rule.permission == Permission::Allow)
 }
 
-fn concerns(rule: &Rule, identity: &Identity) -> bool {
-    (rule.principal == "User:*" || identity.principals().any(|principal| principal == rule.principal))
-        && has_host(&rule.host, identity.host)
-}
-
-fn has_host(pattern: &str, host: IpAddr) -> bool {
-    pattern == "*"
-        || pattern.parse::<IpAddr>().is_ok_and(|address| address.to_canonical() == host)
-        || pattern.parse::<IpNet>().is_ok_and(|network| network.contains(&host))
+/// Returns the rules that are about the client and the operation.
+fn relevant<'a>(rules: &'a Rules, identity: &'a Identity, operation: Operation) -> impl Iterator<Item = &'a Rule> {
+    let own = identity.principals().chain(["User:*"]).flat_map(|principal| rules.of(principal));
+    own.filter(move |rule| covers(rule, operation) && rule.has_host(identity.host))
 }

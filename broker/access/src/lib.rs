@@ -2,6 +2,8 @@
 
 mod audit;
 mod authorizer;
+#[cfg(test)]
+mod authorizer_tests;
 mod caller;
 mod for_plugins;
 mod forwarded;

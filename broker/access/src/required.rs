@@ -1,10 +1,9 @@
 //! Decisions that name the missing right, for those who can be told more than an error code, and for owners.
 
 use crate::{ANONYMOUS, Authorizer, Caller, Identity, Operation, Proof, Resource, ResourceType, Right};
-use millrace_metadata::security::{Owner, Pattern, Rule, Security};
+use millrace_metadata::security::{Owner, Pattern, Rules, Security};
 use millrace_metadata::{Image, MetadataVersion};
 use millrace_model::lock;
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Mutex;
 
@@ -60,13 +59,6 @@ impl Authorizer {
         }
     }
 
-    /// Returns true if the caller may do this with some resource of a type. Nothing is audited.
-    pub fn would_allow_some(&self, image: &Image, caller: &Caller, operation: Operation, kind: ResourceType) -> bool {
-        let may = |name| self.would_allow(image, caller, operation, Resource { kind, name });
-        // No ACL has the empty name, so it stands for the resources without ACLs of their own.
-        may("") || acls_of(image, kind).any(|(name, _)| may(name))
-    }
-
     /// Returns true if the caller may do anything at all with a topic, a group, a plugin, a connector or the cluster. Nothing is audited.
     pub fn has_some_right(&self, image: &Image, caller: &Caller) -> bool {
         use ResourceType::{Cluster, Connector, Group, Plugin, Topic};
@@ -85,7 +77,7 @@ impl Authorizer {
     }
 }
 
-fn acls_of(image: &Image, kind: ResourceType) -> impl Iterator<Item = (&str, &BTreeSet<Rule>)> {
+fn acls_of(image: &Image, kind: ResourceType) -> impl Iterator<Item = (&str, &Rules)> {
     [Pattern::Literal, Pattern::Prefixed]
         .into_iter()
         .flat_map(move |pattern| image.security().acls.of_type(kind, pattern))

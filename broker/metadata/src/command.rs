@@ -272,6 +272,7 @@ impl Command {
                     ConnectorChange::Create(..) | ConnectorChange::Put(_) | ConnectorChange::UseTopics(_)
                 ),
             },
+            Self::Security(crate::security::SecurityChange::CreateAcls(_)) => true,
             Self::All(commands) => commands.iter().any(Self::adds),
             _ => false,
         }

@@ -41,7 +41,7 @@ pub(super) static BROKER: &[Key] = &[
     key("alter.config.policy.class.name", Class, None, Any, Refused, false, ""),
     key("alter.log.dirs.replication.quota.window.num", Int, Some("11"), AtLeast(1), Ignored, false, ""),
     key("alter.log.dirs.replication.quota.window.size.seconds", Int, Some("1"), AtLeast(1), Ignored, false, ""),
-    key("authorizer.class.name", Str, Some(""), Any, Refused, false, ""),
+    key("authorizer.class.name", Str, Some(""), Any, Acts, false, "With org.apache.kafka.metadata.authorizer.StandardAuthorizer, ACLs decide what clients may do."),
     key("auto.create.topics.enable", Bool, Some("true"), Any, Acts, false, "Whether a Metadata request for an unknown topic may create it."),
     key("auto.leader.rebalance.enable", Bool, Some("true"), Any, Acts, false, "Whether the controller regularly elects the preferred leaders."),
     key("background.threads", Int, Some("10"), AtLeast(1), Ignored, true, ""),

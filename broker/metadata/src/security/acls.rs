@@ -1,5 +1,6 @@
 //! ACLs, and their index by resource. The numbers of the enums are those of Kafka's protocol.
 
+use crate::ApplyError;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -158,26 +159,54 @@ impl AclFilter {
     }
 }
 
-/// The rules of one resource type and pattern, by name. No set is empty.
-type ByName = BTreeMap<Arc<str>, Arc<BTreeSet<Rule>>>;
+/// The rules of one name or prefix, by principal. No set is empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Rules(BTreeMap<String, BTreeSet<Rule>>);
+
+impl Rules {
+    /// Returns all rules, in order.
+    pub fn iter(&self) -> impl Iterator<Item = &Rule> {
+        self.0.values().flatten()
+    }
+
+    /// Returns the rules that name this principal.
+    pub fn of(&self, principal: &str) -> impl Iterator<Item = &Rule> + use<'_> {
+        self.0.get(principal).into_iter().flatten()
+    }
+}
+
+/// The rules of one resource type and pattern, by name. No name is without rules.
+type ByName = BTreeMap<Arc<str>, Arc<Rules>>;
 
 /// All ACLs. Cheap to clone. They are stored as a list.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<Acl>", into = "Vec<Acl>")]
-pub struct Acls(Arc<BTreeMap<(ResourceType, Pattern), Arc<ByName>>>);
+pub struct Acls {
+    index: Arc<BTreeMap<(ResourceType, Pattern), Arc<ByName>>>,
+    count: usize,
+}
 
 impl Acls {
+    /// The most ACLs that a cluster stores.
+    pub const MOST: usize = 100_000;
+
     /// Returns the names and rules of one resource type and pattern, sorted by name.
-    pub fn of_type(&self, resource: ResourceType, pattern: Pattern) -> impl Iterator<Item = (&str, &BTreeSet<Rule>)> {
-        self.0.get(&(resource, pattern)).into_iter().flat_map(|all| all.iter()).map(|(name, rules)| (&**name, &**rules))
+    pub fn of_type(&self, resource: ResourceType, pattern: Pattern) -> impl Iterator<Item = (&str, &Rules)> {
+        let names = self.index.get(&(resource, pattern)).into_iter().flat_map(|all| all.iter());
+        names.map(|(name, rules)| (&**name, &**rules))
     }
 
     /// Calls `found` with the rules of each name and prefix that applies to a resource. The time is logarithmic in the number of ACLs.
-    pub fn applying_to(&self, resource: ResourceType, name: &str, found: &mut dyn FnMut(&BTreeSet<Rule>)) {
-        if let Some(literal) = self.0.get(&(resource, Pattern::Literal)) {
+    pub fn applying_to(&self, resource: ResourceType, name: &str, found: &mut dyn FnMut(&Rules)) {
+        if let Some(literal) = self.index.get(&(resource, Pattern::Literal)) {
             [name, "*"].into_iter().filter_map(|name| literal.get(name)).for_each(|rules| found(rules));
         }
-        let Some(prefixed) = self.0.get(&(resource, Pattern::Prefixed)) else { return };
+        self.prefixes_of(resource, name, found);
+    }
+
+    /// Calls `found` with the rules of each prefix of a name.
+    pub fn prefixes_of(&self, resource: ResourceType, name: &str, found: &mut dyn FnMut(&Rules)) {
+        let Some(prefixed) = self.index.get(&(resource, Pattern::Prefixed)) else { return };
         // Each shorter prefix of the name is also a prefix of what the name has in common with the key before it.
         let mut end = Bound::Included(name);
         while let Some((key, rules)) = prefixed.range::<str, _>((Bound::Unbounded, end)).next_back() {
@@ -193,46 +222,82 @@ impl Acls {
 
     /// Returns the ACLs that match a filter, in order.
     pub fn matching(&self, filter: &AclFilter) -> Vec<Acl> {
-        self.select(&|resource, pattern, name| filter.matches_resource(resource, pattern, name), &|rule| {
-            filter.matches_rule(rule)
-        })
-    }
-
-    /// Returns all ACLs, in order.
-    pub fn all(&self) -> Vec<Acl> {
-        self.select(&|_, _, _| true, &|_| true)
-    }
-
-    fn select(&self, of: &dyn Fn(ResourceType, Pattern, &str) -> bool, with: &dyn Fn(&Rule) -> bool) -> Vec<Acl> {
+        let range = match filter.name.as_deref() {
+            Some(name) if filter.pattern != PatternFilter::Match => (Bound::Included(name), Bound::Included(name)),
+            _ => (Bound::Unbounded, Bound::Unbounded),
+        };
         let mut found = Vec::new();
-        for (&(resource, pattern), names) in self.0.iter() {
-            for (name, rules) in names.iter().filter(|(name, _)| of(resource, pattern, name)) {
+        for (&(resource, pattern), names) in self.index.iter() {
+            let names = names.range::<str, _>(range);
+            for (name, rules) in names.filter(|(name, _)| filter.matches_resource(resource, pattern, name)) {
                 let acl = |rule: &Rule| Acl { resource, pattern, name: name.to_string(), rule: rule.clone() };
-                found.extend(rules.iter().filter(|rule| with(rule)).map(acl));
+                match &filter.principal {
+                    Some(principal) => found.extend(rules.of(principal).filter(|it| filter.matches_rule(it)).map(acl)),
+                    None => found.extend(rules.iter().filter(|it| filter.matches_rule(it)).map(acl)),
+                }
             }
         }
         found
     }
 
-    pub(super) fn insert(&mut self, acl: Acl) {
-        let names = Arc::make_mut(Arc::make_mut(&mut self.0).entry((acl.resource, acl.pattern)).or_default());
-        Arc::make_mut(names.entry(acl.name.into()).or_default()).insert(acl.rule);
+    /// Returns all ACLs, in order.
+    pub fn all(&self) -> Vec<Acl> {
+        let mut all = Vec::with_capacity(self.count);
+        for &(resource, pattern) in self.index.keys() {
+            for (name, rules) in self.of_type(resource, pattern) {
+                all.extend(rules.iter().map(|rule| Acl { resource, pattern, name: name.into(), rule: rule.clone() }));
+            }
+        }
+        all
+    }
+
+    /// Adds all ACLs, or none if there would be more than [`Self::MOST`].
+    pub(super) fn add(&mut self, new: &[Acl]) -> Result<(), ApplyError> {
+        let mut grown = self.clone();
+        new.iter().for_each(|acl| grown.insert(acl.clone()));
+        if grown.count > Self::MOST {
+            let (count, most) = (grown.count, Self::MOST);
+            let reason =
+                format!("the cluster would have {count} ACLs, and the limit is {most}; use prefixes or groups");
+            return Err(ApplyError::Request { reason });
+        }
+        *self = grown;
+        Ok(())
+    }
+
+    fn insert(&mut self, acl: Acl) {
+        let names = Arc::make_mut(Arc::make_mut(&mut self.index).entry((acl.resource, acl.pattern)).or_default());
+        let rules = Arc::make_mut(names.entry(acl.name.into()).or_default());
+        self.count += usize::from(rules.0.entry(acl.rule.principal.clone()).or_default().insert(acl.rule));
     }
 
     /// Returns the ACLs that each filter has matched. As in Kafka, one that matches two filters is in both lists.
-    pub(super) fn remove(&mut self, filters: &[AclFilter]) -> Vec<Vec<Acl>> {
-        let removed: Vec<_> = filters.iter().map(|filter| self.matching(filter)).collect();
+    pub(super) fn remove(&mut self, filters: &[AclFilter]) -> Result<Vec<Vec<Acl>>, ApplyError> {
+        let (mut removed, mut matches) = (Vec::with_capacity(filters.len()), 0);
+        for filter in filters {
+            let matching = self.matching(filter);
+            matches += matching.len();
+            if matches > Self::MOST {
+                let reason = format!("the filters have more than {} matches; send fewer at once", Self::MOST);
+                return Err(ApplyError::Request { reason });
+            }
+            removed.push(matching);
+        }
         for acl in removed.iter().flatten() {
-            let all = Arc::make_mut(&mut self.0);
-            let Some(names) = all.get_mut(&(acl.resource, acl.pattern)).map(Arc::make_mut) else { continue };
-            let Some(rules) = names.get_mut(acl.name.as_str()).map(Arc::make_mut) else { continue };
-            rules.remove(&acl.rule);
+            let index = Arc::make_mut(&mut self.index);
+            let Some(names) = index.get_mut(&(acl.resource, acl.pattern)).map(Arc::make_mut) else { continue };
+            let Some(Rules(rules)) = names.get_mut(acl.name.as_str()).map(Arc::make_mut) else { continue };
+            let Some(own) = rules.get_mut(&acl.rule.principal) else { continue };
+            self.count -= usize::from(own.remove(&acl.rule));
+            if own.is_empty() {
+                rules.remove(&acl.rule.principal);
+            }
             if rules.is_empty() {
                 names.remove(acl.name.as_str());
             }
-            all.retain(|_, names| !names.is_empty());
+            index.retain(|_, names| !names.is_empty());
         }
-        removed
+        Ok(removed)
     }
 }
 

@@ -2,12 +2,16 @@
 //!
 //! All of this needs metadata version 10.
 
+mod acl_check;
 mod acls;
+#[cfg(test)]
+mod acls_tests;
 mod credentials;
 mod owner;
 mod quotas;
 
-pub use acls::{Acl, AclFilter, Acls, Operation, Pattern, PatternFilter, Permission, ResourceType, Rule};
+pub use acl_check::InvalidAcl;
+pub use acls::{Acl, AclFilter, Acls, Operation, Pattern, PatternFilter, Permission, ResourceType, Rule, Rules};
 pub use credentials::{DelegationToken, Hidden, ScramCredential, ScramMechanism};
 pub use owner::Owner;
 pub use quotas::{Quota, QuotaEntity, QuotaName};
@@ -42,7 +46,7 @@ impl Security {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum SecurityChange {
-    /// Adds ACLs. One that exists stays as it is.
+    /// Adds ACLs, which must have passed [`Acl::check`]. One that exists stays as it is.
     CreateAcls(Vec<Acl>),
     /// Removes the ACLs that match a filter when the command is applied. The response is [`Response::DeletedAcls`].
     DeleteAcls(Vec<AclFilter>),
@@ -84,8 +88,8 @@ impl Image {
     pub(crate) fn change_security(&mut self, change: &SecurityChange) -> Result<Response, ApplyError> {
         let Security { acls, users, quotas, tokens } = &mut self.security;
         match change {
-            SecurityChange::CreateAcls(new) => new.iter().for_each(|acl| acls.insert(acl.clone())),
-            SecurityChange::DeleteAcls(filters) => return Ok(Response::DeletedAcls(acls.remove(filters))),
+            SecurityChange::CreateAcls(new) => acls.add(new)?,
+            SecurityChange::DeleteAcls(filters) => return Ok(Response::DeletedAcls(acls.remove(filters)?)),
             SecurityChange::SetCredential { user, mechanism, credential } => {
                 let users = Arc::make_mut(users);
                 let own = Arc::make_mut(users.entry(user.clone()).or_default());

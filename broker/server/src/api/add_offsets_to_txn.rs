@@ -5,6 +5,7 @@
 
 use super::RequestContext;
 use super::txn_wire::{code_since, producer};
+use millrace_access::Operation;
 use millrace_coordinator::runtime::shards::partition_of;
 use millrace_coordinator::txn::{AddPartitions, TxnVersion};
 use millrace_metadata::CONSUMER_OFFSETS;
@@ -17,10 +18,11 @@ pub(super) async fn handle(cx: RequestContext, request: AddOffsetsToTxnRequest) 
 }
 
 async fn add(cx: &RequestContext, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorCode> {
-    if cx.is_foreign_transaction(&request.transactional_id) {
+    if !cx.may_transact(&request.transactional_id) {
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     }
     let group = request.group_id.as_str();
+    cx.check_group(Operation::Read, group).map_err(super::group_wire::code)?;
     // This creates the offsets topic if it does not exist.
     cx.server.groups.coordinator_of(group).await.map_err(super::group_wire::code)?;
     let image = cx.server.cluster.image();

@@ -7,8 +7,9 @@
 
 use super::RequestContext;
 use super::txn_wire::{code, code_since, producer};
+use millrace_access::{Operation, Resource};
 use millrace_coordinator::txn::{AddPartitions, ProducerIdentity, TxnPartition, TxnVersion};
-use millrace_metadata::is_internal_topic;
+use millrace_metadata::{is_internal_topic, is_plugin_transaction};
 use millrace_model::PartitionId;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
@@ -16,7 +17,7 @@ use millrace_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
 use millrace_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// One transaction of the request.
@@ -37,6 +38,9 @@ pub(super) async fn handle(cx: RequestContext, request: AddPartitionsToTxnReques
         };
         let results = one(&cx, &wanted).await;
         return AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(results);
+    }
+    if !cx.allows(Operation::ClusterAction, Resource::CLUSTER) {
+        return AddPartitionsToTxnResponse::default().with_error_code(ErrorCode::ClusterAuthorizationFailed.code());
     }
     let mut results = Vec::with_capacity(request.transactions.len());
     for transaction in &request.transactions {
@@ -60,10 +64,18 @@ async fn one(cx: &RequestContext, wanted: &Wanted<'_>) -> Vec<AddPartitionsToTxn
         let name: Arc<str> = topic.name.as_str().into();
         codes.extend(topic.partitions.iter().map(|index| ((Arc::clone(&name), *index), ErrorCode::None)));
     }
+    // A broker that sends version 4 has checked the rights of the producer.
+    let may_transact = match cx.version {
+        ..4 => cx.may_transact(wanted.id),
+        _ => cx.caller.node().is_some() || !is_plugin_transaction(wanted.id),
+    };
     // Clients add the offsets partition of a group with AddOffsetsToTxn or TxnOffsetCommit.
-    let is_closed = |partition: &TxnPartition| cx.version < 4 && is_internal_topic(&partition.0);
+    let is_open = |name: &str| !is_internal_topic(name) && cx.allows(Operation::Write, Resource::topic(name));
+    let names = wanted.topics.iter().map(|topic| topic.name.as_str());
+    let closed: BTreeSet<_> = names.filter(|name| may_transact && cx.version < 4 && !is_open(name)).collect();
+    let is_closed = |partition: &TxnPartition| closed.contains(&*partition.0);
     let is_view = |partition: &TxnPartition| image.topic(&partition.0).is_some_and(|topic| topic.view_of.is_some());
-    if cx.is_foreign_transaction(wanted.id) {
+    if !may_transact {
         codes.values_mut().for_each(|code| *code = ErrorCode::TransactionalIdAuthorizationFailed);
     } else if codes.keys().all(|partition| exists(partition) && !is_closed(partition)) {
         decide(cx, wanted, &mut codes).await;

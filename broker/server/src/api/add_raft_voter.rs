@@ -4,6 +4,7 @@
 //! response before the change is committed, but the response always comes after.
 
 use super::{RequestContext, errors, text};
+use millrace_access::{Operation, Resource};
 use millrace_cluster::VoterChange;
 use millrace_model::NodeId;
 use millrace_protocol::ErrorCode;
@@ -22,13 +23,20 @@ pub(super) async fn change_voter(
     cluster_id: Option<&str>,
     change: VoterChange,
 ) -> (ErrorCode, Option<String>) {
+    if !cx.allows(Operation::Alter, Resource::CLUSTER) {
+        return (ErrorCode::ClusterAuthorizationFailed, Some(errors::CLUSTER_AUTHORIZATION_FAILED.to_owned()));
+    }
     let cluster = &cx.server.cluster;
     let ours = cluster.cluster_id();
     if let Some(theirs) = cluster_id.filter(|theirs| *theirs != ours) {
         return (ErrorCode::InconsistentClusterId, Some(format!("This is the cluster {ours}, not {theirs}.")));
     }
+    let node = change.node;
     match cluster.change_voter(change).await {
-        Ok(()) => (ErrorCode::None, None),
+        Ok(()) => {
+            cx.changed(&format!("voter {node}"));
+            (ErrorCode::None, None)
+        }
         Err(error) => (errors::voter(&error), Some(error.to_string())),
     }
 }

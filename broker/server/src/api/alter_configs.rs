@@ -14,7 +14,7 @@ pub(super) async fn handle(cx: RequestContext, request: AlterConfigsRequest) -> 
         Change { kind: resource.resource_type, name: resource.resource_name, ops: set.collect(), replace: true }
     });
     let responses =
-        config_change::answer(&cx.server, changes.collect(), request.validate_only, |kind, name, code, message| {
+        config_change::answer(&cx, changes.collect(), request.validate_only, |kind, name, code, message| {
             AlterConfigsResourceResponse::default()
                 .with_resource_type(kind)
                 .with_resource_name(name)

@@ -4,6 +4,7 @@
 //! replication factor (KIP-860).
 
 use super::{RequestContext, errors, text};
+use millrace_access::{Operation, Resource};
 use millrace_metadata::{Command, Reassignment, Response};
 use millrace_model::{NodeId, PartitionId, TopicPartition};
 use millrace_protocol::messages::alter_partition_reassignments_request::ReassignablePartition;
@@ -23,6 +24,15 @@ pub(super) async fn handle(
     let response = AlterPartitionReassignmentsResponse::default()
         .with_allow_replication_factor_change(request.allow_replication_factor_change)
         .with_error_message(None);
+    if !cx.allows(Operation::Alter, Resource::CLUSTER) {
+        let (code, reason) = (ErrorCode::ClusterAuthorizationFailed, text(errors::CLUSTER_AUTHORIZATION_FAILED));
+        let responses = request.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|partition| result(partition, Some((code, reason.clone()))));
+            ReassignableTopicResponse::default().with_name(topic.name.clone()).with_partitions(partitions.collect())
+        });
+        let response = AlterPartitionReassignmentsResponse::default().with_responses(responses.collect());
+        return response.with_error_code(code.code()).with_error_message(Some(reason));
+    }
     if request.timeout_ms <= 0 {
         return response
             .with_error_code(ErrorCode::RequestTimedOut.code())
@@ -64,7 +74,13 @@ pub(super) async fn handle(
         Ok(_) => outcomes.next()?.err().map(|error| (errors::apply(&error), text(error.to_string()))),
     });
     let responses = request.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|partition| result(partition, failures.next().flatten()));
+        let partitions = topic.partitions.iter().map(|partition| {
+            let failure = failures.next().flatten();
+            if failure.is_none() {
+                cx.changed(&format!("replicas of partition {}-{}", topic.name.as_str(), partition.partition_index));
+            }
+            result(partition, failure)
+        });
         ReassignableTopicResponse::default().with_name(topic.name.clone()).with_partitions(partitions.collect())
     });
     response.with_responses(responses.collect())

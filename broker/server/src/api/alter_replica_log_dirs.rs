@@ -4,6 +4,7 @@
 //! that it does not have yet. `kafka-reassign-partitions` repeats the request until it has.
 
 use super::RequestContext;
+use millrace_access::{Operation, Resource};
 use millrace_model::PartitionId;
 use millrace_partition::Directory;
 use millrace_protocol::ErrorCode;
@@ -15,7 +16,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 pub(super) async fn handle(cx: RequestContext, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
-    let directories = cx.server.partitions.directories().await;
+    let is_allowed = cx.allows(Operation::Alter, Resource::CLUSTER);
+    let directories = if is_allowed { cx.server.partitions.directories().await } else { Vec::new() };
     // The last directory counts if a partition is named twice.
     let mut wanted = BTreeMap::<_, BTreeMap<_, _>>::new();
     for dir in request.dirs {
@@ -26,7 +28,10 @@ pub(super) async fn handle(cx: RequestContext, request: AlterReplicaLogDirsReque
     }
     let topics = wanted.into_iter().map(|(name, partitions)| {
         let partitions = partitions.into_iter().map(|(index, directory)| {
-            let error = begin(&cx, &name, PartitionId::new(index), directory).err().unwrap_or(ErrorCode::None);
+            let error = match is_allowed {
+                true => begin(&cx, &name, PartitionId::new(index), directory).err().unwrap_or(ErrorCode::None),
+                false => ErrorCode::ClusterAuthorizationFailed,
+            };
             AlterReplicaLogDirPartitionResult::default().with_partition_index(index).with_error_code(error.code())
         });
         AlterReplicaLogDirTopicResult::default().with_partitions(partitions.collect()).with_topic_name(name)
@@ -44,5 +49,6 @@ fn begin(cx: &RequestContext, topic: &str, index: PartitionId, to: Option<&Direc
         None if !partitions.has_failed(topic, index) => return Err(ErrorCode::ReplicaNotAvailable),
         _ => return Err(ErrorCode::KafkaStorageError),
     }
+    cx.changed(&format!("directory of partition {topic}-{index}"));
     Ok(())
 }

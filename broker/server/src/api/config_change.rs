@@ -3,9 +3,10 @@
 //! Each resource succeeds or fails independently. The resulting configs of a resource are validated together, as at its
 //! creation. A change is in force when the response is sent.
 
-use super::Context;
 use super::errors::{self, INVALID_REQUEST};
+use super::{Context, RequestContext};
 use futures::future::join_all;
+use millrace_access::{Operation, Resource};
 use millrace_cluster::ProposeError;
 use millrace_config::kafka_keys::{
     Key, KeyError, Kind, broker_key, check_dynamic, check_length, group_keys, topic_key, validate_group, validate_topic,
@@ -60,12 +61,12 @@ pub(super) struct Change {
 
 /// Makes the changes and builds a response for each from the type and name of the resource, an error code and a message.
 pub(super) async fn answer<R>(
-    context: &Context,
+    cx: &RequestContext,
     changes: Vec<Change>,
     validate_only: bool,
     response: impl Fn(i8, StrBytes, i16, Option<StrBytes>) -> R,
 ) -> Vec<R> {
-    let outcomes = make(context, &changes, validate_only).await;
+    let outcomes = make(cx, &changes, validate_only).await;
     let answered = changes.into_iter().zip(outcomes).map(|(change, outcome)| {
         let (code, reason) = outcome.err().unwrap_or((ErrorCode::None, None));
         response(change.kind, change.name, code.code(), reason.map(StrBytes::from_string))
@@ -73,8 +74,19 @@ pub(super) async fn answer<R>(
     answered.collect()
 }
 
+/// Fails if the caller may not describe or alter the configs of a resource. What is neither a topic nor a group belongs to the cluster.
+pub(super) fn authorize(cx: &RequestContext, operation: Operation, kind: i8, name: &str) -> Result<(), Refused> {
+    let (resource, code, reason) = match kind {
+        TOPIC => (Resource::topic(name), ErrorCode::TopicAuthorizationFailed, errors::TOPIC_AUTHORIZATION_FAILED),
+        GROUP => (Resource::group(name), ErrorCode::GroupAuthorizationFailed, errors::GROUP_AUTHORIZATION_FAILED),
+        _ => (Resource::CLUSTER, ErrorCode::ClusterAuthorizationFailed, errors::CLUSTER_AUTHORIZATION_FAILED),
+    };
+    if cx.allows(operation, resource) { Ok(()) } else { Err((code, Some(reason.to_owned()))) }
+}
+
 /// Makes the changes. Returns one outcome for each.
-async fn make(context: &Context, changes: &[Change], validate_only: bool) -> Vec<Result<(), Refused>> {
+async fn make(cx: &RequestContext, changes: &[Change], validate_only: bool) -> Vec<Result<(), Refused>> {
+    let context = &cx.server;
     if is_excessive(changes) {
         let reason = "Unable to perform excessively large batch operation.";
         return vec![Err((ErrorCode::PolicyViolation, Some(reason.to_owned()))); changes.len()];
@@ -86,9 +98,10 @@ async fn make(context: &Context, changes: &[Change], validate_only: bool) -> Vec
     }
     let (image, times) = (&image, &times);
     let proposed = changes.iter().map(|change| async move {
+        authorize(cx, Operation::AlterConfigs, change.kind, &change.name)?;
         match times.get(&(change.kind, change.name.as_str())) {
             Some(1) if validate_only => command(context, image, change).map(drop),
-            Some(1) => make_one(context, change).await,
+            Some(1) => make_one(cx, change).await,
             _ => refuse("Each resource must appear at most once."),
         }
     });
@@ -108,17 +121,34 @@ fn is_excessive(changes: &[Change]) -> bool {
 }
 
 /// Makes one change. If somebody else changed the configs in the meantime, the result is computed again from the new ones.
-async fn make_one(context: &Context, change: &Change) -> Result<(), Refused> {
+async fn make_one(cx: &RequestContext, change: &Change) -> Result<(), Refused> {
+    let context = &cx.server;
     let mut attempts = 0;
     loop {
         let command = command(context, &context.cluster.image(), change)?;
         attempts += 1;
         match context.cluster.propose(command).await {
-            Ok(_) => return Ok(()),
+            Ok(_) => {
+                cx.changed(&subject(change));
+                return Ok(());
+            }
             Err(ProposeError::Refused(ApplyError::ConfigChanged)) if attempts < ATTEMPTS => {}
+            Err(ProposeError::Refused(error)) => return Err((errors::apply(&error), Some(cx.explain(&error)))),
             Err(error) => return Err((errors::propose(&error), Some(error.to_string()))),
         }
     }
+}
+
+/// Describes a change for the audit log, without the values, which can be secrets.
+fn subject(change: &Change) -> String {
+    let kind = match change.kind {
+        TOPIC => "topic",
+        GROUP => "group",
+        _ => "broker",
+    };
+    let name = if change.name.is_empty() { "<default>" } else { change.name.as_str() };
+    let keys: Vec<_> = change.ops.iter().map(|op| op.key.as_str()).collect();
+    format!("configs of {kind} {name}: {}", keys.join(", "))
 }
 
 fn refuse<T>(reason: impl Into<String>) -> Result<T, Refused> {

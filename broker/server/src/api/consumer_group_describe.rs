@@ -2,9 +2,10 @@
 //!
 //! - Version 1 adds the protocol that each member uses (KIP-1099).
 
-use super::group_wire::{ALL_OPERATIONS, number};
+use super::group_wire::number;
 use super::once::once;
 use super::{RequestContext, text};
+use millrace_access::{Operation, Resource};
 use millrace_coordinator::group::records::Partitions;
 use millrace_coordinator::group::{ConsumerGroupDescription, ConsumerMemberDescription, GroupError};
 use millrace_metadata::Image;
@@ -15,21 +16,32 @@ use millrace_protocol::messages::consumer_group_describe_response::{
 use millrace_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, GroupId, TopicName};
 
 pub(super) async fn handle(cx: RequestContext, request: ConsumerGroupDescribeRequest) -> ConsumerGroupDescribeResponse {
-    let ids = once(request.group_ids.iter().map(|group| group.as_str())).into_iter().map(Into::into).collect();
-    let described = cx.server.groups.describe_consumer(ids).await;
+    let ids = once(request.group_ids.iter().map(|group| group.as_str())).into_iter();
+    let (ids, refused): (Vec<_>, Vec<_>) = ids.partition(|id| cx.allows(Operation::Describe, Resource::group(id)));
+    let described = cx.server.groups.describe_consumer(ids.into_iter().map(Into::into).collect()).await;
     let image = cx.server.cluster.image();
-    let with_operations = request.include_authorized_operations;
-    let group = |group| wire(group, &image, cx.version, with_operations);
-    ConsumerGroupDescribeResponse::default().with_groups(described.into_iter().map(group).collect())
+    let refused = refused.into_iter().map(|id| refuse(id, GroupError::GroupNotAuthorized));
+    let described = described.into_iter().map(|group| wire(&cx, group, &image, request.include_authorized_operations));
+    ConsumerGroupDescribeResponse::default().with_groups(refused.chain(described).collect())
 }
 
-fn wire(group: ConsumerGroupDescription, image: &Image, version: i16, with_operations: bool) -> DescribedGroup {
+fn refuse(group: &str, error: GroupError) -> DescribedGroup {
+    DescribedGroup::default().with_group_id(GroupId(text(group))).with_error_code(number(Some(error)))
+}
+
+fn wire(cx: &RequestContext, group: ConsumerGroupDescription, image: &Image, with_operations: bool) -> DescribedGroup {
+    let assigned = group.members.iter().flat_map(|member| member.assignment.keys().chain(member.target.keys()));
+    if once(assigned).into_iter().filter_map(|id| image.topic_by_id(*id)).any(|topic| !cx.sees(&topic.name)) {
+        let message = "The group has described topic(s) that the client is not authorized to describe.";
+        return refuse(&group.group, GroupError::TopicNotAuthorized).with_error_message(Some(text(message)));
+    }
     let message = match group.error {
         Some(GroupError::GroupIdNotFound) => Some(format!("Group {} not found.", group.group)),
         Some(GroupError::WrongType) => Some(format!("Group {} is not a consumer group.", group.group)),
         _ => None,
     };
-    let operations = if with_operations && group.error.is_none() { ALL_OPERATIONS } else { i32::MIN };
+    let operations =
+        if with_operations && group.error.is_none() { cx.operations(Resource::group(&group.group)) } else { i32::MIN };
     DescribedGroup::default()
         .with_error_code(number(group.error))
         .with_error_message(message.map(text))
@@ -38,17 +50,18 @@ fn wire(group: ConsumerGroupDescription, image: &Image, version: i16, with_opera
         .with_group_epoch(group.epoch)
         .with_assignment_epoch(group.assignment_epoch)
         .with_assignor_name(text(group.assignor))
-        .with_members(group.members.into_iter().map(|one| member(one, image, version)).collect())
+        .with_members(group.members.into_iter().map(|one| member(cx, one, image)).collect())
         .with_authorized_operations(operations)
 }
 
-fn member(member: ConsumerMemberDescription, image: &Image, version: i16) -> Member {
+fn member(cx: &RequestContext, member: ConsumerMemberDescription, image: &Image) -> Member {
     let metadata = member.metadata;
-    let member_type = match (version, metadata.classic.is_some()) {
+    let member_type = match (cx.version, metadata.classic.is_some()) {
         (0, _) => -1,
         (_, true) => 0,
         (_, false) => 1,
     };
+    let subscribed = metadata.topics.into_iter().filter(|name| cx.sees(name));
     Member::default()
         .with_member_id(text(member.member_id))
         .with_instance_id(metadata.instance_id.map(text))
@@ -56,7 +69,7 @@ fn member(member: ConsumerMemberDescription, image: &Image, version: i16) -> Mem
         .with_member_epoch(member.epoch)
         .with_client_id(text(metadata.client_id))
         .with_client_host(text(metadata.client_host))
-        .with_subscribed_topic_names(metadata.topics.into_iter().map(|name| TopicName(text(name))).collect())
+        .with_subscribed_topic_names(subscribed.map(|name| TopicName(text(name))).collect())
         .with_subscribed_topic_regex(Some(text(metadata.regex)))
         .with_assignment(assignment(&member.assignment, image))
         .with_target_assignment(assignment(&member.target, image))

@@ -2,27 +2,35 @@
 //! assignment (KIP-848).
 //!
 //! - Version 1 adds subscriptions by regular expression, and member ids that the client generates (KIP-1082).
+//! - An expression matches only topics that the client may describe, and no assignment shows it others.
 
 use super::group_wire::{client_host, code, optional};
 use super::list_transactions::LONGEST_PATTERN;
 use super::{RequestContext, text};
+use millrace_access::{Operation, Resource};
 use millrace_coordinator::group::records::Partitions;
 use millrace_coordinator::group::{ConsumerHeartbeat, ConsumerHeartbeatError, ConsumerHeartbeatReply};
 use millrace_model::TopicId;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use millrace_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use std::sync::Arc;
 
 pub(super) async fn handle(
     cx: RequestContext,
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
+    let refused = |error: ErrorCode| ConsumerGroupHeartbeatResponse::default().with_error_code(error.code());
+    if !cx.allows(Operation::Read, Resource::group(&request.group_id)) {
+        return refused(ErrorCode::GroupAuthorizationFailed);
+    }
+    if !request.subscribed_topic_names.iter().flatten().all(|it| cx.allows(Operation::Describe, Resource::topic(it))) {
+        return refused(ErrorCode::TopicAuthorizationFailed);
+    }
     let groups = &cx.server.groups;
     if request.subscribed_topic_regex.as_ref().is_some_and(|regex| regex.len() > LONGEST_PATTERN) {
         let reason = format!("The regular expression is longer than {LONGEST_PATTERN} bytes.");
-        return ConsumerGroupHeartbeatResponse::default()
-            .with_error_code(ErrorCode::InvalidRegularExpression.code())
-            .with_error_message(Some(text(reason)));
+        return refused(ErrorCode::InvalidRegularExpression).with_error_message(Some(text(reason)));
     }
     let owned = request.topic_partitions.map(|topics| {
         let mut owned = Partitions::new();
@@ -46,17 +54,21 @@ pub(super) async fn handle(
         client_host: client_host(cx.connection.peer),
         requires_member_id: cx.version >= 1,
         fresh: groups.fresh(),
+        visible: cx.server.authorizer.is_subject(&cx.caller).then(|| Arc::new(cx.clone()) as _),
     };
     match groups.consumer_heartbeat(beat).await {
-        Ok(beat) => answer(beat),
+        Ok(beat) => answer(&cx, beat),
         Err(ConsumerHeartbeatError { error, message }) => ConsumerGroupHeartbeatResponse::default()
             .with_error_code(code(error) as i16)
             .with_error_message(message.or_else(|| Some(error.to_string())).map(text)),
     }
 }
 
-fn answer(beat: ConsumerHeartbeatReply) -> ConsumerGroupHeartbeatResponse {
-    let assignment = beat.assignment.map(|partitions| {
+fn answer(cx: &RequestContext, beat: ConsumerHeartbeatReply) -> ConsumerGroupHeartbeatResponse {
+    let assignment = beat.assignment.map(|mut partitions| {
+        // Another member may have resolved the regular expression, with other rights.
+        let image = cx.server.cluster.image();
+        partitions.retain(|id, _| image.topic_by_id(*id).is_none_or(|topic| cx.sees(&topic.name)));
         let topic = |(topic, partitions): (TopicId, std::collections::BTreeSet<i32>)| {
             TopicPartitions::default().with_topic_id(topic.get()).with_partitions(partitions.into_iter().collect())
         };

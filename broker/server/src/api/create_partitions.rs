@@ -5,6 +5,7 @@
 
 use super::once::first_of_each;
 use super::{RequestContext, errors, text};
+use millrace_access::{Operation, Resource};
 use millrace_config::REPARTITION_PREFIX;
 use millrace_metadata::{ApplyError, Command, CreatedTopic, Image, NewPartitions, Response};
 use millrace_model::NodeId;
@@ -25,11 +26,15 @@ pub(super) async fn handle(cx: RequestContext, request: CreatePartitionsRequest)
     }
     let image = cx.server.cluster.image();
     // A topic that the request names twice gets one error.
-    let decide = |(topic, is_repeated)| match is_repeated {
-        true => (topic, Err((ErrorCode::InvalidRequest, Some("Duplicate topic name.".to_owned())))),
-        false => (topic, wanted(&image, topic, cx.server.random.u64())),
+    let decide = |(topic, is_repeated): (&CreatePartitionsTopic, bool)| match is_repeated {
+        true => Err((ErrorCode::InvalidRequest, Some("Duplicate topic name.".to_owned()))),
+        false if cx.allows(Operation::Alter, Resource::topic(&topic.name)) => {
+            wanted(&image, topic, cx.server.random.u64())
+        }
+        false => Err((ErrorCode::TopicAuthorizationFailed, None)),
     };
-    let decided: Vec<_> = first_of_each(&request.topics, |&topic| Some(&topic.name)).into_iter().map(decide).collect();
+    let decided: Vec<_> =
+        first_of_each(&request.topics, |&topic| Some(&topic.name)).into_iter().map(|it| (it.0, decide(it))).collect();
     let topics = decided.iter().filter_map(|(_, wanted)| wanted.as_ref().ok().cloned()).collect();
     let mut outcomes = extend(&cx, &image, topics, request.validate_only).await.into_iter();
     let results = decided.into_iter().map(|(topic, wanted)| {
@@ -68,7 +73,7 @@ async fn extend(
     topics: Vec<NewPartitions>,
     validate_only: bool,
 ) -> Vec<Result<CreatedTopic, Refused>> {
-    let refused = |error: ApplyError| (errors::apply(&error), Some(error.to_string()));
+    let refused = |error: ApplyError| (errors::apply(&error), Some(cx.explain(&error)));
     if validate_only || topics.is_empty() {
         return topics.iter().map(|topic| image.check_partitions(topic).map_err(refused)).collect();
     }
@@ -76,6 +81,7 @@ async fn extend(
     match cx.server.cluster.propose(Command::CreatePartitions { topics }).await {
         Ok(Response::Created(created)) => {
             let names: Vec<_> = created.iter().flatten().map(|topic| topic.name.as_str()).collect();
+            names.iter().for_each(|name| cx.changed(&format!("topic {name}")));
             cx.server.partitions.opened(cx.server.cluster.image().index(), &names).await;
             created.into_iter().map(|created| created.map_err(refused)).collect()
         }

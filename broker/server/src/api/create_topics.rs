@@ -7,6 +7,7 @@
 
 use super::once::first_of_each;
 use super::{Context, RequestContext, errors, text};
+use millrace_access::{Operation, Resource};
 use millrace_config::kafka_keys::{KeyError, describe_topic, validate_topic};
 use millrace_metadata::{ApplyError, Command, CreatedTopic, NewTopic, Placement, Response};
 use millrace_model::{NodeId, PartitionId, TopicId};
@@ -34,18 +35,24 @@ pub(super) async fn handle(cx: RequestContext, request: CreateTopicsRequest) -> 
         return CreateTopicsResponse::default().with_topics(request.topics.iter().map(failed).collect());
     }
     // A topic that the request names twice gets one error.
-    let decide = |(topic, is_repeated)| {
-        (topic, if is_repeated { refuse("Duplicate topic name.") } else { new_topic(context, topic) })
+    let decide = |(topic, is_repeated): (&'_ CreatableTopic, bool)| match is_repeated {
+        true => refuse("Duplicate topic name."),
+        false if cx.may_create(&topic.name) => new_topic(context, topic),
+        false => Err((ErrorCode::TopicAuthorizationFailed, "Authorization failed.".to_owned())),
     };
-    let decided: Vec<_> = first_of_each(&request.topics, |&topic| Some(&topic.name)).into_iter().map(decide).collect();
+    let decided: Vec<_> =
+        first_of_each(&request.topics, |&topic| Some(&topic.name)).into_iter().map(|it| (it.0, decide(it))).collect();
     let topics = decided.iter().filter_map(|(_, new)| new.as_ref().ok().cloned()).collect();
     let mut outcomes = create(context, topics, request.validate_only).await.into_iter();
     let results = decided.into_iter().map(|(topic, new)| {
         let nothing = || refuse("The topic was not created.");
         let outcome = new.and_then(|new| Ok((outcomes.next().unwrap_or_else(nothing)?, new.config)));
         let result = CreatableTopicResult::default().with_name(topic.name.clone());
+        if outcome.is_ok() && !request.validate_only {
+            cx.changed(&format!("topic {}", topic.name.as_str()));
+        }
         match outcome {
-            Ok((created, config)) => succeeded(context, result, &created, &config, cx.version),
+            Ok((created, config)) => succeeded(&cx, result, &created, &config),
             Err((code, reason)) => failed(result, code, &reason),
         }
     });
@@ -161,17 +168,19 @@ fn failed(result: CreatableTopicResult, code: ErrorCode, reason: &str) -> Creata
 }
 
 fn succeeded(
-    context: &Context,
+    cx: &RequestContext,
     result: CreatableTopicResult,
     created: &CreatedTopic,
     config: &BTreeMap<String, String>,
-    version: i16,
 ) -> CreatableTopicResult {
     let result = result.with_topic_id(created.id.get()).with_error_message(None);
-    if version < 5 {
+    if cx.version < 5 {
         return result;
     }
-    let configs = describe_topic(config, &context.keys_in(&context.cluster.image()))
+    if !cx.would_allow(Operation::DescribeConfigs, Resource::topic(&created.name)) {
+        return result.with_topic_config_error_code(ErrorCode::TopicAuthorizationFailed.code());
+    }
+    let configs = describe_topic(config, &cx.server.keys_in(&cx.server.cluster.image()))
         .unwrap_or_default()
         .into_iter()
         .map(|entry| {

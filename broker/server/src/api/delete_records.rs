@@ -4,6 +4,7 @@
 
 use super::list_offsets::missing;
 use super::{RequestContext, errors};
+use millrace_access::{Operation, Resource};
 use millrace_metadata::is_internal_topic;
 use millrace_model::PartitionId;
 use millrace_partition::{DeleteRecordsError, PartitionHandle};
@@ -20,14 +21,18 @@ use tokio::time::{Instant, timeout_at};
 pub(super) async fn handle(cx: RequestContext, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let (mut found, mut topics) = (Vec::new(), Vec::new());
     for (topic, partitions) in each_once(&request.topics) {
-        let results =
-            partitions.into_iter().map(|(index, offset)| match partition(&cx, topic, PartitionId::new(index)) {
-                Ok(partition) => {
-                    found.push((partition, offset));
-                    response(index, Ok(0))
-                }
-                Err(error) => response(index, Err(error)),
-            });
+        let is_allowed = cx.allows(Operation::Delete, Resource::topic(topic));
+        let find = |index| match is_allowed {
+            true => partition(&cx, topic, PartitionId::new(index)),
+            false => Err(ErrorCode::TopicAuthorizationFailed),
+        };
+        let results = partitions.into_iter().map(|(index, offset)| match find(index) {
+            Ok(partition) => {
+                found.push((partition, offset));
+                response(index, Ok(0))
+            }
+            Err(error) => response(index, Err(error)),
+        });
         topics.push(DeleteRecordsTopicResult::default().with_name(topic.clone()).with_partitions(results.collect()));
     }
     let results = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
@@ -35,6 +40,9 @@ pub(super) async fn handle(cx: RequestContext, request: DeleteRecordsRequest) ->
     let until = Instant::now() + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let deleted = cx.server.partitions.delete_records(found.clone()).await;
     for ((result, outcome), (partition, _)) in results.collect::<Vec<_>>().into_iter().zip(deleted).zip(found) {
+        if let Ok(start) = &outcome {
+            cx.changed(&format!("records of partition {}-{} before {start}", partition.topic(), partition.index()));
+        }
         let outcome = match outcome {
             Ok(start) => match timeout_at(until, partition.deleted_everywhere(start)).await {
                 Ok(done) => done.map(|()| start.get()).map_err(|error| errors::append(&error)),

@@ -4,6 +4,7 @@
 
 use super::once::first_of_each;
 use super::{RequestContext, errors, text};
+use millrace_access::{Operation, Resource};
 use millrace_metadata::{Command, Image, MetadataVersion, Response};
 use millrace_model::TopicId;
 use millrace_protocol::messages::TopicName;
@@ -23,9 +24,9 @@ pub(super) async fn handle(cx: RequestContext, request: DeleteTopicsRequest) -> 
     let context = &cx.server;
     let image = context.cluster.image();
     let given: Vec<Given> = if cx.version >= 6 {
-        request.topics.iter().map(|topic| given(&image, topic)).collect()
+        request.topics.iter().map(|topic| given(&cx, &image, topic)).collect()
     } else {
-        request.topic_names.iter().map(|name| named(&image, name)).collect()
+        request.topic_names.iter().map(|name| named(&cx, &image, name)).collect()
     };
     if request.timeout_ms <= 0 {
         let failed =
@@ -89,22 +90,37 @@ fn refuse_doubles(given: Vec<Given>) -> Vec<Given> {
     once.collect()
 }
 
-fn named(image: &Image, name: &TopicName) -> Given {
+/// Returns true if the caller may do this with a topic, which the right to delete on the cluster includes.
+fn may(cx: &RequestContext, operation: Operation, topic: &str) -> bool {
+    cx.would_allow(Operation::Delete, Resource::CLUSTER) || cx.allows(operation, Resource::topic(topic))
+}
+
+fn unauthorized() -> Result<TopicId, (ErrorCode, String)> {
+    Err((ErrorCode::TopicAuthorizationFailed, errors::TOPIC_AUTHORIZATION_FAILED.to_owned()))
+}
+
+fn named(cx: &RequestContext, image: &Image, name: &TopicName) -> Given {
     let outcome = match image.topic(name) {
-        Some(topic) => Ok(topic.id),
+        _ if !may(cx, Operation::Describe, name) => unauthorized(),
+        Some(topic) if may(cx, Operation::Delete, name) => Ok(topic.id),
+        Some(_) => unauthorized(),
         None => Err((ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.".to_owned())),
     };
     Given { name: Some(name.clone()), id: Uuid::nil(), outcome }
 }
 
-fn given(image: &Image, topic: &DeleteTopicState) -> Given {
+fn given(cx: &RequestContext, image: &Image, topic: &DeleteTopicState) -> Given {
     let invalid = |reason: &str| Err((ErrorCode::InvalidRequest, reason.to_owned()));
     let outcome = match (&topic.name, topic.topic_id) {
-        (Some(name), id) if id.is_nil() => return named(image, name),
+        (Some(name), id) if id.is_nil() => return named(cx, image, name),
         (Some(_), _) => invalid("You may not specify both topic name and topic id."),
         (None, id) if id.is_nil() => invalid("Neither topic name nor id were specified."),
         (None, id) => match image.topic_by_id(TopicId::new(id)) {
-            Some(topic) => Ok(topic.id),
+            Some(topic) if may(cx, Operation::Delete, &topic.name) => Ok(topic.id),
+            Some(topic) => {
+                let name = cx.sees(&topic.name).then(|| TopicName(text(&topic.name)));
+                return Given { name, id, outcome: unauthorized() };
+            }
             None => Err((ErrorCode::UnknownTopicId, "This server does not host this topic ID.".to_owned())),
         },
     };
@@ -119,6 +135,7 @@ async fn delete(cx: &RequestContext, topics: Vec<TopicId>) -> Vec<Result<StrByte
     let count = topics.len();
     match cx.server.cluster.propose(Command::DeleteTopics { topics }).await {
         Ok(Response::Deleted(deleted)) => {
+            deleted.iter().flatten().for_each(|topic| cx.changed(&format!("topic {}", topic.name)));
             let index = cx.server.cluster.image().index();
             cx.server.partitions.in_line_with(index).await;
             let refused = |error| (errors::apply(&error), error.to_string());

@@ -2,8 +2,9 @@
 //!
 //! Version 1 adds the type of endpoints to describe (brokers or controllers), version 2 fenced brokers.
 
-use super::metadata::{CLUSTER_OPERATIONS, NOT_ASKED, controller};
+use super::metadata::{NOT_ASKED, controller};
 use super::{RequestContext, text};
+use millrace_access::Resource;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
 use millrace_protocol::messages::{BrokerId, DescribeClusterRequest};
@@ -37,7 +38,8 @@ pub(super) async fn handle(cx: RequestContext, request: DescribeClusterRequest) 
             .with_rack(broker.registration.rack.as_deref().map(text))
             .with_is_fenced(broker.fenced)
     });
-    let operations = if request.include_cluster_authorized_operations { CLUSTER_OPERATIONS } else { NOT_ASKED };
+    let operations =
+        if request.include_cluster_authorized_operations { cx.operations(Resource::CLUSTER) } else { NOT_ASKED };
     response
         .with_cluster_id(text(image.cluster_id().unwrap_or_default()))
         .with_controller_id(controller(&cx.server, &image))

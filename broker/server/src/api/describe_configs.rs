@@ -3,9 +3,10 @@
 //! Version 3 adds the type of each config and, on request, its documentation. The descriptions come from the table in
 //! `config::kafka_keys`.
 
-use super::config_change::{BROKER, GROUP, TOPIC};
+use super::config_change::{BROKER, GROUP, TOPIC, authorize};
 use super::errors::INVALID_REQUEST;
 use super::{RequestContext, text};
+use millrace_access::{Operation, Resource};
 use millrace_config::kafka_keys::{
     BrokerKeys, Entry, describe_broker, describe_cluster, describe_group, describe_topic,
 };
@@ -73,6 +74,8 @@ fn entries(
 ) -> Result<Vec<Entry>, (ErrorCode, String)> {
     let context = &cx.server;
     let name = resource.resource_name.as_str();
+    authorize(cx, Operation::DescribeConfigs, resource.resource_type, name)
+        .map_err(|(code, reason)| (code, reason.unwrap_or_default()))?;
     let broken = |error: millrace_config::kafka_keys::KeyError| (ErrorCode::InvalidConfig, error.to_string());
     match resource.resource_type {
         TOPIC => {
@@ -82,7 +85,11 @@ fn entries(
             let Some(topic) = image.topic(name) else {
                 return Err((ErrorCode::UnknownTopicOrPartition, String::new()));
             };
-            describe_topic(&image.source(topic).config, keys).map_err(broken)
+            // A view has no configs of its own, so a client without the right on the source gets the defaults.
+            let source = image.source(topic);
+            let shown =
+                if cx.would_allow(Operation::DescribeConfigs, Resource::topic(&source.name)) { source } else { topic };
+            describe_topic(&shown.config, keys).map_err(broken)
         }
         // An empty name stands for the dynamic configs of all brokers.
         BROKER if name.is_empty() => Ok(describe_cluster(image.cluster_config())),

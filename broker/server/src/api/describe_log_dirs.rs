@@ -4,6 +4,7 @@
 //! cordoned, which is always false.
 
 use super::{RequestContext, text};
+use millrace_access::{Operation, Resource};
 use millrace_partition::{Directory, Location, PartitionHandle};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_log_dirs_response::{
@@ -13,6 +14,13 @@ use millrace_protocol::messages::{DescribeLogDirsRequest, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) async fn handle(cx: RequestContext, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
+    if !cx.allows(Operation::Describe, Resource::CLUSTER) {
+        return DescribeLogDirsResponse::default().with_error_code(if cx.version >= 3 {
+            ErrorCode::ClusterAuthorizationFailed.code()
+        } else {
+            0
+        });
+    }
     let wanted = request.topics.map(|topics| {
         let mut wanted = BTreeMap::<String, BTreeSet<i32>>::new();
         for topic in topics {

@@ -3,6 +3,7 @@
 use super::list_offsets::missing;
 use super::once::each_topic_once;
 use super::{RequestContext, errors, text};
+use millrace_access::{Operation, Resource};
 use millrace_model::{Offset, PartitionId};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
@@ -13,15 +14,22 @@ pub(super) async fn handle(cx: RequestContext, request: DescribeProducersRequest
     let mut topics = Vec::with_capacity(request.topics.len());
     let named = request.topics.into_iter().map(|topic| (topic.name, topic.partition_indexes));
     for (name, indexes) in each_topic_once(named) {
-        let is_known = cx.server.cluster.image().topic(&name).is_some();
-        let unknown = (!is_known).then(|| text("This server does not host this topic-partition."));
+        let is_allowed = cx.allows(Operation::Read, Resource::topic(&name));
+        let message = match cx.server.cluster.image().topic(&name) {
+            _ if !is_allowed => Some(text(errors::TOPIC_AUTHORIZATION_FAILED)),
+            None => Some(text("This server does not host this topic-partition.")),
+            Some(_) => None,
+        };
         let mut partitions = Vec::with_capacity(indexes.len());
         for index in indexes {
             let response = PartitionResponse::default().with_partition_index(index);
-            partitions.push(match producers(&cx, &name, PartitionId::new(index)) {
+            let found = match is_allowed {
+                true => producers(&cx, &name, PartitionId::new(index)),
+                false => Err(ErrorCode::TopicAuthorizationFailed),
+            };
+            partitions.push(match found {
                 Ok(producers) => response.with_active_producers(producers),
-                // Kafka sends a message only if the topic is missing.
-                Err(error) => response.with_error_code(error.code()).with_error_message(unknown.clone()),
+                Err(error) => response.with_error_code(error.code()).with_error_message(message.clone()),
             });
         }
         topics.push(TopicResponse::default().with_name(name).with_partitions(partitions));
@@ -32,6 +40,10 @@ pub(super) async fn handle(cx: RequestContext, request: DescribeProducersRequest
 fn producers(cx: &RequestContext, topic: &str, index: PartitionId) -> Result<Vec<ProducerState>, ErrorCode> {
     let found = cx.server.partitions.source_named(topic).and_then(|topic| topic.replica(index).cloned());
     let Some(partition) = found else { return Err(missing(cx, topic, index)) };
+    // The producers of a view are those of its source.
+    if !cx.would_allow(Operation::Read, Resource::topic(partition.topic())) {
+        return Ok(Vec::new());
+    }
     let producers = partition.producers().map_err(|error| errors::append(&error))?;
     Ok(producers.into_iter().map(state).collect())
 }

@@ -3,8 +3,9 @@
 //! Topics are sorted by name. A page contains as many partitions as the client and `max.request.partition.size.limit` allow.
 //! If there are more, `next_cursor` is the beginning of the next page.
 
-use super::metadata::{NOT_ASKED, TOPIC_OPERATIONS};
+use super::metadata::NOT_ASKED;
 use super::{RequestContext, text};
+use millrace_access::{Operation, Resource};
 use millrace_metadata::{Image, Partition, Topic};
 use millrace_model::{NodeId, PartitionId};
 use millrace_protocol::ErrorCode;
@@ -22,7 +23,7 @@ pub(super) async fn handle(
     let image = cx.server.cluster.image();
     let mut names: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
     if request.topics.is_empty() {
-        names = image.topics().map(|topic| topic.name.as_str()).collect();
+        names = image.topics().map(|topic| topic.name.as_str()).filter(|name| cx.sees(name)).collect();
     }
     let (from_topic, mut from_partition) = match &request.cursor {
         Some(cursor) => (cursor.topic_name.as_str(), cursor.partition_index.max(0)),
@@ -37,13 +38,16 @@ pub(super) async fn handle(
         .unwrap_or(1);
     let mut topics = Vec::new();
     let mut next = None;
-    for name in names.range(from_topic..) {
-        if *name != from_topic {
+    let may_describe = |name: &&str| request.topics.is_empty() || cx.allows(Operation::Describe, Resource::topic(name));
+    let (names, hidden): (Vec<&str>, Vec<&str>) = names.range(from_topic..).copied().partition(may_describe);
+    for name in names {
+        let operations = cx.operations(Resource::topic(name));
+        if name != from_topic {
             from_partition = 0;
         }
         let Some(topic) = image.topic(name) else {
             // A topic can only be missing if the request named it.
-            topics.push(missing(name));
+            topics.push(missing(name, operations));
             continue;
         };
         if room == 0 {
@@ -55,12 +59,13 @@ pub(super) async fn handle(
         let page: Vec<_> = source.numbered().skip(from).take(room).collect();
         room -= page.len();
         let end = from.saturating_add(page.len());
-        topics.push(describe(&image, topic, &page));
+        topics.push(describe(&image, topic, &page).with_topic_authorized_operations(operations));
         if end < source.partitions.len() {
             next = Some(cursor(name, i32::try_from(end).unwrap_or(i32::MAX)));
             break;
         }
     }
+    topics.extend(hidden.into_iter().map(|name| refused(name, ErrorCode::TopicAuthorizationFailed, NOT_ASKED)));
     DescribeTopicPartitionsResponse::default().with_topics(topics).with_next_cursor(next)
 }
 
@@ -68,12 +73,12 @@ fn cursor(topic: &str, partition: i32) -> Cursor {
     Cursor::default().with_topic_name(TopicName(text(topic))).with_partition_index(partition)
 }
 
-fn missing(name: &str) -> DescribeTopicPartitionsResponseTopic {
+fn missing(name: &str, operations: i32) -> DescribeTopicPartitionsResponseTopic {
     let error = match millrace_metadata::check_topic_name(name) {
         Ok(()) => ErrorCode::UnknownTopicOrPartition,
         Err(_) => ErrorCode::InvalidTopicException,
     };
-    refused(name, error, TOPIC_OPERATIONS)
+    refused(name, error, operations)
 }
 
 fn refused(name: &str, error: ErrorCode, operations: i32) -> DescribeTopicPartitionsResponseTopic {
@@ -110,5 +115,4 @@ fn describe(image: &Image, topic: &Topic, page: &[(PartitionId, &Partition)]) ->
         .with_topic_id(topic.id.get())
         .with_is_internal(topic.internal)
         .with_partitions(partitions.collect())
-        .with_topic_authorized_operations(TOPIC_OPERATIONS)
 }

@@ -2,7 +2,9 @@
 
 use super::once::once;
 use super::{RequestContext, text, txn_wire};
+use millrace_access::{Operation, Resource};
 use millrace_coordinator::txn::TxnDescription;
+use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_transactions_response::{TopicData, TransactionState};
 use millrace_protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, ProducerId, TopicName, TransactionalId,
@@ -11,17 +13,19 @@ use millrace_protocol::messages::{
 pub(super) async fn handle(cx: RequestContext, request: DescribeTransactionsRequest) -> DescribeTransactionsResponse {
     let mut states = Vec::with_capacity(request.transactional_ids.len());
     for id in once(&request.transactional_ids) {
-        states.push(match cx.server.transactions.describe(id.as_str().into()).await {
-            Ok(txn) => state(&txn),
-            Err(error) => TransactionState::default()
-                .with_transactional_id(id.clone())
-                .with_error_code(txn_wire::code(error).code()),
+        let described = match cx.allows(Operation::Describe, Resource::transactional_id(id)) {
+            true => cx.server.transactions.describe(id.as_str().into()).await.map_err(txn_wire::code),
+            false => Err(ErrorCode::TransactionalIdAuthorizationFailed),
+        };
+        states.push(match described {
+            Ok(txn) => state(&cx, &txn),
+            Err(error) => TransactionState::default().with_transactional_id(id.clone()).with_error_code(error.code()),
         });
     }
     DescribeTransactionsResponse::default().with_transaction_states(states)
 }
 
-fn state(txn: &TxnDescription) -> TransactionState {
+fn state(cx: &RequestContext, txn: &TxnDescription) -> TransactionState {
     let mut topics: Vec<TopicData> = Vec::new();
     for (topic, partition) in &txn.partitions {
         match topics.last_mut() {
@@ -32,6 +36,7 @@ fn state(txn: &TxnDescription) -> TransactionState {
             }
         }
     }
+    topics.retain(|it| cx.sees(&it.topic));
     TransactionState::default()
         .with_transactional_id(TransactionalId(text(&txn.id)))
         .with_transaction_state(text(txn.state.name()))

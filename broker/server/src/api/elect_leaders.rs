@@ -5,6 +5,7 @@
 
 use super::once::each_topic_once;
 use super::{RequestContext, errors, text};
+use millrace_access::{Operation, Resource};
 use millrace_metadata::{Command, ElectionKind, Image, Response};
 use millrace_model::{PartitionId, TopicPartition};
 use millrace_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
@@ -30,6 +31,9 @@ pub(super) async fn handle(cx: RequestContext, request: ElectLeadersRequest) -> 
         let named = topics.into_iter().map(|topic| (topic.topic, topic.partitions));
         each_topic_once(named)
     });
+    if !cx.allows(Operation::Alter, Resource::CLUSTER) {
+        return refuse(cx.version, wanted, ErrorCode::ClusterAuthorizationFailed, errors::CLUSTER_AUTHORIZATION_FAILED);
+    }
     let kind = match request.election_type {
         PREFERRED => ElectionKind::Preferred,
         UNCLEAN => ElectionKind::Unclean,
@@ -52,6 +56,10 @@ pub(super) async fn handle(cx: RequestContext, request: ElectLeadersRequest) -> 
         Err(error) => return refuse(cx.version, wanted, errors::propose(&error), &error.to_string()),
     };
     let results: Results = results.collect();
+    for (at, _) in results.iter().filter(|(_, (error, _))| error.is_none()) {
+        let topic = image.topic_by_id(at.topic).map_or("", |topic| &topic.name);
+        cx.changed(&format!("leader of partition {topic}-{}", at.partition));
+    }
     context.partitions.in_line_with(context.cluster.image().index()).await;
     let topics = match wanted {
         Some(wanted) => wanted.into_iter().map(|(topic, indexes)| named(&image, &results, topic, &indexes)).collect(),

@@ -12,7 +12,7 @@ use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 
 pub(super) async fn handle(cx: RequestContext, request: EndTxnRequest) -> EndTxnResponse {
-    if cx.is_foreign_transaction(&request.transactional_id) {
+    if !cx.may_transact(&request.transactional_id) {
         return EndTxnResponse::default().with_error_code(ErrorCode::TransactionalIdAuthorizationFailed.code());
     }
     let ask = EndTxn {

@@ -12,6 +12,13 @@ use millrace_storage::{ProducerError, ReadError, StorageError};
 pub(super) const INVALID_REQUEST: &str = "This most likely occurs because of a request being malformed by the client library or the message was sent to an \
      incompatible broker. See the broker logs for more details.";
 
+/// Kafka's default message for TOPIC_AUTHORIZATION_FAILED.
+pub(super) const TOPIC_AUTHORIZATION_FAILED: &str = "Topic authorization failed.";
+/// Kafka's default message for GROUP_AUTHORIZATION_FAILED.
+pub(super) const GROUP_AUTHORIZATION_FAILED: &str = "Group authorization failed.";
+/// Kafka's default message for CLUSTER_AUTHORIZATION_FAILED.
+pub(super) const CLUSTER_AUTHORIZATION_FAILED: &str = "Cluster authorization failed.";
+
 /// Returns the error code of a batch that was not appended.
 pub(super) fn append(error: &AppendError) -> ErrorCode {
     match error {

@@ -11,6 +11,7 @@
 //!   and those that have to be read from the disk do not delay the others.
 //! * A consumer awaits one partition after the other, so its request takes at most one thread that waits for the disk.
 //! * From version 11 on, a consumer can be sent to a follower in its rack (`replicas`).
+//! * Each read asks for the right to its topics again, so a revocation also ends sessions and requests that wait.
 //! * `max_bytes` limits the whole response, but the first batch is always returned as a whole (KIP-74).
 //! * The records of a view are read from its source, and then pass the view's plugins (`view`). Everything else in the response is that of the
 //!   source.
@@ -26,7 +27,7 @@ use crate::service::{Answer, Call, ConnectionInfo, Outcome, Region, Reply};
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use futures::future::OptionFuture;
-use millrace_access::Caller;
+use millrace_access::{Caller, Operation, Resource};
 use millrace_metadata::{BrokerEpoch, FollowerFetch};
 use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId, TopicPartition, lock};
 use millrace_partition::{
@@ -67,6 +68,8 @@ struct FetchOperation {
     committed: bool,
     /// The broker that sent the request, if it is a follower.
     follower: Option<BrokerEpoch>,
+    /// A client has claimed to be a follower without the right of brokers. With that right, it is a consumer.
+    is_refused: bool,
     served_by: ServedBy,
     max_bytes: u32,
     min_bytes: u64,
@@ -159,6 +162,8 @@ pub(super) fn handle(context: &Arc<Context>, call: Call) -> Answer {
     let limit = context.settings.fetch_max_bytes;
     let follower = follower(&request, &caller);
     let served_by = if follower.is_some() { ServedBy::Leader } else { ServedBy::of(context, &caller, &request) };
+    let is_refused = (request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0)
+        && !context.allows(&caller, Operation::ClusterAction, Resource::CLUSTER);
     let fetch = FetchOperation {
         context: Arc::clone(context),
         connection,
@@ -168,6 +173,7 @@ pub(super) fn handle(context: &Arc<Context>, call: Call) -> Answer {
         correlation: header.correlation_id,
         committed: request.isolation_level == 1 && follower.is_none(),
         follower,
+        is_refused,
         served_by,
         max_bytes: u32::try_from(request.max_bytes).unwrap_or(0).min(limit),
         min_bytes: u64::try_from(request.min_bytes).unwrap_or(0),
@@ -310,6 +316,15 @@ impl FetchOperation {
         found.or_else(|| ViewPartition::find(partitions, &topic, entry.partition).map(|partition| partition.source))
     }
 
+    /// Returns the error if the caller may not read the topic of an entry now. A view needs no right on its source.
+    fn refusal(&self, topic: Option<&TopicPartitions>, entry: &Entry) -> Option<ErrorCode> {
+        if self.is_refused {
+            return Some(ErrorCode::TopicAuthorizationFailed);
+        }
+        let name = (!self.session.by_id).then_some(entry.name.as_str());
+        self.context.refuses_records(&self.caller, Operation::Read, topic, (entry.topic, name))
+    }
+
     /// Reads all partitions once. Without `may_wait`, the future is ready at its first poll.
     async fn read(&self, may_wait: bool) -> FetchResults {
         let mut results = FetchResults {
@@ -322,6 +337,7 @@ impl FetchOperation {
             views: Vec::new(),
         };
         let mut topic: Option<Arc<TopicPartitions>> = None;
+        let mut refusal = None;
         let mut left = self.max_bytes;
         let (by_id, partitions) = (self.session.by_id, &self.context.partitions);
         for entry in &self.session.entries {
@@ -330,6 +346,12 @@ impl FetchOperation {
             };
             if !topic.as_ref().is_some_and(is_same) {
                 topic = topic_of(partitions, by_id, entry);
+                refusal = self.refusal(topic.as_deref(), entry);
+            }
+            if let Some(error) = refusal {
+                results.urgent = true;
+                results.partitions.push(PartitionResult::empty(PartitionHead::error(entry.partition, error)));
+                continue;
             }
             let (follower, deferred) = (self.follower, &mut results.deferred);
             let limits = ReadLimits { left, is_first: results.bytes == 0, may_wait };

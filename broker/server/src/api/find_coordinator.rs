@@ -3,10 +3,11 @@
 //! - Version 1 adds transactional ids, 4 several keys in one request, 6 share groups.
 //! - The first request creates the topic in which the coordinator stores its state.
 
-use super::errors::INVALID_REQUEST;
+use super::errors::{GROUP_AUTHORIZATION_FAILED, INVALID_REQUEST};
 use super::group_wire::code;
 use super::once::once;
 use super::{RequestContext, text, txn_wire};
+use millrace_access::{Operation, Resource};
 use millrace_protocol::messages::find_coordinator_response::Coordinator;
 use millrace_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use millrace_protocol::{ErrorCode, StrBytes};
@@ -47,7 +48,15 @@ async fn find(cx: &RequestContext, key_type: i8, key: &StrBytes) -> Coordinator 
             .with_node_id(BrokerId(-1))
             .with_port(-1)
     };
+    // Before version 4, the response has the default message of the error.
+    let refused = |error, message| nowhere(error, if cx.version < 4 { message } else { "" });
     let node = match key_type {
+        GROUP if !cx.allows(Operation::Describe, Resource::group(key)) => {
+            return refused(ErrorCode::GroupAuthorizationFailed, GROUP_AUTHORIZATION_FAILED);
+        }
+        TRANSACTION if !cx.allows(Operation::Describe, Resource::transactional_id(key)) => {
+            return refused(ErrorCode::TransactionalIdAuthorizationFailed, "Transactional Id authorization failed.");
+        }
         GROUP => cx.server.groups.coordinator_of(key).await.map_err(code),
         TRANSACTION => cx.server.transactions.coordinator_of(key).await.map_err(txn_wire::code),
         SHARE => return nowhere(ErrorCode::InvalidRequest, ""),

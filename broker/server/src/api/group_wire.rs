@@ -27,6 +27,8 @@ pub(super) const fn code(error: GroupError) -> ErrorCode {
         GroupError::SubscribedToTopic => ErrorCode::GroupSubscribedToTopic,
         GroupError::UnknownTopicId => ErrorCode::UnknownTopicId,
         GroupError::UnknownTopic => ErrorCode::UnknownTopicOrPartition,
+        GroupError::GroupNotAuthorized => ErrorCode::GroupAuthorizationFailed,
+        GroupError::TopicNotAuthorized => ErrorCode::TopicAuthorizationFailed,
         GroupError::FencedMemberEpoch => ErrorCode::FencedMemberEpoch,
         GroupError::StaleMemberEpoch => ErrorCode::StaleMemberEpoch,
         GroupError::UnreleasedInstanceId => ErrorCode::UnreleasedInstanceId,
@@ -53,9 +55,6 @@ pub(super) const fn number(error: Option<GroupError>) -> i16 {
 pub(super) fn optional(value: Option<&StrBytes>) -> Option<String> {
     value.map(|value| value.as_str().to_owned())
 }
-
-/// All of Kafka's operations on groups, one bit each: read, delete, describe, describe configs, alter configs.
-pub(super) const ALL_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;
 
 /// Copies bytes that outlive the request, so that they do not keep its frame in memory.
 pub(super) fn kept(bytes: &Bytes) -> Bytes {

@@ -4,10 +4,14 @@
 
 use super::RequestContext;
 use super::group_wire::{number, optional};
+use millrace_access::Operation;
 use millrace_coordinator::group::Heartbeat;
 use millrace_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
 pub(super) async fn handle(cx: RequestContext, request: HeartbeatRequest) -> HeartbeatResponse {
+    if let Err(error) = cx.check_group(Operation::Read, &request.group_id) {
+        return HeartbeatResponse::default().with_error_code(number(Some(error)));
+    }
     let beat = cx
         .server
         .groups

@@ -20,7 +20,7 @@ pub(super) async fn handle(
         Change { kind: resource.resource_type, name: resource.resource_name, ops: ops.collect(), replace: false }
     });
     let responses =
-        config_change::answer(&cx.server, changes.collect(), request.validate_only, |kind, name, code, message| {
+        config_change::answer(&cx, changes.collect(), request.validate_only, |kind, name, code, message| {
             AlterConfigsResourceResponse::default()
                 .with_resource_type(kind)
                 .with_resource_name(name)

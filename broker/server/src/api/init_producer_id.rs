@@ -7,20 +7,23 @@
 //! - Version 6 adds two-phase commit (KIP-939); Kafka 4.3 does not serve it.
 
 use super::{RequestContext, errors, txn_wire};
+use millrace_access::{Operation, Resource, ResourceType};
 use millrace_coordinator::txn::InitProducer;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 
 pub(super) async fn handle(cx: RequestContext, request: InitProducerIdRequest) -> InitProducerIdResponse {
+    match &request.transactional_id {
+        Some(id) if !cx.may_transact(id) => return refused(ErrorCode::TransactionalIdAuthorizationFailed),
+        None if !may_be_idempotent(&cx) => return refused(ErrorCode::ClusterAuthorizationFailed),
+        _ => {}
+    }
     let expected = match (request.producer_id.0, request.producer_epoch) {
         (-1, -1) => None,
         (-1, _) | (_, -1) => return refused(ErrorCode::InvalidRequest),
         (id, epoch) => Some(txn_wire::producer(id, epoch)),
     };
     let Some(id) = &request.transactional_id else { return idempotent(&cx).await };
-    if cx.is_foreign_transaction(id) {
-        return refused(ErrorCode::TransactionalIdAuthorizationFailed);
-    }
     let ask = InitProducer {
         id: id.as_str().into(),
         timeout_ms: request.transaction_timeout_ms,
@@ -33,6 +36,13 @@ pub(super) async fn handle(cx: RequestContext, request: InitProducerIdRequest) -
             .with_producer_epoch(producer.epoch.get()),
         Err(error) => refused(txn_wire::code_since(4, cx.version, error)),
     }
+}
+
+/// Returns true if the caller may write to any topic (KIP-679), or has the older right on the cluster.
+fn may_be_idempotent(cx: &RequestContext) -> bool {
+    let image = cx.server.cluster.image();
+    cx.server.authorizer.would_allow_some(&image, &cx.caller, Operation::Write, ResourceType::Topic)
+        || cx.allows(Operation::IdempotentWrite, Resource::CLUSTER)
 }
 
 async fn idempotent(cx: &RequestContext) -> InitProducerIdResponse {

@@ -6,6 +6,7 @@
 
 use super::group_wire::{client_host, code, kept, optional};
 use super::{RequestContext, text};
+use millrace_access::Operation;
 use millrace_coordinator::group::{JoinGroup, JoinRefused, Joined, Protocol};
 use millrace_protocol::messages::join_group_response::JoinGroupResponseMember;
 use millrace_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
@@ -13,6 +14,9 @@ use std::collections::BTreeSet;
 
 pub(super) async fn handle(cx: RequestContext, request: JoinGroupRequest) -> JoinGroupResponse {
     let version = cx.version;
+    if let Err(error) = cx.check_group(Operation::Read, &request.group_id) {
+        return response(Err(JoinRefused { error, member_id: String::new() }), version);
+    }
     let groups = &cx.server.groups;
     let member_id = request.member_id.as_str().to_owned();
     let protocols = protocols(&request);

@@ -5,11 +5,15 @@
 
 use super::group_wire::{number, optional};
 use super::{RequestContext, text};
+use millrace_access::Operation;
 use millrace_coordinator::group::{LeaveGroup, Leaving};
 use millrace_protocol::messages::leave_group_response::MemberResponse;
 use millrace_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 
 pub(super) async fn handle(cx: RequestContext, request: LeaveGroupRequest) -> LeaveGroupResponse {
+    if let Err(error) = cx.check_group(Operation::Read, &request.group_id) {
+        return LeaveGroupResponse::default().with_error_code(number(Some(error)));
+    }
     let version = cx.version;
     let members = if version < 3 {
         vec![Leaving { member_id: request.member_id.as_str().to_owned(), instance_id: None, reason: None }]

@@ -5,6 +5,7 @@
 use super::config_change::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use super::once::once;
 use super::{RequestContext, text};
+use millrace_access::{Operation, Resource};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::ListConfigResourcesRequest;
 use millrace_protocol::messages::list_config_resources_response::{ConfigResource, ListConfigResourcesResponse};
@@ -13,6 +14,9 @@ const ALL: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
 
 pub(super) async fn handle(cx: RequestContext, request: ListConfigResourcesRequest) -> ListConfigResourcesResponse {
     let response = ListConfigResourcesResponse::default();
+    if !cx.allows(Operation::DescribeConfigs, Resource::CLUSTER) {
+        return response.with_error_code(ErrorCode::ClusterAuthorizationFailed.code());
+    }
     if cx.version == 0 {
         return response;
     }

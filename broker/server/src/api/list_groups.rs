@@ -5,6 +5,7 @@
 use super::group_wire::number;
 use super::once::once;
 use super::{RequestContext, text};
+use millrace_access::{Operation, Resource};
 use millrace_coordinator::group::GroupOverview;
 use millrace_protocol::StrBytes;
 use millrace_protocol::messages::list_groups_response::ListedGroup;
@@ -17,7 +18,10 @@ pub(super) async fn handle(cx: RequestContext, request: ListGroupsRequest) -> Li
     };
     match cx.server.groups.list(names(&request.states_filter), names(&request.types_filter)).await {
         Err(error) => ListGroupsResponse::default().with_error_code(number(Some(error))),
-        Ok(listed) => {
+        Ok(mut listed) => {
+            if !cx.would_allow(Operation::Describe, Resource::CLUSTER) {
+                listed.retain(|it| cx.would_allow(Operation::Describe, Resource::group(&it.group)));
+            }
             let group = |group: GroupOverview| {
                 ListedGroup::default()
                     .with_group_id(GroupId(text(&group.group)))

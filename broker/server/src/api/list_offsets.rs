@@ -11,6 +11,7 @@
 
 use super::{RequestContext, errors};
 use futures::future::join_all;
+use millrace_access::{Operation, Resource};
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::{LeaderEpoch, Offset, PartitionId, Timestamp};
 use millrace_partition::{FoundOffset, OffsetQuery, PartitionHandle, ReadRequest, View};
@@ -71,6 +72,7 @@ async fn one_topic(
     wanted: &Wanted<'_>,
     request: &ListOffsetsRequest,
 ) -> ListOffsetsTopicResponse {
+    let is_allowed = cx.allows(Operation::Describe, Resource::topic(topic));
     let partitions = cx.server.partitions.source_named(topic);
     let view = &cx.server.partitions.topic_named(topic).and_then(|topic| topic.view());
     let lookups = wanted.values().copied().map(|(wanted, twice)| {
@@ -78,6 +80,7 @@ async fn one_topic(
         let handle = partitions.as_ref().and_then(|partitions| partitions.replica(index)).cloned();
         async move {
             let found = match handle {
+                _ if !is_allowed => Err(ErrorCode::TopicAuthorizationFailed),
                 _ if twice => Err(ErrorCode::InvalidRequest),
                 Some(handle) => lookup(cx, handle, view.as_ref(), wanted, request).await,
                 None => Err(missing(cx, topic, index)),
@@ -164,10 +167,12 @@ async fn lookup(
                 time => OffsetQuery::Since(Timestamp::new(time)),
             };
             let mut found = handle.find_offset(query, end).await.map(|found| found.unwrap_or(NOT_FOUND));
-            if let (Ok(found), Some(view), 0..) = (&mut found, view, time)
+            // The record with the largest timestamp may be one that the view hides.
+            if let (Ok(found), Some(view)) = (&mut found, view)
                 && *found != NOT_FOUND
+                && (time >= 0 || time == MAX_TIMESTAMP && !cx.sees(handle.topic()))
             {
-                let from = FoundOffset { timestamp: Timestamp::new(time), ..*found };
+                let from = if time >= 0 { FoundOffset { timestamp: Timestamp::new(time), ..*found } } else { *found };
                 *found = first_shown(cx, view, &handle, from, end).await;
             }
             match found {

@@ -3,9 +3,11 @@
 //! Topics and partitions that do not exist or do not move are left out of the response. Without a list of topics, all moves are returned.
 
 use super::once::each_topic_once;
-use super::{RequestContext, text};
+use super::{RequestContext, errors, text};
+use millrace_access::{Operation, Resource};
 use millrace_metadata::{Partition, Topic};
 use millrace_model::{NodeId, PartitionId};
+use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
@@ -17,6 +19,11 @@ pub(super) fn handle(
     cx: RequestContext,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
+    if !cx.allows(Operation::Describe, Resource::CLUSTER) {
+        return ListPartitionReassignmentsResponse::default()
+            .with_error_code(ErrorCode::ClusterAuthorizationFailed.code())
+            .with_error_message(Some(text(errors::CLUSTER_AUTHORIZATION_FAILED)));
+    }
     let image = cx.server.cluster.image();
     let topics = match request.topics {
         None => image.topics().filter_map(|topic| moves(topic, topic.numbered())).collect(),

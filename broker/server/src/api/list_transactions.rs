@@ -4,6 +4,7 @@
 
 use super::once::once;
 use super::{RequestContext, text, txn_wire};
+use millrace_access::{Operation, Resource};
 use millrace_coordinator::txn::{ListTxns, TxnDescription, TxnState};
 use millrace_model::ProducerId;
 use millrace_protocol::ErrorCode;
@@ -49,7 +50,8 @@ pub(super) async fn handle(cx: RequestContext, request: ListTransactionsRequest)
             Err(error) => return refused(txn_wire::code(error)),
         }
     };
-    let matching = listed.iter().filter(|txn| pattern.as_ref().is_none_or(|pattern| pattern.is_match(&txn.id)));
+    let visible = listed.iter().filter(|txn| cx.would_allow(Operation::Describe, Resource::transactional_id(&txn.id)));
+    let matching = visible.filter(|txn| pattern.as_ref().is_none_or(|pattern| pattern.is_match(&txn.id)));
     ListTransactionsResponse::default()
         .with_unknown_state_filters(unknown)
         .with_transaction_states(matching.map(line).collect())

@@ -11,25 +11,22 @@
 
 use super::create_topics::default_topic;
 use super::{Context, RequestContext, text};
+use millrace_access::{Operation, Resource};
 use millrace_metadata::{
     ApplyError, CONSUMER_OFFSETS, Command, Image, Response, TRANSACTION_STATE, Topic, check_topic_name,
     is_internal_topic,
 };
 use millrace_model::{NodeId, TopicId, lock};
 use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::metadata_request::MetadataRequestTopic;
 use millrace_protocol::messages::metadata_response::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use millrace_protocol::messages::{BrokerId, MetadataRequest, TopicName};
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// All operations on a topic, as Kafka's bit field. Without an authorizer, everybody may perform them.
-pub(super) const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
-/// All operations on the cluster, as Kafka's bit field.
-pub(super) const CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
 /// The most topics that are automatically created with one command.
 const PART: usize = 100;
 /// The shortest interval between two warnings about topics that are not created because they had plugins.
@@ -45,17 +42,24 @@ pub(super) async fn handle(cx: RequestContext, request: MetadataRequest) -> Meta
     }
     context.cluster.await_failover().await;
     let image = context.cluster.image();
-    let operations = if request.include_topic_authorized_operations { TOPIC_OPERATIONS } else { NOT_ASKED };
+    let creates = request.allow_auto_topic_creation && context.settings.auto_create_topics;
     let all = request.topics.as_ref().is_none_or(|topics| cx.version == 0 && topics.is_empty());
     let mut topics: Vec<_> = if all {
-        image.topics().map(|topic| describe(&image, topic, operations)).collect()
+        let visible = image.topics().filter(|topic| cx.sees(&topic.name));
+        visible.map(|topic| describe(&image, topic)).collect()
     } else {
         // A topic that is named twice is described once.
         let mut seen = BTreeSet::new();
         let asked_for = request.topics.iter().flatten();
         let asked_for = asked_for.filter(|topic| seen.insert((topic.name.as_deref(), topic.topic_id)));
-        asked_for.map(|topic| one(&image, topic.name.as_ref(), topic.topic_id, operations)).collect()
+        asked_for.map(|topic| one(&cx, &image, topic, creates)).collect()
     };
+    if request.include_topic_authorized_operations {
+        for topic in topics.iter_mut().filter(|topic| topic.error_code != ErrorCode::TopicAuthorizationFailed.code()) {
+            let operations = topic.name.as_ref().map(|name| cx.operations(Resource::topic(name)));
+            topic.topic_authorized_operations = operations.unwrap_or(NOT_ASKED);
+        }
+    }
     if let Some(lost) = context.cluster.lost_broker() {
         hide_leader(&mut topics, lost, ErrorCode::LeaderNotAvailable);
     }
@@ -67,10 +71,9 @@ pub(super) async fn handle(cx: RequestContext, request: MetadataRequest) -> Meta
         let error = if cx.version >= 6 { ErrorCode::ListenerNotFound } else { ErrorCode::LeaderNotAvailable };
         hide_leader(&mut topics, broker.id(), error);
     }
-    if request.allow_auto_topic_creation && context.settings.auto_create_topics {
-        let names = request.topics.iter().flatten().filter(|topic| topic.topic_id.is_nil());
-        let names = names.filter_map(|topic| topic.name.as_ref()).map(|name| name.as_str());
-        create_missing(context, &image, names);
+    if creates {
+        let missing = topics.iter().filter(|topic| topic.error_code == ErrorCode::UnknownTopicOrPartition.code());
+        create_missing(&cx, &image, missing.filter_map(|topic| topic.name.as_ref()).map(|name| name.as_str()));
     }
     let brokers = image.brokers().filter(|broker| !broker.fenced && Some(broker.id()) != absent);
     let brokers =
@@ -87,7 +90,7 @@ pub(super) async fn handle(cx: RequestContext, request: MetadataRequest) -> Meta
         .with_cluster_id(image.cluster_id().map(text))
         .with_controller_id(controller(context, &image))
         .with_topics(topics)
-        .with_cluster_authorized_operations(if cluster { CLUSTER_OPERATIONS } else { NOT_ASKED })
+        .with_cluster_authorized_operations(if cluster { cx.operations(Resource::CLUSTER) } else { NOT_ASKED })
 }
 
 /// Reports that partitions have no leader if their leader has ended, is cut off or lacks the listener of the client. Clients then send their next request
@@ -125,33 +128,32 @@ pub(super) fn controller(context: &Context, image: &Image) -> BrokerId {
     BrokerId(controller.or_else(other).unwrap_or(context.node).get())
 }
 
-fn one(image: &Image, name: Option<&TopicName>, id: uuid::Uuid, operations: i32) -> MetadataResponseTopic {
+/// Describes a topic that the request names. With `creates`, a missing one needs the right to create it.
+fn one(cx: &RequestContext, image: &Image, asked: &MetadataRequestTopic, creates: bool) -> MetadataResponseTopic {
+    let failed = |error: ErrorCode| MetadataResponseTopic::default().with_error_code(error.code());
+    let may_describe = |name: &str| cx.allows(Operation::Describe, Resource::topic(name));
     // A client that requests a topic by id may send an empty name instead of null, as Java's consumers do.
-    let Some(name) = name.filter(|_| id.is_nil()) else {
-        return match image.topic_by_id(TopicId::new(id)) {
-            Some(topic) => describe(image, topic, operations),
-            None => MetadataResponseTopic::default()
-                .with_error_code(ErrorCode::UnknownTopicId.code())
-                .with_name(None)
-                .with_topic_id(id)
-                .with_topic_authorized_operations(NOT_ASKED),
+    let Some(name) = asked.name.as_ref().filter(|_| asked.topic_id.is_nil()) else {
+        let error = match image.topic_by_id(TopicId::new(asked.topic_id)) {
+            Some(topic) if may_describe(&topic.name) => return describe(image, topic),
+            Some(_) => ErrorCode::TopicAuthorizationFailed,
+            None => ErrorCode::UnknownTopicId,
         };
+        return failed(error).with_name(None).with_topic_id(asked.topic_id);
     };
-    if let Some(topic) = image.topic(name) {
-        return describe(image, topic, operations);
+    if !may_describe(name) {
+        return failed(ErrorCode::TopicAuthorizationFailed).with_name(Some(name.clone()));
     }
-    let error = match check_topic_name(name) {
-        Ok(()) => ErrorCode::UnknownTopicOrPartition,
-        Err(_) => ErrorCode::InvalidTopicException,
+    let error = match image.topic(name) {
+        Some(topic) => return describe(image, topic),
+        None if creates && !cx.may_create(name) => ErrorCode::TopicAuthorizationFailed,
+        None if check_topic_name(name).is_err() => ErrorCode::InvalidTopicException,
+        None => ErrorCode::UnknownTopicOrPartition,
     };
-    MetadataResponseTopic::default()
-        .with_error_code(error.code())
-        .with_name(Some(name.clone()))
-        .with_is_internal(is_internal_topic(name))
-        .with_topic_authorized_operations(operations)
+    failed(error).with_name(Some(name.clone())).with_is_internal(is_internal_topic(name))
 }
 
-fn describe(image: &Image, topic: &Topic, operations: i32) -> MetadataResponseTopic {
+fn describe(image: &Image, topic: &Topic) -> MetadataResponseTopic {
     let ids = |nodes: &[millrace_model::NodeId]| nodes.iter().map(|node| BrokerId(node.get())).collect();
     let partitions = image.source(topic).numbered().map(|(index, partition)| {
         let led = image.broker(partition.leader).is_some_and(|broker| !broker.fenced);
@@ -172,12 +174,12 @@ fn describe(image: &Image, topic: &Topic, operations: i32) -> MetadataResponseTo
         .with_topic_id(topic.id.get())
         .with_is_internal(topic.internal)
         .with_partitions(partitions.collect())
-        .with_topic_authorized_operations(operations)
 }
 
 /// Creates missing topics with the broker's defaults, in the background. Skips topics that are already being created,
 /// and names that differ from an existing one only in '.' and '_'.
-fn create_missing<'a>(context: &Arc<Context>, image: &Image, names: impl Iterator<Item = &'a str>) {
+fn create_missing<'a>(cx: &RequestContext, image: &Image, names: impl Iterator<Item = &'a str>) {
+    let context = &cx.server;
     let missing = names.filter(|name| image.colliding_topic(name).is_none() && check_topic_name(name).is_ok());
     let (guarded, missing): (Vec<&str>, Vec<&str>) = missing.partition(|name| image.is_guarded(name));
     report_guarded(context, &guarded);
@@ -188,11 +190,12 @@ fn create_missing<'a>(context: &Arc<Context>, image: &Image, names: impl Iterato
     if names.is_empty() {
         return;
     }
-    let context = Arc::clone(context);
+    let cx = cx.clone();
     tokio::spawn(async move {
+        let context = &cx.server;
         // Between two parts, other changes of the metadata can take effect.
         for part in names.chunks(PART) {
-            create(&context, part).await;
+            create(&cx, part).await;
             let names: Vec<_> = part.iter().map(String::as_str).collect();
             context.partitions.opened(context.cluster.image().index(), &names).await;
             let mut creating = lock(&context.creating);
@@ -218,7 +221,8 @@ fn report_guarded(context: &Context, names: &[&str]) {
     }
 }
 
-async fn create(context: &Context, names: &[String]) {
+async fn create(cx: &RequestContext, names: &[String]) {
+    let context = &cx.server;
     let mut ordinary = Vec::with_capacity(names.len());
     for name in names {
         // The topic of a coordinator has its own configs, so the coordinator creates it.
@@ -243,7 +247,10 @@ async fn create(context: &Context, names: &[String]) {
             let mut refused = Vec::new();
             for (name, outcome) in ordinary.iter().zip(created) {
                 match outcome {
-                    Ok(_) => tracing::info!(topic = name, "topic created because a client asked for it"),
+                    Ok(_) => {
+                        tracing::info!(topic = name, "topic created because a client asked for it");
+                        cx.changed(&format!("topic {name}"));
+                    }
                     Err(ApplyError::TopicExists { .. }) => {}
                     Err(error) => refused.push((name, error)),
                 }

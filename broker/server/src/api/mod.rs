@@ -9,8 +9,9 @@
 //!
 //! and stands in the table as `typed!(heartbeat)`. Only Produce and Fetch take the undecoded [`Call`] and
 //! encode their responses themselves. UpdateRaftVoter is not in the table, because clients do not get it served.
-//! Both [`RequestContext`] and [`Call`] name the [`Caller`].
+//! Both [`RequestContext`] and [`Call`] name the [`Caller`]. A row states the rights that its handler asks for (`rights`).
 
+mod acl_wire;
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
 mod add_raft_voter;
@@ -62,6 +63,7 @@ mod offset_for_leader_epoch;
 mod once;
 mod produce;
 mod remove_raft_voter;
+mod rights;
 mod sync_group;
 mod table;
 mod txn_offset_commit;
@@ -72,7 +74,7 @@ mod update_raft_voter;
 mod write_txn_markers;
 
 pub use super::context::Context;
-pub use table::{Api, TABLE};
+pub use table::{Api, Right, TABLE};
 
 use super::service::{Answer, Call, ConnectionInfo, Outcome, Service};
 use bytes::{Bytes, BytesMut};
@@ -117,6 +119,9 @@ impl Service for KafkaApi {
                 _ => refuse(format!("{key} version {version} is not served")),
             };
         }
+        if !api.needs.is_empty() && self.0.doubts_acls(&call.caller) {
+            return rights::when_current(&self.0, api, call);
+        }
         (api.handler)(&self.0, call)
     }
 
@@ -135,6 +140,7 @@ impl Service for KafkaApi {
     fn can_batch(&self, call: &Call) -> bool {
         let pipelining = Api::of(call.header.key).and_then(|api| api.pipelining);
         pipelining.is_some_and(|it| call.header.key.understood().contains(call.header.version) && (it.can_batch)(call))
+            && !self.0.doubts_acls(&call.caller)
     }
 
     fn can_pipeline(&self, key: ApiKey) -> bool {
@@ -167,7 +173,7 @@ pub(super) fn refuse(reason: String) -> Answer {
 }
 
 /// The header of a request and who sent it, for handlers that take the decoded request.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct RequestContext {
     /// The parts of the node that handlers use.
     pub server: Arc<Context>,
@@ -187,11 +193,6 @@ impl RequestContext {
     /// Returns the client id as text; empty if there is none.
     pub fn client_id(&self) -> &str {
         self.client_id.as_deref().and_then(|text| std::str::from_utf8(text).ok()).unwrap_or_default()
-    }
-
-    /// Returns true if a client uses the transactional id of a plugin or a connector. It could fence the task, or end its transaction.
-    fn is_foreign_transaction(&self, id: &str) -> bool {
-        self.caller.node().is_none() && millrace_metadata::is_plugin_transaction(id)
     }
 }
 

@@ -8,6 +8,7 @@
 use super::group_wire::{number, optional};
 use super::once::merge_topics;
 use super::{RequestContext, text};
+use millrace_access::{Operation, Resource};
 use millrace_coordinator::group::{CommitPartition, CommitTopic, GroupError, OffsetCommit, TopicOutcome};
 use millrace_metadata::{Image, Topic};
 use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId};
@@ -21,8 +22,9 @@ pub(super) async fn handle(cx: RequestContext, request: OffsetCommitRequest) -> 
     let image = cx.server.cluster.image();
     let mut outcomes = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
+    let refusal = cx.check_group(Operation::Read, &request.group_id).err();
     for topic in &request.topics {
-        let (refused, known) = sort_out(&image, topic, version);
+        let (refused, known) = sort_out(&cx, &image, topic, refusal);
         if !refused.partitions.is_empty() {
             outcomes.push(refused);
         }
@@ -47,15 +49,24 @@ pub(super) async fn handle(cx: RequestContext, request: OffsetCommitRequest) -> 
     OffsetCommitResponse::default().with_topics(topics.collect())
 }
 
-/// Returns the refused partitions of a topic, and those to store.
-fn sort_out(image: &Image, requested: &OffsetCommitRequestTopic, version: i16) -> (TopicOutcome, Option<CommitTopic>) {
-    let (topic, missing) = if version >= 10 {
+/// Returns the refused partitions of a topic, and those to store. `refusal` is that of the group.
+fn sort_out(
+    cx: &RequestContext,
+    image: &Image,
+    requested: &OffsetCommitRequestTopic,
+    refusal: Option<GroupError>,
+) -> (TopicOutcome, Option<CommitTopic>) {
+    let (topic, missing) = if cx.version >= 10 {
         (image.topic_by_id(TopicId::new(requested.topic_id)), GroupError::UnknownTopicId)
     } else {
         (image.topic(requested.name.as_str()), GroupError::UnknownTopic)
     };
     let name: Arc<str> = topic.map_or_else(|| requested.name.as_str().into(), |topic| topic.name.as_str().into());
     let id = topic.map_or(TopicId::new(requested.topic_id), |topic| topic.id);
+    let has_name = cx.version < 10 || topic.is_some();
+    let refusal = refusal.or_else(|| {
+        (has_name && !cx.allows(Operation::Read, Resource::topic(&name))).then_some(GroupError::TopicNotAuthorized)
+    });
     let exists =
         |topic: &Arc<Topic>, partition: i32| image.source(topic).partition(PartitionId::new(partition)).is_some();
     let mut refused = Vec::new();
@@ -63,6 +74,7 @@ fn sort_out(image: &Image, requested: &OffsetCommitRequestTopic, version: i16) -
     for partition in &requested.partitions {
         let index = partition.partition_index;
         match topic {
+            _ if refusal.is_some() => refused.push((index, refusal)),
             None => refused.push((index, Some(missing))),
             Some(topic) if !exists(topic, index) => refused.push((index, Some(GroupError::UnknownTopic))),
             Some(_) => known.push(CommitPartition {

@@ -7,8 +7,9 @@
 use super::group_wire::{number, optional};
 use super::once::each_topic_once;
 use super::{RequestContext, text};
+use millrace_access::{Operation, Resource};
 use millrace_coordinator::group::{FetchedPartition, FetchedTopic, GroupError, OffsetFetch, TopicPartitions};
-use millrace_coordinator::groups::{GroupCoordinator, a_few_at_a_time};
+use millrace_coordinator::groups::a_few_at_a_time;
 use millrace_metadata::Image;
 use millrace_model::{LeaderEpoch, Offset, TopicId};
 use millrace_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
@@ -18,17 +19,17 @@ use millrace_protocol::messages::offset_fetch_response::{
 };
 use millrace_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, TopicName};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 pub(super) async fn handle(cx: RequestContext, request: OffsetFetchRequest) -> OffsetFetchResponse {
     let version = cx.version;
-    let groups = &cx.server.groups;
     let image = cx.server.cluster.image();
     let require_stable = request.require_stable;
     if version >= 8 {
         // Of several entries for a group, the first counts.
         let mut seen = BTreeSet::new();
         let once = request.groups.into_iter().filter(|group| seen.insert(group.group_id.clone()));
-        let each = once.map(|group| fetch(groups, &image, group, require_stable, version));
+        let each = once.map(|group| fetch(&cx, &image, group, require_stable));
         let fetched = a_few_at_a_time(each).await;
         return OffsetFetchResponse::default().with_groups(fetched);
     }
@@ -41,33 +42,40 @@ pub(super) async fn handle(cx: RequestContext, request: OffsetFetchRequest) -> O
         .with_member_epoch(-1)
         .with_topics(request.topics.map(|topics| topics.into_iter().map(topic).collect()));
     let topics = group.topics.clone().unwrap_or_default();
-    single(fetch(groups, &image, group, require_stable, version).await, &topics, version)
+    single(fetch(&cx, &image, group, require_stable).await, &topics, version)
 }
 
 async fn fetch(
-    groups: &GroupCoordinator,
+    cx: &RequestContext,
     image: &Image,
     requested: OffsetFetchRequestGroup,
     require_stable: bool,
-    version: i16,
 ) -> OffsetFetchResponseGroup {
-    let by_id = version >= 10;
-    let mut unknown = Vec::new();
+    let response = OffsetFetchResponseGroup::default().with_group_id(requested.group_id.clone());
+    if let Err(error) = cx.check_group(Operation::Describe, &requested.group_id) {
+        return response.with_error_code(number(Some(error)));
+    }
+    let by_id = cx.version >= 10;
+    let mut refused = Vec::new();
     let topics = requested.topics.map(|topics| {
         let mut known = Vec::with_capacity(topics.len());
         let topics = topics.into_iter().map(|topic| ((topic.name, topic.topic_id), topic.partition_indexes));
         for ((name, id), partitions) in each_topic_once(topics) {
             let id = TopicId::new(id);
-            let name = match (by_id, image.topic_by_id(id)) {
+            let name: Arc<str> = match (by_id, image.topic_by_id(id)) {
                 (true, None) => {
-                    unknown.push(unknown_topic(id, &partitions));
+                    refused.push(refuse("".into(), id, &partitions, GroupError::UnknownTopicId));
                     continue;
                 }
                 (true, Some(found)) => found.name.as_str().into(),
                 (false, _) => name.as_str().into(),
             };
             let id = if by_id { id } else { TopicId::NIL };
-            known.push(TopicPartitions { name, id, partitions });
+            if cx.allows(Operation::Describe, Resource::topic(&name)) {
+                known.push(TopicPartitions { name, id, partitions });
+            } else {
+                refused.push(refuse(name, id, &partitions, GroupError::TopicNotAuthorized));
+            }
         }
         known
     });
@@ -78,31 +86,30 @@ async fn fetch(
         topics,
         require_stable,
     };
-    let response = OffsetFetchResponseGroup::default().with_group_id(requested.group_id);
-    match groups.fetch(fetch).await {
+    match cx.server.groups.fetch(fetch).await {
         Err(error) => response.with_error_code(number(Some(error))),
         Ok(fetched) => {
             // If the request asked for all partitions, the ids are looked up now. A deleted topic has none and is left out.
-            let named = fetched.into_iter().filter_map(|mut topic| {
+            let named = fetched.into_iter().filter(|topic| cx.sees(&topic.name)).filter_map(|mut topic| {
                 if by_id && topic.id == TopicId::NIL {
                     topic.id = image.topic(&topic.name)?.id;
                 }
                 Some(topic)
             });
-            response.with_topics(named.chain(unknown).map(|topic| wire(topic, by_id)).collect())
+            response.with_topics(named.chain(refused).map(|topic| wire(topic, by_id)).collect())
         }
     }
 }
 
-fn unknown_topic(id: TopicId, partitions: &[i32]) -> FetchedTopic {
+fn refuse(name: Arc<str>, id: TopicId, partitions: &[i32], error: GroupError) -> FetchedTopic {
     let partition = |&partition| FetchedPartition {
         partition,
         offset: Offset::new(-1),
         leader_epoch: LeaderEpoch::NONE,
         metadata: String::new(),
-        error: Some(GroupError::UnknownTopicId),
+        error: Some(error),
     };
-    FetchedTopic { name: "".into(), id, partitions: partitions.iter().map(partition).collect() }
+    FetchedTopic { name, id, partitions: partitions.iter().map(partition).collect() }
 }
 
 fn wire(topic: FetchedTopic, by_id: bool) -> OffsetFetchResponseTopics {

@@ -5,6 +5,7 @@
 
 use super::RequestContext;
 use super::list_offsets::{check_epoch, missing};
+use millrace_access::{Operation, Resource};
 use millrace_model::{LeaderEpoch, PartitionId};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::OffsetForLeaderEpochRequest;
@@ -14,8 +15,15 @@ use millrace_protocol::messages::offset_for_leader_epoch_response::{
 };
 
 pub(super) async fn handle(cx: RequestContext, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
+    let is_broker = cx.would_allow(Operation::ClusterAction, Resource::CLUSTER);
     let topics = request.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|wanted| one(&cx, &topic.topic, wanted));
+        let is_allowed = is_broker || cx.allows(Operation::Describe, Resource::topic(&topic.topic));
+        let partitions = topic.partitions.iter().map(|wanted| match is_allowed {
+            true => one(&cx, &topic.topic, wanted),
+            false => EpochEndOffset::default()
+                .with_partition(wanted.partition)
+                .with_error_code(ErrorCode::TopicAuthorizationFailed.code()),
+        });
         OffsetForLeaderTopicResult::default().with_topic(topic.topic.clone()).with_partitions(partitions.collect())
     });
     OffsetForLeaderEpochResponse::default().with_topics(topics.collect())

@@ -4,12 +4,15 @@
 
 use super::group_wire::{code, kept, optional};
 use super::{RequestContext, text};
+use millrace_access::Operation;
 use millrace_coordinator::group::{GroupError, SyncGroup};
 use millrace_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 
 pub(super) async fn handle(cx: RequestContext, request: SyncGroupRequest) -> SyncGroupResponse {
     let mut response = SyncGroupResponse::default();
-    let synced = if cx.version >= 5 && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
+    let synced = if let Err(error) = cx.check_group(Operation::Read, &request.group_id) {
+        Err(error)
+    } else if cx.version >= 5 && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
         Err(GroupError::InconsistentProtocol)
     } else {
         let assignments = request.assignments.iter();

@@ -12,6 +12,7 @@ use super::{
     remove_raft_voter, sync_group, txn_offset_commit, unregister_broker, update_features, write_txn_markers,
 };
 use crate::service::Answer;
+use millrace_access::{Operation, ResourceType};
 use millrace_protocol::ApiKey;
 use std::sync::Arc;
 
@@ -24,11 +25,17 @@ pub(super) struct Pipelining {
     pub(super) handle_batch: fn(&Arc<Context>, Vec<Call>) -> Vec<Answer>,
 }
 
+/// An operation on resources of a type.
+pub type Right = (Operation, ResourceType);
+
 /// A row of the table.
 #[derive(Clone, Copy, Debug)]
 pub struct Api {
     /// The key. Its versions are [`ApiKey::versions`]: those of Kafka 4.3.
     pub key: ApiKey,
+    /// The rights for which the handler asks, each for the resources of its type that the request concerns. Empty if every client that has got
+    /// in is served.
+    pub needs: &'static [Right],
     pub(super) handler: fn(&Arc<Context>, Call) -> Answer,
     /// `None` if such a request waits until every earlier one is answered.
     pub(super) pipelining: Option<Pipelining>,
@@ -62,61 +69,68 @@ macro_rules! prompt {
     };
 }
 
-const fn api(key: ApiKey, handler: fn(&Arc<Context>, Call) -> Answer) -> Api {
-    Api { key, handler, pipelining: None }
+macro_rules! needs {
+    ($($operation:ident $resource:ident),*) => {
+        &[$((Operation::$operation, ResourceType::$resource)),*]
+    };
+}
+
+const fn api(key: ApiKey, needs: &'static [Right], handler: fn(&Arc<Context>, Call) -> Answer) -> Api {
+    Api { key, needs, handler, pipelining: None }
 }
 
 /// All requests that are served. The two most frequent come first, the others in the order of their keys.
+#[rustfmt::skip]
 pub const TABLE: &[Api] = &[
-    api(ApiKey::Produce, produce::handle).pipelined(produce::can_batch, produce::handle_batch),
-    api(ApiKey::Fetch, fetch::handle),
-    api(ApiKey::ListOffsets, typed!(list_offsets)),
-    api(ApiKey::Metadata, typed!(metadata)),
-    api(ApiKey::OffsetCommit, typed!(offset_commit)),
-    api(ApiKey::OffsetFetch, typed!(offset_fetch)),
-    api(ApiKey::FindCoordinator, typed!(find_coordinator)),
-    api(ApiKey::JoinGroup, typed!(join_group)),
-    api(ApiKey::Heartbeat, typed!(heartbeat)),
-    api(ApiKey::LeaveGroup, typed!(leave_group)),
-    api(ApiKey::SyncGroup, typed!(sync_group)),
-    api(ApiKey::DescribeGroups, typed!(describe_groups)),
-    api(ApiKey::ListGroups, typed!(list_groups)),
-    api(ApiKey::ApiVersions, prompt!(api_versions)),
-    api(ApiKey::CreateTopics, typed!(create_topics)),
-    api(ApiKey::DeleteTopics, typed!(delete_topics)),
-    api(ApiKey::DeleteRecords, typed!(delete_records)),
-    api(ApiKey::InitProducerId, typed!(init_producer_id)),
-    api(ApiKey::AddPartitionsToTxn, typed!(add_partitions_to_txn)),
-    api(ApiKey::AddOffsetsToTxn, typed!(add_offsets_to_txn)),
-    api(ApiKey::EndTxn, typed!(end_txn)),
-    api(ApiKey::WriteTxnMarkers, typed!(write_txn_markers)),
-    api(ApiKey::TxnOffsetCommit, typed!(txn_offset_commit)),
-    api(ApiKey::OffsetForLeaderEpoch, typed!(offset_for_leader_epoch)),
-    api(ApiKey::DescribeAcls, typed!(describe_acls)),
-    api(ApiKey::CreateAcls, typed!(create_acls)),
-    api(ApiKey::DeleteAcls, typed!(delete_acls)),
-    api(ApiKey::DescribeConfigs, typed!(describe_configs)),
-    api(ApiKey::AlterConfigs, typed!(alter_configs)),
-    api(ApiKey::AlterReplicaLogDirs, typed!(alter_replica_log_dirs)),
-    api(ApiKey::DescribeLogDirs, typed!(describe_log_dirs)),
-    api(ApiKey::CreatePartitions, typed!(create_partitions)),
-    api(ApiKey::DeleteGroups, typed!(delete_groups)),
-    api(ApiKey::ElectLeaders, typed!(elect_leaders)),
-    api(ApiKey::IncrementalAlterConfigs, typed!(incremental_alter_configs)),
-    api(ApiKey::AlterPartitionReassignments, typed!(alter_partition_reassignments)),
-    api(ApiKey::ListPartitionReassignments, prompt!(list_partition_reassignments)),
-    api(ApiKey::OffsetDelete, typed!(offset_delete)),
-    api(ApiKey::DescribeQuorum, typed!(describe_quorum)),
-    api(ApiKey::UpdateFeatures, typed!(update_features)),
-    api(ApiKey::DescribeCluster, typed!(describe_cluster)),
-    api(ApiKey::UnregisterBroker, typed!(unregister_broker)),
-    api(ApiKey::ConsumerGroupHeartbeat, typed!(consumer_group_heartbeat)),
-    api(ApiKey::ConsumerGroupDescribe, typed!(consumer_group_describe)),
-    api(ApiKey::ListConfigResources, typed!(list_config_resources)),
-    api(ApiKey::DescribeProducers, typed!(describe_producers)),
-    api(ApiKey::DescribeTransactions, typed!(describe_transactions)),
-    api(ApiKey::ListTransactions, typed!(list_transactions)),
-    api(ApiKey::DescribeTopicPartitions, typed!(describe_topic_partitions)),
-    api(ApiKey::AddRaftVoter, typed!(add_raft_voter)),
-    api(ApiKey::RemoveRaftVoter, typed!(remove_raft_voter)),
+    api(ApiKey::Produce, needs![Write Topic, Write TransactionalId], produce::handle).pipelined(produce::can_batch, produce::handle_batch),
+    api(ApiKey::Fetch, needs![Read Topic], fetch::handle),
+    api(ApiKey::ListOffsets, needs![Describe Topic], typed!(list_offsets)),
+    api(ApiKey::Metadata, needs![Describe Topic, Create Topic], typed!(metadata)),
+    api(ApiKey::OffsetCommit, needs![Read Group, Read Topic], typed!(offset_commit)),
+    api(ApiKey::OffsetFetch, needs![Describe Group, Describe Topic], typed!(offset_fetch)),
+    api(ApiKey::FindCoordinator, needs![Describe Group, Describe TransactionalId], typed!(find_coordinator)),
+    api(ApiKey::JoinGroup, needs![Read Group], typed!(join_group)),
+    api(ApiKey::Heartbeat, needs![Read Group], typed!(heartbeat)),
+    api(ApiKey::LeaveGroup, needs![Read Group], typed!(leave_group)),
+    api(ApiKey::SyncGroup, needs![Read Group], typed!(sync_group)),
+    api(ApiKey::DescribeGroups, needs![Describe Group], typed!(describe_groups)),
+    api(ApiKey::ListGroups, needs![Describe Group], typed!(list_groups)),
+    api(ApiKey::ApiVersions, needs![], prompt!(api_versions)),
+    api(ApiKey::CreateTopics, needs![Create Topic], typed!(create_topics)),
+    api(ApiKey::DeleteTopics, needs![Delete Topic], typed!(delete_topics)),
+    api(ApiKey::DeleteRecords, needs![Delete Topic], typed!(delete_records)),
+    api(ApiKey::InitProducerId, needs![Write TransactionalId, Write Topic], typed!(init_producer_id)),
+    api(ApiKey::AddPartitionsToTxn, needs![Write TransactionalId, Write Topic], typed!(add_partitions_to_txn)),
+    api(ApiKey::AddOffsetsToTxn, needs![Write TransactionalId, Read Group], typed!(add_offsets_to_txn)),
+    api(ApiKey::EndTxn, needs![Write TransactionalId], typed!(end_txn)),
+    api(ApiKey::WriteTxnMarkers, needs![Alter Cluster], typed!(write_txn_markers)),
+    api(ApiKey::TxnOffsetCommit, needs![Write TransactionalId, Read Group, Read Topic], typed!(txn_offset_commit)),
+    api(ApiKey::OffsetForLeaderEpoch, needs![Describe Topic], typed!(offset_for_leader_epoch)),
+    api(ApiKey::DescribeAcls, needs![Describe Cluster], typed!(describe_acls)),
+    api(ApiKey::CreateAcls, needs![Alter Cluster], typed!(create_acls)),
+    api(ApiKey::DeleteAcls, needs![Alter Cluster], typed!(delete_acls)),
+    api(ApiKey::DescribeConfigs, needs![DescribeConfigs Topic, DescribeConfigs Group, DescribeConfigs Cluster], typed!(describe_configs)),
+    api(ApiKey::AlterConfigs, needs![AlterConfigs Topic, AlterConfigs Group, AlterConfigs Cluster], typed!(alter_configs)),
+    api(ApiKey::AlterReplicaLogDirs, needs![Alter Cluster], typed!(alter_replica_log_dirs)),
+    api(ApiKey::DescribeLogDirs, needs![Describe Cluster], typed!(describe_log_dirs)),
+    api(ApiKey::CreatePartitions, needs![Alter Topic], typed!(create_partitions)),
+    api(ApiKey::DeleteGroups, needs![Delete Group], typed!(delete_groups)),
+    api(ApiKey::ElectLeaders, needs![Alter Cluster], typed!(elect_leaders)),
+    api(ApiKey::IncrementalAlterConfigs, needs![AlterConfigs Topic, AlterConfigs Group, AlterConfigs Cluster], typed!(incremental_alter_configs)),
+    api(ApiKey::AlterPartitionReassignments, needs![Alter Cluster], typed!(alter_partition_reassignments)),
+    api(ApiKey::ListPartitionReassignments, needs![Describe Cluster], prompt!(list_partition_reassignments)),
+    api(ApiKey::OffsetDelete, needs![Delete Group, Read Topic], typed!(offset_delete)),
+    api(ApiKey::DescribeQuorum, needs![Describe Cluster], typed!(describe_quorum)),
+    api(ApiKey::UpdateFeatures, needs![Alter Cluster], typed!(update_features)),
+    api(ApiKey::DescribeCluster, needs![], typed!(describe_cluster)),
+    api(ApiKey::UnregisterBroker, needs![Alter Cluster], typed!(unregister_broker)),
+    api(ApiKey::ConsumerGroupHeartbeat, needs![Read Group, Describe Topic], typed!(consumer_group_heartbeat)),
+    api(ApiKey::ConsumerGroupDescribe, needs![Describe Group, Describe Topic], typed!(consumer_group_describe)),
+    api(ApiKey::ListConfigResources, needs![DescribeConfigs Cluster], typed!(list_config_resources)),
+    api(ApiKey::DescribeProducers, needs![Read Topic], typed!(describe_producers)),
+    api(ApiKey::DescribeTransactions, needs![Describe TransactionalId], typed!(describe_transactions)),
+    api(ApiKey::ListTransactions, needs![Describe TransactionalId], typed!(list_transactions)),
+    api(ApiKey::DescribeTopicPartitions, needs![Describe Topic], typed!(describe_topic_partitions)),
+    api(ApiKey::AddRaftVoter, needs![Alter Cluster], typed!(add_raft_voter)),
+    api(ApiKey::RemoveRaftVoter, needs![Alter Cluster], typed!(remove_raft_voter)),
 ];

@@ -9,6 +9,7 @@ use super::group_wire::{number, optional};
 use super::once::merge_topics;
 use super::txn_wire::{Retries, admit, code, producer};
 use super::{RequestContext, group_wire, text};
+use millrace_access::{Operation, Resource};
 use millrace_coordinator::group::TxnOffsetCommit;
 use millrace_coordinator::group::{CommitPartition, CommitTopic, OffsetCommit};
 use millrace_coordinator::txn::TxnError;
@@ -33,8 +34,16 @@ pub(super) async fn handle(cx: RequestContext, request: TxnOffsetCommitRequest) 
     let image = cx.server.cluster.image();
     let mut codes = Vec::<TopicCodes>::new();
     let mut topics = Vec::with_capacity(request.topics.len());
+    let refusal = match cx.may_transact(&request.transactional_id) {
+        true => cx.check_group(Operation::Read, &request.group_id).err().map(group_wire::code),
+        false => Some(ErrorCode::TransactionalIdAuthorizationFailed),
+    };
     for topic in &request.topics {
-        let (refused, known) = sort_out(&image, topic);
+        let may_read = || cx.allows(Operation::Read, Resource::topic(&topic.name));
+        let (refused, known) = match refusal.or_else(|| (!may_read()).then_some(ErrorCode::TopicAuthorizationFailed)) {
+            Some(error) => (topic.partitions.iter().map(|it| (it.partition_index, error.code())).collect(), None),
+            None => sort_out(&image, topic),
+        };
         if !refused.is_empty() {
             codes.push((topic.name.as_str().into(), refused));
         }
@@ -121,9 +130,6 @@ async fn is_former(cx: &RequestContext, request: &TxnOffsetCommitRequest, guard:
 async fn admission(cx: &RequestContext, request: &TxnOffsetCommitRequest) -> Result<Option<Guard>, ErrorCode> {
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
-    }
-    if cx.is_foreign_transaction(&request.transactional_id) {
-        return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     }
     // Only its task may move the position of a plugin or a sink.
     if cx.caller.node().is_none() && cx.server.cluster.image().is_group_of_follower(&request.group_id) {

@@ -5,6 +5,7 @@
 
 use super::api_versions::{FEATURES, METADATA_VERSION};
 use super::{RequestContext, errors, text};
+use millrace_access::{Operation, Resource};
 use millrace_metadata::{Command, MetadataVersion};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::update_features_request::FeatureUpdateKey;
@@ -24,6 +25,9 @@ pub(super) async fn handle(cx: RequestContext, request: UpdateFeaturesRequest) -
 }
 
 async fn update(cx: &RequestContext, request: &UpdateFeaturesRequest) -> Result<(), (ErrorCode, String)> {
+    if !cx.allows(Operation::Alter, Resource::CLUSTER) {
+        return Err((ErrorCode::ClusterAuthorizationFailed, errors::CLUSTER_AUTHORIZATION_FAILED.to_owned()));
+    }
     let cluster = &cx.server.cluster;
     let invalid = |reason| (ErrorCode::InvalidUpdateVersion, reason);
     let current = cluster.image().version();
@@ -37,6 +41,7 @@ async fn update(cx: &RequestContext, request: &UpdateFeaturesRequest) -> Result<
             .propose(Command::Upgrade(wanted))
             .await
             .map_err(|error| (errors::propose(&error), error.to_string()))?;
+        cx.changed(&format!("metadata version {wanted}"));
         tracing::info!(version = %wanted, "the cluster has a new metadata version");
     }
     Ok(())

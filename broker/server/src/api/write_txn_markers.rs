@@ -9,6 +9,7 @@ use super::RequestContext;
 use super::once::each_topic_once;
 use super::txn_wire::producer;
 use futures::future::join_all;
+use millrace_access::{Operation, Resource};
 use millrace_coordinator::MarkerError;
 use millrace_coordinator::txn::TxnVersion;
 use millrace_metadata::TRANSACTION_STATE;
@@ -38,10 +39,20 @@ pub(super) async fn handle(cx: RequestContext, request: WriteTxnMarkersRequest) 
     }
     // The markers are appended in this order, and then wait for the replicas of their partitions together.
     let codes = writes.iter().map(|(marker, topic, index)| write(cx, marker, topic, PartitionId::new(*index)));
-    let codes = join_all(codes).await;
+    let is_allowed =
+        cx.would_allow(Operation::ClusterAction, Resource::CLUSTER) || cx.allows(Operation::Alter, Resource::CLUSTER);
+    let codes =
+        if is_allowed { join_all(codes).await } else { vec![ErrorCode::ClusterAuthorizationFailed; writes.len()] };
     // The response contains each producer once, and none whose marker names no partition.
     let mut outcomes = Outcomes::new();
     for ((marker, topic, index), code) in writes.into_iter().zip(codes) {
+        if code.is_none() && cx.caller.node().is_none() {
+            cx.changed(&format!(
+                "transaction of producer {} in partition {}-{index}",
+                marker.producer_id.0,
+                topic.as_str()
+            ));
+        }
         outcomes.entry(marker.producer_id).or_default().entry(topic).or_default().insert(index, code);
     }
     let partition = |(index, code): (i32, ErrorCode)| {

@@ -9,5 +9,6 @@ mod node;
 mod records;
 mod repeated;
 mod requests;
+mod rights;
 mod transactions;
 mod views;

@@ -2,6 +2,7 @@
 
 use crate::net::Tcp;
 use crate::{Context, KafkaApi, NoMetrics, Options, Subsystems, serve};
+use millrace_access::{Authorizer, NoAudit};
 use millrace_cluster::{Cluster, ClusterOptions, Seams};
 use millrace_config::kafka_keys::{BrokerKeys, BrokerSettings, TopicSettings};
 use millrace_coordinator::NodeContext;
@@ -164,6 +165,7 @@ async fn context(
             }
         }
     });
+    let authorizer = Arc::new(Authorizer::new(settings.authorizer.clone(), Arc::new(NoAudit)));
     Context::new(Subsystems {
         node_context,
         groups,
@@ -172,6 +174,6 @@ async fn context(
         settings,
         node_configs: BTreeMap::from([("node.id", NODE.to_string())]),
         metrics: Arc::new(NoMetrics),
-        authorizer: Arc::default(),
+        authorizer,
     })
 }

@@ -29,7 +29,7 @@ use uuid::Uuid;
 
 /// Processes the batches of `public`: replaces `secret`, drops those with `drop`, refuses those with `halt`, and never ends with `slow`.
 #[derive(Debug, Default)]
-struct Plugins {
+pub(super) struct Plugins {
     runs: AtomicUsize,
 }
 

@@ -52,8 +52,9 @@ impl GroupMachine {
         let owned = with_ids(&subscription.owned, &image);
         let metadata = new_metadata(&before.metadata, join, subscription);
         draft.set_metadata(&before, &metadata);
+        // The expressions of other members are left to their heartbeats, which know what they may see.
         let changed_regexes = draft
-            .follow_regexes((&before.metadata.regex, ""), topics_may_differ, now.wall)
+            .follow_regexes((&before.metadata.regex, ""), false, None, now.wall)
             .map_err(|_| GroupError::InvalidRegularExpression)?;
         let has_new_subscription = before.metadata.topics != metadata.topics || changed_regexes;
         draft.renew(has_new_subscription, topics_may_differ);

@@ -6,7 +6,7 @@ use super::regex;
 use crate::group::records::{
     ConsumerGroupValue, ConsumerMemberValue, ConsumerRecord, CurrentValue, GroupRecord, RegexValue, TargetEpochValue,
 };
-use crate::group::types::{GroupError, GroupOptions};
+use crate::group::types::{GroupError, GroupOptions, TopicFilter};
 use millrace_metadata::Image;
 use millrace_model::Timestamp;
 use std::borrow::Cow;
@@ -80,12 +80,13 @@ impl<'a> Draft<'a> {
         &mut self,
         (old, new): (&str, &str),
         topics_may_differ: bool,
+        visible: Option<&dyn TopicFilter>,
         now: Timestamp,
     ) -> Result<bool, String> {
         if old != new {
             if !new.is_empty() && self.group.regex(new).is_none() {
                 regex::compile(new)?;
-                self.resolve(&new.into(), now);
+                self.resolve(&new.into(), regex::topics_matching(new, self.image, visible), now);
             }
             self.drop_unused_regex(old);
         }
@@ -94,8 +95,13 @@ impl<'a> Draft<'a> {
             let known: Vec<(Arc<str>, Arc<RegexValue>)> =
                 self.group.regexes().map(|(regex, value)| (Arc::clone(regex), Arc::clone(value))).collect();
             for (regex, value) in known {
-                if value.topics != regex::topics_matching(&regex, self.image) {
-                    self.resolve(&regex, now);
+                // Members with different rights would otherwise undo each other's results without end.
+                if visible.is_some() && u64::try_from(value.version) == Ok(self.image.index()) {
+                    continue;
+                }
+                let topics = regex::topics_matching(&regex, self.image, visible);
+                if value.topics != topics {
+                    self.resolve(&regex, topics, now);
                     changed = true;
                 }
             }
@@ -103,8 +109,7 @@ impl<'a> Draft<'a> {
         Ok(changed)
     }
 
-    fn resolve(&mut self, regex: &Arc<str>, now: Timestamp) {
-        let topics = regex::topics_matching(regex, self.image);
+    fn resolve(&mut self, regex: &Arc<str>, topics: BTreeSet<String>, now: Timestamp) {
         let version = i64::try_from(self.image.index()).unwrap_or(i64::MAX);
         self.push(ConsumerRecord::Regex(Arc::clone(regex), Some(RegexValue { topics, version, at: now })));
     }

@@ -100,11 +100,12 @@ impl GroupMachine {
         let metadata = updated(&before.metadata, beat);
         draft.set_metadata(&before, &metadata);
         let regexes = (before.metadata.regex.as_str(), metadata.regex.as_str());
-        let changed_regexes = draft.follow_regexes(regexes, topics_may_differ, now.wall).map_err(|reason| {
-            let message =
-                format!("SubscribedTopicRegex `{}` is not a valid regular expression: {reason}.", metadata.regex);
-            ConsumerHeartbeatError::new(GroupError::InvalidRegularExpression, message)
-        })?;
+        let changed_regexes =
+            draft.follow_regexes(regexes, topics_may_differ, beat.visible.as_deref(), now.wall).map_err(|reason| {
+                let message =
+                    format!("SubscribedTopicRegex `{}` is not a valid regular expression: {reason}.", metadata.regex);
+                ConsumerHeartbeatError::new(GroupError::InvalidRegularExpression, message)
+            })?;
         let has_new_subscription = before.metadata.topics != metadata.topics || changed_regexes;
         let must = draft.group().value.epoch == 0 || has_new_subscription;
         let renewed = draft.renew(must, topics_may_differ);

@@ -4,6 +4,7 @@
 //! Both libraries match in linear time; the size of a compiled expression is limited.
 
 use super::syntax;
+use crate::group::types::TopicFilter;
 use millrace_metadata::Image;
 use regex::{Regex, RegexBuilder};
 use std::collections::BTreeSet;
@@ -25,10 +26,11 @@ pub(super) fn compile(expression: &str) -> Result<Regex, String> {
     })
 }
 
-/// Returns the topics that match. An invalid expression matches none.
-pub(super) fn topics_matching(expression: &str, image: &Image) -> BTreeSet<String> {
+/// Returns the visible topics that match. An invalid expression matches none.
+pub(super) fn topics_matching(expression: &str, image: &Image, visible: Option<&dyn TopicFilter>) -> BTreeSet<String> {
     let Ok(regex) = compile(expression) else { return BTreeSet::new() };
-    image.topics().filter(|topic| regex.is_match(&topic.name)).map(|topic| topic.name.clone()).collect()
+    let matching = image.topics().map(|topic| &topic.name).filter(|name| regex.is_match(name));
+    matching.filter(|name| visible.is_none_or(|visible| visible.shows(name))).cloned().collect()
 }
 
 #[cfg(test)]

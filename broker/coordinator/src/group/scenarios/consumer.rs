@@ -98,6 +98,7 @@ impl Consumer {
             client_id: "client".into(),
             client_host: "/127.0.0.1".into(),
             requires_member_id: true,
+            visible: None,
             fresh: Uuid::nil(),
         }
     }

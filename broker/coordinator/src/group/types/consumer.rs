@@ -37,6 +37,14 @@ pub struct ConsumerHeartbeat {
     pub requires_member_id: bool,
     /// A UUID for the id of a member that sends none.
     pub fresh: Uuid,
+    /// The topics that regular expressions may match, if not all. As in Kafka, the heartbeat that resolves them decides for the group.
+    pub visible: Option<Arc<dyn TopicFilter>>,
+}
+
+/// Decides which topics a client may know of.
+pub trait TopicFilter: Send + Sync + std::fmt::Debug {
+    /// Returns true if the client may know of this topic.
+    fn shows(&self, topic: &str) -> bool;
 }
 
 /// The response to a [`ConsumerHeartbeat`].

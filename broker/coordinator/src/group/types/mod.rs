@@ -74,6 +74,12 @@ pub enum GroupError {
     /// No topic has this name.
     #[error("there is no such topic")]
     UnknownTopic,
+    /// The client lacks a right on the group.
+    #[error("the client may not do this with the group")]
+    GroupNotAuthorized,
+    /// The client lacks a right on the topic.
+    #[error("the client may not do this with the topic")]
+    TopicNotAuthorized,
     /// The member epoch is not valid. The member has lost its partitions and must join again.
     #[error("the member epoch is not valid; the member must join again")]
     FencedMemberEpoch,

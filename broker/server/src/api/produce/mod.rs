@@ -5,7 +5,8 @@
 //! * From version 7 on batches may be compressed with zstd. Version 8 names the records at fault (KIP-467), 10 the current
 //!   leader (KIP-951). From version 12 on the request adds partitions to the producer's transaction (KIP-890), and version
 //!   13 identifies topics by id.
-//! * Only Kafka's admin client may write to internal topics. It is recognised by its client id.
+//! * Only Kafka's admin client may write to internal topics. It is recognised by its client id, and with an authorizer needs
+//!   CLUSTER_ACTION, the right of brokers.
 //! * Only nodes may write to mirror topics, with a tagged field of their own ([`millrace_protocol::node::MIRROR_END_TAG`]).
 //!
 //! ```text

@@ -4,6 +4,7 @@ use super::{ADDS_PARTITIONS, ALL, BatchState, Failure, Production, TopicBatches,
 use crate::api::{Context, errors, refuse};
 use crate::service::{Answer, Call};
 use bytes::Bytes;
+use millrace_access::{Operation, Resource};
 use millrace_metadata::{is_internal_topic, is_plugin_topic};
 use millrace_model::{Batch, Offset, PartitionId, TopicId};
 use millrace_partition::{Admission, PartitionHandle, RefusalReason, TopicPartitions};
@@ -45,20 +46,38 @@ pub(super) fn read(context: &Arc<Context>, call: Call) -> Result<(Production, Op
     let request: ProduceRequest =
         decode(body, version).map_err(|error| refuse(format!("Produce version {version}: {error}")))?;
     let has_transactional_id = request.transactional_id.is_some();
-    let is_admin = header.client_id.as_deref() == Some(ADMIN_CLIENT);
+    let is_admin = header.client_id.as_deref() == Some(ADMIN_CLIENT)
+        && context.would_allow(&caller, Operation::ClusterAction, Resource::CLUSTER);
     let (is_node, is_sent_away) = (caller.node().is_some(), context.sends_away(&caller));
     let facts = RequestFacts { version, acks: request.acks, has_transactional_id, is_admin, is_node, is_sent_away };
     let batches = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
-    let fatal =
-        batches.filter_map(|data| data.records.as_deref()).find_map(|batch| fatal_error(batch, has_transactional_id));
+    let mut batches = batches.filter_map(|data| data.records.as_deref());
+    let refused_id = request.transactional_id.as_ref().filter(|id| {
+        context.authorizer.is_on()
+            && batches.clone().any(is_transactional)
+            && !context.allows(&caller, Operation::Write, Resource::transactional_id(id))
+    });
+    let fatal = match refused_id {
+        Some(_) => Some(FatalError::transaction("the client may not write with the transactional id of the request")),
+        None => batches.find_map(|batch| fatal_error(batch, has_transactional_id)),
+    };
     let topics = request.topic_data.into_iter().map(|data| {
         let topic = match version >= 13 {
             true => context.partitions.topic(TopicId::new(data.topic_id)),
             false => context.partitions.topic_named(&data.name),
         };
-        match &fatal {
-            None => read_topic(context, facts, topic.as_deref(), data),
-            Some(error) => refuse_topic(error, topic.as_deref(), data),
+        let name = (version < 13).then_some(data.name.as_str());
+        let id = TopicId::new(data.topic_id);
+        let refusal = context.refuses_records(&caller, Operation::Write, topic.as_deref(), (id, name));
+        match (&fatal, refusal) {
+            (None, None) => read_topic(context, facts, topic.as_deref(), data),
+            (None, Some(code)) => {
+                let partitions = data.partition_data.iter();
+                let partitions = partitions.map(|it| (PartitionId::new(it.index), BatchState::refused(code)));
+                TopicBatches { id, partitions: partitions.collect(), name: data.name }
+            }
+            // A client without the right leaves no trace in the topic's list of refusals.
+            (Some(error), _) => refuse_topic(error, topic.as_deref().filter(|_| refusal.is_none()), data),
         }
     });
     let production = Production {
@@ -82,15 +101,22 @@ struct FatalError {
     cause: String,
 }
 
+impl FatalError {
+    fn transaction(cause: &str) -> Self {
+        let (code, reason) = (ErrorCode::TransactionalIdAuthorizationFailed, RefusalReason::Transaction);
+        Self { code, reason, cause: cause.to_owned() }
+    }
+}
+
+fn is_transactional(batch: &[u8]) -> bool {
+    batch.get(MAGIC_AT) == Some(&2) && batch.get(ATTRIBUTES_AT).is_some_and(|bits| bits & TRANSACTIONAL != 0)
+}
+
 fn fatal_error(batch: &[u8], has_transactional_id: bool) -> Option<FatalError> {
     match batch.get(MAGIC_AT).map(|byte| i8::from_be_bytes([*byte])) {
-        Some(2) if !has_transactional_id && batch.get(ATTRIBUTES_AT).is_some_and(|bits| bits & TRANSACTIONAL != 0) => {
-            Some(FatalError {
-                code: ErrorCode::TransactionalIdAuthorizationFailed,
-                reason: RefusalReason::Transaction,
-                cause: "a batch of the request is transactional, but the request has no transactional id".to_owned(),
-            })
-        }
+        Some(2) if !has_transactional_id && is_transactional(batch) => Some(FatalError::transaction(
+            "a batch of the request is transactional, but the request has no transactional id",
+        )),
         None | Some(0..=2) => None,
         Some(magic) => Some(FatalError {
             code: ErrorCode::CorruptMessage,
@@ -223,7 +249,10 @@ fn missing_partition(
     let Some(topic) = known.and_then(|id| image.topic_by_id(id)) else { return Failure::new(unknown, None) };
     if topic.view_of.is_some() {
         // Not retriable for any client.
-        let reason = format!("{} is a view of {} and stores nothing", topic.name, image.source(topic).name);
+        let reason = match context.authorizer.is_on() {
+            true => format!("{} is a view and stores nothing", topic.name),
+            false => format!("{} is a view of {} and stores nothing", topic.name, image.source(topic).name),
+        };
         return Failure::new(ErrorCode::InvalidRequest, Some(&reason));
     }
     Failure::new(context.not_led(&image, topic, index), None)

@@ -1,0 +1,142 @@
+//! What handlers ask before they act: whether the caller may, and what else it may. Also the audit of the changes that they make.
+//!
+//! A handler asks for each resource of its request before it validates, resolves or creates anything, so that a refusal says nothing
+//! about the resource. Each question is answered by the newest ACLs.
+
+use super::{Api, Context, RequestContext};
+use crate::service::{Answer, Call, Outcome};
+use millrace_access::{Caller, Event, Operation, Resource, ResourceType};
+use millrace_coordinator::group::{GroupError, TopicFilter};
+use millrace_metadata::{ApplyError, is_plugin_transaction};
+use millrace_model::TopicId;
+use millrace_partition::TopicPartitions;
+use millrace_protocol::ErrorCode;
+use std::sync::Arc;
+
+impl TopicFilter for RequestContext {
+    fn shows(&self, topic: &str) -> bool {
+        self.sees(topic)
+    }
+}
+
+impl Context {
+    /// Returns true if ACLs decide about the caller, and this node may have missed a change of them because it has no lease.
+    #[inline]
+    pub(super) fn doubts_acls(&self, caller: &Caller) -> bool {
+        self.authorizer.is_enforced() && !self.cluster.has_lease() && self.authorizer.is_subject(caller)
+    }
+
+    /// Decides about an operation that the caller has asked for. A refusal is audited.
+    #[inline]
+    pub(super) fn allows(&self, caller: &Caller, operation: Operation, resource: Resource<'_>) -> bool {
+        !self.authorizer.is_on() || self.authorizer.allows(&self.cluster.image(), caller, operation, resource)
+    }
+
+    /// Decides without an audit event.
+    pub(super) fn would_allow(&self, caller: &Caller, operation: Operation, resource: Resource<'_>) -> bool {
+        !self.authorizer.is_on() || self.authorizer.would_allow(&self.cluster.image(), caller, operation, resource)
+    }
+
+    /// Returns the error if the caller may not read or write the records of a topic. The request gives its name, or else its id.
+    /// `topic` is what the request would use, so its name counts even if the metadata has changed meanwhile.
+    #[inline]
+    pub(super) fn refuses_records(
+        &self,
+        caller: &Caller,
+        operation: Operation,
+        topic: Option<&TopicPartitions>,
+        (id, name): (TopicId, Option<&str>),
+    ) -> Option<ErrorCode> {
+        if !self.authorizer.is_on() || !self.authorizer.is_subject(caller) {
+            return None;
+        }
+        let image = self.cluster.image();
+        let name = topic.map(|topic| &**topic.name()).or(name).or_else(|| Some(&image.topic_by_id(id)?.name));
+        let Some(name) = name else { return Some(ErrorCode::UnknownTopicId) };
+        let is_allowed = self.authorizer.allows(&image, caller, operation, Resource::topic(name));
+        (!is_allowed).then_some(ErrorCode::TopicAuthorizationFailed)
+    }
+}
+
+impl RequestContext {
+    /// Decides about an operation that the caller has asked for. A refusal is audited.
+    pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.server.allows(&self.caller, operation, resource)
+    }
+
+    /// Decides without an audit event, for the entries of a list and for the first of two alternative rights.
+    pub(super) fn would_allow(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.server.would_allow(&self.caller, operation, resource)
+    }
+
+    /// Returns true if the caller may create this topic, by a right on the cluster or on the topic.
+    pub(super) fn may_create(&self, topic: &str) -> bool {
+        self.would_allow(Operation::Create, Resource::CLUSTER) || self.allows(Operation::Create, Resource::topic(topic))
+    }
+
+    /// Returns true if the caller may see a topic that it has not named.
+    pub(super) fn sees(&self, topic: &str) -> bool {
+        self.would_allow(Operation::Describe, Resource::topic(topic))
+    }
+
+    /// Fails if the caller may not do this with a group.
+    pub(super) fn check_group(&self, operation: Operation, group: &str) -> Result<(), GroupError> {
+        self.allows(operation, Resource::group(group)).then_some(()).ok_or(GroupError::GroupNotAuthorized)
+    }
+
+    /// Returns true if the caller may write with a transactional id. No client may use that of a plugin or a connector, because it could
+    /// fence the task, or end its transaction.
+    pub(super) fn may_transact(&self, id: &str) -> bool {
+        self.allows(Operation::Write, Resource::transactional_id(id))
+            && (self.caller.node().is_some() || !is_plugin_transaction(id))
+    }
+
+    /// Returns the message of a refused command, without the source of a view that the caller may not see.
+    pub(super) fn explain(&self, error: &ApplyError) -> String {
+        match error {
+            ApplyError::IsView { view, source_topic } if !self.sees(source_topic) => {
+                format!("{view} is a view, which has no records, partitions and configs of its own")
+            }
+            error => error.to_string(),
+        }
+    }
+
+    /// Returns what the caller may do with a topic, a group or the cluster, as Kafka's bit field (KIP-430).
+    pub(super) fn operations(&self, resource: Resource<'_>) -> i32 {
+        use Operation::{
+            Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite, Read, Write,
+        };
+        let all: &[_] = match resource.kind {
+            ResourceType::Topic => &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs],
+            ResourceType::Group => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
+            // Kafka tells nothing about the cluster to those who may not describe it.
+            ResourceType::Cluster if self.allows(Describe, resource) => {
+                &[Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite]
+            }
+            _ => &[],
+        };
+        all.iter().filter(|it| self.would_allow(**it, resource)).map(|it| 1 << it.code()).sum()
+    }
+
+    /// Records in the audit log that this request has changed something.
+    pub(super) fn changed(&self, subject: &str) {
+        let action = self.key.to_string();
+        self.server.authorizer.audit().record(Event::Change { caller: &self.caller, action: &action, subject });
+    }
+}
+
+/// Answers a request when the node knows that its ACLs are current. If that takes more than a moment, closes the connection, so that the
+/// client asks another broker. An error code would make it give up.
+pub(super) fn when_current(context: &Arc<Context>, api: &'static Api, call: Call) -> Answer {
+    let context = Arc::clone(context);
+    Answer::Alone(Box::pin(async move {
+        let brokers: Vec<_> = context.cluster.image().brokers().map(|broker| broker.id()).collect();
+        if !context.cluster.confirm_unreplaced(&brokers).await {
+            return Outcome::Close("this node hears from no controller, so its ACLs may be outdated".to_owned());
+        }
+        match (api.handler)(&context, call) {
+            Answer::Now(outcome) => outcome,
+            Answer::Later(outcome) | Answer::Alone(outcome) => outcome.await,
+        }
+    }))
+}
