@@ -11,4 +11,5 @@
 mod certificates;
 mod node;
 
+mod audit;
 mod listeners;

@@ -54,6 +54,11 @@ pub fn date(text: &str) -> Option<i64> {
     (1970..=9999).contains(&year).then(|| time.and_utc().timestamp_millis())
 }
 
+/// Writes milliseconds since 1970 as [`date`] reads them, to the second.
+pub fn date_text(ms: i64) -> String {
+    chrono::DateTime::from_timestamp(ms.div_euclid(1000), 0).map_or_else(|| ms.to_string(), |time| format!("{time:?}"))
+}
+
 fn numbers(text: &str, separator: char) -> Option<Vec<u16>> {
     text.split(separator).map(|part| part.parse().ok()).collect()
 }

@@ -1,7 +1,9 @@
 //! Internal topics get more replicas when the cluster has brokers for them. They are created with fewer than they should have, so that a single
 //! node works with the default configs.
 
-use crate::names::{CONNECTOR_OFFSETS, CONSUMER_OFFSETS, PLUGIN_LOGS, REPARTITION_PREFIX, TRANSACTION_STATE};
+use crate::names::{
+    AUDIT_TOPIC, CONNECTOR_OFFSETS, CONSUMER_OFFSETS, PLUGIN_LOGS, REPARTITION_PREFIX, TRANSACTION_STATE,
+};
 use crate::replicas::MIN_INSYNC_REPLICAS;
 use crate::spread::{Layout, Placed};
 use crate::{Command, Image, MetadataVersion, Move, Topic};
@@ -29,7 +31,7 @@ impl InternalFactors {
         match topic {
             CONSUMER_OFFSETS => Some(self.offsets),
             TRANSACTION_STATE => Some(self.transactions),
-            CONNECTOR_OFFSETS | PLUGIN_LOGS => Some(DEFAULT_FACTOR),
+            CONNECTOR_OFFSETS | PLUGIN_LOGS | AUDIT_TOPIC => Some(DEFAULT_FACTOR),
             _ => None,
         }
     }

@@ -77,9 +77,9 @@ pub use links::Precondition;
 pub use millrace_model::{ContentHash, ContentHashError};
 pub use mirror::{MIRROR, MirrorSource};
 pub use names::{
-    CONNECTOR_OFFSETS, CONSUMER_OFFSETS, INBOXES, MAX_TOPIC_NAME, NameFault, PLUGIN_LOGS, REPARTITION_PREFIX,
-    SHARE_GROUP_STATE, TRANSACTION_STATE, check_topic_name, is_changelog, is_internal_topic, is_plugin_topic,
-    is_plugin_transaction, is_redrive_group, redrive_group,
+    AUDIT_TOPIC, CONNECTOR_OFFSETS, CONSUMER_OFFSETS, INBOXES, MAX_TOPIC_NAME, NameFault, PLUGIN_LOGS,
+    REPARTITION_PREFIX, SHARE_GROUP_STATE, TRANSACTION_STATE, check_topic_name, is_changelog, is_internal_topic,
+    is_plugin_topic, is_plugin_transaction, is_redrive_group, redrive_group,
 };
 pub use recover::RecoveryCost;
 pub use sorted::{Order, Sorted};

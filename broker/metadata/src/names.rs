@@ -12,6 +12,8 @@ pub const TRANSACTION_STATE: &str = "__transaction_state";
 pub const SHARE_GROUP_STATE: &str = "__share_group_state";
 /// The topic that stores what plugins log.
 pub const PLUGIN_LOGS: &str = "__plugin_logs";
+/// The topic that stores the audit log.
+pub const AUDIT_TOPIC: &str = "__millrace_audit";
 /// The topic that stores the offsets of source connectors.
 pub const CONNECTOR_OFFSETS: &str = "__connector_offsets";
 /// The names of the topics that store the state of plugins begin with this.
@@ -32,9 +34,10 @@ pub fn is_internal_topic(name: &str) -> bool {
     matches!(name, CONSUMER_OFFSETS | TRANSACTION_STATE | SHARE_GROUP_STATE)
 }
 
-/// Returns true if only the nodes may write to the topic, because it has the state, the offsets, the logs or the redriven records of plugins.
+/// Returns true if only the nodes may write to the topic, because it has the state, the offsets, the logs or the redriven records of plugins,
+/// or the audit log.
 pub fn is_plugin_topic(name: &str) -> bool {
-    matches!(name, PLUGIN_LOGS | CONNECTOR_OFFSETS) || is_changelog(name) || name.starts_with(INBOXES)
+    matches!(name, PLUGIN_LOGS | CONNECTOR_OFFSETS | AUDIT_TOPIC) || is_changelog(name) || name.starts_with(INBOXES)
 }
 
 /// Returns true if the topic has the state of a plugin.

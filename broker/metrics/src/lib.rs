@@ -6,6 +6,7 @@
 //!
 //! Offsets, lag and sizes have no counters. They are read from memory for each scrape: see [`Snapshot`].
 
+mod access;
 mod balance;
 mod connectors;
 mod durations;
@@ -14,6 +15,7 @@ mod process;
 mod snapshot;
 mod usage;
 
+pub use access::AccessMetrics;
 pub use balance::{BalanceCounter, RecordBalance};
 pub use connectors::{ConnectorFamilies, ConnectorMetrics, MirrorLag};
 pub use durations::Durations;
@@ -48,6 +50,8 @@ pub struct Metrics {
     pub log: LogMetrics,
     /// Changes of in-sync sets.
     pub in_sync: InSyncMetrics,
+    /// Logins, refusals and quotas.
+    pub access: AccessMetrics,
     requests: Family<OneLabel, Counter>,
     request_seconds: Family<OneLabel, Durations>,
     plugins: Arc<PluginFamilies>,
@@ -127,6 +131,7 @@ impl Metrics {
             network: NetworkMetrics::default(),
             log: LogMetrics::default(),
             in_sync: InSyncMetrics::default(),
+            access: AccessMetrics::default(),
             requests: Family::default(),
             request_seconds: Family::default(),
             plugins: Arc::default(),
@@ -142,6 +147,7 @@ impl Metrics {
         self.network.register(registry);
         self.log.register(registry);
         self.in_sync.register(registry);
+        self.access.register(registry);
         registry.register("millrace_requests", "Requests received", self.requests.clone());
         let help = "Time from the start of a request to its response, including the time that fetches wait for records";
         registry.register("millrace_request_seconds", help, self.request_seconds.clone());

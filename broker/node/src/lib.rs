@@ -26,7 +26,7 @@ pub use seams::{Seams, new_runtime};
 
 use futures::future::join_all;
 use metadata::AppliedMetadata;
-use millrace_access::{Authorizer, Caller, NoAudit};
+use millrace_access::{Authorizer, Caller};
 use millrace_client::Client;
 use millrace_cluster::{ClusterHandle, NodePlugins, NodeRequests, ProposeError, move_changelogs, spread_replicas};
 use millrace_config::kafka_keys::{BrokerKeys, BrokerSettings, TopicSettings};
@@ -54,6 +54,7 @@ use millrace_server::{Entrance, Limits, NodeApi};
 use millrace_storage::StorageError;
 use millrace_storage::clean::CleanOptions;
 use millrace_storage::data_dir::DataDirs;
+use millrace_writers::audit::AuditLog;
 use millrace_writers::dead_letters::ProduceStageWriter;
 use millrace_writers::{TopicIo, logs};
 use plugin_store::SharedPlugins;
@@ -100,6 +101,7 @@ pub struct Node {
     metrics: Arc<Metrics>,
     control: Arc<Control>,
     io: Arc<TopicIo>,
+    audit: Arc<AuditLog>,
     /// The plugins have only a weak reference to it.
     _dead_letters: Arc<dyn DeadLetterWriter>,
     connectors: Connectors,
@@ -124,6 +126,8 @@ impl Node {
     ) -> Result<Self, StartError> {
         let seams = Seams { disk: disks::with_reserves(seams.disk, options), ..seams };
         let mut dirs = DataDirs::open(Arc::clone(&seams.disk), options.data_dir.clone(), &options.further_data_dirs)?;
+        let metrics = Arc::new(Metrics::new());
+        let audit = AuditLog::of_node(options, Arc::clone(&seams.clock), metrics.access.clone());
         // The other nodes are served first, because they are needed to join the cluster.
         let requests = NodeRequests::new(options.node_id);
         let node_api = Arc::new(NodeApi::new(requests.clone()));
@@ -152,7 +156,6 @@ impl Node {
         report_lost_records(&cluster, |_, at| is_outdated || missing.contains(&at)).await?;
 
         seams.progress.set("opening the logs of its partitions");
-        let metrics = Arc::new(Metrics::new());
         let plugins = open_plugins(options, &seams, &cluster, &metrics).await?;
         let counts = Arc::new(counters::Appends::new(&metrics));
         let partitions = open_partitions(&dirs, options, &seams, &cluster, &plugins, counts).await?;
@@ -179,7 +182,7 @@ impl Node {
         let groups = GroupCoordinator::start(options.settings.groups.clone(), node_context.clone());
         let transactions =
             TxnCoordinator::start(options.settings.transactions.clone(), node_context.clone(), groups.clone());
-        let authorizer = Arc::new(Authorizer::new(options.settings.authorizer.clone(), Arc::new(NoAudit)));
+        let authorizer = Arc::new(Authorizer::new(options.settings.authorizer.clone(), Arc::<AuditLog>::clone(&audit)));
         plugins.set_authorizer(&authorizer, &cluster);
         let context = Context::new(Subsystems {
             node_context,
@@ -220,6 +223,7 @@ impl Node {
         let following = keep_running("plugins at the stage follow", follow.clone(), FollowStage::run);
         let for_logs = (Arc::clone(&io), plugins.clone());
         tasks.push(keep_running("logs of plugins", for_logs, |(io, plugins)| logs::store(io, plugins)));
+        tasks.push(keep_running("audit log", (Arc::clone(&audit), Arc::clone(&io)), |(audit, io)| audit.run(io)));
         let connectors = Connectors::new(Arc::clone(&io), plugins.clone(), Metrics::clone(&metrics));
         let states = (cluster.watch(), plugins.runtime().clone());
         tasks.push(keep_running("connectors", connectors.clone(), Connectors::run));
@@ -278,6 +282,7 @@ impl Node {
             metrics,
             control,
             io,
+            audit,
             _dead_letters: dead_letters,
             connectors,
             stop,
@@ -342,6 +347,7 @@ impl Node {
     /// Fails if a log cannot be closed. The shutdown is then not marked as clean, so the next start checks the logs.
     pub async fn shutdown(self) -> Result<(), StorageError> {
         self.connectors.shutdown().await;
+        self.audit.finish(&self.io).await;
         self.cluster.leave().await;
         self.stop.send_replace(true);
         let _ = self.server.await;

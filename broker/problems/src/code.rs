@@ -51,6 +51,8 @@ codes! {
     TooFewReplicas = "too-few-replicas",
     /// The owner of a plugin lacks a right that the plugin needs.
     RightMissing = "right-missing",
+    /// The topic of the audit log cannot be written.
+    AuditNotStored = "audit-not-stored",
     /// A plugin processes no records.
     PluginHalted = "plugin-halted",
     /// The task of a connector has failed, or tries again and again.

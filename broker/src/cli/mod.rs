@@ -4,6 +4,7 @@
 //! codes: 0 success, 1 failure, 2 invalid arguments, 3 what `plan --exit-code`, `cluster status --exit-code` or `connector status` found.
 
 mod attached;
+mod audit;
 mod client;
 mod cluster;
 mod connector;
@@ -148,6 +149,12 @@ Examples:
   millrace consume orders --group audit           what the group has not read yet; commits the offsets
   millrace consume orders --json | jq .value")]
     Consume(ConsumeOptions),
+    /// Show the logins, refusals and changes that the nodes have recorded.
+    #[command(after_help = "\
+Examples:
+  millrace audit --follow
+  millrace audit --event refusal,failed-login --principal alice")]
+    Audit(audit::AuditOptions),
     /// Show the node and its cluster.
     Status(Connection),
     /// Print a script that completes commands and options in a shell.
@@ -210,6 +217,7 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
         Command::Cluster(command) => return cluster::run(&command, output),
         Command::Produce(options) => produce::run(&options, output),
         Command::Consume(options) => consume::run(&options, output),
+        Command::Audit(options) => audit::run(&options, output),
         Command::Completions { shell } => {
             // The function panics if it cannot write, for example because the reader of a pipe has gone away.
             let mut script = Vec::new();

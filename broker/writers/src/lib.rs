@@ -1,11 +1,12 @@
 //! What writes to topics on behalf of a node, and what plugins at the stage follow, connectors and redrives share.
 //!
 //! [`TopicIo`] reads committed records in [`chunk`]s, produces the batches of an [`output`], and creates internal
-//! topics. It also stores the records of the HTTP port, the [`logs`] of plugins and the [`dead_letters`] of the stage
+//! topics. It also stores the records of the HTTP port, the [`audit`] log, the [`logs`] of plugins and the [`dead_letters`] of the stage
 //! produce.
 //!
 //! This crate knows no task and no connector.
 
+pub mod audit;
 pub mod chunk;
 mod create;
 pub mod dead_letters;

@@ -6,6 +6,7 @@
 //!
 //! Source: Kafka 4.3's `TopicConfig`, `LogConfig`, `ServerTopicConfigSynonyms` and `DescribeConfigs`.
 
+mod audit;
 mod authorizer;
 mod broker;
 mod checks;
@@ -22,6 +23,7 @@ mod tls;
 mod topic;
 mod value;
 
+pub use audit::AuditSettings;
 pub use authorizer::{AuthorizerSettings, Enforcement, STANDARD_AUTHORIZER};
 pub use describe::{Entry, Synonym, describe_broker, describe_cluster, describe_group, describe_topic};
 pub use dynamic::check_dynamic;

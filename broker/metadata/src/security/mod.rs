@@ -8,12 +8,14 @@ mod acls;
 mod acls_tests;
 mod credentials;
 mod owner;
+mod quota_rules;
 mod quotas;
 
 pub use acl_check::InvalidAcl;
 pub use acls::{Acl, AclFilter, Acls, Operation, Pattern, PatternFilter, Permission, ResourceType, Rule, Rules};
 pub use credentials::{DelegationToken, Hidden, ScramCredential, ScramMechanism};
 pub use owner::Owner;
+pub use quota_rules::QuotaKey;
 pub use quotas::{Quota, QuotaEntity, QuotaName};
 
 use crate::{ApplyError, Image, Response};

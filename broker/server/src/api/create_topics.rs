@@ -78,6 +78,9 @@ fn new_topic(context: &Context, requested: &CreatableTopic) -> Result<NewTopic, 
     if requested.name.as_str() == METADATA_TOPIC {
         return refuse("Creation of internal topic __cluster_metadata is prohibited.");
     }
+    if requested.name.as_str() == millrace_metadata::AUDIT_TOPIC {
+        return refuse("The topic of the audit log is created by the nodes.");
+    }
     let mut topic = default_topic(context, &requested.name);
     topic.config = config(requested).map_err(|error| (ErrorCode::InvalidConfig, error.to_string()))?;
     if requested.assignments.is_empty() {

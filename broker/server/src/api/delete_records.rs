@@ -72,7 +72,9 @@ fn partition(cx: &RequestContext, topic: &str, index: PartitionId) -> Result<Par
     }
     match cx.server.partitions.topic_named(topic).and_then(|topic| topic.get(index).cloned()) {
         None => Err(missing(cx, topic, index)),
-        Some(_) if is_internal_topic(topic) => Err(ErrorCode::InvalidTopicException),
+        Some(_) if is_internal_topic(topic) || topic == millrace_metadata::AUDIT_TOPIC => {
+            Err(ErrorCode::InvalidTopicException)
+        }
         Some(handle) => Ok(handle),
     }
 }

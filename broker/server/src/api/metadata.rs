@@ -181,6 +181,7 @@ fn describe(image: &Image, topic: &Topic) -> MetadataResponseTopic {
 fn create_missing<'a>(cx: &RequestContext, image: &Image, names: impl Iterator<Item = &'a str>) {
     let context = &cx.server;
     let missing = names.filter(|name| image.colliding_topic(name).is_none() && check_topic_name(name).is_ok());
+    let missing = missing.filter(|name| *name != millrace_metadata::AUDIT_TOPIC);
     let (guarded, missing): (Vec<&str>, Vec<&str>) = missing.partition(|name| image.is_guarded(name));
     report_guarded(context, &guarded);
     let names: Vec<String> = {

@@ -1,0 +1,170 @@
+//! An event as the log and the topic have it.
+
+use millrace_access::{Caller, Event, Identity};
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+
+/// The most bytes of a text. Clients choose most of them.
+const TEXT: usize = 512;
+/// The most bytes of the description of a change.
+const CHANGE_TEXT: usize = 16 << 10;
+
+/// What has happened.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum EventKind {
+    /// A caller has changed the cluster.
+    #[default]
+    Change,
+    /// A client has authenticated.
+    Login,
+    /// A client has failed to authenticate.
+    FailedLogin,
+    /// The ACLs do not permit an operation.
+    Refusal,
+}
+
+impl EventKind {
+    /// All kinds.
+    pub const ALL: [Self; 4] = [Self::Change, Self::Login, Self::FailedLogin, Self::Refusal];
+
+    /// Returns the name that users see.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Change => "change",
+            Self::Login => "login",
+            Self::FailedLogin => "failed-login",
+            Self::Refusal => "refusal",
+        }
+    }
+
+    /// Returns the partition of the topic. Retention by size applies to each partition, so a flood of one kind deletes no other.
+    pub const fn partition(self) -> i32 {
+        self as i32
+    }
+}
+
+/// The part of a record that is equal for the repeats of an event.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct EventDetails {
+    /// What has happened.
+    pub event: EventKind,
+    /// The client, or `Node:ID`. After a failed login, the user that the client has claimed to be.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub principal: Option<String>,
+    /// The address of the client.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host: Option<IpAddr>,
+    /// The groups of a client that has logged in, separated by commas.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub groups: Option<String>,
+    /// The listener of a login.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub listener: Option<String>,
+    /// The mechanism of a login.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mechanism: Option<String>,
+    /// The operation that was refused, or the request that has made the change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub action: Option<String>,
+    /// The resource of a refusal, or what was changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
+    /// False if a refusal was only logged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub enforced: Option<bool>,
+    /// Why a login has failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// Why the record only counts events, and does not describe them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub omitted: Option<String>,
+}
+
+/// The value of a record in the audit topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditRecord {
+    /// The time of the last of its events, in milliseconds since 1970.
+    pub time_ms: i64,
+    /// The node that has noticed them.
+    pub node: i32,
+    /// The number of events that it stands for.
+    pub count: u64,
+    /// The event.
+    #[serde(flatten)]
+    pub details: EventDetails,
+}
+
+impl From<Event<'_>> for EventDetails {
+    fn from(event: Event<'_>) -> Self {
+        let text = |text: &str| Some(bounded(text, TEXT));
+        let of = |event, identity: &Identity| Self {
+            event,
+            principal: text(&identity.principal),
+            host: Some(identity.host),
+            ..Self::default()
+        };
+        match event {
+            Event::Login { identity, listener, mechanism } => Self {
+                groups: text(&identity.groups.join(",")).filter(|groups| !groups.is_empty()),
+                listener: text(listener),
+                mechanism: text(mechanism),
+                ..of(EventKind::Login, identity)
+            },
+            Event::FailedLogin { user, host, listener, mechanism, reason } => Self {
+                event: EventKind::FailedLogin,
+                principal: user.map(|user| format!("User:{}", bounded(user, TEXT))),
+                host: Some(host),
+                listener: text(listener),
+                mechanism: text(mechanism),
+                reason: text(reason),
+                ..Self::default()
+            },
+            Event::Refusal { identity, operation, resource, enforced } => Self {
+                action: Some(format!("{operation:?}")),
+                subject: Some(format!("{:?}:{}", resource.kind, bounded(resource.name, TEXT))),
+                enforced: Some(enforced),
+                ..of(EventKind::Refusal, identity)
+            },
+            Event::Change { caller, action, subject } => {
+                let by = match caller {
+                    Caller::Client(identity) => of(EventKind::Change, identity),
+                    Caller::Node(node) => Self { principal: Some(format!("Node:{node}")), ..Self::default() },
+                };
+                Self { action: text(action), subject: Some(bounded(subject, CHANGE_TEXT)), ..by }
+            }
+        }
+    }
+}
+
+impl AuditRecord {
+    /// Writes it to the node's log. Fields of the type `str` are written with quotes and escapes.
+    pub(super) fn log(&self) {
+        let it = &self.details;
+        tracing::info!(
+            target: "millrace_audit",
+            principal = it.principal.as_deref(),
+            host = it.host.map(tracing::field::display),
+            groups = it.groups.as_deref(),
+            listener = it.listener.as_deref(),
+            mechanism = it.mechanism.as_deref(),
+            action = it.action.as_deref(),
+            subject = it.subject.as_deref(),
+            enforced = it.enforced,
+            reason = it.reason.as_deref(),
+            omitted = it.omitted.as_deref(),
+            count = self.count,
+            "{}",
+            it.event.name(),
+        );
+    }
+}
+
+/// Returns the beginning of a text, and says how much is left out.
+fn bounded(text: &str, most: usize) -> String {
+    let end = (0..=most.min(text.len())).rev().find(|end| text.is_char_boundary(*end)).unwrap_or(0);
+    match text.split_at(end) {
+        (all, "") => all.to_owned(),
+        (beginning, rest) => format!("{beginning}… ({} more bytes)", rest.len()),
+    }
+}

@@ -1,0 +1,111 @@
+//! Writes the records of the audit log to its topic, which the first record creates.
+//!
+//! A batch is tried until all in-sync replicas have it, so a failover can store it twice.
+
+use super::queue::Queue;
+use super::{AuditLog, EventKind};
+use crate::{TopicError, TopicIo};
+use bytes::Bytes;
+use millrace_client::{Acks, PartitionRef};
+use millrace_metadata::{AUDIT_TOPIC, Command};
+use millrace_model::builder::BatchBuilder;
+use millrace_model::record::encode::HeaderSource;
+use millrace_model::{PartitionId, Timestamp, lock};
+use millrace_problems::Code;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+const INTERVAL: Duration = Duration::from_millis(250);
+/// Writes may fail for this long before that is a problem, because the topic may be new or get another leader.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// The time that a node that stops gives its last records.
+const LAST_WRITE: Duration = Duration::from_secs(3);
+const CONFIG: [(&str, &str); 5] = [
+    ("cleanup.policy", "delete"),
+    ("retention.ms", "7776000000"),
+    ("retention.bytes", "268435456"),
+    ("segment.bytes", "33554432"),
+    ("max.message.bytes", "1048588"),
+];
+
+impl AuditLog {
+    /// Ends the periods and stores the records, until it is dropped.
+    pub async fn run(self: Arc<Self>, io: Arc<TopicIo>) {
+        if self.settings.is_none() {
+            return std::future::pending().await;
+        }
+        let problem = io.cluster.problems().slot(Code::AuditNotStored, format!("node {}", self.node));
+        let (mut succeeded, mut is_reported) = (Instant::now(), false);
+        loop {
+            sleep(INTERVAL).await;
+            self.close_windows(false);
+            match self.store(&io).await {
+                Ok(()) => {
+                    problem.clear();
+                    (succeeded, is_reported) = (Instant::now(), false);
+                }
+                Err(error) if succeeded.elapsed() < PATIENCE => tracing::debug!(%error, "audit records wait"),
+                Err(error) => {
+                    if !std::mem::replace(&mut is_reported, true) {
+                        tracing::warn!(%error, "the audit topic cannot be written; the events are only in this log");
+                    }
+                    let next_step = format!("mend the partitions of {AUDIT_TOPIC}, and keep the log of this node");
+                    problem.report(format!("{AUDIT_TOPIC} cannot be written: {error}"), next_step);
+                }
+            }
+        }
+    }
+
+    /// Records what has only been counted, and tries to store all records, because the node stops.
+    pub async fn finish(&self, io: &TopicIo) {
+        self.close_windows(true);
+        let storing = async {
+            while self.store(io).await.is_err() {
+                sleep(INTERVAL).await;
+            }
+        };
+        if timeout(LAST_WRITE, storing).await.is_err() {
+            tracing::warn!("the last events could not be stored in the audit topic; they are only in this log");
+        }
+    }
+
+    /// Writes until the queues are empty. The kinds take turns, and one whose partition fails does not hold up the others.
+    async fn store(&self, io: &TopicIo) -> Result<(), TopicError> {
+        let _writing = self.writing.lock().await;
+        let (mut kinds, mut outcome) = (std::collections::VecDeque::from(EventKind::ALL), Ok(()));
+        while let Some(kind) = kinds.pop_front() {
+            let records = lock(&self.queues).get(&kind).map(Queue::batch).unwrap_or_default();
+            if records.is_empty() {
+                continue;
+            }
+            match write(io, kind, &records).await {
+                Ok(()) => {
+                    lock(&self.queues).entry(kind).or_default().stored(records.len(), kind, self.node.get());
+                    kinds.push_back(kind);
+                }
+                Err(error) => outcome = Err(error),
+            }
+        }
+        outcome
+    }
+}
+
+async fn write(io: &TopicIo, kind: EventKind, records: &[(i64, Bytes)]) -> Result<(), TopicError> {
+    let mut batch = BatchBuilder::new();
+    for (time_ms, value) in records {
+        batch.append(Timestamp::new(*time_ms), None, Some(value), HeaderSource::None)?;
+    }
+    if io.cluster.image().topic(AUDIT_TOPIC).is_none() {
+        let brokers = io.cluster.image().brokers().filter(|broker| !broker.fenced).count();
+        let factor = i16::try_from(brokers.clamp(1, 3)).unwrap_or(1);
+        let config = CONFIG.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        let topics = vec![io.new_topic(AUDIT_TOPIC, EventKind::Refusal.partition() + 1, factor, config)];
+        io.cluster.propose(Command::All(vec![Command::CreateTopics { topics }])).await?;
+    }
+    let image = io.cluster.image();
+    let topic = image.topic(AUDIT_TOPIC).ok_or_else(|| TopicError::Missing(AUDIT_TOPIC.to_owned()))?;
+    let partition = PartitionRef::of(topic, PartitionId::new(kind.partition()));
+    io.client.append(&partition, &batch.build()?, Acks::ALL).await?;
+    Ok(())
+}
