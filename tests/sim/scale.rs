@@ -111,7 +111,7 @@ pub fn run(partitions: usize) -> Outcome<()> {
         (0..2_000).try_for_each(|_| cluster.tick())?;
         cluster.steps.clear();
         (0..2_000).try_for_each(|_| cluster.tick())?;
-        let idle = cluster.steps.iter().map(|(.., time)| time).sum::<Duration>() / 2 / NODES.into();
+        let idle = cluster.steps.iter().map(|(.., time)| time).sum::<Duration>() / 2 / u32::from(NODES);
         let mut times = [Vec::new(), Vec::new(), Vec::new()];
         for number in 0..CHANGES {
             let topic = random.one_of(&topics);
