@@ -2,6 +2,7 @@
 //!
 //! This module opens no socket and starts no task. Every error names the file, the line, the key and the reason.
 
+pub mod client;
 pub mod cluster;
 pub mod component;
 pub mod connector;
@@ -13,6 +14,7 @@ pub mod listeners;
 pub mod node;
 pub mod paths;
 mod problem;
+pub mod properties;
 mod repartition;
 pub mod secrets;
 pub mod serde_text;

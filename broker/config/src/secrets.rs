@@ -53,7 +53,7 @@ pub fn references(mut text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Returns true if a text is one reference, and nothing else.
-fn is_reference(text: &str) -> bool {
+pub(crate) fn is_reference(text: &str) -> bool {
     REFERENCES.iter().any(|start| text.starts_with(start)) && text.find('}') == Some(text.len() - 1)
 }
 

@@ -1,0 +1,171 @@
+//! Java's properties files, as `java.util.Properties` defines them.
+//!
+//! Java reads them as Latin-1, and editors save them as UTF-8 or UTF-16. All three are accepted. Errors have a line but
+//! no text, which could be a password.
+
+use crate::{Place, Problem};
+use std::collections::BTreeMap;
+use std::fmt;
+
+const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
+
+/// The entries of a file. Of two with the same key, the later one counts.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Properties {
+    /// The values by their keys.
+    pub values: BTreeMap<String, String>,
+    file: String,
+    lines: BTreeMap<String, usize>,
+}
+
+/// Shows only the keys, because some values are passwords.
+impl fmt::Debug for Properties {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.values.keys()).finish()
+    }
+}
+
+impl Properties {
+    /// Parses the content of the file with this name.
+    ///
+    /// # Errors
+    /// Fails for binary content, and for a malformed `\u` escape.
+    pub fn parse(file: &str, bytes: &[u8]) -> Result<Self, Problem> {
+        let text = decode(bytes).replace("\r\n", "\n").replace('\r', "\n");
+        if text.contains('\0') {
+            return Err(Place::file(file).problem("this is not a text file with lines of the form key=value"));
+        }
+        let mut read = Self { file: file.to_owned(), ..Self::default() };
+        let mut lines = (1..).zip(text.split('\n').map(|line| line.trim_start_matches(BLANKS)));
+        while let Some((number, mut line)) = lines.next() {
+            if line.is_empty() || line.starts_with(['#', '!']) {
+                continue;
+            }
+            let mut entry = String::from(line);
+            while (line.len() - line.trim_end_matches('\\').len()) % 2 == 1 {
+                entry.pop();
+                line = lines.next().map_or("", |(_, next)| next);
+                entry.push_str(line);
+            }
+            let (key, value) = split(&entry);
+            let (key, value) = unescape(key).zip(unescape(value)).ok_or_else(|| {
+                Place { line: number, ..Place::file(file) }
+                    .problem("\\u must be followed by the four hex digits of a character; write a backslash as \\\\")
+            })?;
+            read.lines.insert(key.clone(), number);
+            read.values.insert(key, value);
+        }
+        Ok(read)
+    }
+
+    /// Returns the place of a key. Its line is 0 if the file lacks it.
+    pub fn place(&self, key: &str) -> Place {
+        Place { file: self.file.clone(), line: self.lines.get(key).copied().unwrap_or(0), key: format!("{key:.100}") }
+    }
+
+    /// Returns the text of a file with these entries. It is ASCII, so Java reads the same values.
+    pub fn text(&self) -> String {
+        self.values.iter().map(|(key, value)| format!("{}={}\n", escape(key, " =:#!"), escape(value, ""))).collect()
+    }
+}
+
+fn decode(bytes: &[u8]) -> String {
+    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        String::from_utf16_lossy(&Vec::from_iter(rest.as_chunks().0.iter().copied().map(unit)))
+    };
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => {
+            str::from_utf8(rest).map_or_else(|_| rest.iter().copied().map(char::from).collect(), str::to_owned)
+        }
+    }
+}
+
+/// Splits an entry at the first `=`, `:` or blank that is not escaped.
+fn split(entry: &str) -> (&str, &str) {
+    let mut is_escaped = false;
+    let end = entry.find(|next: char| {
+        let ends = !is_escaped && (BLANKS.contains(&next) || matches!(next, '=' | ':'));
+        is_escaped = !is_escaped && next == '\\';
+        ends
+    });
+    let (key, rest) = entry.split_at(end.unwrap_or(entry.len()));
+    let rest = rest.trim_start_matches(BLANKS);
+    (key, rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_start_matches(BLANKS))
+}
+
+fn unescape(text: &str) -> Option<String> {
+    // A character beyond the first 65,536 is written as two escapes.
+    let (mut units, mut chars) = (Vec::new(), text.chars());
+    while let Some(next) = chars.next() {
+        let meant = match (next == '\\').then(|| chars.next()).flatten() {
+            None => next,
+            Some('t') => '\t',
+            Some('n') => '\n',
+            Some('r') => '\r',
+            Some('f') => '\x0c',
+            Some('u') => {
+                let unit = (0..4).try_fold(0, |unit, _| Some(unit * 16 + chars.next()?.to_digit(16)?))?;
+                units.push(u16::try_from(unit).ok()?);
+                continue;
+            }
+            Some(other) => other,
+        };
+        units.extend_from_slice(meant.encode_utf16(&mut [0; 2]));
+    }
+    String::from_utf16(&units).ok()
+}
+
+fn escape(text: &str, special: &str) -> String {
+    let escaped = |(at, unit): (usize, u16)| match u8::try_from(unit).map(char::from) {
+        Ok(next) if next == '\\' || special.contains(next) || next == ' ' && at == 0 => format!("\\{next}"),
+        Ok(next @ ' '..='~') => next.to_string(),
+        _ => format!("\\u{unit:04x}"),
+    };
+    text.encode_utf16().enumerate().map(escaped).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = "# a comment \\\na=1\n  ! another\nb : two words \nc   ä\n\nd\\ e\\=f==\\\\\n\
+                        g=x \\\n    # y\\\n\tz\nh\ni=\\u00e4\\ud83d\\ude00\\t\\q\na=again\nj=\\";
+
+    #[test]
+    fn a_file_is_read_alike_however_it_was_saved() {
+        let expected = [
+            ("a", "again"),
+            ("b", "two words "),
+            ("c", "ä"),
+            ("d e=f", "=\\"),
+            ("g", "x # yz"),
+            ("h", ""),
+            ("i", "ä😀\tq"),
+            ("j", ""),
+        ];
+        let marked = format!("\u{feff}{}", TEXT.replace('\n', "\r\n"));
+        for bytes in [
+            TEXT.into(),
+            TEXT.replace('\n', "\r").into_bytes(),
+            TEXT.chars().map(|it| u8::try_from(it).unwrap()).collect(),
+            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            marked.clone().into_bytes(),
+        ] {
+            let read = Properties::parse("f", &bytes).unwrap();
+            assert_eq!(Vec::from_iter(read.values.iter().map(|(key, value)| (&**key, &**value))), expected);
+            assert_eq!(read.place("h").line, 11);
+            assert!(read.text().is_ascii());
+            assert_eq!(Properties::parse("f", read.text().as_bytes()).unwrap().values, read.values);
+        }
+    }
+
+    #[test]
+    fn an_error_has_the_line_and_none_of_the_text() {
+        let error = Properties::parse("f", b"a=1\nb=C:\\users\\secret").unwrap_err().to_string();
+        assert!(error.starts_with("f:2: \\u must be") && !error.contains("secret"), "{error}");
+        assert!(Properties::parse("f", b"0\x82\0\x01").unwrap_err().reason.contains("not a text file"));
+    }
+}
