@@ -52,6 +52,7 @@ const NONDETERMINISM: [(&str, &[&str], &[&str]); 8] = [
             "src/cli/connector/operate.rs",
             "src/cli/plugin/shadow.rs",
             "src/cli/plugin/trial.rs",
+            "src/cli/runtime.rs",
             "node/src/watchdog.rs",
         ],
     ),

@@ -8,7 +8,14 @@ use std::process::Command;
 use std::sync::LazyLock;
 
 /// The options that the reference describes once, because most commands have them.
-const COMMON: [&str; 4] = ["--broker <HOST:PORT>", "--token-file <FILE>", "--json", "--kafka <HOST:PORT>"];
+const COMMON: [&str; 6] = [
+    "--broker <HOST:PORT>",
+    "--token-file <FILE>",
+    "--command-config <FILE>",
+    "--profile <NAME>",
+    "--json",
+    "--kafka <HOST:PORT>",
+];
 
 static MILLRACE: LazyLock<Help> = LazyLock::new(|| Help::of("millrace"));
 

@@ -1,11 +1,14 @@
 //! Sends requests to a cluster that is known by the addresses of some brokers, and remembers its metadata.
 
-use crate::{ClientError, Destination, TopicMetadata, TransportError};
+use crate::login::refusal_of;
+use crate::{ClientError, Destination, LoginError, Security, TopicMetadata, TransportError};
 use millrace_model::{NodeId, TopicId, lock};
-use millrace_peer::{AnyRequest, Dial, Peer, PeerStream, RawResponse};
+use millrace_peer::{AnyRequest, Peer, PeerError, PeerStream, RawResponse};
 use millrace_protocol::ApiKey;
 use millrace_protocol::messages::MetadataResponse;
 use std::collections::BTreeMap;
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -13,19 +16,57 @@ use tokio::time::{Instant, timeout};
 /// The time for which an idle connection is used again. Brokers and firewalls close them, and a request on such a one
 /// has an unknown outcome.
 const KEPT: Duration = Duration::from_secs(60);
+/// The time limit for finding out whether a listener has SASL.
+const PROBE: Duration = Duration::from_secs(10);
+/// The first two bytes of a TLS alert.
+const TLS_ALERT: i32 = 0x1503;
 
-type Connection = Peer<Box<dyn PeerStream>>;
+pub(crate) type Connection = Peer<Box<dyn PeerStream>>;
+
+#[derive(Debug)]
+pub(crate) struct OpenConnection {
+    address: String,
+    connection: Connection,
+    /// When its last request ended.
+    used: Instant,
+    /// From when on requests take a new connection, because the SASL session of this one ends soon.
+    replaced: Option<Instant>,
+}
+
+/// The reason why there is no response from one address.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConnectError {
+    #[error(transparent)]
+    Transport(#[from] TransportError),
+    #[error(transparent)]
+    Login(#[from] LoginError),
+}
+
+impl From<PeerError> for ConnectError {
+    fn from(error: PeerError) -> Self {
+        Self::Transport(error.into())
+    }
+}
+
+impl ConnectError {
+    fn at(self, broker: String) -> ClientError {
+        match self {
+            Self::Transport(source) => ClientError::NoResponse { broker, source },
+            Self::Login(source) => ClientError::NotAdmitted { broker, source },
+        }
+    }
+}
 
 /// How a client connects to the brokers of a cluster.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct BootstrapOptions {
-    /// Opens the connections, and may refuse addresses.
-    pub dial: Arc<dyn Dial>,
+    /// Opens and authenticates the connections.
+    pub security: Security,
     /// The client id of the requests.
     pub client_id: &'static str,
     /// The most bytes of a response.
     pub largest_response: usize,
-    /// The time limit for opening a connection.
+    /// The time limit for opening a connection, with its login.
     pub connect_timeout: Duration,
     /// The time limit for a response.
     pub request_timeout: Duration,
@@ -39,7 +80,9 @@ pub struct BootstrapOptions {
 pub(crate) struct BootstrapTransport {
     options: BootstrapOptions,
     known: Mutex<KnownCluster>,
-    idle: Mutex<Vec<(String, Connection, Instant)>>,
+    idle: Mutex<Vec<OpenConnection>>,
+    /// Whether any request has had a response.
+    has_answered: AtomicBool,
 }
 
 /// What the responses have said about the cluster.
@@ -96,18 +139,18 @@ impl KnownCluster {
 impl BootstrapTransport {
     pub fn new(servers: Vec<String>, options: BootstrapOptions) -> Self {
         let known = KnownCluster { servers, is_direct: options.reaches_single_broker_directly, ..Default::default() };
-        Self { options, known: Mutex::new(known), idle: Mutex::default() }
+        Self { options, known: Mutex::new(known), idle: Mutex::default(), has_answered: AtomicBool::new(false) }
     }
 
     pub fn known(&self) -> MutexGuard<'_, KnownCluster> {
         lock(&self.known)
     }
 
-    pub fn idle(&self) -> MutexGuard<'_, Vec<(String, Connection, Instant)>> {
+    pub fn idle(&self) -> MutexGuard<'_, Vec<OpenConnection>> {
         lock(&self.idle)
     }
 
-    /// Returns the first response with its address, or else the first error.
+    /// Returns the first response with its address, or else the first error. An error of the login takes precedence.
     pub async fn exchange(
         &self,
         to: Destination,
@@ -124,43 +167,86 @@ impl BootstrapTransport {
                     }
                     return Ok((address, response));
                 }
-                Err(source) => {
-                    // The other connections to a broker that has restarted would fail, too.
-                    self.idle().retain(|(other, ..)| *other != address);
-                    first_error.get_or_insert(ClientError::NoResponse { broker: address, source });
+                Err(error) => {
+                    // The other connections to a broker that has restarted would fail, too. After a refusal, those with an
+                    // earlier login would hide that the credentials have changed.
+                    self.idle().retain(|it| it.address != address && matches!(error, ConnectError::Transport(_)));
+                    let error = error.at(address);
+                    match error {
+                        // All brokers have the same users, and may count the failures.
+                        ClientError::NotAdmitted { source: LoginError::Rejected(_), .. } => return Err(error),
+                        ClientError::NotAdmitted { .. } => first_error = Some(error),
+                        _ => drop(first_error.get_or_insert(error)),
+                    }
                 }
             }
         }
         Err(first_error.unwrap_or(ClientError::NoDestination("bootstrap server")))
     }
 
-    async fn exchange_at(&self, address: &str, request: &dyn AnyRequest) -> Result<RawResponse, TransportError> {
-        let mut connection = match self.reuse(address) {
-            Some(connection) => connection,
-            None => timeout(self.options.connect_timeout, self.connect(address))
+    async fn exchange_at(&self, address: &str, request: &dyn AnyRequest) -> Result<RawResponse, ConnectError> {
+        let mut open = match self.reuse(address) {
+            Some(open) => open,
+            None => timeout(self.options.connect_timeout, self.open(address))
                 .await
                 .map_err(|_| TransportError::ConnectTimeout)??,
         };
-        let response = timeout(self.options.request_timeout, connection.exchange(request)).await;
-        let response = response.map_err(|_| TransportError::Timeout)??;
-        self.idle().push((address.to_owned(), connection, Instant::now()));
+        let response = timeout(self.options.request_timeout, open.connection.exchange(request)).await;
+        let response = match response.map_err(|_| TransportError::Timeout)? {
+            Ok(response) => response,
+            Err(error) => return Err(self.missing_login(address).await.map_or_else(|| error.into(), Into::into)),
+        };
+        self.has_answered.store(true, Ordering::Relaxed);
+        self.idle().push(OpenConnection { used: Instant::now(), ..open });
         Ok(response)
     }
 
-    fn reuse(&self, address: &str) -> Option<Connection> {
+    fn reuse(&self, address: &str) -> Option<OpenConnection> {
         let mut idle = self.idle();
-        idle.retain(|(.., since)| since.elapsed() < KEPT);
-        let at = idle.iter().rposition(|(other, ..)| other == address)?;
-        Some(idle.remove(at).1)
+        idle.retain(|it| it.used.elapsed() < KEPT && it.replaced.is_none_or(|at| Instant::now() < at));
+        let at = idle.iter().rposition(|it| it.address == address)?;
+        Some(idle.remove(at))
     }
 
-    async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
-        let BootstrapOptions { dial, client_id, largest_response, newest_versions, .. } = &self.options;
-        let stream = dial.dial(address).await.map_err(TransportError::Connect)?;
-        let connection = Peer::with_limit(stream, client_id, *largest_response).await;
-        let mut connection = connection.map_err(TransportError::Handshake)?;
+    async fn open(&self, address: &str) -> Result<OpenConnection, ConnectError> {
+        let (mut connection, began) = (self.connect(address).await?, Instant::now());
+        let lifetime = match &self.options.security.credentials {
+            Some(credentials) => Box::pin(credentials.log_in(&mut connection)).await?,
+            None => None,
+        };
+        // A broker closes the connection if a request arrives after the end of the session.
+        let replaced = lifetime.and_then(|lifetime| began.checked_add(lifetime / 4 * 3));
+        Ok(OpenConnection { address: address.to_owned(), connection, used: began, replaced })
+    }
+
+    async fn connect(&self, address: &str) -> Result<Connection, ConnectError> {
+        let BootstrapOptions { security, client_id, largest_response, newest_versions, .. } = &self.options;
+        let is_of_tls = |error: &io::Error| error.kind() == io::ErrorKind::InvalidData;
+        let stream = match security.dial.dial(address).await {
+            Err(error) if is_of_tls(&error) => return Err(LoginError::Tls(error).into()),
+            stream => stream.map_err(TransportError::Connect)?,
+        };
+        let mut connection = match Peer::with_limit(stream, client_id, *largest_response).await {
+            // With TLS 1.3, only the first read shows that the certificate of the client is refused.
+            Err(PeerError::Io { source, .. }) if is_of_tls(&source) => return Err(LoginError::Tls(source).into()),
+            Err(PeerError::Size { size }) if size >> 16 == TLS_ALERT => return Err(LoginError::ListenerHasTls.into()),
+            connection => connection.map_err(TransportError::Handshake)?,
+        };
         newest_versions.iter().for_each(|(key, newest)| connection.limit_version(*key, *newest));
         Ok(connection)
+    }
+
+    /// Finds out whether the first request has failed for lack of a login. A listener with SASL closes the connection
+    /// without a reason, but it lists its mechanisms if it is asked for one that it does not have.
+    async fn missing_login(&self, address: &str) -> Option<LoginError> {
+        if self.options.security.credentials.is_some() || self.has_answered.load(Ordering::Relaxed) {
+            return None;
+        }
+        let ask = Box::pin(async { refusal_of(&mut self.connect(address).await?, "NONE").await });
+        match timeout(PROBE, ask).await {
+            Ok(Ok(Some(LoginError::Mechanism { offered, .. }))) => Some(LoginError::ListenerHasSasl { offered }),
+            _ => None,
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! The errors of the client.
 
+use crate::LoginError;
 use millrace_model::{NodeId, PartitionId};
 use millrace_peer::PeerError;
 use millrace_protocol::{DecodeError, ErrorCode, StrBytes};
@@ -17,6 +18,14 @@ pub enum ClientError {
         broker: String,
         /// The reason.
         source: TransportError,
+    },
+    /// The broker and the client do not admit each other, so the request was not sent.
+    #[error("{broker}: {source}")]
+    NotAdmitted {
+        /// The address of the broker.
+        broker: String,
+        /// The reason.
+        source: LoginError,
     },
     /// The broker has answered with an error. Its message is cut, because it may come from another cluster.
     #[error("{request} failed with {:.350}", response.to_string())]
@@ -71,7 +80,7 @@ pub enum TransportError {
     #[error(transparent)]
     Connect(io::Error),
     /// The first request of a connection has failed.
-    #[error("{0}; it must be a Kafka listener with the protocol PLAINTEXT")]
+    #[error("{0}; it must be a Kafka listener with the protocol that security.protocol names")]
     Handshake(PeerError),
     /// The connection was not open in time.
     #[error("no connection in time")]
@@ -141,6 +150,24 @@ impl ClientError {
         self.response()?.code()
     }
 
+    /// Returns true if the settings, the credentials or the rights of the client must change before the request can succeed.
+    pub fn is_of_access(&self) -> bool {
+        matches!(self, Self::NotAdmitted { .. }) && !self.is_of_restart() || self.lacks_right()
+    }
+
+    /// Returns true if the ACLs of the cluster do not allow the request.
+    pub fn lacks_right(&self) -> bool {
+        matches!(
+            self.code(),
+            Some(
+                ErrorCode::TopicAuthorizationFailed
+                    | ErrorCode::GroupAuthorizationFailed
+                    | ErrorCode::ClusterAuthorizationFailed
+                    | ErrorCode::TransactionalIdAuthorizationFailed
+            )
+        )
+    }
+
     /// Returns true if the broker was stopped or is still starting.
     pub fn is_of_restart(&self) -> bool {
         use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
@@ -149,6 +176,7 @@ impl ClientError {
             Self::NoResponse { source, .. } => {
                 matches!(source, Connect(_) | Peer(PeerError::Io { .. }) | Handshake(PeerError::Io { .. }))
             }
+            Self::NotAdmitted { source, .. } => matches!(source, LoginError::Unavailable(_)),
             _ => matches!(self.code(), Some(CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator)),
         }
     }

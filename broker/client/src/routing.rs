@@ -130,7 +130,11 @@ impl Client {
     pub async fn partitions(&self, topic: &str) -> Result<Vec<MetadataResponsePartition>, ClientError> {
         let found = self.metadata(Some(&[topic])).await?.topics.into_iter().next();
         let found = found.ok_or_else(|| ClientError::Incomplete { request: "Metadata", missing: topic.to_owned() })?;
-        check_with("Metadata", found.error_code, Some(&text(&format!("there is no topic {topic}"))))?;
+        let message = match ErrorCode::from_code(found.error_code) {
+            Some(ErrorCode::TopicAuthorizationFailed) => format!("no right on the topic {topic}"),
+            _ => format!("there is no topic {topic}"),
+        };
+        check_with("Metadata", found.error_code, Some(&text(&message)))?;
         Ok(found.partitions)
     }
 

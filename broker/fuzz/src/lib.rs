@@ -15,6 +15,8 @@
 //! node-requests            requests between the nodes of a cluster (likewise)
 //! topic-files node-files   the files of operators
 //! connector-files          likewise, with the settings that the broker reads from them
+//! client-files             a client.properties
+//! scram-challenges         the first SCRAM message of another cluster's broker
 //! apply-requests           the bodies of plan and apply requests
 //! answers                  records as guests read them, and the results of guests
 //! ```
@@ -36,6 +38,7 @@
     reason = "a target says by a panic what is wrong"
 )]
 
+mod clients;
 mod cut;
 mod disk;
 mod facts;
@@ -100,6 +103,8 @@ pub const TARGETS: &[Target] = &[
     Target { name: "topic-files", run: files::topics, seeds: files::topic_seeds },
     Target { name: "node-files", run: files::nodes, seeds: files::node_seeds },
     Target { name: "connector-files", run: files::connectors, seeds: files::connector_seeds },
+    Target { name: "client-files", run: clients::files, seeds: clients::file_seeds },
+    Target { name: "scram-challenges", run: clients::challenges, seeds: clients::challenge_seeds },
     Target { name: "apply-requests", run: files::applies, seeds: files::apply_seeds },
     Target { name: "answers", run: guests::answers, seeds: guests::seeds },
 ];

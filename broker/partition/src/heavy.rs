@@ -20,6 +20,11 @@ impl HeavyWork {
         Self { permits: Arc::new(Semaphore::new(processors)), offload }
     }
 
+    /// Returns the threads, for short jobs that need no turn.
+    pub fn offload(&self) -> Arc<dyn Offload> {
+        Arc::clone(&self.offload)
+    }
+
     /// Runs a job when it is its turn. Returns `None` if the job panics or the node stops.
     pub async fn call<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Option<T> {
         let permit = Arc::clone(&self.permits).acquire_owned().await.ok()?;

@@ -12,6 +12,9 @@ use std::collections::BTreeMap;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, ToSocketAddrs};
 
+/// The most bytes of a response to ApiVersions. The first bytes of another protocol, such as a TLS alert, are a larger size.
+const LARGEST_VERSIONS: usize = 1 << 20;
+
 /// A connection to a broker.
 #[derive(Debug)]
 pub struct Peer<S = TcpStream> {
@@ -58,7 +61,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     /// Fails like [`Peer::over`].
     pub async fn with_limit(stream: S, client_id: &str, limit: usize) -> Result<Self, PeerError> {
         let mut peer = Self::new(stream, client_id.to_owned(), BTreeMap::new());
-        peer.input = Frames::with_limit(limit);
+        peer.input = Frames::with_limit(limit.min(LARGEST_VERSIONS));
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("millrace"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
@@ -67,6 +70,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         if let Some(error) = ErrorCode::from_code(versions.error_code).filter(|error| !error.is_none()) {
             return Err(PeerError::Refused(error));
         }
+        peer.input = Frames::with_limit(limit);
         peer.served = versions.api_keys.iter().map(|key| (key.api_key, (key.min_version, key.max_version))).collect();
         Ok(peer)
     }

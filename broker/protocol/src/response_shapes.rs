@@ -27,10 +27,13 @@ pub fn response_shape_of(key: ApiKey) -> Option<Shape> {
         ApiKey::IncrementalAlterConfigs => INCREMENTAL_ALTER_CONFIGS,
         ApiKey::CreateTopics => CREATE_TOPICS,
         ApiKey::CreatePartitions => CREATE_PARTITIONS,
+        ApiKey::SaslHandshake => return Some(Shape { flexible_from: i16::MAX, body: SASL_HANDSHAKE }),
         _ => return None,
     };
     Some(Shape { body, ..shape_of(key)? })
 }
+
+const SASL_HANDSHAKE: Fields = fields(&[I16, all(List(&Text))]);
 
 const LEADER: Kind = One(&fields(&[I32, I32]));
 const ENDPOINTS: Kind = Structs(&fields(&[I32, TEXT, I32, TEXT]));

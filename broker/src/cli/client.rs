@@ -1,20 +1,24 @@
 //! A client of a broker's HTTP port.
 
 use super::error::CliError;
+use super::https;
 use super::kafka::{Kafka, describe};
-use super::runtime::in_runtime;
-use clap::Args;
+use super::runtime::{in_runtime, wait_for};
+use super::target::{Target, variable};
+use clap::{ArgMatches, Args, FromArgMatches};
 use millrace_api::connect::ErrorBody;
 use millrace_api::{ErrorAnswer, ErrorKind, StatusAnswer};
-use millrace_client::{ClientError, TransportError};
-use millrace_config::HostPort;
+use millrace_client::{ClientError, Credentials, LoginError, TransportError};
+use millrace_config::client::HttpUrl;
 use millrace_config::node::DEFAULT_HTTP;
 use millrace_config::paths::read_token;
+use millrace_metadata::security::Hidden;
 use millrace_peer::PeerError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use ureq::http::{Request, StatusCode};
 
@@ -36,51 +40,102 @@ const LARGE_BODY: usize = 16 << 10;
 /// How to reach a running broker.
 #[derive(Clone, Debug, Args)]
 pub struct Connection {
-    /// The broker's HTTP port
-    #[arg(long, value_name = "HOST:PORT", default_value = DEFAULT_HTTP, env = "MILLRACE_BROKER")]
-    pub broker: String,
-    /// A file with the broker's token
-    #[arg(long, value_name = "FILE", env = "MILLRACE_TOKEN_FILE")]
+    /// The broker's HTTP port, also as https://HOST:PORT [env: MILLRACE_BROKER] [default: that of the file or profile, or else 127.0.0.1:8092]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub broker: Option<String>,
+    /// A file with the broker's token [env: MILLRACE_TOKEN_FILE]
+    #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
+    /// A Kafka client.properties with addresses, TLS settings and credentials [env: MILLRACE_COMMAND_CONFIG]
+    #[arg(long, value_name = "FILE")]
+    pub command_config: Option<PathBuf>,
+    /// Settings that `millrace profile add` has saved [env: MILLRACE_PROFILE]
+    #[arg(long, value_name = "NAME", conflicts_with = "command_config")]
+    pub profile: Option<String>,
     /// Print JSON instead of text
     #[arg(long)]
     pub json: bool,
+    #[arg(skip)]
+    kafka_flag: Option<String>,
+    /// The file is read only once, because it may be a pipe.
+    #[arg(skip)]
+    target: Arc<OnceLock<Result<Arc<Target>, CliError>>>,
+}
+
+impl Connection {
+    fn target(&self) -> Result<Arc<Target>, CliError> {
+        let new = || Target::new(self, self.kafka_flag.as_deref(), &variable).map(Arc::new);
+        self.target.get_or_init(new).clone()
+    }
 }
 
 /// How to reach a running broker as a Kafka client.
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug)]
 pub struct KafkaConnection {
     /// The broker's HTTP port.
-    #[command(flatten)]
     pub http: Connection,
-    /// The broker's Kafka port [default: the one that its HTTP port reports]
-    #[arg(long, value_name = "HOST:PORT")]
+    /// The broker's Kafka port.
     pub kafka: Option<String>,
+}
+
+/// The flags of a [`KafkaConnection`].
+#[derive(Args)]
+struct KafkaFlags {
+    #[command(flatten)]
+    http: Connection,
+    /// The broker's Kafka port [default: bootstrap.servers of the file or profile, or else the one that the HTTP port reports]
+    #[arg(long, value_name = "HOST:PORT")]
+    kafka: Option<String>,
+}
+
+/// `--kafka` also decides whether the default profile is used for the HTTP port, so both parts get it.
+impl FromArgMatches for KafkaConnection {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let KafkaFlags { http, kafka } = KafkaFlags::from_arg_matches(matches)?;
+        Ok(Self { http: Connection { kafka_flag: kafka.clone(), ..http }, kafka })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|new| *self = new)
+    }
+}
+
+impl Args for KafkaConnection {
+    fn augment_args(command: clap::Command) -> clap::Command {
+        KafkaFlags::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: clap::Command) -> clap::Command {
+        KafkaFlags::augment_args_for_update(command)
+    }
 }
 
 /// A client of one broker.
 #[derive(Debug)]
 pub struct Client {
     agent: ureq::Agent,
-    broker: String,
-    token: Option<String>,
-    token_file: Option<PathBuf>,
+    target: Arc<Target>,
+    url: HttpUrl,
+    token: Option<Hidden>,
+    credentials: Option<Credentials>,
 }
 
 impl Client {
     /// Creates a client for the address on the command line.
     ///
     /// # Errors
-    /// Fails if the address is invalid or the token file cannot be read.
+    /// Fails if the address is invalid, or a file cannot be read.
     pub fn new(connection: &Connection) -> Result<Self, CliError> {
-        let token_file = connection.token_file.clone();
-        let token = token_file.as_deref().map(read_token).transpose().map_err(CliError::new)?;
-        let config = ureq::config::Config::builder().http_status_as_error(false).proxy(None).build();
-        let broker = connection.broker.trim_start_matches("http://").trim_end_matches('/').to_owned();
-        if broker.parse::<HostPort>().is_err() {
-            return Err(CliError::new(format!("--broker: {broker:?} is not HOST:PORT, such as {DEFAULT_HTTP}")));
-        }
-        Ok(Self { agent: ureq::Agent::new_with_config(config), broker, token, token_file })
+        let target = connection.target()?;
+        let token = target.token_file.as_deref().map(read_token).transpose().map_err(CliError::new)?;
+        // A redirect could send the credentials to another address.
+        let config = ureq::config::Config::builder().http_status_as_error(false).proxy(None).max_redirects(0).build();
+        let agent = match target.http_tls()? {
+            Some(tls) => https::agent(config, tls),
+            None => ureq::Agent::new_with_config(config),
+        };
+        let (url, credentials) = (target.http()?.clone(), target.http_credentials()?);
+        Ok(Self { agent, target, url, token: token.map(|token| Hidden(token.into())), credentials })
     }
 
     /// Sends a GET request and parses the JSON response.
@@ -144,13 +199,15 @@ impl Client {
     }
 
     fn exchange(&self, method: &str, path: &str, kind: &str, body: Vec<u8>) -> Result<(StatusCode, Vec<u8>), CliError> {
-        let uri = format!("http://{}{path}", self.broker);
+        let uri = format!("{}{path}", self.url);
         let mut request = Request::builder().method(method).uri(uri).header("content-type", kind);
         if let Some(token) = &self.token {
-            request = request.header("authorization", format!("Bearer {token}"));
+            request = request.header("authorization", [b"Bearer ", &token.0[..]].concat());
+        } else if let Some(credentials) = &self.credentials {
+            request = request.header("authorization", wait_for(credentials.authorization())?.map_err(CliError::new)?);
         }
         let wrong = |error: &dyn std::fmt::Display| {
-            CliError::new(format!("{} is not the address of an HTTP port: {error}", self.broker))
+            CliError::new(format!("{} is not the address of an HTTP port: {error}", self.url.address))
                 .next("name the broker's HTTP port with --broker HOST:PORT")
         };
         if body.len() > LARGE_BODY {
@@ -172,26 +229,50 @@ impl Client {
 
     fn refused(&self, status: StatusCode, bytes: &[u8]) -> CliError {
         let error = refused(status, bytes);
-        match &self.token_file {
+        match &self.target.token_file {
             Some(file) if error.kind == Some(ErrorKind::Unauthorized) => {
                 let wrong = format!("the token in {} is wrong", file.display());
                 CliError { error: wrong, ..error }
                     .next("give the file that the broker was started with: --http-token-file")
+            }
+            None if error.kind == Some(ErrorKind::Unauthorized) && !self.target.file_name().is_empty() => {
+                error.next(format!("check the credentials in {}", self.target.file_name()))
             }
             _ => error,
         }
     }
 
     fn unreachable(&self, error: &ureq::Error, timeout: Duration) -> CliError {
-        let broker = &self.broker;
+        let broker = &self.url.address.to_string();
         let nobody = matches!(error, ureq::Error::Io(error) if error.kind() == std::io::ErrorKind::ConnectionRefused);
         if matches!(error, ureq::Error::Timeout(_)) {
             return CliError::new(format!("the broker at {broker} has not answered within {} s", timeout.as_secs()))
                 .next("look into the broker's log: its plugin threads may be busy, or another program uses the port");
         }
-        if !nobody && serves_kafka(broker) {
-            return CliError::new(format!("{broker} is a broker's Kafka port, not its HTTP port"))
-                .next(format!("name the HTTP port with --broker HOST:PORT; the default is {DEFAULT_HTTP}"));
+        match if nobody { None } else { probe(broker) } {
+            Some(Ok(()) | Err(ClientError::NotAdmitted { source: LoginError::ListenerHasSasl { .. }, .. })) => {
+                return CliError::new(format!("{broker} is a broker's Kafka port, not its HTTP port"))
+                    .next(format!("name the HTTP port with --broker HOST:PORT; the default is {DEFAULT_HTTP}"));
+            }
+            Some(Err(ClientError::NotAdmitted { source: LoginError::ListenerHasTls, .. })) if !self.url.has_tls => {
+                return CliError::new(format!("{broker} expects TLS")).next(format!(
+                    "write --broker https://{broker}, and name the trust store with --command-config FILE"
+                ));
+            }
+            Some(Err(ClientError::NoResponse {
+                source: TransportError::Handshake(PeerError::Size { size: HTTP }),
+                ..
+            })) if self.url.has_tls => {
+                return CliError::new(format!("the HTTP port {broker} has no TLS"))
+                    .next(format!("write http://{broker} in --broker or millrace.http.url"));
+            }
+            _ => {}
+        }
+        if let ureq::Error::Io(error) = error
+            && let Some(reason) = millrace_tls::explain(error)
+        {
+            return CliError::new(format!("TLS with {broker} has failed: {reason}"))
+                .next("the settings come from --command-config FILE or --profile NAME");
         }
         CliError::new(format!("no broker answers at {broker}: {error}")).next(
             "start one with `millrace serve`, or name its HTTP port with --broker HOST:PORT (the broker logs it when it starts)",
@@ -199,31 +280,38 @@ impl Client {
     }
 }
 
-/// Returns true if a Kafka broker answers at this address.
-fn serves_kafka(address: &str) -> bool {
-    let ask = async {
-        let answer = tokio::time::timeout(PROBE, Kafka::connect(address)).await;
-        answer.map_err(|_| CliError::new("no answer"))?.map(drop).map_err(CliError::from)
-    };
-    in_runtime(ask).is_ok()
+/// Returns what a Kafka client without TLS and credentials gets at this address, unless it takes too long.
+fn probe(address: &str) -> Option<Result<(), ClientError>> {
+    wait_for(async { tokio::time::timeout(PROBE, Kafka::connect(address)).await.ok().map(|it| it.map(drop)) }).ok()?
 }
 
 impl KafkaConnection {
+    /// Returns true if the user has named only a Kafka port, or has named it with a flag.
+    ///
+    /// # Errors
+    /// Fails if the settings cannot be read.
+    pub fn is_only_kafka(&self) -> Result<bool, CliError> {
+        Ok(self.kafka.is_some() || self.http.target()?.http().is_err())
+    }
+
     /// Connects to the broker's Kafka port and passes the connection to `work`.
     ///
     /// # Errors
     /// Fails if no broker answers, or with the error of `work`.
     pub fn run<T>(&self, work: impl AsyncFnOnce(Kafka) -> Result<T, CliError>) -> Result<T, CliError> {
-        let address = self.address()?;
+        let target = self.http.target()?;
+        let security = target.kafka_security()?;
+        let addresses = if target.kafka.is_empty() { vec![self.reported_address()?] } else { target.kafka.clone() };
         in_runtime(async {
-            let kafka = Kafka::connect(&address).await.map_err(|error| {
+            let kafka = Kafka::connect_with(&addresses, security).await.map_err(|error| {
                 let what = match error {
                     ClientError::NoResponse {
                         source: TransportError::Handshake(PeerError::Size { size: HTTP }),
-                        ..
+                        broker,
                     } => {
-                        format!("{address} is an HTTP port, not a Kafka port")
+                        format!("{broker} is an HTTP port, not a Kafka port")
                     }
+                    error @ ClientError::NotAdmitted { .. } => return error.into(),
                     error => format!("no Kafka broker answers at {}", describe(&error)),
                 };
                 CliError::new(what).next("name the broker's Kafka port with --kafka HOST:PORT")
@@ -232,11 +320,8 @@ impl KafkaConnection {
         })
     }
 
-    /// Returns the address on the command line, or the one that the broker reports on its HTTP port.
-    fn address(&self) -> Result<String, CliError> {
-        if let Some(address) = &self.kafka {
-            return Ok(address.clone());
-        }
+    /// Returns the address that the broker reports on its HTTP port.
+    fn reported_address(&self) -> Result<String, CliError> {
         let status: StatusAnswer = Client::new(&self.http)?.get("/v1/status")?;
         // A node that is only a controller has no such address.
         let broker = status.brokers.into_iter().min_by_key(|broker| (broker.id != status.node_id, broker.fenced));

@@ -97,7 +97,7 @@ pub fn run(options: &ConsumeOptions, output: &mut Output) -> Result<(), CliError
         loop {
             match consumer.run(output).await {
                 Err(error) if options.follow && error.is_of_restart() && consumer.refused < REFUSED => {
-                    consumer.reconnect(error, output).await;
+                    consumer.reconnect(error, output).await?;
                 }
                 Err(error) if error.code() == Some(ErrorCode::UnknownServerError) => {
                     let next =
@@ -186,11 +186,14 @@ impl<'a> Consumer<'a> {
         Ok(())
     }
 
-    /// Waits until the broker answers again.
-    async fn reconnect(&mut self, error: ClientError, output: &mut Output) {
+    /// Waits until the broker answers again. Fails if it no longer admits the client.
+    async fn reconnect(&mut self, error: ClientError, output: &mut Output) -> Result<(), CliError> {
         let (mut is_lost, mut outcome) = (false, Err(error));
         self.refused += 1;
         while let Err(error) = outcome {
+            if error.is_of_access() {
+                return Err(error.into());
+            }
             // A broker that shuts down can refuse a request before the connection is lost.
             if !is_lost && matches!(error, ClientError::NoResponse { .. }) {
                 (is_lost, self.refused) = (true, 0);
@@ -203,6 +206,7 @@ impl<'a> Consumer<'a> {
         if is_lost {
             output.note("note: connected again");
         }
+        Ok(())
     }
 }
 

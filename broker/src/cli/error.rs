@@ -59,7 +59,9 @@ impl From<ControlError> for CliError {
 impl From<ErrorAnswer> for CliError {
     fn from(answer: ErrorAnswer) -> Self {
         let next = match (answer.kind, answer.controller) {
-            (ErrorKind::Unauthorized, _) => Some("give the file with the broker's token: --token-file FILE".to_owned()),
+            (ErrorKind::Unauthorized, _) => Some(
+                "give the file with the broker's token: --token-file FILE; or credentials: --command-config FILE or --profile NAME".to_owned(),
+            ),
             (ErrorKind::NotController, Some(node)) => {
                 Some(format!("send the command to node {node}: --broker with the HTTP port of that node"))
             }

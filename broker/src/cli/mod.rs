@@ -11,16 +11,19 @@ mod connector;
 mod consume;
 mod error;
 mod groups;
+mod https;
 mod kafka;
 mod output;
 mod plugin;
 mod preview;
 mod problems;
 mod produce;
+mod profiles;
 pub mod quickstart;
 mod remote;
 mod run;
 mod runtime;
+mod target;
 #[cfg(test)]
 mod tests;
 mod topics;
@@ -39,6 +42,7 @@ use millrace_plugin_host::run_as_compiler;
 use output::Output;
 use plugin::PluginCommand;
 use produce::ProduceOptions;
+use profiles::ProfileCommand;
 use remote::{ApplyOptions, PlanOptions, PushOptions};
 use run::{NodeArguments, QuickstartArguments};
 use std::process::ExitCode;
@@ -58,7 +62,8 @@ Examples:
   millrace consume orders --follow           read records continuously
   kcat -b 127.0.0.1:9092 -L                  any Kafka client works
 
-Commands for a running broker connect to its HTTP port: --broker, or the variable MILLRACE_BROKER.")]
+Commands for a running broker connect to its HTTP port: --broker, or the variable MILLRACE_BROKER.
+A secured one needs credentials: --command-config FILE, or a profile.")]
 struct Arguments {
     /// The command.
     #[command(subcommand)]
@@ -157,6 +162,9 @@ Examples:
     Audit(audit::AuditOptions),
     /// Show the node and its cluster.
     Status(Connection),
+    /// Keep the addresses and the credentials of clusters under names.
+    #[command(subcommand)]
+    Profile(ProfileCommand),
     /// Print a script that completes commands and options in a shell.
     #[command(after_help = "\
 Examples:
@@ -218,6 +226,7 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
         Command::Produce(options) => produce::run(&options, output),
         Command::Consume(options) => consume::run(&options, output),
         Command::Audit(options) => audit::run(&options, output),
+        Command::Profile(command) => profiles::run(&command, output),
         Command::Completions { shell } => {
             // The function panics if it cannot write, for example because the reader of a pipe has gone away.
             let mut script = Vec::new();

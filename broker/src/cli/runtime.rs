@@ -36,3 +36,11 @@ pub(super) fn in_runtime<T>(work: impl Future<Output = Result<T, CliError>>) -> 
     // Without the box, rustc compiles the whole future once for each way in which tokio can poll it.
     runtime.block_on(work.boxed_local())
 }
+
+/// Waits for a future on a thread of its own, so the caller may be inside a runtime or outside.
+pub(super) fn wait_for<T: Send>(work: impl Future<Output = T> + Send) -> Result<T, CliError> {
+    let run = || Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work.boxed()));
+    let done = std::thread::scope(|scope| std::thread::Builder::new().spawn_scoped(scope, run).map(|it| it.join()));
+    let done: std::io::Result<T> = done.and_then(|done| done.unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
+    done.map_err(|error| CliError::new(format!("no threads can be started: {error}")))
+}

@@ -1,6 +1,7 @@
 //! The definitions of settings: those of all connectors, the checks of their types, and which of them are shown.
 
 use super::CLASS;
+use super::mirror_security::guards_password;
 use crate::secrets::{self, HIDDEN};
 use millrace_metadata::{ConnectorKind, ConnectorSpec, Settings};
 use millrace_plugin_host::connector::FieldType::{Boolean, Integer, Text, Texts};
@@ -186,13 +187,17 @@ pub fn shown(spec: &ConnectorSpec) -> Settings {
 
 /// Restores the passwords of a config that was read, changed and sent back. Returns a problem for each if the change would send it elsewhere.
 pub fn keep_hidden(settings: &mut Settings, before: &ConnectorSpec) -> Vec<FieldProblem> {
-    let changed = [CLASS, "grants.network"].into_iter().find(|key| settings.get(*key) != before.settings.get(*key));
+    let of_mirror = settings.keys().chain(before.settings.keys()).map(String::as_str);
+    let of_mirror = of_mirror.filter(|key| guards_password(key) && !before.passwords.contains(*key));
+    let is_changed = |key: &&str| settings.get(*key) != before.settings.get(*key);
+    let changed = [CLASS, "grants.network"].into_iter().chain(of_mirror).find(is_changed).map(str::to_owned);
     let mut problems = Vec::new();
     for (key, text) in shown(before) {
         let real = before.settings.get(&key).filter(|real| **real != text);
         if let (Some(given), Some(real)) = (settings.get_mut(&key).filter(|it| **it == text), real) {
             given.clone_from(real);
-            let reason = changed.map(|changed| format!("give the hidden value again, because {changed} changes"));
+            let reason =
+                changed.as_ref().map(|changed| format!("give the hidden value again, because {changed} changes"));
             problems.extend(reason.map(|reason| FieldProblem { field: key, reason }));
         }
     }

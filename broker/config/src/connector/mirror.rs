@@ -1,6 +1,7 @@
 //! The settings of the connector `mirror`. They have the names of MirrorMaker 2 (KIP-382).
 
 use super::fields::{Definition, field, for_plugin};
+use super::mirror_security::{self, misplaced_protocol};
 use super::{ConnectorSettings, Converter, DEAD_LETTERS, Reader, items, whole_names};
 use millrace_metadata::{Settings, check_topic_name};
 use millrace_plugin_host::connector::FieldType::{Boolean, Integer, Text, Texts};
@@ -60,7 +61,7 @@ const LOCAL_CONFIGS: [&str; 9] = [
 
 /// Returns the definitions of the settings of a mirror.
 pub fn mirror_fields() -> Vec<Field> {
-    FIELDS.iter().map(field).collect()
+    FIELDS.iter().map(field).chain(mirror_security::fields()).collect()
 }
 
 /// Patterns for whole names.
@@ -151,8 +152,8 @@ impl Reader<'_> {
         ];
         used.iter().filter(|(_, is_used)| *is_used).for_each(|(key, _)| self.complain(key, unchanged));
         for (key, text) in self.settings {
-            if key.ends_with("security.protocol") && !text.trim().eq_ignore_ascii_case("PLAINTEXT") {
-                self.complain(key, "only PLAINTEXT is supported");
+            if let Some(reason) = misplaced_protocol(key, text, self.text(SOURCE).is_some()) {
+                self.complain(key, reason);
             } else if key.ends_with(".blacklist") || ["topic", "topics.regex", "topic.prefix"].contains(&key.as_str()) {
                 self.complain(key, "a mirror selects with topics, topics.exclude, groups and groups.exclude");
             } else if key.starts_with(super::TOPIC_CREATION) {
@@ -166,7 +167,7 @@ impl Reader<'_> {
 }
 
 impl MirrorSettings {
-    /// Reads the settings, and also returns their problems. None is secret, and a reference would show its secret in the name of a topic.
+    /// Reads the settings other than those of security, and also returns their problems. None is secret, and a reference would show its secret in the name of a topic.
     pub fn read(settings: &Settings, common: &ConnectorSettings) -> (Self, Vec<FieldProblem>) {
         let mut all = settings.clone();
         all.extend(for_plugin(&mirror_fields(), settings));
@@ -267,7 +268,7 @@ mod tests {
             ("replication.policy.class", "com.example.Policy"),
             ("topics", "a,(b"),
             ("topics.blacklist", "secrets"),
-            ("source.cluster.security.protocol", "SASL_SSL"),
+            ("target.cluster.security.protocol", "SASL_SSL"),
             ("transforms", "mask"),
             ("value.converter", "JsonConverter"),
             ("refresh.topics.interval.seconds", "0"),

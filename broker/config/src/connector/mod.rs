@@ -7,6 +7,7 @@ mod converters;
 mod fields;
 mod file;
 mod mirror;
+mod mirror_security;
 
 pub use access::{ConnectorPolicy, Resolved};
 pub use converters::{Converter, SCHEMA_PLUGIN};
@@ -15,6 +16,7 @@ pub use fields::{
 };
 pub use file::{ConnectorFile, describes_connector, parse_connectors};
 pub use mirror::{MirrorSettings, mirror_fields};
+pub use mirror_security::{granted_security, mirror_security};
 
 use super::{component, kafka_keys, units};
 use millrace_metadata::{ConnectorKind, Image, MIRROR, Plugin, PluginReference, Settings, check_topic_name};

@@ -4,6 +4,7 @@ use millrace_access::Denied;
 use millrace_client::ClientError;
 use millrace_metadata::NameFault;
 use millrace_model::{Offset, PartitionId};
+use millrace_plugin_host::connector::Failure;
 use millrace_writers::TopicError;
 use std::sync::Arc;
 use thiserror::Error;
@@ -44,6 +45,8 @@ pub enum MirrorError {
     NotDescribed,
     #[error("{0}; see config.properties.exclude")]
     NotAltered(ClientError),
+    #[error(transparent)]
+    Unusable(Failure),
     #[error("no connector mirrors it")]
     NoConnector,
     #[error("the other cluster does not have the original")]

@@ -33,7 +33,7 @@ use crate::worker::{Worker, retries};
 use crate::{ConnectError, Described};
 use futures::future::BoxFuture;
 use millrace_client::{Client, Producer};
-use millrace_config::connector::{ConnectorSettings, MirrorSettings, check_types, mirror_fields};
+use millrace_config::connector::{ConnectorSettings, MirrorSettings, check_types, mirror_fields, mirror_security};
 use millrace_metadata::{ConnectorChange, ConnectorKind, MOST_CONNECTOR_TOPICS, PluginReference, RunState, Settings};
 use millrace_metrics::ConnectorMetrics;
 use millrace_model::lock;
@@ -97,7 +97,11 @@ impl ConnectorClass for Mirror {
         let described = Described { plugin, kind: ConnectorKind::Source, fields: mirror_fields() };
         let mut problems = config.map(|(_, resolved)| check_types(&described.fields, resolved)).unwrap_or_default();
         if let Some((stored, resolved)) = config.filter(|_| problems.is_empty()) {
-            problems = MirrorSettings::read(stored, &ConnectorSettings::read(described.kind, resolved).0).1;
+            let (settings, found) = MirrorSettings::read(stored, &ConnectorSettings::read(described.kind, resolved).0);
+            problems = found;
+            if problems.is_empty() {
+                problems.extend(mirror_security(stored, resolved, settings.is_inbound).err().unwrap_or_default());
+            }
         }
         Box::pin(async { Ok((described, problems)) })
     }
@@ -122,7 +126,8 @@ async fn run(worker: &mut Worker, index: u32) -> Result<(), Failure> {
         return Err(Failure::retriable(format!("{}: {}", problem.field, problem.reason)));
     }
     let (io, memory) = (Arc::clone(&worker.io), usize::try_from(common.limits.memory).unwrap_or(usize::MAX));
-    let (here, other) = (io.client.clone(), remote::client(&settings.bootstrap, config.grants, common.limits.memory));
+    let other = remote::client(&io, &settings, (&worker.connector.spec.settings, config), common.limits.memory).await?;
+    let here = io.client.clone();
     let (source, target) = if settings.is_inbound { (other, here) } else { (here, other) };
     let producer = worker.claim().await?;
     let saved = SavedOffsets::read(&io, &worker.connector.name).await?;

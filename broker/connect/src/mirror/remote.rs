@@ -2,25 +2,44 @@
 //! direction.
 
 use futures::future::BoxFuture;
-use millrace_client::{BootstrapOptions, Client};
+use millrace_client::{BootstrapOptions, Client, Seams, Security};
+use millrace_config::connector::{MirrorSettings, Resolved, granted_security};
+use millrace_config::secrets::without;
+use millrace_metadata::Settings;
 use millrace_peer::{Dial, PeerStream};
-use millrace_plugin_host::connector::{Address, Grants};
+use millrace_plugin_host::connector::{Address, Failure, Grants};
+use millrace_writers::TopicIo;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Returns a client that reaches only the granted addresses, and accepts responses of at most `limit` bytes.
-pub(super) fn client(bootstrap: &[Address], grants: Grants, limit: u64) -> Client {
+/// Returns a client that uses only the granted addresses and files, and accepts responses of at most `limit` bytes.
+/// `stored` and `config` are the same settings, before and after the references to secrets were resolved.
+pub(super) async fn client(
+    io: &TopicIo,
+    settings: &MirrorSettings,
+    (stored, config): (&Settings, Resolved),
+    limit: u64,
+) -> Result<Client, Failure> {
+    let dial: Arc<dyn Dial> = Arc::new(GrantedDial(Arc::new(config.grants.clone())));
+    let seams = Seams { dial, random: Arc::clone(&io.random), offload: Some(io.partitions.heavy().offload()) };
+    let (stored, is_inbound) = (stored.clone(), settings.is_inbound);
+    let read = move || match granted_security(&stored, &config, is_inbound)? {
+        Some(read) => Security::new(&read, seams).map_err(|error| without(&config.secrets, &error.to_string())),
+        None => Ok(Security::none(seams.dial)),
+    };
+    let security = io.compute(read).await?.map_err(Failure::retriable)?;
     let options = BootstrapOptions {
-        dial: Arc::new(GrantedDial(Arc::new(grants))),
+        // A login may have to wait for an identity provider.
+        connect_timeout: Duration::from_secs(if security.credentials.is_some() { 15 } else { 5 }),
+        security,
         client_id: "millrace-mirror",
         largest_response: usize::try_from(limit).unwrap_or(usize::MAX),
-        connect_timeout: Duration::from_secs(5),
         request_timeout: Duration::from_secs(30),
         newest_versions: &[],
         reaches_single_broker_directly: false,
     };
-    Client::bootstrap(bootstrap.iter().map(Address::to_string).collect(), options)
+    Ok(Client::bootstrap(settings.bootstrap.iter().map(Address::to_string).collect(), options))
 }
 
 #[derive(Debug)]

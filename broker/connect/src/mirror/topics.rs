@@ -67,11 +67,20 @@ pub(super) struct Planner<'a> {
     config_problem: Option<String>,
     /// The pause if the last look has found a problem.
     pause: Option<Duration>,
+    /// Whether the last look has failed because the other cluster does not admit the mirror.
+    is_refused: bool,
 }
 
 impl<'a> Planner<'a> {
     pub fn new(task: &'a MirrorTask) -> Self {
-        Self { task, configured: BTreeMap::new(), due: Instant::now(), config_problem: None, pause: None }
+        Self {
+            task,
+            configured: BTreeMap::new(),
+            due: Instant::now(),
+            config_problem: None,
+            pause: None,
+            is_refused: false,
+        }
     }
 
     /// Looks at the topics from time to time, and when a partition has an error. Returns only if the mirror cannot work.
@@ -85,7 +94,8 @@ impl<'a> Planner<'a> {
             }
             match self.refresh().await {
                 Ok(()) => {}
-                Err(failure) if !failure.retriable => return failure,
+                // A task that is opened again reads its secrets and stores again.
+                Err(failure) if !failure.retriable || self.is_refused => return failure,
                 Err(failure) => self.pause = self.task.note(Subject::Topics, Some(failure.reason)),
             }
         }
@@ -94,7 +104,7 @@ impl<'a> Planner<'a> {
     /// Looks at the topics once. Fails if a cluster does not answer, but not because of a single topic.
     pub async fn refresh(&mut self) -> Result<(), Failure> {
         let task = self.task;
-        let (source, mut target) = (metadata(&task.source).await?, metadata(&task.target).await?);
+        let (source, mut target) = (self.metadata(&task.source).await?, self.metadata(&task.target).await?);
         if source.cluster_id == target.cluster_id {
             return Err(Failure::fatal("the bootstrap servers belong to this cluster; name those of the other one"));
         }
@@ -121,7 +131,7 @@ impl<'a> Planner<'a> {
             is_changed |= changed.map_err(|error| problems.push(not_copied(&topic.name, error))).is_ok();
         }
         if is_changed {
-            target = metadata(&task.target).await?;
+            target = self.metadata(&task.target).await?;
             // The target may not show all changes yet.
             task.outdated.notify_one();
         }
@@ -143,6 +153,12 @@ impl<'a> Planner<'a> {
         task.topics.send_replace(Arc::new(Topics { source, partitions }));
         self.pause = task.note(Subject::Topics, problems.first());
         Ok(())
+    }
+
+    async fn metadata(&mut self, cluster: &Client) -> Result<ClusterMetadata, Failure> {
+        let metadata = cluster.cluster_metadata().await;
+        self.is_refused = metadata.as_ref().is_err_and(|error| error.is_of_access());
+        metadata.map_err(Failure::retriable)
     }
 
     fn partitions_of(&self, topic: &TopicMetadata) -> impl Iterator<Item = PartitionId> {
@@ -320,10 +336,6 @@ impl<'a> Planner<'a> {
         let most_bytes = wanted.get("max.message.bytes").or(present.get("max.message.bytes"));
         Ok(most_bytes.and_then(|bytes| bytes.parse().ok()).unwrap_or(usize::MAX))
     }
-}
-
-async fn metadata(cluster: &Client) -> Result<ClusterMetadata, Failure> {
-    cluster.cluster_metadata().await.map_err(Failure::retriable)
 }
 
 /// Returns the configs in force for each topic.

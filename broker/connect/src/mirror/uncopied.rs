@@ -30,7 +30,8 @@ impl Connectors {
         let config = resolve(&self.io, &self.plugins, &connector.spec.settings).await?;
         let (common, _) = ConnectorSettings::read(connector.spec.kind, &config.settings);
         let (settings, _) = MirrorSettings::read(&connector.spec.settings, &common);
-        let other = remote::client(&settings.bootstrap, config.grants, common.limits.memory);
+        let other = remote::client(&self.io, &settings, (&connector.spec.settings, config), common.limits.memory).await;
+        let other = other.map_err(MirrorError::Unusable)?;
         let layout = other.cluster_metadata().await?;
         let topic = layout.topics.get(original.topic.as_str()).filter(|_| layout.cluster_id == original.cluster);
         let topic = topic.ok_or(MirrorError::NoOriginal)?;

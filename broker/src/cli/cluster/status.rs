@@ -2,7 +2,7 @@
 
 use crate::cli::client::{Client, KafkaConnection};
 use crate::cli::error::CliError;
-use crate::cli::kafka::{Kafka, TIMEOUT_MS, check, client, named};
+use crate::cli::kafka::{Kafka, TIMEOUT_MS, check, named};
 use crate::cli::output::{MOST_LISTED, Output, Paint, cell, counted, joined};
 use crate::cli::problems;
 use crate::cli::remote::DIFFERS;
@@ -110,9 +110,10 @@ pub(super) struct Status {
 
 pub(super) fn run(options: &StatusOptions, output: &mut Output) -> Result<ExitCode, CliError> {
     // Kafka's protocol does not say which brokers are drained, nor their versions and problems. With `--kafka`, the HTTP port is not needed.
-    let (brokers, versions, problems) = match options.connection.kafka {
-        Some(_) => (Vec::new(), None, Vec::new()),
-        None => {
+    let is_only_kafka = options.connection.is_only_kafka()?;
+    let (brokers, versions, problems) = match is_only_kafka {
+        true => (Vec::new(), None, Vec::new()),
+        false => {
             let client = Client::new(&options.connection.http)?;
             let brokers = client.get::<StatusAnswer>("/v1/status")?.brokers;
             // A node of an older release does not have this path.
@@ -146,7 +147,7 @@ pub(super) fn run(options: &StatusOptions, output: &mut Output) -> Result<ExitCo
         problems::show(&problems, output);
     }
     let is_degraded = is_degraded?;
-    if options.connection.kafka.is_some() && !options.only_replicas {
+    if is_only_kafka && !options.only_replicas {
         output.note("note: with --kafka, the list of problems is not read; name the HTTP port with --broker instead");
     }
     let needs_a_person = is_degraded || !(options.only_replicas || problems.is_empty());
@@ -269,7 +270,7 @@ async fn add_details(kafka: &mut Kafka, status: &mut Status) {
     let degraded: Vec<_> = status.degraded.iter().map(|one| named(&one.topic, one.partition)).collect();
     let mut ends = BTreeMap::new();
     for node in &mut status.nodes {
-        ends.insert(node.id, tokio::time::timeout(PATIENCE, ask(node, &degraded)).await.ok().flatten());
+        ends.insert(node.id, tokio::time::timeout(PATIENCE, ask(kafka, node, &degraded)).await.ok().flatten());
     }
     let mut least = BTreeMap::new();
     for one in &mut status.degraded {
@@ -286,8 +287,9 @@ async fn add_details(kafka: &mut Kafka, status: &mut Status) {
     }
 }
 
-async fn ask(node: &mut Node, partitions: &[PartitionRef]) -> Option<Ends> {
-    let (broker, request) = (client(node.address.as_ref()?), DescribeLogDirsRequest::default().with_topics(None));
+async fn ask(kafka: &Kafka, node: &mut Node, partitions: &[PartitionRef]) -> Option<Ends> {
+    let (broker, request) =
+        (kafka.client_of(node.address.as_ref()?), DescribeLogDirsRequest::default().with_topics(None));
     for dir in broker.ask(Destination::Bootstrap, &request).await.ok()?.results {
         let logs = || dir.topics.iter().flat_map(|topic| &topic.partitions);
         node.directories.push(Directory {

@@ -26,6 +26,8 @@ pub fn describe(error: &ClientError) -> String {
 impl From<ClientError> for CliError {
     fn from(error: ClientError) -> Self {
         let next = match error.code() {
+            _ if error.lacks_right() => "ask an administrator for an ACL that allows it, or use other credentials",
+            None if error.is_of_access() => "the settings come from --command-config FILE or --profile NAME",
             Some(ErrorCode::UnknownTopicOrPartition) => {
                 "list topics with `millrace topics`, or create one with `millrace topic create NAME`"
             }

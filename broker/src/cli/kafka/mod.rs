@@ -12,7 +12,7 @@ use futures::future::join_all;
 use millrace_client::{
     Acks, BootstrapOptions, Client, ClientError, CoordinatorKind, Destination, FetchOptions, FetchPosition,
     FetchedPartition, GroupOffset, Isolation, OffsetSpec, PartitionRef, PendingOffsets, Producer, RefusedBatch, Retry,
-    text,
+    Security, text,
 };
 use millrace_model::{Batch, LeaderEpoch, Offset, PartitionId, TopicId};
 use millrace_peer::{LARGEST_RESPONSE, TcpDial};
@@ -57,19 +57,20 @@ pub const EARLIEST: i64 = -2;
 /// The timestamp that requests the end offset of a partition.
 pub const LATEST: i64 = -1;
 
-/// Returns a client for the broker at `HOST:PORT`. The advertised address of a single broker may not be reachable from
+/// Returns a client for the brokers at `HOST:PORT`. The advertised address of a single broker may not be reachable from
 /// here, so it is not used.
-pub fn client(address: &str) -> Client {
+fn client(addresses: &[String], security: &Security) -> Client {
     let options = BootstrapOptions {
-        dial: Arc::new(TcpDial),
+        security: security.clone(),
         client_id: "millrace-cli",
         largest_response: LARGEST_RESPONSE,
-        connect_timeout: Duration::MAX,
+        // Another bootstrap server may answer.
+        connect_timeout: if addresses.len() == 1 { Duration::MAX } else { Duration::from_secs(15) },
         request_timeout: Duration::MAX,
         newest_versions: VERSIONS,
-        reaches_single_broker_directly: true,
+        reaches_single_broker_directly: addresses.len() == 1,
     };
-    Client::bootstrap(vec![address.to_owned()], options)
+    Client::bootstrap(addresses.to_vec(), options)
 }
 
 /// Returns a partition of a topic that is known only by its name.
@@ -81,16 +82,28 @@ pub fn named(topic: &str, partition: i32) -> PartitionRef {
 #[derive(Debug)]
 pub struct Kafka {
     client: Client,
+    security: Security,
     /// It is created for the first batch.
     producer: Option<Producer>,
     isolation: Isolation,
 }
 
 impl Kafka {
-    /// Connects to `HOST:PORT`, and asks for the other brokers.
+    /// Connects to `HOST:PORT` without TLS and SASL, and asks for the other brokers.
     pub async fn connect(address: &str) -> Result<Self, ClientError> {
-        let mut kafka = Self { client: client(address), producer: None, isolation: Isolation::ReadUncommitted };
+        Self::connect_with(&[address.to_owned()], Security::none(Arc::new(TcpDial))).await
+    }
+
+    /// Connects to the first address that answers, and asks for the other brokers.
+    pub async fn connect_with(addresses: &[String], security: Security) -> Result<Self, ClientError> {
+        let client = client(addresses, &security);
+        let mut kafka = Self { client, security, producer: None, isolation: Isolation::ReadUncommitted };
         kafka.reconnect().await.map(|()| kafka)
+    }
+
+    /// Returns a client for one broker of the cluster.
+    pub fn client_of(&self, address: &str) -> Client {
+        client(&[address.to_owned()], &self.security)
     }
 
     /// Replaces all connections. Fails if no broker answers.
