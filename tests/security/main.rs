@@ -10,6 +10,8 @@
 
 mod certificates;
 mod node;
+mod sasl_client;
 
 mod audit;
 mod listeners;
+mod sasl;

@@ -56,13 +56,20 @@ impl Control {
         Ok(VersionsAnswer { nodes, metadata_version: self.image().version().level() })
     }
 
-    /// Returns all metadata of the cluster, without the secrets of plugins and connectors.
+    /// Returns all metadata of the cluster, without the secrets of users, plugins and connectors.
     pub fn metadata(&self, caller: &Caller) -> Result<Value, ControlError> {
         // It has the configs of all topics and connectors, and all ACLs.
         self.authorize(caller, Operation::Alter, Resource::CLUSTER)?;
         let image = self.image();
         let mut json = serde_json::to_value(&*image).map_err(ControlError::Encoding)?;
         secrets::hide_in(&mut json);
+        // With the keys of a credential, its password can be guessed offline.
+        if let Some(users) = json.pointer_mut("/security/users") {
+            *users = Value::from_iter(image.security().users.iter().map(|(user, own)| {
+                let shown = own.iter().map(|(mechanism, it)| (mechanism.name(), json!({"iterations": it.iterations})));
+                (user.as_str(), Value::from_iter(shown))
+            }));
+        }
         let connectors = json.get_mut("connectors").and_then(Value::as_array_mut).into_iter().flatten();
         for (settings, connector) in
             connectors.filter_map(|it| it.pointer_mut("/spec/settings")).zip(image.connectors())

@@ -1,1 +1,157 @@
 //! Finds out who a client is: SASL mechanisms, passwords and tokens.
+//!
+//! Each port with SASL has a [`Login`]. A Kafka listener passes it the messages of an [`Exchange`]; the HTTP port passes it a password or a
+//! bearer token with each request.
+//!
+//! Invariants:
+//! * A client cannot tell an unknown user from a wrong password, by a message or by the time that it takes.
+//! * Every refusal is audited, and is returned no earlier than `connection.failed.authentication.delay.ms` after the attempt began.
+//! * The threads that serve clients never derive a key from a password.
+
+mod exchange;
+mod passwords;
+mod refused;
+mod scram;
+
+pub use exchange::{Admission, Exchange, Progress};
+pub use refused::Refused;
+
+use millrace_access::{Authorizer, Event, Identity, Proof};
+use millrace_config::kafka_keys::{Mechanism, SaslSettings};
+use millrace_config::listeners::Port;
+use millrace_metadata::Image;
+use millrace_model::{Clock, Offload, Random};
+use passwords::Passwords;
+use refused::Cause;
+use std::net::IpAddr;
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// What the logins of all ports of a node share. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Environment {
+    images: watch::Receiver<Arc<Image>>,
+    clock: Arc<dyn Clock>,
+    random: Arc<dyn Random>,
+    /// For its audit log.
+    authorizer: Arc<Authorizer>,
+    passwords: Arc<Passwords>,
+}
+
+impl Environment {
+    /// Creates the environment of a node.
+    pub fn new(
+        images: watch::Receiver<Arc<Image>>,
+        clock: Arc<dyn Clock>,
+        random: Arc<dyn Random>,
+        offload: Arc<dyn Offload>,
+        authorizer: Arc<Authorizer>,
+    ) -> Self {
+        Self { images, clock, random, authorizer, passwords: Arc::new(Passwords::new(offload)) }
+    }
+
+    fn image(&self) -> Arc<Image> {
+        Arc::clone(&self.images.borrow())
+    }
+}
+
+/// Authenticates the clients of one port.
+#[derive(Debug)]
+pub struct Login {
+    listener: String,
+    settings: SaslSettings,
+    environment: Environment,
+}
+
+/// A client whose credential is right.
+#[derive(Debug)]
+struct Verified {
+    identity: Identity,
+    /// When the credential expires, in milliseconds since 1970.
+    expires: Option<i64>,
+    /// True if this node has verified the same credential shortly before.
+    is_repeated: bool,
+}
+
+impl Login {
+    /// Returns the login of a port, or `None` if the port has no SASL.
+    pub fn of_port(port: &Port, environment: &Environment) -> Option<Arc<Self>> {
+        let settings = port.sasl.clone()?;
+        Some(Arc::new(Self { listener: port.name.clone(), settings, environment: environment.clone() }))
+    }
+
+    /// Returns the settings of the port.
+    pub const fn settings(&self) -> &SaslSettings {
+        &self.settings
+    }
+
+    /// Returns true if [`Self::password`] can succeed.
+    pub fn takes_passwords(&self) -> bool {
+        self.settings.mechanisms.iter().any(|it| it.mechanism != Mechanism::OAuthBearer)
+    }
+
+    /// Returns true if [`Self::bearer`] can succeed.
+    pub fn takes_bearer_tokens(&self) -> bool {
+        self.settings.get(Mechanism::OAuthBearer).is_some()
+    }
+
+    /// Checks the name and the password of an HTTP request. A repeated right password costs one hash, and is audited once in ten minutes.
+    ///
+    /// # Errors
+    /// Fails after the delay of the port if the password is wrong. The failure is audited.
+    pub async fn password(&self, user: &str, password: &[u8], host: IpAddr) -> Result<Identity, Refused> {
+        let began = Instant::now();
+        self.conclude_request(self.verify_password(user, password, host).await, "Basic", host, began).await
+    }
+
+    /// Checks the bearer token of an HTTP request.
+    ///
+    /// # Errors
+    /// Fails after the delay of the port if the token is not valid. The failure is audited.
+    pub async fn bearer(&self, token: &str, host: IpAddr) -> Result<Identity, Refused> {
+        let began = Instant::now();
+        self.conclude_request(self.verify_bearer(token, host).await, "Bearer", host, began).await
+    }
+
+    async fn verify_password(&self, user: &str, password: &[u8], host: IpAddr) -> Result<Verified, Cause> {
+        let image = self.environment.image();
+        let checked = self.environment.passwords.check(&self.settings, &image, (user, password), host).await;
+        let is_repeated = checked.map_err(|cause| cause.of_user(user))?;
+        Ok(Verified { identity: Identity::user(user, host, Proof::Password), expires: None, is_repeated })
+    }
+
+    async fn verify_bearer(&self, _token: &str, _host: IpAddr) -> Result<Verified, Cause> {
+        Err(Cause::told("this port accepts no tokens of an identity provider"))
+    }
+
+    async fn conclude_request(
+        &self,
+        verified: Result<Verified, Cause>,
+        mechanism: &str,
+        host: IpAddr,
+        began: Instant,
+    ) -> Result<Identity, Refused> {
+        match verified {
+            Ok(Verified { identity, is_repeated, .. }) => {
+                if !is_repeated {
+                    self.record_login(&identity, mechanism);
+                }
+                Ok(identity)
+            }
+            Err(cause) => Err(self.refuse(cause, mechanism, host, began).await),
+        }
+    }
+
+    fn record_login(&self, identity: &Identity, mechanism: &str) {
+        tracing::debug!(principal = ?identity.principal, listener = self.listener, mechanism, "a client has logged in");
+        self.environment.authorizer.audit().record(Event::Login { identity, listener: &self.listener, mechanism });
+    }
+
+    async fn refuse(&self, cause: Cause, mechanism: &str, host: IpAddr, began: Instant) -> Refused {
+        let (user, reason, listener) = (cause.user.as_deref(), cause.reason.as_str(), self.listener.as_str());
+        self.environment.authorizer.audit().record(Event::FailedLogin { user, host, listener, mechanism, reason });
+        tokio::time::sleep_until(began + self.settings.failure_delay).await;
+        cause.refused
+    }
+}

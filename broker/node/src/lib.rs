@@ -8,6 +8,7 @@ mod directories;
 mod disks;
 mod error;
 mod joining;
+mod logins;
 mod metadata;
 mod plugin_store;
 mod problems;
@@ -105,6 +106,7 @@ pub struct Node {
     /// The plugins have only a weak reference to it.
     _dead_letters: Arc<dyn DeadLetterWriter>,
     connectors: Connectors,
+    logins: logins::Logins,
     stop: watch::Sender<bool>,
     server: JoinHandle<()>,
     /// Ends the connections of other nodes.
@@ -229,8 +231,9 @@ impl Node {
         tasks.push(keep_running("connectors", connectors.clone(), Connectors::run));
         metrics
             .connector_states(options.node_id, move || (Arc::clone(&states.0.borrow()), states.1.connector_memory()));
+        let logins = logins::Logins::start(options, &seams, &cluster, &authorizer);
         let entrance = |listener: &millrace_config::listeners::Listener| {
-            Arc::new(Entrance { name: Some(listener.port.name.clone()) })
+            Arc::new(Entrance { name: Some(listener.port.name.clone()), login: logins.of(&listener.port) })
         };
         let clients = sockets.into_iter().zip(options.ports.clients.iter().map(entrance)).collect();
         let server = tokio::spawn(millrace_server::serve(clients, service, server_options(options, limits), stopped));
@@ -285,6 +288,7 @@ impl Node {
             audit,
             _dead_letters: dead_letters,
             connectors,
+            logins,
             stop,
             server,
             stop_nodes,
@@ -319,6 +323,11 @@ impl Node {
     /// Returns the caller of the operations that this node begins itself.
     pub fn caller(&self) -> Caller {
         Caller::Node(self.cluster.node_id())
+    }
+
+    /// Returns what authenticates the clients of a port, if it has SASL.
+    pub fn login(&self, port: &millrace_config::listeners::Port) -> Option<Arc<millrace_login::Login>> {
+        self.logins.of(port)
     }
 
     /// Returns the problems of this node.

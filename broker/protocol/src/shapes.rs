@@ -59,6 +59,13 @@ pub const fn shape_of(key: ApiKey) -> Option<Shape> {
         ApiKey::DeleteGroups => DELETE_GROUPS,
         ApiKey::OffsetDelete => OFFSET_DELETE,
         ApiKey::DescribeCluster => DESCRIBE_CLUSTER,
+        ApiKey::SaslHandshake => SASL_HANDSHAKE,
+        ApiKey::SaslAuthenticate => SASL_AUTHENTICATE,
+        ApiKey::DescribeUserScramCredentials => DESCRIBE_SCRAM_CREDENTIALS,
+        ApiKey::AlterUserScramCredentials => ALTER_SCRAM_CREDENTIALS,
+        ApiKey::CreateDelegationToken => CREATE_TOKEN,
+        ApiKey::RenewDelegationToken | ApiKey::ExpireDelegationToken => CHANGE_TOKEN,
+        ApiKey::DescribeDelegationToken => DESCRIBE_TOKENS,
         ApiKey::DescribeQuorum => DESCRIBE_QUORUM,
         ApiKey::ElectLeaders => ELECT_LEADERS,
         ApiKey::UpdateFeatures => UPDATE_FEATURES,
@@ -238,6 +245,23 @@ const LEAVE_GROUP: Fields =
 
 const SYNC_GROUP: Fields =
     fields(&[TEXT, I32, TEXT, from(3, Text), from(5, Text), from(5, Text), all(Structs(&fields(&[TEXT, all(Blob)])))]);
+
+const SASL_HANDSHAKE: Fields = fields(&[TEXT]);
+
+const SASL_AUTHENTICATE: Fields = fields(&[all(Blob)]);
+
+const DESCRIBE_SCRAM_CREDENTIALS: Fields = fields(&[all(Structs(&fields(&[TEXT])))]);
+
+const ALTER_SCRAM_CREDENTIALS: Fields =
+    fields(&[all(Structs(&fields(&[TEXT, I8]))), all(Structs(&fields(&[TEXT, I8, I32, all(Blob), all(Blob)])))]);
+
+const PRINCIPALS: Field = all(Structs(&fields(&[TEXT, TEXT])));
+
+const CREATE_TOKEN: Fields = fields(&[from(3, Text), from(3, Text), PRINCIPALS, I64]);
+
+const CHANGE_TOKEN: Fields = fields(&[all(Blob), I64]);
+
+const DESCRIBE_TOKENS: Fields = fields(&[PRINCIPALS]);
 
 const CONFIGS: Fields = fields(&[TEXT, TEXT]);
 

@@ -17,6 +17,7 @@ use super::limits::{FrameMemory, Shared};
 use super::net::Stream;
 use super::output::Output;
 use super::service::{Answer, Call, ConnectionInfo, Outcome, Service};
+use super::session::{Passage, answer_raw};
 use bytes::BytesMut;
 use futures::future::BoxFuture;
 use millrace_protocol::header::SIZE_LEN;
@@ -208,6 +209,11 @@ impl<S: Stream, V: Service> Connection<S, V> {
     /// Does everything that is possible without waiting. Returns roughly how many bytes were moved; 0 means that there is
     /// nothing left to do.
     fn turn(&mut self, cx: &mut Context<'_>) -> Result<usize, Closed> {
+        if let Some(session) = &self.info.sasl {
+            session.check(self.started.is_empty() && self.output.is_empty()).map_err(Closed::Refused)?;
+            let most = self.shared.options.request_max_bytes;
+            self.input.set_limit(session.frame_limit().map_or(most, |limit| limit.min(most)));
+        }
         let mut work = self.start_requests(cx)?;
         work += self.poll_started(cx);
         if self.gone {
@@ -288,8 +294,19 @@ impl<S: Stream, V: Service> Connection<S, V> {
                 }
                 break;
             }
+            let passage = self.info.sasl.as_ref().map_or(Ok(Passage::Request), |session| session.passage(key));
+            let passage = passage.map_err(Closed::Refused)?;
             let Some(mut frame) = self.input.frame()? else { break };
             *work += frame.len();
+            match passage {
+                Passage::Request => {}
+                Passage::Raw => {
+                    let (answer, memory) = (answer_raw(Arc::clone(&self.info), frame), self.arriving.take());
+                    self.follow((ApiKey::SaslAuthenticate, Instant::now()), answer, memory.map(|it| it.memory), cx)?;
+                    continue;
+                }
+                Passage::Dropped => continue,
+            }
             let header = RequestHeader::split_from(&mut frame)?;
             let (caller, connection) = (self.info.caller(), Arc::clone(&self.info));
             let call = Call { header, body: frame, out: BytesMut::new(), caller, connection };

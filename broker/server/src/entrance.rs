@@ -5,4 +5,6 @@
 pub struct Entrance {
     /// The name of a listener for clients. Responses have the addresses of the listeners with the same name.
     pub name: Option<String>,
+    /// Authenticates its clients, if it has SASL.
+    pub login: Option<std::sync::Arc<millrace_login::Login>>,
 }

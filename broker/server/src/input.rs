@@ -64,6 +64,11 @@ impl Input {
         Self { buffer: BytesMut::new(), read: FIRST_READ, limit, grown: 0 }
     }
 
+    /// Sets the largest allowed frame.
+    pub(super) fn set_limit(&mut self, limit: usize) {
+        self.limit = limit;
+    }
+
     /// Returns the length of the next frame including its size field, or `None` if the size field has not arrived.
     pub(super) fn announced(&self) -> Result<Option<usize>, FrameSize> {
         let Some(size) = self.buffer.first_chunk() else { return Ok(None) };

@@ -24,6 +24,7 @@ pub mod net;
 mod node_api;
 mod output;
 pub mod service;
+mod session;
 #[cfg(test)]
 mod tests;
 

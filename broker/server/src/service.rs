@@ -29,6 +29,8 @@ pub struct ConnectionInfo {
     pub entrance: Arc<Entrance>,
     /// The sender of its requests.
     caller: Mutex<Caller>,
+    /// Its authentication, on a listener with SASL.
+    pub(super) sasl: Option<Box<super::session::Session>>,
     /// The fetch session of the connection; `None` while a request uses it.
     pub(super) session: Mutex<Option<Session>>,
     /// Notified while a request of another node waits behind an earlier one. This ends the wait of a follower's fetch.
@@ -47,6 +49,7 @@ impl ConnectionInfo {
         Self {
             id,
             peer,
+            sasl: entrance.login.clone().map(|login| Box::new(super::session::Session::new(login))),
             entrance,
             caller: Mutex::new(Caller::anonymous(peer.ip())),
             session: Mutex::default(),

@@ -11,6 +11,7 @@ use super::{
     list_transactions, metadata, offset_commit, offset_delete, offset_fetch, offset_for_leader_epoch, produce,
     remove_raft_voter, sync_group, txn_offset_commit, unregister_broker, update_features, write_txn_markers,
 };
+use super::{alter_user_scram_credentials, describe_user_scram_credentials, sasl_authenticate, sasl_handshake};
 use crate::service::Answer;
 use millrace_access::{Operation, ResourceType};
 use millrace_protocol::ApiKey;
@@ -95,6 +96,7 @@ pub const TABLE: &[Api] = &[
     api(ApiKey::SyncGroup, needs![Read Group], typed!(sync_group)),
     api(ApiKey::DescribeGroups, needs![Describe Group], typed!(describe_groups)),
     api(ApiKey::ListGroups, needs![Describe Group], typed!(list_groups)),
+    api(ApiKey::SaslHandshake, needs![], typed!(sasl_handshake)),
     api(ApiKey::ApiVersions, needs![], prompt!(api_versions)),
     api(ApiKey::CreateTopics, needs![Create Topic], typed!(create_topics)),
     api(ApiKey::DeleteTopics, needs![Delete Topic], typed!(delete_topics)),
@@ -113,6 +115,7 @@ pub const TABLE: &[Api] = &[
     api(ApiKey::AlterConfigs, needs![AlterConfigs Topic, AlterConfigs Group, AlterConfigs Cluster], typed!(alter_configs)),
     api(ApiKey::AlterReplicaLogDirs, needs![Alter Cluster], typed!(alter_replica_log_dirs)),
     api(ApiKey::DescribeLogDirs, needs![Describe Cluster], typed!(describe_log_dirs)),
+    api(ApiKey::SaslAuthenticate, needs![], sasl_authenticate::handle),
     api(ApiKey::CreatePartitions, needs![Alter Topic], typed!(create_partitions)),
     api(ApiKey::DeleteGroups, needs![Delete Group], typed!(delete_groups)),
     api(ApiKey::ElectLeaders, needs![Alter Cluster], typed!(elect_leaders)),
@@ -120,6 +123,8 @@ pub const TABLE: &[Api] = &[
     api(ApiKey::AlterPartitionReassignments, needs![Alter Cluster], typed!(alter_partition_reassignments)),
     api(ApiKey::ListPartitionReassignments, needs![Describe Cluster], prompt!(list_partition_reassignments)),
     api(ApiKey::OffsetDelete, needs![Delete Group, Read Topic], typed!(offset_delete)),
+    api(ApiKey::DescribeUserScramCredentials, needs![Describe Cluster], prompt!(describe_user_scram_credentials)),
+    api(ApiKey::AlterUserScramCredentials, needs![Alter Cluster], typed!(alter_user_scram_credentials)),
     api(ApiKey::DescribeQuorum, needs![Describe Cluster], typed!(describe_quorum)),
     api(ApiKey::UpdateFeatures, needs![Alter Cluster], typed!(update_features)),
     api(ApiKey::DescribeCluster, needs![], typed!(describe_cluster)),
