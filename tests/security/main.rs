@@ -13,5 +13,8 @@ mod node;
 mod sasl_client;
 
 mod audit;
+mod key_stores;
 mod listeners;
+mod nodes;
 mod sasl;
+mod tls;

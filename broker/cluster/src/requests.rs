@@ -64,6 +64,11 @@ impl NodeConnection {
         self.introduction.node
     }
 
+    /// Returns false if the other node has introduced itself without a cluster, as one does that looks for its cluster.
+    pub const fn has_cluster(&self) -> bool {
+        self.introduction.cluster.is_some()
+    }
+
     /// Returns the clusters of this node and the other one, if they differ. The connection must then be closed.
     pub fn other_cluster(&self) -> Option<(String, String)> {
         let ours = self.requests.introduction();

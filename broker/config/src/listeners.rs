@@ -94,7 +94,12 @@ impl Port {
             let key = if keys.get(&prefixed).is_some() { prefixed } else { error.key().to_owned() };
             conflict(&key, format!("listener {name}: {error}"))
         };
-        let tls = protocol.has_tls().then(|| TlsSettings::resolve(&own)).transpose().map_err(of_port)?;
+        let mut tls = protocol.has_tls().then(|| TlsSettings::resolve(&own)).transpose().map_err(of_port)?;
+        // A listener with SASL asks for certificates only if its own key says so (KIP-684).
+        let asks = !protocol.has_sasl() || keys.get(&format!("{prefix}ssl.client.auth")).is_some();
+        if let Some(tls) = tls.as_mut().filter(|_| !asks) {
+            tls.client_auth = crate::kafka_keys::ClientAuth::None;
+        }
         let sasl = protocol.has_sasl().then(|| SaslSettings::resolve(&own)).transpose().map_err(of_port)?;
         Ok(Self { name: name.to_owned(), protocol, tls, sasl })
     }

@@ -169,7 +169,7 @@ impl NodeOptions {
     /// # Errors
     /// Fails with all problems, each with file, line, key and reason.
     pub fn load(file: Option<&Path>, overrides: &Overrides) -> Result<Self, Problems> {
-        let (options, paths) = match file {
+        let (mut options, paths) = match file {
             None => Self::read(None, overrides)?,
             Some(path) => {
                 let shown = path.display().to_string();
@@ -179,6 +179,10 @@ impl NodeOptions {
             }
         };
         Problems::check(paths.check())?;
+        // A file with a password or a key is as private as a key store.
+        let is_secret = |name| crate::kafka_keys::broker_key(name).is_some_and(crate::kafka_keys::Key::is_sensitive);
+        let has_secrets = options.keys.iter().any(|(name, _)| is_secret(name));
+        options.connectors = options.connectors.without(file.filter(|_| has_secrets).map(Path::to_owned));
         Ok(options)
     }
 
@@ -405,7 +409,7 @@ fn kafka_section(section: &Section<'_, '_>, base: &Path) -> (BTreeMap<String, Lo
     let mut keys = BTreeMap::new();
     let mut problems = Vec::new();
     for (name, mut text) in section.scalars() {
-        if name.ends_with("store.location") {
+        if (name.ends_with("store.location") || name.ends_with("ssl.key.location")) && !text.value.trim().is_empty() {
             text.value = base.join(text.value.trim()).display().to_string();
         }
         let option = match name.as_str() {

@@ -13,6 +13,7 @@
 //! metadata                 commands in the Raft log, and images in snapshots
 //! journal                  the files of the Raft log and of the snapshot (only in builds for fuzzing)
 //! node-requests            requests between the nodes of a cluster (likewise)
+//! certificates             key stores, and the certificates that the other side of a TLS handshake presents
 //! topic-files node-files   the files of operators
 //! connector-files          likewise, with the settings that the broker reads from them
 //! client-files             a client.properties
@@ -38,6 +39,7 @@
     reason = "a target says by a panic what is wrong"
 )]
 
+mod certificates;
 mod clients;
 mod cut;
 mod disk;
@@ -100,6 +102,7 @@ pub const TARGETS: &[Target] = &[
         run: millrace_cluster::hostile::requests,
         seeds: millrace_cluster::hostile::request_seeds,
     },
+    Target { name: "certificates", run: certificates::run, seeds: certificates::seeds },
     Target { name: "topic-files", run: files::topics, seeds: files::topic_seeds },
     Target { name: "node-files", run: files::nodes, seeds: files::node_seeds },
     Target { name: "connector-files", run: files::connectors, seeds: files::connector_seeds },

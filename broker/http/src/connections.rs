@@ -4,6 +4,7 @@
 //! its request is being handled. So clients that hang or were cut off cannot use up the connections or the file descriptors. If there are too many
 //! connections, a new one replaces the one that has been idle for the longest time.
 
+use super::peer::{Https, Peer};
 use super::{HttpContext, guard, probes, routes};
 use axum::Router;
 use axum::body::{Body, Bytes, HttpBody};
@@ -19,11 +20,14 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use millrace_cluster::StartProgress;
 use millrace_model::lock;
+use millrace_tls::Endpoint;
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 
@@ -133,12 +137,23 @@ impl HttpPort {
 
 /// Serves until `stop` is done. Requests that are being handled are then finished.
 pub fn serve(listener: Arc<TcpListener>, port: Arc<HttpPort>, stop: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+    serve_with(None, listener, port, stop)
+}
+
+/// Like [`serve`], with TLS if there is an endpoint.
+pub fn serve_with(
+    tls: Option<Arc<Endpoint>>,
+    listener: Arc<TcpListener>,
+    port: Arc<HttpPort>,
+    stop: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, ()> {
     Box::pin(async move {
+        let https = tls.map(Https::new);
         let stop: Stop = stop.shared();
         let (places, idle) = (Arc::new(Semaphore::new(MOST_CONNECTIONS)), Arc::<IdleConnections>::default());
         loop {
             let next = async {
-                let (stream, _) = listener.accept().await?;
+                let stream = listener.accept().await?;
                 Ok::<_, io::Error>((stream, place(&places, &idle).await))
             };
             let accepted = tokio::select! {
@@ -148,7 +163,7 @@ pub fn serve(listener: Arc<TcpListener>, port: Arc<HttpPort>, stop: BoxFuture<'s
             };
             match accepted {
                 Ok((stream, place)) => {
-                    let connection = serve_connection(stream, Arc::clone(&port), stop.clone(), Arc::clone(&idle));
+                    let connection = open(stream, https.clone(), Arc::clone(&port), stop.clone(), Arc::clone(&idle));
                     tokio::spawn(connection.map(|()| drop(place)));
                 }
                 Err(error) => {
@@ -174,15 +189,46 @@ async fn place(places: &Arc<Semaphore>, idle: &IdleConnections) -> Option<OwnedS
     }
 }
 
-async fn serve_connection(stream: TcpStream, port: Arc<HttpPort>, stop: Stop, idle: Arc<IdleConnections>) {
+/// A stream with or without TLS, so that the server is compiled once.
+trait AnyStream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> AnyStream for S {}
+
+/// A connection counts as idle during its handshake, so half handshakes make room for new connections.
+async fn open(
+    (stream, from): (TcpStream, SocketAddr),
+    https: Option<Arc<Https>>,
+    port: Arc<HttpPort>,
+    stop: Stop,
+    idle: Arc<IdleConnections>,
+) {
     close_if_unread(&stream);
+    let state = Connection::new(idle);
+    let Some(https) = https else {
+        let peer = Peer { host: from.ip().to_canonical(), certified: None };
+        return serve_connection(Box::new(stream), peer, port, stop, state).await;
+    };
+    let accepted = tokio::select! {
+        biased;
+        () = state.close.notified() => None,
+        () = stop.clone() => None,
+        accepted = https.accept(stream, from) => accepted,
+    };
+    match accepted {
+        Some((stream, peer)) => serve_connection(Box::new(stream), peer, port, stop, state).await,
+        None => state.end_wait(),
+    }
+}
+
+async fn serve_connection(stream: Box<dyn AnyStream>, peer: Peer, port: Arc<HttpPort>, stop: Stop, state: Connection) {
+    tracing::debug!(host = %peer.host, certified = ?peer.certified, "a connection to the HTTP port has begun");
     let mut server = http1::Builder::new();
     // This includes the time between two requests.
     server.timer(TokioTimer::new()).header_read_timeout(SILENCE);
-    let state = Connection::new(idle);
     let answer = service_fn(async |mut request: hyper::Request<Incoming>| {
         state.end_wait();
         request.extensions_mut().insert(state.clone());
+        request.extensions_mut().insert(peer.clone());
         let response = port.router(request.uri().path()).await.call(request).await;
         state.begin_wait();
         response

@@ -18,6 +18,7 @@ mod error;
 mod guard;
 mod ingest;
 mod log_targets;
+mod peer;
 mod probes;
 mod routes;
 mod rule;
@@ -28,7 +29,7 @@ mod tests;
 mod uploads;
 
 pub use connect::LogLevels;
-pub use connections::{HttpPort, serve};
+pub use connections::{HttpPort, serve, serve_with};
 pub use log_targets::log_filter;
 
 use futures::future::BoxFuture;

@@ -1,12 +1,14 @@
 //! A node: starts all modules, connects them, and stops them in reverse order.
 
 mod adopt;
+mod certificates;
 mod clock;
 mod counters;
 mod descriptors;
 mod directories;
 mod disks;
 mod error;
+mod gates;
 mod joining;
 mod logins;
 mod metadata;
@@ -126,7 +128,8 @@ impl Node {
         seams: Seams,
         listeners: Listeners<L>,
     ) -> Result<Self, StartError> {
-        let seams = Seams { disk: disks::with_reserves(seams.disk, options), ..seams };
+        let gates = gates::Gates::open(options, &seams)?;
+        let seams = Seams { disk: disks::with_reserves(seams.disk, options), dial: gates.dial(&seams.dial), ..seams };
         let mut dirs = DataDirs::open(Arc::clone(&seams.disk), options.data_dir.clone(), &options.further_data_dirs)?;
         let metrics = Arc::new(Metrics::new());
         let audit = AuditLog::of_node(options, Arc::clone(&seams.clock), metrics.access.clone());
@@ -135,7 +138,7 @@ impl Node {
         let node_api = Arc::new(NodeApi::new(requests.clone()));
         let (stop_nodes, nodes_stopped) = watch::channel(false);
         if let Some(listener) = listeners.nodes {
-            let listener = vec![(listener, Arc::default())];
+            let listener = vec![(listener, gates.entrance_of_nodes())];
             tokio::spawn(millrace_server::serve(listener, Arc::clone(&node_api), node_server_options(), nodes_stopped));
         }
         let (sockets, advertised): (Vec<_>, Vec<_>) = listeners.clients.into_iter().unzip();
@@ -232,8 +235,10 @@ impl Node {
         metrics
             .connector_states(options.node_id, move || (Arc::clone(&states.0.borrow()), states.1.connector_memory()));
         let logins = logins::Logins::start(options, &seams, &cluster, &authorizer);
+        tasks.extend(gates.report_to(&authorizer, cluster.problems(), options));
         let entrance = |listener: &millrace_config::listeners::Listener| {
-            Arc::new(Entrance { name: Some(listener.port.name.clone()), login: logins.of(&listener.port) })
+            let (port, name) = (&listener.port, &listener.port.name);
+            Arc::new(Entrance { gate: gates.of_listener(name), name: Some(name.clone()), login: logins.of(port) })
         };
         let clients = sockets.into_iter().zip(options.ports.clients.iter().map(entrance)).collect();
         let server = tokio::spawn(millrace_server::serve(clients, service, server_options(options, limits), stopped));
@@ -376,7 +381,8 @@ impl Node {
 
 /// Returns the files and directories of a node that no connector may reach.
 fn private_paths(options: &NodeOptions) -> impl Iterator<Item = PathBuf> {
-    [&options.data_dir].into_iter().chain(&options.further_data_dirs).chain(&options.http_token_file).cloned()
+    let own = [&options.data_dir].into_iter().chain(&options.further_data_dirs).chain(&options.http_token_file);
+    own.cloned().chain(gates::files(options))
 }
 
 /// Starts the background tasks of a node.

@@ -87,10 +87,12 @@ impl Running {
             let (stop, stopped) = watch::channel(false);
             // The HTTP port answers before the node has started, because the start may wait for other nodes.
             let port = HttpPort::new(token.clone(), seams.progress.clone());
+            let https = super::gates::of_http(options, &seams)?;
             let serving = http_listener.map(|listener| {
                 let handles = (Arc::new(listener), Arc::clone(&port), stopped.clone());
-                keep_running("HTTP port", handles, |(listener, port, stopped)| {
-                    once(millrace_http::serve(listener, port, Box::pin(until_true(stopped))))
+                let tls = https.as_ref().map(|certificates| Arc::clone(&certificates.endpoint));
+                keep_running("HTTP port", handles, move |(listener, port, stopped)| {
+                    once(millrace_http::serve_with(tls.clone(), listener, port, Box::pin(until_true(stopped))))
                 })
             });
             let node = Node::start_on(options, seams, listeners).await;
@@ -103,6 +105,7 @@ impl Running {
                 keep_running("free memory", offload, give_back_memory),
             ];
             tasks.extend(serving);
+            tasks.extend(https.map(|it| it.report_to(node.cluster().problems(), options.node_id)));
             let watchdog = Watchdog::start(node.cluster().clone(), node.partitions().clone())
                 .inspect_err(|error| tracing::warn!(%error, "no thread can be started to notice disks that block"))
                 .ok();

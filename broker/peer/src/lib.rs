@@ -10,6 +10,7 @@
 //! background (`names`). This module does not know topics and does not repeat requests: only the
 //! caller knows whether a request may be sent twice. [`PeerError::is_unsent`] returns true if it was certainly not received.
 
+mod challenge;
 mod client;
 mod connections;
 mod dial;
@@ -20,11 +21,13 @@ pub mod memory;
 mod names;
 mod pool;
 mod request;
+mod secured;
 mod shared;
 #[cfg(test)]
 mod tests;
 mod tls;
 
+pub use challenge::NodePassword;
 pub use client::{Peer, Sent};
 pub use dial::{Dial, NoDial, PeerStream, TcpDial};
 pub use error::PeerError;
@@ -32,5 +35,6 @@ pub use frames::LARGEST_RESPONSE;
 pub use introduction::{Introduction, Welcome};
 pub use pool::{Peers, first_success};
 pub use request::{AnyRequest, RawResponse};
+pub use secured::{Handshake, NodeDial};
 pub use shared::SharedConnection;
 pub use tls::{TlsDial, host_of};

@@ -29,6 +29,12 @@ codes! {
     DiskFailed = "disk-failed",
     /// The wall clock of a node is wrong.
     ClockSkewed = "clock-skewed",
+    /// The changed files of a port's certificates cannot be used.
+    CertificateUnusable = "certificate-unusable",
+    /// The certificate of a port expires soon, or has expired.
+    CertificateExpiring = "certificate-expiring",
+    /// A node has authentication between nodes, and still does without it.
+    PlaintextAllowed = "plaintext-allowed",
     /// Two processes claim the id, the directory or an address of one node.
     DuplicateNode = "duplicate-node",
     /// The name of a node cannot be resolved.

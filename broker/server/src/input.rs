@@ -41,7 +41,7 @@ pub(super) struct FrameSize {
 const fn other_protocol(size: i32) -> &'static str {
     match &size.to_be_bytes() {
         // A TLS record: a handshake, and the major version.
-        [0x16, 0x03, ..] => "; this looks like TLS, which is not supported",
+        [0x16, 0x03, ..] => "; this looks like TLS, which this port does not have",
         b"GET " | b"POST" | b"PUT " | b"HEAD" => "; this looks like HTTP, which has a port of its own (--http)",
         _ => "",
     }
@@ -159,7 +159,7 @@ mod tests {
     #[test]
     fn a_client_of_another_protocol_is_named_in_the_reason() {
         for (first, hint) in [
-            (&[0x16, 0x03, 0x01, 0x02], "; this looks like TLS, which is not supported"),
+            (&[0x16, 0x03, 0x01, 0x02], "; this looks like TLS, which this port does not have"),
             (b"GET ", "; this looks like HTTP, which has a port of its own (--http)"),
             (&[0x7f, 0, 0, 0], "the limit is 1000"),
         ] {

@@ -14,8 +14,10 @@
 pub mod api;
 mod connection;
 pub mod context;
+mod encrypted;
 mod entrance;
 mod fetch_session;
+mod handshakes;
 mod input;
 mod limits;
 mod listener;
@@ -31,6 +33,7 @@ mod tests;
 pub use api::KafkaApi;
 pub use context::{Context, Metrics, NoMetrics, Subsystems};
 pub use entrance::Entrance;
+pub use handshakes::Gate;
 pub use limits::{Limits, Options};
 pub use listener::serve;
 pub use node_api::NodeApi;

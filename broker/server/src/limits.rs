@@ -52,6 +52,10 @@ impl Limits {
         self.changed.notify_one();
     }
 
+    pub(super) fn total(&self) -> usize {
+        self.total.load(Ordering::Relaxed)
+    }
+
     /// Waits until the limits are replaced.
     pub(super) async fn changed(&self) {
         self.changed.notified().await;

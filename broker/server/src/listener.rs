@@ -2,6 +2,7 @@
 
 use super::connection::Connection;
 use super::entrance::Entrance;
+use super::handshakes::Handshakes;
 use super::limits::{Options, Shared};
 use super::net::Listener;
 use super::service::{ConnectionInfo, Service};
@@ -22,6 +23,7 @@ pub async fn serve<L: Listener, V: Service>(
     mut stop: watch::Receiver<bool>,
 ) {
     let shared = Shared::new(options);
+    let handshakes = Arc::<Handshakes>::default();
     let mut tasks = JoinSet::new();
     let mut last_warning: Option<Instant> = None;
     let mut dismissals = service.dismissals();
@@ -56,7 +58,11 @@ pub async fn serve<L: Listener, V: Service>(
             continue;
         }
         let info = ConnectionInfo::new(id, peer, entrance);
-        tasks.spawn(Connection::new(stream, Arc::clone(&service), Arc::clone(&shared), info));
+        let (service, shared) = (Arc::clone(&service), Arc::clone(&shared));
+        match info.entrance.gate.clone() {
+            Some(gate) => tasks.spawn(handshakes.begin((stream, gate), service, shared, info)),
+            None => tasks.spawn(Connection::new(stream, service, shared, info)),
+        };
     }
 }
 

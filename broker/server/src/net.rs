@@ -27,18 +27,18 @@ pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {
         false
     }
 
-    /// Sends bytes. `more` is true if others follow immediately.
+    /// Sends bytes. `more` is true if others follow immediately. After [`Poll::Pending`], the next send must begin with the same bytes.
     fn poll_send(&mut self, cx: &mut Context<'_>, bytes: &[u8], _more: bool) -> Poll<io::Result<usize>> {
         Pin::new(self).poll_write(cx, bytes)
     }
 
-    /// Sends bytes of a file. Returns 0 at the end of the file.
+    /// Sends bytes of a file, likewise. Returns 0 at the end of the file.
     fn poll_send_file(
         &mut self,
         cx: &mut Context<'_>,
         file: &dyn DiskFile,
-        position: u64,
-        len: usize,
+        (position, len): (u64, usize),
+        _more: bool,
     ) -> Poll<io::Result<usize>> {
         copy_from_file(self, cx, file, position, len)
     }
@@ -141,8 +141,8 @@ impl Stream for TcpStream {
         &mut self,
         cx: &mut Context<'_>,
         file: &dyn DiskFile,
-        position: u64,
-        len: usize,
+        (position, len): (u64, usize),
+        _more: bool,
     ) -> Poll<io::Result<usize>> {
         let Some(source) = file.as_fd() else { return copy_from_file(self, cx, file, position, len) };
         attempt(self, cx, len, |stream| {

@@ -46,7 +46,10 @@ impl NodeApi {
             // The other node closes the connection. Its next request would be refused.
             return Ok(response);
         }
-        connection.set_caller(Caller::Node(other.node()));
+        // A node that looks for its cluster asks only for the status, and connects again when it has joined.
+        if other.has_cluster() || connection.entrance.gate.is_none() {
+            connection.set_caller(Caller::Node(other.node()));
+        }
         let _ = connection.other_node.set(other);
         Ok(response)
     }
@@ -91,6 +94,9 @@ impl Service for NodeApi {
             return self.node_request(call);
         }
         match (call.caller.node(), self.kafka.get()) {
+            (None, _) if call.connection.other_node.get().is_some() => {
+                refuse("a node without the id of the cluster may only ask for the status".to_owned())
+            }
             (None, _) => {
                 refuse("the first request of a node must be an introduction; clients use another port".to_owned())
             }

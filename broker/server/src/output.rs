@@ -129,7 +129,7 @@ impl Output {
             Some(Piece::File { slice, sent }) => {
                 let (position, left) = (slice.position() + u64::from(*sent), slice.len() - *sent);
                 let Some(file) = slice.file() else { return Poll::Ready(Err(end_of_file())) };
-                let count = ready!(stream.poll_send_file(cx, &**file, position, left as usize))?;
+                let count = ready!(stream.poll_send_file(cx, &**file, (position, left as usize), more))?;
                 *sent += u32::try_from(count).unwrap_or(left).min(left);
                 if *sent == slice.len() {
                     self.pieces.pop_front();

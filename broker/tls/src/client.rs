@@ -4,9 +4,10 @@ use crate::certificate::Certificate;
 use crate::error::{TlsError, explain};
 use crate::key_pair::KeyPair;
 use crate::material::{Material, no_cipher};
-use crate::rustls::ClientConfig;
 use crate::rustls::client::Resumption;
 use crate::rustls::pki_types::{PrivateKeyDer, ServerName};
+use crate::rustls::{ClientConfig, ConnectionCommon};
+use crate::socket::Socket;
 use crate::trust::Trust;
 use millrace_config::kafka_keys::TlsSettings;
 use std::io;
@@ -79,7 +80,7 @@ impl Client {
     ) -> io::Result<ClientStream<S>> {
         let invalid = |_| io::Error::new(io::ErrorKind::InvalidInput, format!("{host:?} is no host name for TLS"));
         let name = ServerName::try_from(host.to_owned()).map_err(invalid)?;
-        match TlsConnector::from(self.config()).connect(name, stream).await {
+        match TlsConnector::from(self.config()).connect(name, Socket::new(stream)).await {
             Ok(stream) => Ok(ClientStream(Box::new(stream))),
             Err(error) if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {
                 let reason =
@@ -110,9 +111,25 @@ fn explained(error: io::Error) -> io::Error {
 
 /// The stream of a client, whose errors are explained. What is written may stay in a buffer until the stream is flushed.
 #[derive(Debug)]
-pub struct ClientStream<S>(Box<tokio_rustls::client::TlsStream<S>>);
+pub struct ClientStream<S>(Box<tokio_rustls::client::TlsStream<Socket<S>>>);
+
+/// Returns a secret that only the two ends of one connection have (RFC 9266).
+///
+/// # Errors
+/// Fails before the end of the handshake.
+pub fn session_secret<Side>(connection: &ConnectionCommon<Side>) -> io::Result<Vec<u8>> {
+    connection.export_keying_material(vec![0; 32], b"EXPORTER-Channel-Binding", None).map_err(io::Error::other)
+}
 
 impl<S> ClientStream<S> {
+    /// Returns the [`session_secret`].
+    ///
+    /// # Errors
+    /// Fails like that.
+    pub fn session_secret(&self) -> io::Result<Vec<u8>> {
+        session_secret(self.0.get_ref().1)
+    }
+
     /// Returns the certificate of the server.
     pub fn server_certificate(&self) -> Option<Certificate> {
         Certificate::parse(self.0.get_ref().1.peer_certificates()?.first()?)

@@ -5,6 +5,30 @@ use crate::rustls::pki_types::UnixTime;
 use crate::rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 use millrace_config::kafka_keys::Store;
 use std::io;
+use std::time::Duration;
+
+/// The longest time for the handshake of an accepted connection. It is the default of `socket.connection.setup.timeout.ms` in Kafka's clients.
+pub const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
+
+/// The reason why an accepted connection does not get to its first request.
+#[derive(Debug, thiserror::Error)]
+pub enum HandshakeError {
+    /// The connection has ended or failed.
+    #[error(transparent)]
+    Network(#[from] io::Error),
+    /// The other side does not begin with TLS.
+    #[error("it has sent plaintext to a port with TLS; it needs security.protocol SSL or SASL_SSL, or https://")]
+    Plaintext,
+    /// The other side is too slow.
+    #[error("its handshake has not ended within {} s", HANDSHAKE_TIME.as_secs())]
+    TimedOut,
+    /// Its place was needed.
+    #[error("too many handshakes are incomplete, and its address has the most")]
+    Displaced,
+    /// One side does not accept the other.
+    #[error("{0}")]
+    Refused(String),
+}
 
 /// The reason why TLS cannot be set up.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -49,7 +73,7 @@ pub fn explain(error: &io::Error) -> Option<String> {
 const NOTHING_IN_COMMON: &str =
     "it has no protocol version or cipher in common with this side; check ssl.enabled.protocols and ssl.cipher.suites";
 
-fn of_certificate(error: &CertificateError) -> String {
+pub(crate) fn of_certificate(error: &CertificateError) -> String {
     let day = |time: &UnixTime| date(i64::try_from(time.as_secs()).unwrap_or(i64::MAX));
     match error {
         CertificateError::ExpiredContext { not_after, .. } => format!("has expired at {}; renew it", day(not_after)),

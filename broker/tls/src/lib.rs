@@ -5,18 +5,23 @@
 //!                                     └─▶ trust: checks the other side ─────┴─▶ Server ─▶ mapping: the name of a client
 //! ```
 //!
+//! An [`Endpoint`] has the current [`Server`] of a port, and for the port of the nodes also the current [`Client`].
+//!
 //! No error has a password or a part of a key. The time is that of the system, as in rustls: TLS is not part of the simulation.
 
 mod authority;
 mod certificate;
 mod client;
+mod endpoint;
 mod error;
 mod key_pair;
 mod mapping;
 mod material;
 mod name;
 mod pem;
+mod refusals;
 mod server;
+mod socket;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -24,9 +29,12 @@ mod trust;
 
 pub use authority::{Authority, Issued, Validity};
 pub use certificate::{Certificate, date};
-pub use client::{Client, ClientStream};
-pub use error::{TlsError, explain};
+pub use client::{Client, ClientStream, session_secret};
+pub use endpoint::{Endpoint, Role, ServerStream, linger};
+pub use error::{HANDSHAKE_TIME, HandshakeError, TlsError, explain};
 pub use material::Material;
+pub use refusals::RefusalLog;
 pub use server::Server;
+pub use socket::Socket;
 pub use store::parse as parse_store;
 pub use tokio_rustls::rustls;

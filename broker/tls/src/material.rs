@@ -63,6 +63,13 @@ impl Material {
         }
     }
 
+    pub(crate) fn error_of_keystore(&self, reason: String) -> TlsError {
+        match &self.settings.keystore {
+            Some(store) => TlsError::of_store(store, reason),
+            None => TlsError::of_setting("ssl.keystore.location", reason),
+        }
+    }
+
     /// Returns the certificates of the trust store, if there is one.
     pub(crate) fn trusted(&self) -> Result<Option<Vec<Certificate>>, TlsError> {
         let Some(store) = &self.settings.truststore else { return Ok(None) };

@@ -36,7 +36,11 @@ impl Server {
         let builder = builder.with_protocol_versions(&material.versions()).map_err(|_| no_cipher())?;
         let builder = match (settings.client_auth, &trusted) {
             (ClientAuth::None, _) => builder.with_no_client_auth(),
-            (_, None) => return Err(missing("ssl.truststore.location")),
+            // Java would trust the public authorities, and so whoever has a certificate for any domain.
+            (_, None) => {
+                let reason = "this port checks the certificates of others; set it to the file of their authority";
+                return Err(TlsError::of_setting("ssl.truststore.location", reason));
+            }
             (auth, Some(trusted)) => {
                 builder.with_client_cert_verifier(Trust::new(trusted, &provider, auth == ClientAuth::Required))
             }

@@ -52,6 +52,21 @@ impl Trust {
         Arc::new(Self { certificates, authorities, of_clients, issuers, provider, is_strict })
     }
 
+    /// Checks a node's own chain as the other nodes do, for a server and, if `as_client`, for a client. Fails with the reason.
+    pub(crate) fn check_own(&self, chain: &[Certificate], as_client: bool) -> Result<(), String> {
+        let chain: Vec<_> = chain.iter().map(|certificate| certificate.der.clone()).collect();
+        let (own, issuers) = chain.split_first().ok_or("it has no certificate")?;
+        let (now, any_name) = (UnixTime::now(), ServerName::from(std::net::Ipv4Addr::LOCALHOST));
+        let mut checked = self.verify_server_cert(own, issuers, &any_name, &[], now).map(drop);
+        if as_client {
+            checked = checked.and_then(|()| self.verify_client_cert(own, issuers, now).map(drop));
+        }
+        checked.map_err(|error| match error {
+            Error::InvalidCertificate(error) => format!("its certificate {}", crate::error::of_certificate(&error)),
+            other => other.to_string(),
+        })
+    }
+
     /// Returns true if the certificate itself is trusted. Fails if it is, but is not valid now.
     fn has(&self, certificate: &Certificate) -> Result<bool, Error> {
         if !self.certificates.iter().any(|trusted| trusted.der == certificate.der) {

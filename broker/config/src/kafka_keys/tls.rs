@@ -115,8 +115,13 @@ pub struct TlsSettings {
 
 impl TlsSettings {
     /// Reads the keys of one port, whose prefix is already removed.
-    pub(crate) fn resolve(_keys: &BrokerKeys) -> Result<Self, KeyError> {
-        Err(conflict("listeners", "TLS is not supported by this broker".to_owned()))
+    pub(crate) fn resolve(keys: &BrokerKeys) -> Result<Self, KeyError> {
+        let settings = Self::read(&|name| keys.get(name))?;
+        if settings.keystore.is_none() {
+            let reason = "TLS needs a certificate and its key; set ssl.keystore.location to a PEM or PKCS#12 file";
+            return Err(conflict("listeners", reason.to_owned()));
+        }
+        Ok(settings)
     }
 
     /// Reads the properties of a client, under the names of Kafka or of librdkafka. Other properties are ignored.

@@ -1,0 +1,55 @@
+//! The other end of a connection to the HTTP port, and its TLS handshake.
+
+use millrace_access::{Caller, Identity, Proof};
+use millrace_config::listeners::HTTP;
+use millrace_tls::{Endpoint, HANDSHAKE_TIME, HandshakeError, RefusalLog, ServerStream, Socket, linger};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+
+const USE_HTTPS: &[u8] =
+    b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: 32\r\nconnection: close\r\n\r\n\
+                           this port has TLS; use https://\n";
+
+/// What a connection says about the sender of its requests. Every request has it as an extension.
+#[derive(Clone, Debug)]
+pub(crate) struct Peer {
+    /// The address from which it connects.
+    pub(crate) host: IpAddr,
+    /// The owner of its certificate, if it has presented one.
+    pub(crate) certified: Option<Caller>,
+}
+
+/// The TLS of the port.
+#[derive(Debug)]
+pub(crate) struct Https {
+    endpoint: Arc<Endpoint>,
+    log: RefusalLog,
+}
+
+impl Https {
+    pub(crate) fn new(endpoint: Arc<Endpoint>) -> Arc<Self> {
+        Arc::new(Self { endpoint, log: RefusalLog::default() })
+    }
+
+    /// Makes the handshake. Returns `None` if it has failed, which is logged.
+    pub(crate) async fn accept(&self, stream: TcpStream, from: SocketAddr) -> Option<(ServerStream<TcpStream>, Peer)> {
+        let handshake = async {
+            let mut socket = Socket::new(stream);
+            if !socket.begins_with_tls().await? {
+                socket.write_all(USE_HTTPS).await?;
+                linger(socket).await;
+                return Err(HandshakeError::Plaintext);
+            }
+            self.endpoint.accept(socket).await
+        };
+        let result = tokio::time::timeout(HANDSHAKE_TIME, handshake).await.unwrap_or(Err(HandshakeError::TimedOut));
+        let (stream, user) = result.inspect_err(|error| self.log.log(HTTP, from, error)).ok()?;
+        let host = from.ip().to_canonical();
+        Some((
+            stream,
+            Peer { host, certified: user.map(|user| Identity::user(&user, host, Proof::Certificate).into()) },
+        ))
+    }
+}

@@ -1,0 +1,163 @@
+//! The handshakes of a node's ports: TLS for clients, and the authentication between nodes.
+
+use super::certificates::Certificates;
+use super::{Seams, StartError};
+use millrace_access::Authorizer;
+use millrace_config::NodeOptions;
+use millrace_config::kafka_keys::{ClientAuth, Mechanism, SaslSettings};
+use millrace_config::listeners::{Port, Protocol};
+use millrace_peer::{Dial, Handshake, NodeDial, NodePassword};
+use millrace_problems::{Code, Problems};
+use millrace_server::{Entrance, Gate};
+use millrace_tls::Role;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::task::JoinHandle;
+
+const PRINCIPALS: &str = "cluster.node.principals";
+const ALLOW_PLAINTEXT: &str = "cluster.allow.plaintext";
+const MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
+
+/// The gates of the listeners for clients and of the port for nodes. A port with plaintext has none.
+#[derive(Debug, Default)]
+pub(super) struct Gates {
+    clients: BTreeMap<String, Arc<Gate>>,
+    nodes: Option<(Arc<Gate>, Handshake)>,
+    certificates: Vec<Certificates>,
+}
+
+impl Gates {
+    /// Reads the certificates of the ports that this node opens.
+    pub(super) fn open(options: &NodeOptions, seams: &Seams) -> Result<Self, StartError> {
+        let mut gates = Self::default();
+        for listener in options.ports.clients.iter().filter(|_| options.roles().broker) {
+            let Port { name, tls: Some(settings), protocol, .. } = &listener.port else { continue };
+            let role = if protocol.has_sasl() { Role::SaslClients } else { Role::Clients };
+            let host = Some(listener.advertised.host.as_str());
+            let opened = Certificates::open(format!("listener {name}"), (settings, role), host, &seams.offload)?;
+            let handshake =
+                Handshake { tls: Some(Arc::clone(&opened.endpoint)), password: None, allows_plaintext: false };
+            gates.clients.insert(name.clone(), Gate::new(name, handshake));
+            gates.certificates.push(opened);
+        }
+        if let Some(table) = &options.cluster {
+            gates.open_for_nodes(options, &table.advertised.host, seams)?;
+        }
+        Ok(gates)
+    }
+
+    fn open_for_nodes(&mut self, options: &NodeOptions, host: &str, seams: &Seams) -> Result<(), StartError> {
+        let (port, keys) = (&options.ports.cluster, &options.keys);
+        let allows_plaintext = keys.get(ALLOW_PLAINTEXT).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
+        if port.protocol != Protocol::Ssl && keys.get(PRINCIPALS).is_some() {
+            return Err(refusal(&format!("{PRINCIPALS} needs the protocol SSL; set security.inter.broker.protocol")));
+        }
+        if port.protocol == Protocol::Plaintext {
+            return Ok(());
+        }
+        let mut handshake = Handshake { tls: None, password: None, allows_plaintext };
+        if let Some(sasl) = &port.sasl {
+            let (user, password) = credentials(sasl, keys.get(MECHANISM)).ok_or_else(|| {
+                refusal(&format!(
+                    "the nodes prove a password to each other; set the same username and password on all of them in the \
+                     sasl.jaas.config of the listener {} and the mechanism of {MECHANISM}, or use the protocol SSL",
+                    port.name
+                ))
+            })?;
+            handshake.password = Some(Arc::new(NodePassword::new(user, password, Arc::clone(&seams.random))));
+        }
+        if let Some(mut settings) = port.tls.clone() {
+            let mut role = Role::SaslNodes;
+            if handshake.password.is_none() {
+                (role, settings.client_auth) = (Role::Nodes(node_names(options)?), ClientAuth::Required);
+            }
+            let host = Some(host).filter(|_| settings.checks_name);
+            let opened = Certificates::open("cluster port".to_owned(), (&settings, role), host, &seams.offload)?;
+            handshake.tls = Some(Arc::clone(&opened.endpoint));
+            self.certificates.push(opened);
+        }
+        self.nodes = Some((Gate::new(millrace_config::listeners::CLUSTER, handshake.clone()), handshake));
+        Ok(())
+    }
+
+    /// Returns the gate of a listener for clients.
+    pub(super) fn of_listener(&self, name: &str) -> Option<Arc<Gate>> {
+        self.clients.get(name).cloned()
+    }
+
+    /// Returns the entrance of the port for nodes.
+    pub(super) fn entrance_of_nodes(&self) -> Arc<Entrance> {
+        Arc::new(Entrance { gate: self.nodes.as_ref().map(|(gate, _)| Arc::clone(gate)), ..Entrance::default() })
+    }
+
+    /// Returns what opens the connections to other nodes.
+    pub(super) fn dial(&self, inner: &Arc<dyn Dial>) -> Arc<dyn Dial> {
+        match &self.nodes {
+            Some((_, handshake)) => Arc::new(NodeDial { inner: Arc::clone(inner), handshake: handshake.clone() }),
+            None => Arc::clone(inner),
+        }
+    }
+
+    /// Connects the gates to the audit log and to the list of problems. Returns the tasks for that.
+    pub(super) fn report_to(
+        &self,
+        authorizer: &Arc<Authorizer>,
+        problems: &Problems,
+        options: &NodeOptions,
+    ) -> Vec<JoinHandle<()>> {
+        self.clients
+            .values()
+            .chain(self.nodes.iter().map(|(gate, _)| gate))
+            .for_each(|gate| gate.audit_to(Arc::clone(authorizer)));
+        let mut tasks: Vec<_> = self.certificates.iter().map(|it| it.report_to(problems, options.node_id)).collect();
+        if self.nodes.as_ref().is_some_and(|(_, handshake)| handshake.allows_plaintext) {
+            let slot = problems.slot(Code::PlaintextAllowed, format!("node {}", options.node_id));
+            slot.report(
+                format!("{ALLOW_PLAINTEXT} gives a node's rights to whoever reaches the cluster port"),
+                format!(
+                    "when all nodes have the protocol {}, remove the key and restart them one by one",
+                    options.ports.cluster.protocol
+                ),
+            );
+            tasks.push(tokio::spawn(async move {
+                let _listed = slot;
+                std::future::pending().await
+            }));
+        }
+        tasks
+    }
+}
+
+/// Reads the certificates of the HTTP port, if it has TLS.
+pub(super) fn of_http(options: &NodeOptions, seams: &Seams) -> Result<Option<Certificates>, StartError> {
+    let open = |settings| Certificates::open("HTTP port".to_owned(), (settings, Role::Clients), None, &seams.offload);
+    options.ports.http.tls.as_ref().map(open).transpose()
+}
+
+/// Returns the key stores and trust stores of all ports.
+pub(super) fn files(options: &NodeOptions) -> impl Iterator<Item = PathBuf> {
+    options.ports.iter().filter_map(|port| port.tls.as_ref()).flat_map(|tls| tls.files())
+}
+
+/// Returns the names that the other nodes may have besides that of this one. Kafka's brokers are usually among the `super.users`.
+fn node_names(options: &NodeOptions) -> Result<BTreeSet<String>, StartError> {
+    let name = |principal: &str| principal.strip_prefix("User:").map(str::to_owned);
+    let Some(listed) = options.keys.get(PRINCIPALS) else {
+        return Ok(options.settings.authorizer.super_users.iter().filter_map(|it| name(it)).collect());
+    };
+    let principals = listed.split(';').map(str::trim).filter(|principal| !principal.is_empty());
+    let wrong = |it| refusal(&format!("{PRINCIPALS}: write User:{it}, and separate principals with ;"));
+    principals.map(|it| name(it).ok_or_else(|| wrong(it))).collect()
+}
+
+/// Returns the user name and the password of a mechanism, or of the first one that has them.
+fn credentials<'a>(sasl: &'a SaslSettings, mechanism: Option<&str>) -> Option<(&'a str, &'a str)> {
+    let mut chosen =
+        sasl.mechanisms.iter().filter(|it| mechanism.is_none_or(|name| Mechanism::named(name) == Some(it.mechanism)));
+    chosen.find_map(|it| it.jaas.get("username").zip(it.jaas.get("password").filter(|password| !password.is_empty())))
+}
+
+fn refusal(reason: &str) -> StartError {
+    StartError::Config(format!("cluster port: {reason}"))
+}
