@@ -16,6 +16,7 @@
 )]
 
 pub mod application;
+pub mod batch;
 pub mod broker;
 pub mod client;
 pub mod cluster;
@@ -32,6 +33,7 @@ pub mod postmortem;
 pub mod record;
 pub mod relay;
 pub mod rest;
+pub mod rights;
 pub mod seed;
 pub mod segments;
 pub mod session;

@@ -28,7 +28,18 @@ pub struct Wire {
 impl Wire {
     /// Connects. Reads and writes fail after `patience`.
     pub fn connect(port: u16, patience: Duration) -> Result<Self> {
-        let stream = TcpStream::connect_timeout(&SocketAddr::from(([127, 0, 0, 1], port)), patience)?;
+        Self::over(TcpStream::connect_timeout(&SocketAddr::from(([127, 0, 0, 1], port)), patience)?, patience)
+    }
+
+    /// Connects from the loopback address 127.0.0.`host`.
+    pub fn connect_from(host: u8, port: u16, patience: Duration) -> Result<Self> {
+        let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None)?;
+        socket.bind(&SocketAddr::from(([127, 0, 0, host], 0)).into())?;
+        socket.connect_timeout(&SocketAddr::from(([127, 0, 0, 1], port)).into(), patience)?;
+        Self::over(socket.into(), patience)
+    }
+
+    fn over(stream: TcpStream, patience: Duration) -> Result<Self> {
         stream.set_read_timeout(Some(patience))?;
         stream.set_write_timeout(Some(patience))?;
         stream.set_nodelay(true)?;

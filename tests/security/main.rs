@@ -12,6 +12,7 @@ mod certificates;
 mod node;
 mod sasl_client;
 
+mod acls;
 mod audit;
 mod key_stores;
 mod listeners;

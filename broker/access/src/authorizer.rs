@@ -74,16 +74,21 @@ impl Authorizer {
         }
     }
 
-    /// Decides in the same way without an audit event, for the entries of a list and for the first of two alternative rights.
+    /// Decides in the same way without an audit event, for the entries of a list.
     pub fn would_allow(&self, image: &Image, caller: &Caller, operation: Operation, resource: Resource<'_>) -> bool {
-        !self.is_enforced()
-            || self.subject(caller).is_none_or(|identity| self.permits(image, identity, operation, resource))
+        !self.is_enforced() || self.holds(image, caller, operation, resource)
+    }
+
+    /// Returns true if the caller has the first of two alternative rights. This is decided by the ACLs even if refusals are only logged,
+    /// so that [`Self::allows`] is asked for the second right, and audits its lack.
+    pub fn holds(&self, image: &Image, caller: &Caller, operation: Operation, resource: Resource<'_>) -> bool {
+        self.subject(caller).is_none_or(|identity| self.permits(image, identity, operation, resource))
     }
 
     /// Returns true if the caller may do the operation with at least one resource of the type, whether it exists or not. Takes a time that
-    /// grows with the number of ACLs. No refusal is audited.
+    /// grows with the number of ACLs. Like [`Self::holds`], it is for the first of two alternative rights.
     pub fn would_allow_some(&self, image: &Image, caller: &Caller, operation: Operation, kind: ResourceType) -> bool {
-        let Some(identity) = self.subject(caller).filter(|_| self.is_enforced()) else { return true };
+        let Some(identity) = self.subject(caller) else { return true };
         let acls = &image.security().acls;
         let has = |rules: &Rules, wanted| relevant(rules, identity, operation).any(|rule| rule.permission == wanted);
         let is_prefix_open = |prefix: &str| {

@@ -53,7 +53,7 @@ impl Authorizer {
     /// # Errors
     /// Fails with the right on the topic.
     pub fn require_creation(&self, image: &Image, caller: &Caller, topic: &str) -> Result<(), Denied> {
-        match self.would_allow(image, caller, Operation::Create, Resource::CLUSTER) {
+        match self.holds(image, caller, Operation::Create, Resource::CLUSTER) {
             true => Ok(()),
             false => self.require(image, caller, &[Right::topic(Operation::Create, topic)]),
         }

@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use kafka_protocol::messages::{RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion as _, Request, StrBytes};
+pub use millrace_tests::batch;
 use millrace_tests::broker::{Broker, Kind, Options};
 use millrace_tests::tools;
 use millrace_tests::wire::Wire;
 
 mod admin;
-pub mod batch;
 mod cluster;
 pub mod data;
 mod edges;

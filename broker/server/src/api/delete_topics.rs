@@ -97,7 +97,7 @@ fn refuse_doubles(given: Vec<Given>) -> Vec<Given> {
 
 /// Returns true if the caller may do this with a topic, which the right to delete on the cluster includes.
 fn may(cx: &RequestContext, operation: Operation, topic: &str) -> bool {
-    cx.would_allow(Operation::Delete, Resource::CLUSTER) || cx.allows(operation, Resource::topic(topic))
+    cx.holds_on_cluster(Operation::Delete) || cx.allows(operation, Resource::topic(topic))
 }
 
 fn unauthorized() -> Result<TopicId, (ErrorCode, String)> {

@@ -15,7 +15,7 @@ use millrace_protocol::messages::offset_for_leader_epoch_response::{
 };
 
 pub(super) async fn handle(cx: RequestContext, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
-    let is_broker = cx.would_allow(Operation::ClusterAction, Resource::CLUSTER);
+    let is_broker = cx.holds_on_cluster(Operation::ClusterAction);
     let topics = request.topics.iter().map(|topic| {
         let is_allowed = is_broker || cx.allows(Operation::Describe, Resource::topic(&topic.topic));
         let partitions = topic.partitions.iter().map(|wanted| match is_allowed {

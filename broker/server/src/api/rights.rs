@@ -64,14 +64,21 @@ impl RequestContext {
         self.server.allows(&self.caller, operation, resource)
     }
 
-    /// Decides without an audit event, for the entries of a list and for the first of two alternative rights.
+    /// Decides without an audit event, for the entries of a list.
     pub(super) fn would_allow(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.server.would_allow(&self.caller, operation, resource)
     }
 
+    /// Returns true if the caller has a right on the cluster that stands for another one, for which the handler asks otherwise.
+    pub(super) fn holds_on_cluster(&self, operation: Operation) -> bool {
+        let authorizer = &self.server.authorizer;
+        !authorizer.is_on()
+            || authorizer.holds(&self.server.cluster.image(), &self.caller, operation, Resource::CLUSTER)
+    }
+
     /// Returns true if the caller may create this topic, by a right on the cluster or on the topic.
     pub(super) fn may_create(&self, topic: &str) -> bool {
-        self.would_allow(Operation::Create, Resource::CLUSTER) || self.allows(Operation::Create, Resource::topic(topic))
+        self.holds_on_cluster(Operation::Create) || self.allows(Operation::Create, Resource::topic(topic))
     }
 
     /// Returns true if the caller may see a topic that it has not named.

@@ -39,8 +39,7 @@ pub(super) async fn handle(cx: RequestContext, request: WriteTxnMarkersRequest) 
     }
     // The markers are appended in this order, and then wait for the replicas of their partitions together.
     let codes = writes.iter().map(|(marker, topic, index)| write(cx, marker, topic, PartitionId::new(*index)));
-    let is_allowed =
-        cx.would_allow(Operation::ClusterAction, Resource::CLUSTER) || cx.allows(Operation::Alter, Resource::CLUSTER);
+    let is_allowed = cx.holds_on_cluster(Operation::ClusterAction) || cx.allows(Operation::Alter, Resource::CLUSTER);
     let codes =
         if is_allowed { join_all(codes).await } else { vec![ErrorCode::ClusterAuthorizationFailed; writes.len()] };
     // The response contains each producer once, and none whose marker names no partition.

@@ -1,6 +1,7 @@
 //! Encodes record batches, also invalid ones.
 
 /// The fields of a batch. Each can have an invalid value.
+#[expect(missing_docs, reason = "the names are those of Kafka's format")]
 #[derive(Debug, Clone)]
 pub struct Raw {
     pub magic: i8,
