@@ -1,5 +1,9 @@
 //! The decisions of ACLs, with the semantics of Kafka's `StandardAuthorizer`.
 
+mod explain;
+
+pub use explain::{Explanation, Ground};
+
 use crate::{Audit, Caller, Event, Identity, NoAudit, Operation, Proof, ResourceType};
 use millrace_config::kafka_keys::{AuthorizerSettings, Enforcement};
 use millrace_metadata::Image;
@@ -90,7 +94,8 @@ impl Authorizer {
     pub fn would_allow_some(&self, image: &Image, caller: &Caller, operation: Operation, kind: ResourceType) -> bool {
         let Some(identity) = self.subject(caller) else { return true };
         let acls = &image.security().acls;
-        let has = |rules: &Rules, wanted| relevant(rules, identity, operation).any(|rule| rule.permission == wanted);
+        let has =
+            |rules: &Rules, wanted| relevant(rules, image, identity, operation).any(|rule| rule.permission == wanted);
         let is_prefix_open = |prefix: &str| {
             let mut is_denied = false;
             acls.prefixes_of(kind, prefix, &mut |rules| is_denied |= has(rules, Permission::Deny));
@@ -127,7 +132,7 @@ impl Authorizer {
         let (mut has_acls, mut is_allowed, mut is_denied) = (false, false, false);
         image.security().acls.applying_to(resource.kind, resource.name, &mut |rules| {
             has_acls = true;
-            for rule in relevant(rules, identity, operation) {
+            for rule in relevant(rules, image, identity, operation) {
                 is_allowed |= rule.permission == Permission::Allow;
                 is_denied |= rule.permission == Permission::Deny;
             }
@@ -147,7 +152,12 @@ fn covers(rule: &Rule, operation: Operation) -> bool {
 }
 
 /// Returns the rules that are about the client and the operation.
-fn relevant<'a>(rules: &'a Rules, identity: &'a Identity, operation: Operation) -> impl Iterator<Item = &'a Rule> {
-    let own = identity.principals().chain(["User:*"]).flat_map(|principal| rules.of(principal));
+fn relevant<'a>(
+    rules: &'a Rules,
+    image: &'a Image,
+    identity: &'a Identity,
+    operation: Operation,
+) -> impl Iterator<Item = &'a Rule> {
+    let own = identity.named_by_acls(image).flat_map(|principal| rules.of(principal));
     own.filter(move |rule| covers(rule, operation) && rule.has_host(identity.host))
 }

@@ -9,10 +9,11 @@ mod for_plugins;
 mod forwarded;
 mod required;
 pub mod rights;
+mod roles;
 pub mod scram;
 
 pub use audit::{Audit, Event, NoAudit};
-pub use authorizer::{Authorizer, Resource};
+pub use authorizer::{Authorizer, Explanation, Ground, Resource};
 pub use caller::{ANONYMOUS, Caller, Identity, Proof};
 pub use millrace_metadata::security::{Operation, ResourceType};
 pub use required::{Denied, KeptDecision};

@@ -2,6 +2,7 @@
 //!
 //! Their JSON is a promise of each release: a field keeps its name and its place, and a new one needs a default.
 
+mod access;
 mod bytes;
 mod cluster;
 pub mod connect;
@@ -14,6 +15,7 @@ mod redrive;
 mod shadow;
 mod topics;
 
+pub use access::{AccessRequest, CheckAnswer, CheckRequest, QuotaInfo, UserInfo};
 pub use bytes::{as_json, from_hex, path_segment, to_hex};
 pub use cluster::{
     BrokerInfo, MoveInfo, MovesAnswer, MovesRequest, ProblemsAnswer, Scope, StatusAnswer, UnansweredBroker,

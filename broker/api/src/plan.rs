@@ -74,6 +74,9 @@ pub struct PlanAnswer {
     /// Topics that have plugins but no topic file. They keep their plugins.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unnamed: Vec<String>,
+    /// Users, roles and quotas that had an access file and have none now. They stay as they are.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unnamed_access: Vec<String>,
     /// Where new plugins at the stage follow would begin if the files were applied now. Only a plan has them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub starts: Vec<StartInfo>,
@@ -99,7 +102,7 @@ pub struct StartInfo {
 /// One value that differs between the topic files and the broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Difference {
-    /// The topic, or `connector NAME`.
+    /// The topic, `connector NAME`, `user NAME`, `role NAME` or `quota ENTITY`.
     pub topic: String,
     /// How the value changes.
     pub action: Action,

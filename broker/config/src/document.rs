@@ -130,6 +130,11 @@ impl<'s, 'a> Section<'s, 'a> {
         self.document.add(self.place_of(key).problem(reason));
     }
 
+    /// Adds a problem with the place of the table.
+    pub fn complain_of_table(&self, reason: impl Into<String>) {
+        self.document.add(self.place().problem(reason));
+    }
+
     /// Returns true if the key exists.
     pub fn has(&self, key: &'static str) -> bool {
         self.get(key).is_some()

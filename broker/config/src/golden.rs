@@ -72,3 +72,23 @@ fn every_node_file_is_accepted_or_refused_in_the_words_of_its_golden_file() {
         }
     });
 }
+
+#[test]
+fn every_access_file_is_accepted_or_refused_in_the_words_of_its_golden_file() {
+    use crate::access::{parse_access, quota, rights};
+    compare("access", |name, text| {
+        let files = [crate::topic::SourceFile { file: name.to_owned(), text: text.to_owned() }];
+        let file = match crate::topic::parse_all(&files).and_then(|_| parse_access(&files)) {
+            Ok(mut all) => all.remove(0),
+            Err(problems) => return problems.to_string(),
+        };
+        let mut lines = vec![format!("accepted: {}, roles {:?}", file.subject.value, file.roles)];
+        lines.extend(file.password.map(|password| format!("{:?}", password.value)));
+        let operation = rights::operation_name;
+        lines.extend(
+            file.acls.iter().map(|acl| format!("{}: {}", rights::show_rule(acl), operation(acl.rule.operation))),
+        );
+        lines.extend(file.quotas.iter().map(|(key, value)| format!("{key}: {:?}", quota::show(key, value.get()))));
+        lines.join("\n")
+    });
+}

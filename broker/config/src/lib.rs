@@ -2,6 +2,7 @@
 //!
 //! This module opens no socket and starts no task. Every error names the file, the line, the key and the reason.
 
+pub mod access;
 pub mod client;
 pub mod cluster;
 pub mod component;

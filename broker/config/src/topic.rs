@@ -31,6 +31,7 @@
 //! This module checks everything that can be checked without a broker. The broker checks that a plugin exists and
 //! accepts its config.
 
+use super::access::describes_access;
 use super::connector::describes_connector;
 use super::document::{Document, Located, Section};
 use super::follow::{self, FollowOptions};
@@ -200,7 +201,7 @@ pub fn named_topic(text: &str) -> Option<String> {
 pub fn parse_all(files: &[SourceFile]) -> Result<Vec<TopicFile>, Problems> {
     let mut topics: Vec<TopicFile> = Vec::new();
     let mut problems = Vec::new();
-    for file in files.iter().filter(|file| !describes_connector(&file.text)) {
+    for file in files.iter().filter(|file| !describes_connector(&file.text) && !describes_access(&file.text)) {
         let parsed = TopicFile::parse(&file.file, &file.text).and_then(|file| Ok(repartition::expand(file)?));
         for topic in parsed.map_err(|found| problems.extend(found.into_vec())).unwrap_or_default() {
             match topics.iter().find(|other| other.name.value == topic.name.value) {
@@ -219,7 +220,8 @@ pub fn parse_all(files: &[SourceFile]) -> Result<Vec<TopicFile>, Problems> {
 fn read(root: &Section<'_, '_>) -> Option<TopicFile> {
     let topic = root.table("topic");
     let plugins = plugins(root, topic.as_ref().is_some_and(|topic| topic.has("kind")));
-    let reason = "missing: a topic file begins with [topic] and name = \"...\", and a connector file with [connector]";
+    let reason = "missing: a topic file begins with [topic] and name = \"...\", a connector file with [connector], \
+                  and an access file with one [user], [role] or [quota]";
     root.require("topic", reason);
     let topic = topic?;
     topic.require("name", "missing: write name = \"NAME\"");

@@ -125,3 +125,15 @@ async fn resolve(io: &TopicIo, plugins: &Plugins, settings: &Settings) -> Result
     let (policy, settings) = (Arc::clone(plugins.policy()), settings.clone());
     io.compute(move || policy.resolve(&settings)).await
 }
+
+impl Connectors {
+    /// Returns the secret of a reference such as `${env:NAME}`, if this node allows it.
+    ///
+    /// # Errors
+    /// Fails with the reason.
+    pub async fn read_secret(&self, reference: &str) -> Result<String, String> {
+        let settings = [(String::new(), reference.to_owned())].into();
+        let mut resolved = resolve(&self.io, &self.plugins, &settings).await.map_err(|error| error.to_string())?;
+        resolved.problems.pop().map_or_else(|| Ok(resolved.settings.into_values().collect()), |it| Err(it.reason))
+    }
+}

@@ -89,8 +89,9 @@ impl Control {
                 self.commit(caller, request).await.inspect_err(|_| self.expect_topics(&request.files))?;
             // A plugin that does not start, or a broker that does not answer, must not delay the change that mends it.
             drop(one);
-            for subject in BTreeSet::from_iter(plan.differences.iter().map(|difference| &difference.topic)) {
-                self.changed(caller, "apply", subject);
+            self.spread_access(&plan).await;
+            for subject in BTreeSet::from_iter(plan.differences.iter().map(crate::access::audited)) {
+                self.changed(caller, "apply", &subject);
             }
             self.wait_until_in_force(&desired).await.map_err(ControlError::NotInForce)?;
             Ok(plan)
@@ -155,6 +156,7 @@ impl Control {
             plan.warnings.extend(implied);
             plan.unnamed.retain(|topic| self.may_topic(caller, Operation::DescribeConfigs, topic));
             self.plan_connectors(caller, request, image, &mut plan).await?;
+            self.plan_access(caller, &request.files, image, &mut plan).await?;
             Ok((desired, plan))
         }
         .boxed()

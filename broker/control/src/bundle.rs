@@ -1,6 +1,7 @@
 //! Reads what `plan` and `apply` need from the disk: topic files, and the components that they name by path.
 
 use millrace_api::{ApplyRequest, Upload};
+use millrace_config::access::parse_access;
 use millrace_config::component::read_component;
 use millrace_config::connector::parse_connectors;
 use millrace_config::paths::check_topics;
@@ -63,7 +64,8 @@ impl Bundle {
             return Err(source.problem(reason).into());
         }
         let (topics, connectors) = (parse_all(&files), parse_connectors(&files));
-        let problems = [topics.as_ref().err(), connectors.as_ref().err()].into_iter().flatten();
+        let access = parse_access(&files);
+        let problems = [topics.as_ref().err(), connectors.as_ref().err(), access.as_ref().err()].into_iter().flatten();
         Problems::check(problems.flat_map(Problems::iter).cloned().collect())?;
         let (topics, connectors) = (topics?, connectors?);
         let mut bundle = Self { request: ApplyRequest { files, components: Vec::new() }, components: Vec::new() };

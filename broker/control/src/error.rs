@@ -72,6 +72,9 @@ pub enum ControlError {
     UnknownTask { connector: String, task: i64 },
     #[error(transparent)]
     Connect(ConnectError),
+    /// A change of users, ACLs or quotas is impossible. Nothing has changed.
+    #[error("{reason}")]
+    Access { kind: ErrorKind, reason: String },
     /// A leader or a coordinator does not answer.
     #[error("{0}")]
     Unavailable(String),
@@ -106,6 +109,7 @@ impl ControlError {
             Self::Rollback { .. } | Self::NoMirror(_) | Self::ReservedName(_) | Self::PartOfMillrace(_) => {
                 ErrorKind::Conflict
             }
+            Self::Access { kind, .. } => *kind,
             Self::PluginName(_) => ErrorKind::InvalidPluginName,
             Self::UnknownTopic(_) | Self::UnknownPartition(_) | Self::NoState { .. } => ErrorKind::NotFound,
             Self::UnknownPlugin(_) | Self::UnknownConnector(_) | Self::UnknownTask { .. } => ErrorKind::NotFound,

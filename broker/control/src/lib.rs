@@ -9,6 +9,7 @@
 //! This crate uses no log, no Raft and no wasmtime. It accesses them through [`ClusterMetadata`], [`PluginStore`]
 //! and [`Services`].
 
+mod access;
 mod apply;
 mod authorize;
 pub mod bundle;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use millrace_access::Caller;
 use millrace_cluster::ProposeError;
 use millrace_config::Problems;
+use millrace_config::access::describes_access;
 use millrace_config::topic::{SourceFile, named_topic};
 use millrace_metadata::Image;
 use millrace_model::lock;
@@ -58,11 +59,18 @@ impl AtStart {
 impl Control {
     /// Handles the topic files of a node that starts. If the cluster has no topics, they are applied. Otherwise they
     /// are only compared, because a restart must not undo later changes. Invalid files then do not prevent the start.
+    /// Access files have a rule of their own (`access/start.rs`).
     ///
     /// # Errors
     /// Fails like [`Control::apply`], and only if the cluster has no topics.
     pub async fn at_start(&self, caller: &Caller, files: &Result<Bundle, Problems>) -> Result<AtStart, ControlError> {
         self.authorize(caller, Operation::Alter, Resource::CLUSTER)?;
+        let mut files = files.clone();
+        if let Ok(Bundle { request, .. }) = &mut files {
+            let access = Vec::from_iter(request.files.extract_if(.., |file| describes_access(&file.text)));
+            self.access_at_start(caller, &access, !self.has_topics()).await?;
+        }
+        let files = &files;
         if self.has_topics() {
             return self.compare(caller, files).await;
         }

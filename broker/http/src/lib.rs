@@ -11,6 +11,7 @@
 //! This crate only translates: a handler passes the caller to an operation of [`Control`], and turns the result into a
 //! response. `millrace_api` has the types of the bodies.
 
+mod access;
 mod call;
 mod connect;
 mod connections;

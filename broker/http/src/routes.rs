@@ -55,6 +55,7 @@ pub(super) fn router(context: HttpContext) -> Router {
         .route("/v1/topics/{name}/promote", post(to(Topic(Alter), promote)))
         .route("/v1/topics/{name}/records", post(to(Topic(Write), ingest::store).on_invalid_path(ingest::invalid_path)))
         .merge(connect::router())
+        .merge(crate::access::router())
         .route("/v1/usage", get(to(Each, usage)))
         .route("/v1/plugins", get(to(Each, plugins)))
         .route("/v1/plan", post(to(Each, plan)))

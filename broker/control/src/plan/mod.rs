@@ -48,6 +48,8 @@ pub struct Plan {
     pub commands: Vec<Command>,
     /// Topics that have plugins but no topic file. They keep their plugins.
     pub unnamed: Vec<String>,
+    /// Users, roles and quotas that had an access file and have none now.
+    pub unnamed_access: Vec<String>,
     /// The new plugins at the stage follow of topics that exist, each with its topic.
     pub new_followers: Vec<(Arc<Topic>, Follow)>,
     /// Consequences that the differences do not show.
@@ -156,8 +158,8 @@ impl Plan {
 }
 
 impl From<Plan> for PlanAnswer {
-    fn from(Plan { differences, unnamed, warnings, .. }: Plan) -> Self {
-        Self { differences, unnamed, warnings, ..Self::default() }
+    fn from(Plan { differences, unnamed, unnamed_access, warnings, .. }: Plan) -> Self {
+        Self { differences, unnamed, unnamed_access, warnings, ..Self::default() }
     }
 }
 

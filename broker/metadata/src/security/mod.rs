@@ -6,21 +6,25 @@ mod acl_check;
 mod acls;
 #[cfg(test)]
 mod acls_tests;
+mod copied;
 mod credentials;
 mod owner;
 mod quota_rules;
 mod quotas;
+mod subject;
 
 pub use acl_check::InvalidAcl;
 pub use acls::{Acl, AclFilter, Acls, Operation, Pattern, PatternFilter, Permission, ResourceType, Rule, Rules};
+pub use copied::Copied;
 pub use credentials::{DelegationToken, Hidden, ScramCredential, ScramMechanism};
 pub use owner::Owner;
 pub use quota_rules::QuotaKey;
 pub use quotas::{Quota, QuotaEntity, QuotaName};
+pub use subject::Subject;
 
 use crate::{ApplyError, Image, Response};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Everything in the metadata that decides who gets in and what they may do. Cheap to clone.
@@ -36,6 +40,14 @@ pub struct Security {
     pub quotas: Arc<quotas::Quotas>,
     /// The delegation tokens by id.
     pub tokens: Arc<BTreeMap<String, Arc<DelegationToken>>>,
+    /// The principals of the roles of each user, by its principal. No set is empty.
+    pub roles: Arc<BTreeMap<String, BTreeSet<String>>>,
+    /// What the applied access files have described.
+    pub described: Arc<BTreeSet<Subject>>,
+    /// What mirrors have copied, by the id of the source cluster and the prefix of the copies.
+    pub copied: Arc<BTreeMap<String, Arc<Copied>>>,
+    /// The number of changes of ACLs, credentials, roles and quotas. It is 0 only in a cluster that has never had any.
+    pub revision: u64,
 }
 
 impl Security {
@@ -79,6 +91,28 @@ pub enum SecurityChange {
     },
     /// Removes delegation tokens by their ids.
     RemoveTokens(Vec<String>),
+    /// Replaces the roles of a user.
+    SetRoles {
+        /// The principal of the user.
+        principal: String,
+        /// The principals of its roles.
+        roles: BTreeSet<String>,
+    },
+    /// Records whether an access file describes a subject.
+    SetDescribed(Subject, bool),
+    /// Replaces an entry of [`Security::copied`].
+    SetCopied(String, Copied),
+    /// Fails unless [`Security::revision`] has this value, so that a plan takes effect only on what it has seen.
+    ExpectRevision(u64),
+}
+
+impl SecurityChange {
+    const fn is_revision(&self) -> bool {
+        !matches!(
+            self,
+            Self::CreateToken(_) | Self::RenewToken { .. } | Self::RemoveTokens(_) | Self::ExpectRevision(_)
+        )
+    }
 }
 
 impl Image {
@@ -88,7 +122,8 @@ impl Image {
     }
 
     pub(crate) fn change_security(&mut self, change: &SecurityChange) -> Result<Response, ApplyError> {
-        let Security { acls, users, quotas, tokens } = &mut self.security;
+        let Security { acls, users, quotas, tokens, roles, described, copied, revision } = &mut self.security;
+        *revision += u64::from(change.is_revision());
         match change {
             SecurityChange::CreateAcls(new) => acls.add(new)?,
             SecurityChange::DeleteAcls(filters) => return Ok(Response::DeletedAcls(acls.remove(filters)?)),
@@ -116,6 +151,17 @@ impl Image {
                 Arc::make_mut(Arc::make_mut(tokens).get_mut(id).ok_or_else(unknown)?).expires = *expires;
             }
             SecurityChange::RemoveTokens(ids) => ids.iter().for_each(|id| drop(Arc::make_mut(tokens).remove(id))),
+            SecurityChange::SetRoles { principal, roles: own } => {
+                set(Arc::make_mut(roles), principal, Some(own).filter(|own| !own.is_empty()));
+            }
+            SecurityChange::SetDescribed(subject, true) => drop(Arc::make_mut(described).insert(subject.clone())),
+            SecurityChange::SetDescribed(subject, false) => drop(Arc::make_mut(described).remove(subject)),
+            SecurityChange::SetCopied(source, new) => set(Arc::make_mut(copied), source, Some(&Arc::new(new.clone()))),
+            SecurityChange::ExpectRevision(seen) if seen == revision => {}
+            SecurityChange::ExpectRevision(_) => {
+                let reason = "another request has changed users, ACLs or quotas at the same time; try again".to_owned();
+                return Err(ApplyError::Request { reason });
+            }
         }
         Ok(Response::Done)
     }

@@ -196,7 +196,7 @@ async fn first_shown(
     mut from: FoundOffset,
     end: Offset,
 ) -> FoundOffset {
-    let reading = Reading::new(view, &cx.caller);
+    let reading = Reading::new(view, &cx.caller.with_roles(&cx.server.cluster.image()));
     let search = async {
         while from.offset < end {
             let (start, time) = (from.offset, from.timestamp);

@@ -76,7 +76,7 @@ impl FetchOperation {
         let failed = |error| Some(PartitionResult::empty(PartitionHead::error(head.partition, error)));
         // The batches before the slice. They have no records.
         let mut skipped = None;
-        let reading = Reading::new(view, &self.caller);
+        let reading = Reading::new(view, &self.caller.with_roles(&self.context.cluster.image()));
         loop {
             let shown =
                 self.context.views.show(&reading, (head.partition, from), StoredBatch::all(slice), most, until).await;

@@ -84,7 +84,7 @@ pub(super) fn read(context: &Arc<Context>, call: Call) -> Result<(Production, Op
         topics: topics.collect(),
         context: Arc::clone(context),
         connection,
-        caller: caller.as_producer().cloned(),
+        caller: caller.with_roles(&context.cluster.image()).as_producer().cloned(),
         out,
         version,
         correlation: header.correlation_id,

@@ -1,0 +1,73 @@
+//! Lists users, ACLs and quotas, and explains a decision.
+
+use super::differences::bare;
+use crate::{Control, ControlError, Operation, Resource};
+use millrace_access::{Caller, Ground, Identity, Proof};
+use millrace_api::{CheckAnswer, CheckRequest, QuotaInfo, UserInfo};
+use millrace_metadata::security::{Acl, Subject};
+use std::collections::BTreeMap;
+use std::net::Ipv6Addr;
+
+impl Control {
+    /// Returns the users that have a password, a role or an ACL.
+    pub fn users(&self, caller: &Caller) -> Result<Vec<UserInfo>, ControlError> {
+        self.authorize(caller, Operation::Describe, Resource::CLUSTER)?;
+        let (image, mut all) = (self.image(), BTreeMap::<String, UserInfo>::new());
+        let security = image.security();
+        for (name, credentials) in security.users.iter() {
+            all.entry(name.clone()).or_default().mechanisms = credentials.keys().copied().collect();
+        }
+        for (principal, roles) in security.roles.iter() {
+            all.entry(bare(principal).to_owned()).or_default().roles = roles.iter().map(|it| bare(it).into()).collect();
+        }
+        for acl in security.acls.all() {
+            if let Some(name) = acl.rule.principal.strip_prefix("User:") {
+                all.entry(name.to_owned()).or_default().acls += 1;
+            }
+        }
+        let has_file = |name: &String| security.described.contains(&Subject::User(name.clone()));
+        Ok(all.into_iter().map(|(name, user)| UserInfo { has_file: has_file(&name), name, ..user }).collect())
+    }
+
+    /// Returns the ACLs of all resource types.
+    pub fn acls(&self, caller: &Caller) -> Result<Vec<Acl>, ControlError> {
+        self.authorize(caller, Operation::Describe, Resource::CLUSTER)?;
+        Ok(self.image().security().acls.all())
+    }
+
+    /// Returns all quotas.
+    pub fn quotas(&self, caller: &Caller) -> Result<Vec<QuotaInfo>, ControlError> {
+        self.authorize(caller, Operation::DescribeConfigs, Resource::CLUSTER)?;
+        let image = self.image();
+        let all = image.security().quotas.iter().map(|(entity, values)| QuotaInfo {
+            entity: entity.clone(),
+            values: values.iter().map(|(key, value)| (key.clone(), value.get())).collect(),
+        });
+        Ok(all.collect())
+    }
+
+    /// Returns whether a principal may do something, and why.
+    pub fn check_right(&self, caller: &Caller, request: CheckRequest) -> Result<CheckAnswer, ControlError> {
+        /// An address of the prefix for documentation (RFC 3849).
+        const NOWHERE: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0);
+        self.authorize(caller, Operation::Describe, Resource::CLUSTER)?;
+        let CheckRequest { principal, groups, host, operation, resource, name } = request;
+        let identity = Identity { principal, groups, host: host.unwrap_or(NOWHERE.into()), proof: Proof::None };
+        let resource = Resource { kind: resource, name: &name };
+        let found = self.authorizer.explain(&self.image(), &identity, operation, resource);
+        let reason = match found.ground {
+            Ground::SuperUser => "it is in super.users",
+            Ground::Denied => "an ACL denies it, and a denial takes precedence",
+            Ground::Allowed => "an ACL allows it",
+            Ground::NoAcls => "no ACL applies to the resource, and allow.everyone.if.no.acl.found is true",
+            Ground::NotAllowed => "no ACL allows it",
+        };
+        Ok(CheckAnswer {
+            allowed: !matches!(found.ground, Ground::Denied | Ground::NotAllowed),
+            enforced: self.authorizer.is_enforced(),
+            reason: reason.to_owned(),
+            acls: found.acls,
+            of_other_hosts: found.of_other_hosts,
+        })
+    }
+}

@@ -1,0 +1,87 @@
+//! Users, roles, ACLs and quotas, by files and by commands. Both make a list of changes, which [`Control::review`] turns into a plan.
+//!
+//! Invariants:
+//! - A plan takes effect only on the revision that it was made for. So a file that is applied describes its subject completely.
+//! - A change needs the rights that it needs over Kafka's protocol, whatever has made it.
+
+mod commands;
+mod describe;
+mod differences;
+mod files;
+mod start;
+
+pub(crate) use differences::audited;
+
+use crate::plan::Plan;
+use crate::{Control, ControlError, Operation, Resource};
+use millrace_access::Caller;
+use millrace_api::ErrorKind;
+use millrace_metadata::security::{Security, SecurityChange, Subject};
+use millrace_metadata::{Command, Image, MetadataVersion};
+use std::collections::BTreeSet;
+
+impl Control {
+    /// Authorizes changes, tries them on a copy of the image, and returns their plan.
+    fn review(&self, caller: &Caller, image: &Image, changes: Vec<SecurityChange>) -> Result<Plan, ControlError> {
+        for operation in BTreeSet::from_iter(changes.iter().map(needed_right)) {
+            self.authorize(caller, operation, Resource::CLUSTER)?;
+        }
+        let expected = SecurityChange::ExpectRevision(image.security().revision);
+        let commands: Vec<_> = std::iter::once(expected).chain(changes).map(Command::Security).collect();
+        let (after, tried) = image.apply(image.index(), &Command::All(commands.clone()));
+        tried.map_err(|error| refusal(ErrorKind::Conflict, error))?;
+        let differences = differences::between(image.security(), after.security());
+        Ok(Plan { differences, commands, warnings: self.warnings(caller, image, &after), ..Plan::default() })
+    }
+
+    fn warnings(&self, caller: &Caller, before: &Image, after: &Image) -> Vec<String> {
+        let (old, new, mut warnings) = (before.security(), after.security(), Vec::new());
+        if !self.authorizer.is_enforced() && old.acls != new.acls {
+            warnings.push(match self.authorizer.is_on() {
+                true => "this node only logs what ACLs would refuse (authorizer.log.only)".to_owned(),
+                false => "this node has no authorizer, so it does not enforce ACLs (authorizer.class.name)".to_owned(),
+            });
+        }
+        let administers = |image| self.authorizer.would_allow(image, caller, Operation::Alter, Resource::CLUSTER);
+        if administers(before) && !administers(after) {
+            warnings.push("you lose ALTER on the cluster by this change, so you cannot undo it".to_owned());
+        }
+        let roles = |security: &Security| BTreeSet::from_iter(security.roles.values().flatten().cloned());
+        for role in roles(new).difference(&roles(old)).filter(|role| new.acls_of(role).is_empty()) {
+            warnings.extend(Subject::of_principal(role).map(|role| format!("the {role} has no rights yet")));
+        }
+        warnings
+    }
+
+    /// Waits until all running brokers act on the changes of access in a plan.
+    pub(crate) async fn spread_access(&self, plan: &Plan) {
+        if plan.commands.iter().any(|command| matches!(command, Command::Security(_))) {
+            self.store.metadata_propagated().await;
+        }
+    }
+}
+
+/// Returns the right on the cluster that a change needs.
+const fn needed_right(change: &SecurityChange) -> Operation {
+    match change {
+        SecurityChange::SetQuotas { .. } | SecurityChange::SetDescribed(Subject::Quota(_), _) => {
+            Operation::AlterConfigs
+        }
+        _ => Operation::Alter,
+    }
+}
+
+fn check_version(image: &Image) -> Result<(), String> {
+    if image.version() >= MetadataVersion::V10 {
+        return Ok(());
+    }
+    let version = image.version();
+    Err(format!(
+        "users, ACLs and quotas need metadata version 10, and the cluster has {version}; when all nodes run this \
+         release, raise it with `kafka-features.sh upgrade --feature millrace.metadata.version=10`"
+    ))
+}
+
+fn refusal(kind: ErrorKind, reason: impl ToString) -> ControlError {
+    ControlError::Access { kind, reason: reason.to_string() }
+}

@@ -1,0 +1,57 @@
+//! The access files of a node that starts. They are applied only in a cluster that has never had a user, an ACL, a role or a quota, whether
+//! or not it has topics. So a restart with an old file brings no revoked right back.
+
+use crate::plan::Plan;
+use crate::{Control, ControlError};
+use millrace_access::Caller;
+use millrace_cluster::ProposeError;
+use millrace_config::topic::SourceFile;
+use millrace_metadata::Command;
+
+impl Control {
+    /// Applies access files, or logs how they differ from the metadata.
+    ///
+    /// # Errors
+    /// Fails if the files cannot be applied to a new cluster. Any other cluster starts with what it has.
+    pub(crate) async fn access_at_start(
+        &self,
+        caller: &Caller,
+        files: &[SourceFile],
+        is_new_cluster: bool,
+    ) -> Result<(), ControlError> {
+        if files.is_empty() {
+            return Ok(());
+        }
+        let (image, mut plan) = (self.image(), Plan::default());
+        let is_first = image.security().revision == 0;
+        if let Err(error) = self.plan_access(caller, files, &image, &mut plan).await {
+            if is_first && is_new_cluster {
+                return Err(error);
+            }
+            tracing::error!(error = ?error.to_string(), "users, ACLs and quotas stay as they are");
+            return Ok(());
+        }
+        let differences = Vec::from_iter(plan.differences.iter().map(super::audited));
+        if !is_first {
+            differences
+                .iter()
+                .for_each(|difference| tracing::warn!(difference, "an access file differs from the cluster"));
+            if !differences.is_empty() {
+                tracing::warn!("users, ACLs and quotas stay as they are; run millrace apply to change them");
+            }
+            return Ok(());
+        }
+        match self.metadata.propose(Command::All(plan.commands)).await {
+            Ok(()) => {}
+            // Another node has applied its files at the same time. They may be other ones.
+            Err(ProposeError::Refused(_)) if self.image().security().revision > 0 => {
+                return Box::pin(self.access_at_start(caller, files, false)).await;
+            }
+            Err(error) => return Err(error.into()),
+        }
+        differences.iter().for_each(|difference| drop(self.changed(caller, "apply", difference)));
+        plan.warnings.iter().for_each(|warning| tracing::warn!(warning, "about the access files"));
+        tracing::info!(files = files.len(), differences = differences.len(), "access files applied");
+        Ok(())
+    }
+}
