@@ -21,8 +21,10 @@ mod shared_configs;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod unenforced;
 mod watchdog;
 
+pub use adopt::kafka_credentials;
 pub use error::StartError;
 pub use running::Running;
 pub use seams::{Seams, new_runtime};
@@ -306,6 +308,9 @@ impl Node {
 
     fn watch_for_problems(&mut self) {
         self.tasks.push(keep_running("problems", Arc::clone(&self.monitor), Monitor::run));
+        if !self.control.authorizer().is_on() {
+            self.tasks.push(keep_running("ACLs without an authorizer", self.cluster.clone(), unenforced::watch));
+        }
         let handles = (self.scraper(), Arc::clone(&self.io));
         self.tasks.push(keep_running("lag of groups", handles, |(scraper, io)| problems::watch_groups(scraper, io)));
     }

@@ -55,6 +55,8 @@ codes! {
     UnderReplicated = "under-replicated",
     /// An internal topic has fewer replicas than it should have.
     TooFewReplicas = "too-few-replicas",
+    /// The cluster has ACLs, and a node has no authorizer.
+    AclsNotEnforced = "acls-not-enforced",
     /// The owner of a plugin lacks a right that the plugin needs.
     RightMissing = "right-missing",
     /// The topic of the audit log cannot be written.

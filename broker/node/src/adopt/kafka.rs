@@ -4,6 +4,7 @@
 //! may contain the retention of a topic.
 
 use super::kraft::{self, MetadataRecord};
+use super::security::KafkaSecurity;
 use millrace_model::batch::HEADER_LEN;
 use millrace_model::record::Records;
 use millrace_model::{Batch, BatchHeader, TopicId};
@@ -30,6 +31,7 @@ pub(super) struct KafkaMetadata {
     configs: BTreeMap<(i8, String), BTreeMap<String, String>>,
     /// The first producer id that was not allocated.
     pub(super) next_producer_id: i64,
+    pub(super) security: KafkaSecurity,
     /// The number of records that are not adopted, by kind.
     pub(super) not_adopted: BTreeMap<&'static str, usize>,
 }
@@ -125,6 +127,7 @@ impl KafkaMetadata {
                 }
             }
             MetadataRecord::NextProducerId(next) => self.next_producer_id = self.next_producer_id.max(next),
+            MetadataRecord::Security(record) => self.security.take(record),
             MetadataRecord::NotAdopted(what) => *self.not_adopted.entry(what).or_default() += 1,
             MetadataRecord::Begin | MetadataRecord::End | MetadataRecord::Abort | MetadataRecord::Ignored => {}
         }

@@ -7,6 +7,7 @@
 //!
 //! Records of an unknown version are errors, because their fields may have another meaning.
 
+use super::security::{self, SecurityRecord};
 use millrace_model::TopicId;
 use millrace_model::wire::{Reader, WireError};
 
@@ -45,6 +46,7 @@ pub(super) enum MetadataRecord {
         value: Option<String>,
     },
     NextProducerId(i64),
+    Security(SecurityRecord),
     Begin,
     End,
     Abort,
@@ -64,7 +66,7 @@ pub(super) fn read(value: &[u8]) -> Result<MetadataRecord, String> {
         3 | 5 => 2,
         _ => 0,
     };
-    let matters = matches!(kind, 2..=5 | 9 | 15 | 23..=25);
+    let matters = matches!(kind, 2..=5 | 9 | 15 | 23..=25) || security::KINDS.contains(&kind);
     if frame != 1 || matters && version > known {
         return Err(format!("a record of kind {kind} has version {version} in frame {frame}"));
     }
@@ -83,18 +85,17 @@ fn record(from: &mut Reader<'_>, kind: u32) -> Result<MetadataRecord, WireError>
         },
         5 => change(from)?,
         9 => MetadataRecord::RemovedTopic { id: TopicId::new(from.uuid()?) },
-        10 => MetadataRecord::NotAdopted("delegation tokens"),
-        11 => MetadataRecord::NotAdopted("SCRAM credentials"),
-        14 => MetadataRecord::NotAdopted("client quotas"),
         15 => {
             // The broker that requested the ids, and its epoch.
             let _ = (from.i32()?, from.i64()?);
             MetadataRecord::NextProducerId(from.i64()?)
         }
-        18 => MetadataRecord::NotAdopted("access control lists"),
         23 => MetadataRecord::Begin,
         24 => MetadataRecord::End,
         25 => MetadataRecord::Abort,
+        _ if security::KINDS.contains(&kind) => {
+            security::read(from, kind)?.map_or_else(MetadataRecord::NotAdopted, MetadataRecord::Security)
+        }
         _ => MetadataRecord::Ignored,
     })
 }

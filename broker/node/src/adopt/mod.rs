@@ -2,7 +2,7 @@
 //!
 //! A data directory that is new to the cluster may have been written by Kafka, or the cluster's own metadata may have
 //! been lost. Every topic in it is created with the id in its `partition.metadata`. From then on, the cluster's
-//! metadata determines which topics exist. Configs, leader epochs and producer ids come from Kafka's metadata log, if
+//! metadata determines which topics exist. Configs, leader epochs, producer ids, ACLs, users and quotas come from Kafka's metadata log, if
 //! it exists and Millrace has never used the directory. Later, Kafka's log would be out of date.
 //!
 //! Invariants:
@@ -17,9 +17,12 @@ mod configs;
 mod kafka;
 mod kraft;
 mod plugins;
+mod security;
 mod survey;
 #[cfg(test)]
 mod tests;
+
+pub use security::kafka_credentials;
 
 use super::error::StartError;
 use kafka::{KAFKA_METADATA, KAFKA_METADATA_DIR, KafkaMetadata};
@@ -77,6 +80,9 @@ impl Adoption<'_> {
         }
         let kafka = self.kafka_metadata();
         let mut found = survey::topics(self.dirs, kafka.as_ref())?;
+        if let Some(kafka) = &kafka {
+            self.adopt_security(&kafka.security).await?;
+        }
         found.retain(|found| image.topic_by_id(found.id).is_none() && !image.was_deleted(found.id));
         if !found.is_empty() {
             tracing::info!(topics = found.len(), "adopting the topics that are in the data directory");
@@ -97,7 +103,7 @@ impl Adoption<'_> {
         let kafka = match KafkaMetadata::read(self.disk, &path) {
             Ok(kafka) => kafka?,
             Err(reason) => {
-                tracing::warn!(directory = %path.display(), reason, "Kafka's metadata log cannot be read");
+                tracing::warn!(directory = %path.display(), reason, "Kafka's metadata log cannot be read, so no config, ACL, user or quota is adopted");
                 return None;
             }
         };

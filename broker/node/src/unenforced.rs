@@ -1,0 +1,24 @@
+//! The problem of a node without an authorizer in a cluster that has ACLs, for example after a takeover from Kafka.
+
+use millrace_cluster::ClusterHandle;
+use millrace_metadata::security::Acls;
+use millrace_problems::Code;
+
+/// Lists the problem while the cluster has ACLs.
+pub(super) async fn watch(cluster: ClusterHandle) {
+    let slot = cluster.problems().slot(Code::AclsNotEnforced, format!("node {}", cluster.node_id()));
+    let mut images = cluster.watch();
+    loop {
+        if images.borrow_and_update().security().acls == Acls::default() {
+            slot.clear();
+        } else {
+            slot.report(
+                "the cluster has ACLs, but this node has no authorizer, so every client may do everything",
+                "set authorizer.class.name and super.users in [config], and restart the node",
+            );
+        }
+        if images.changed().await.is_err() {
+            return std::future::pending().await;
+        }
+    }
+}
