@@ -1,7 +1,7 @@
 //! The rights that attachments and connectors need. They are required of whoever adds one, and of its owner while it runs.
 
 use crate::{Operation, Resource, ResourceType};
-use millrace_config::connector::{ConnectorSettings, Topics};
+use millrace_config::connector::{ConnectorSettings, CopiedAccess, Topics};
 use millrace_config::secrets;
 use millrace_metadata::{Attachment, Connector, ConnectorKind, Image, REPARTITION_PREFIX, Settings, Stage};
 use serde_json::Value;
@@ -125,6 +125,9 @@ pub fn of_settings(settings: &Settings) -> Vec<Right> {
     let operations = [Operation::Read, Operation::Write];
     rights.extend(items("grants.write").flat_map(|dir| operations.map(|it| on_directory(it, dir))));
     rights.extend(items("grants.env").map(|name| on_secret(format!("env:{name}"))));
+    let [acls, quotas] = CopiedAccess::is_asked(settings);
+    rights.extend(acls.then(|| Right::new(Operation::Alter, Resource::CLUSTER).needed_for("copying ACLs")));
+    rights.extend(quotas.then(|| Right::new(Operation::AlterConfigs, Resource::CLUSTER).needed_for("copying quotas")));
     rights
 }
 

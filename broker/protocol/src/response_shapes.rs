@@ -25,6 +25,9 @@ pub fn response_shape_of(key: ApiKey) -> Option<Shape> {
         ApiKey::OffsetCommit => OFFSET_COMMIT,
         ApiKey::DescribeConfigs => DESCRIBE_CONFIGS,
         ApiKey::IncrementalAlterConfigs => INCREMENTAL_ALTER_CONFIGS,
+        ApiKey::DescribeAcls => DESCRIBE_ACLS,
+        ApiKey::DescribeClientQuotas => DESCRIBE_CLIENT_QUOTAS,
+        ApiKey::DescribeUserScramCredentials => DESCRIBE_USERS,
         ApiKey::CreateTopics => CREATE_TOPICS,
         ApiKey::CreatePartitions => CREATE_PARTITIONS,
         ApiKey::SaslHandshake => return Some(Shape { flexible_from: i16::MAX, body: SASL_HANDSHAKE }),
@@ -125,6 +128,15 @@ const DESCRIBE_CONFIGS: Fields =
     fields(&[I32, all(Structs(&fields(&[I16, TEXT, all(Fixed(1)), TEXT, all(Structs(&CONFIG))])))]);
 
 const INCREMENTAL_ALTER_CONFIGS: Fields = fields(&[I32, all(Structs(&fields(&[I16, TEXT, all(Fixed(1)), TEXT])))]);
+
+const ACLS: Fields = fields(&[all(Fixed(1)), TEXT, all(Fixed(1)), all(Structs(&fields(&[TEXT, TEXT, all(Fixed(2))])))]);
+const DESCRIBE_ACLS: Fields = fields(&[I32, I16, TEXT, all(Structs(&ACLS))]);
+
+const QUOTAS: Fields = fields(&[all(Structs(&fields(&[TEXT, TEXT]))), all(Structs(&fields(&[TEXT, I64])))]);
+const DESCRIBE_CLIENT_QUOTAS: Fields = fields(&[I32, I16, TEXT, all(Structs(&QUOTAS))]);
+
+const USER: Fields = fields(&[TEXT, I16, TEXT, all(Structs(&fields(&[all(Fixed(1)), I32])))]);
+const DESCRIBE_USERS: Fields = fields(&[I32, I16, TEXT, all(Structs(&USER))]);
 
 const CREATED: Fields = tagged(
     &[TEXT, from(7, Fixed(16)), I16, TEXT, from(5, Fixed(6)), from(5, Structs(&fields(&[TEXT, TEXT, all(Fixed(3))])))],

@@ -11,8 +11,10 @@ use std::time::Duration;
 
 const SOURCE: &str = "source.cluster.bootstrap.servers";
 const TARGET: &str = "target.cluster.bootstrap.servers";
+const ACLS: &str = "sync.topic.acls.enabled";
+const QUOTAS: &str = "sync.quotas.enabled";
 
-const FIELDS: [Definition; 16] = [
+const FIELDS: [Definition; 19] = [
     (SOURCE, Texts, None, "Brokers of the cluster from which topics are copied to this one."),
     (TARGET, Texts, None, "Brokers of the cluster to which topics of this one are copied."),
     ("source.cluster.alias", Text, None, "The name of the source cluster, with which the names of the copies begin."),
@@ -38,6 +40,9 @@ const FIELDS: [Definition; 16] = [
         "How often it looks for new topics, partitions and configs.",
     ),
     ("sync.group.offsets.interval.seconds", Integer, Some("5"), "How often it copies the offsets of groups."),
+    (ACLS, Boolean, Some("false"), "Whether the ACLs of the source are copied to this cluster."),
+    (QUOTAS, Boolean, Some("false"), "Whether the quotas of the source are copied to this cluster."),
+    ("sync.topic.acls.interval.seconds", Integer, Some("30"), "How often it copies ACLs and quotas."),
     (
         "replication.factor",
         Integer,
@@ -82,6 +87,24 @@ struct Aliases {
     separator: String,
 }
 
+/// Whether a mirror copies ACLs and quotas.
+#[derive(Clone, Copy, Debug)]
+pub struct CopiedAccess {
+    /// `sync.topic.acls.enabled`
+    pub acls: bool,
+    /// `sync.quotas.enabled`
+    pub quotas: bool,
+    /// The time between two copies.
+    pub interval: Duration,
+}
+
+impl CopiedAccess {
+    /// Returns whether a config asks for ACLs, and for quotas. Anything but `false` counts, so no spelling avoids the need for a right.
+    pub fn is_asked(settings: &Settings) -> [bool; 2] {
+        [ACLS, QUOTAS].map(|key| settings.get(key).is_some_and(|text| !text.trim().eq_ignore_ascii_case("false")))
+    }
+}
+
 /// The settings of a mirror. `broker/docs/connectors/mirror.md` describes them.
 #[derive(Clone, Debug)]
 pub struct MirrorSettings {
@@ -95,6 +118,8 @@ pub struct MirrorSettings {
     pub topics_interval: Duration,
     /// The time between two copies of the groups' offsets, if they are copied.
     pub groups_interval: Option<Duration>,
+    /// Whether ACLs and quotas are copied.
+    pub access: CopiedAccess,
     aliases: Option<Aliases>,
     /// What is included, and what is excluded.
     topics: [Patterns; 2],
@@ -193,6 +218,11 @@ impl MirrorSettings {
             factor: reader.integer("replication.factor", -1, 1000).filter(|it| *it > 0),
             topics_interval: reader.seconds("refresh.topics.interval.seconds"),
             groups_interval: (reader.flag("sync.group.offsets.enabled") == Some(true)).then_some(groups_interval),
+            access: CopiedAccess {
+                acls: reader.flag(ACLS) == Some(true),
+                quotas: reader.flag(QUOTAS) == Some(true),
+                interval: reader.seconds("sync.topic.acls.interval.seconds"),
+            },
             aliases: reader.aliases(),
             topics: ["topics", "topics.exclude"].map(|key| reader.patterns(key)),
             groups: ["groups", "groups.exclude"].map(|key| reader.patterns(key)),
@@ -210,6 +240,19 @@ impl MirrorSettings {
         let Some(Aliases { source, target, separator }) = &self.aliases else { return Some(topic.to_owned()) };
         let came_from_target = topic.rsplit(separator.as_str()).skip(1).any(|alias| alias == target);
         (!came_from_target).then(|| format!("{source}{separator}{topic}"))
+    }
+
+    /// Returns the text before the names of the originals, unless the copies keep their names.
+    pub fn prefix_of_copies(&self) -> Option<String> {
+        self.aliases.as_ref().map(|Aliases { source, separator, .. }| format!("{source}{separator}"))
+    }
+
+    /// Returns the problem of a new outbound mirror that asks for ACLs or quotas. Earlier releases have stored such configs, so it
+    /// is not among those of [`Self::read`].
+    pub fn outbound_access(&self) -> Option<FieldProblem> {
+        let field = [(ACLS, self.access.acls), (QUOTAS, self.access.quotas)].into_iter().find(|(_, is_on)| *is_on)?.0;
+        let reason = "ACLs and quotas can only be copied to the cluster that runs the mirror".to_owned();
+        (!self.is_inbound).then(|| FieldProblem { field: field.to_owned(), reason })
     }
 
     /// Returns true if the offsets of a group are copied. Those of plugins belong to their cluster.

@@ -15,7 +15,7 @@ pub use fields::{
     check_types, common_fields, for_plugin, keep_hidden, may_have_password, shown, take_misplaced_secrets,
 };
 pub use file::{ConnectorFile, describes_connector, parse_connectors};
-pub use mirror::{MirrorSettings, mirror_fields};
+pub use mirror::{CopiedAccess, MirrorSettings, mirror_fields};
 pub use mirror_security::{granted_security, mirror_security};
 
 use super::{component, kafka_keys, units};

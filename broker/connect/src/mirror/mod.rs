@@ -14,6 +14,7 @@
 //! - The offset that a group gets in the target is never after a record that the group has not consumed.
 //! - A problem of one topic or partition does not hold up the others.
 
+mod access;
 mod batches;
 mod copy;
 mod error;
@@ -59,6 +60,8 @@ enum Subject {
     Topics,
     Partition(PartitionName),
     Groups,
+    Access,
+    Passwords,
 }
 
 /// What the parts of a task share.
@@ -98,7 +101,7 @@ impl ConnectorClass for Mirror {
         let mut problems = config.map(|(_, resolved)| check_types(&described.fields, resolved)).unwrap_or_default();
         if let Some((stored, resolved)) = config.filter(|_| problems.is_empty()) {
             let (settings, found) = MirrorSettings::read(stored, &ConnectorSettings::read(described.kind, resolved).0);
-            problems = found;
+            problems = found.into_iter().chain(settings.outbound_access()).collect();
             if problems.is_empty() {
                 problems.extend(mirror_security(stored, resolved, settings.is_inbound).err().unwrap_or_default());
             }
@@ -190,6 +193,7 @@ impl MirrorTask {
             done = copy => done,
             failure = planner.run() => Err(failure),
             () = groups::run(self) => Ok(()),
+            () = access::run(self) => Ok(()),
         }
     }
 
@@ -206,7 +210,7 @@ impl MirrorTask {
         problems.retain(|subject, _| !matches!(subject, Subject::Partition(it) if !topics.partitions.contains_key(it)));
         let mut lasting = problems.iter().filter(|(_, (since, _))| since.elapsed() > REPORTED);
         let first = match lasting.next()? {
-            (Subject::Topics, (_, error)) => error.clone(),
+            (Subject::Topics | Subject::Access | Subject::Passwords, (_, error)) => error.clone(),
             (Subject::Partition(partition), (_, error)) => format!("{partition} is not copied: {error}"),
             (Subject::Groups, (_, error)) => format!("the offsets of groups are not copied: {error}"),
         };
