@@ -19,3 +19,4 @@ mod listeners;
 mod nodes;
 mod sasl;
 mod tls;
+mod users;

@@ -3,6 +3,7 @@
 //! Results are written to stdout; progress, notes and errors to stderr. With `--json`, errors are JSON on stdout. Exit
 //! codes: 0 success, 1 failure, 2 invalid arguments, 3 what `plan --exit-code`, `cluster status --exit-code` or `connector status` found.
 
+mod access;
 mod attached;
 mod audit;
 mod client;
@@ -87,16 +88,17 @@ Examples:
   millrace serve --config node.toml
   millrace serve --listen 0.0.0.0:9092 --advertised broker.example:9092 --data-dir /var/lib/millrace --topics topics")]
     Serve(NodeArguments),
-    /// Show what applying topic files and connector files would change.
+    /// Show what applying topic files, connector files and access files would change.
     #[command(after_help = "\
 Examples:
   millrace plan topics
   millrace plan topics --exit-code && echo 'nothing to do'")]
     Plan(PlanOptions),
-    /// Apply topic files and connector files, either all of them or none.
+    /// Apply topic files, connector files and access files, either all of them or none.
     #[command(after_help = "\
 A file describes its topic or connector completely: configs and plugins that it does not contain are removed.
 Topics and connectors without a file do not change, and none is deleted.
+The same holds for the rights and quotas of users and roles.
 
 Examples:
   millrace apply topics
@@ -128,6 +130,15 @@ Examples:
     /// List consumer groups, and show the offsets and the lag of a group.
     #[command(subcommand)]
     Group(GroupCommand),
+    /// Create users with their rights and client configs, and change or remove them.
+    #[command(subcommand)]
+    User(access::user::UserCommand),
+    /// List, add and remove ACLs, and find out why a user may or may not do something.
+    #[command(subcommand)]
+    Acl(access::acl::AclCommand),
+    /// List, set and remove the quotas of users, client ids and addresses.
+    #[command(subcommand)]
+    Quota(access::quota::QuotaCommand),
     /// Show the nodes of a cluster, move partitions between them, and change the voters.
     #[command(subcommand)]
     Cluster(ClusterCommand),
@@ -221,6 +232,9 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
         Command::DeadLetters(command) => attached::dead_letters::run(&command, output),
         Command::State(command) => attached::state::run(&command, output),
         Command::Group(command) => groups::run(&command, output),
+        Command::User(command) => access::user::run(&command, output),
+        Command::Acl(command) => return access::acl::run(&command, output),
+        Command::Quota(command) => access::quota::run(&command, output),
         Command::Metadata(MetadataCommand::Dump(connection)) => cluster::dump_metadata(&connection, output),
         Command::Cluster(command) => return cluster::run(&command, output),
         Command::Produce(options) => produce::run(&options, output),

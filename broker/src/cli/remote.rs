@@ -27,7 +27,7 @@ pub(super) const DIFFERS: u8 = 3;
 /// `millrace plan`
 #[derive(Clone, Debug, Args)]
 pub struct PlanOptions {
-    /// Topic files, connector files, and directories with such files (*.toml)
+    /// Topic files, connector files, access files, and directories with such files (*.toml)
     #[arg(required = true, value_name = "PATH")]
     pub paths: Vec<PathBuf>,
     /// Exit with 3 if there are differences
@@ -68,7 +68,7 @@ pub fn plan(options: &PlanOptions, output: &mut Output) -> Result<ExitCode, CliE
 /// `millrace apply`
 #[derive(Clone, Debug, Args)]
 pub struct ApplyOptions {
-    /// Topic files, connector files, and directories with such files (*.toml)
+    /// Topic files, connector files, access files, and directories with such files (*.toml)
     #[arg(required = true, value_name = "PATH")]
     pub paths: Vec<PathBuf>,
     /// Only show what would change, as `millrace plan` does
@@ -114,6 +114,13 @@ fn notes(answer: &PlanAnswer, from: &[PathBuf], output: &mut Output) {
         output.note(format!(
             "note: these topics have no file and keep their plugins: {}. To remove the plugins, apply a file without [[plugin]]",
             shown.join(", ")
+        ));
+    }
+    if from.iter().any(|path| path.is_dir()) && !answer.unnamed_access.is_empty() {
+        output.note(format!(
+            "warning: these have no file here and KEEP their passwords, rights and quotas: {}. To revoke them, use \
+             `millrace user remove`, `acl remove --all` or `quota remove`",
+            answer.unnamed_access.join(", ")
         ));
     }
 }
