@@ -148,7 +148,11 @@ struct Producer<'a> {
 impl<'a> Producer<'a> {
     async fn new(mut kafka: Kafka, options: &'a ProduceOptions) -> Result<Self, CliError> {
         let partitions = kafka.partition_count(&options.topic, options.partition).await?;
-        let limit = kafka.topic_config(&options.topic, "max.message.bytes").await?;
+        let limit = match kafka.topic_config(&options.topic, "max.message.bytes").await {
+            // WRITE does not include DESCRIBE_CONFIGS. The broker then refuses a batch that is too large.
+            Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => usize::MAX,
+            limit => limit?,
+        };
         let clock = SystemClock::default();
         // Records of several commands are spread, too.
         let next = i32::try_from(clock.now().get() % i64::from(partitions.max(1))).unwrap_or_default();
