@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::Write as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 
 use millrace_protocol::StrBytes;
@@ -10,6 +11,7 @@ use millrace_protocol::messages::metadata_request::MetadataRequestTopic;
 use millrace_protocol::messages::{CreateAclsRequest, MetadataRequest, TopicName};
 use millrace_tests::{broker, tools, wire};
 
+use crate::certificates::Certificates;
 use crate::node::Node;
 
 /// Anonymous clients have only the rights of their ACLs.
@@ -221,4 +223,60 @@ fn quotas_are_set_listed_and_removed() {
     refused(&node, "quota set --ip 10.0.0.7 --produce-rate 1", "an ip has only connection-rate");
     refused(&node, "quota remove --user shop", "there is no such quota");
     has(&millrace(&node, "acl allow --user a --operation read --topic b"), &["this node has no authorizer"]);
+}
+
+#[test]
+fn one_command_gives_an_application_its_user_its_rights_and_its_client_configs() {
+    let mut node = Node::new();
+    let certificates = Certificates::new();
+    let (own, ca) = (certificates.server("node"), certificates.ca());
+    write(&node, "secret", "of-admin");
+    let dir = node.dir().display().to_string();
+    write(
+        &node,
+        "start/admin.toml",
+        &format!("[user]\nname = 'admin'\npassword = '${{file:{dir}/secret}}'\nadmin = true\n"),
+    );
+    node.start(&format!(
+        r#"topics = "start"
+[config]
+"listeners" = "SASL_SSL://127.0.0.1:<kafka>"
+"listener.security.protocol.map" = "HTTP:PLAINTEXT"
+"sasl.enabled.mechanisms" = "SCRAM-SHA-256"
+"ssl.keystore.location" = "{own}"
+"authorizer.class.name" = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+"super.users" = "User:ANONYMOUS"
+"#
+    ));
+    let (kafka, http) = (node.address("kafka"), node.address("http"));
+    let admin = format!(
+        "bootstrap.servers={kafka}\nmillrace.http.url=http://{http}\nsecurity.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-256\n\
+         sasl.username=admin\nsasl.password=of-admin\nssl.ca.location={ca}\n"
+    );
+    write(&node, "admin.properties", &admin);
+    let as_admin = |command: &str| format!("{command} --command-config admin.properties");
+    millrace(&node, &as_admin("topic create orders"));
+    millrace(&node, &as_admin("topic create other"));
+    has(&millrace(&node, &as_admin("user add shop --produce orders --consume orders")), &["+ allow group shop read"]);
+    refused(&node, &as_admin("user add shop --out again"), "the user shop exists");
+    assert_eq!(fs::read_dir(node.dir().join("again")).unwrap().count(), 0);
+    for name in ["shop.properties", "shop.librdkafka.conf"] {
+        assert_eq!(fs::metadata(node.dir().join(name)).unwrap().permissions().mode() & 0o777, 0o600);
+        assert!(!fs::read_to_string(node.dir().join(name)).unwrap().contains("of-admin"));
+    }
+
+    let produce =
+        |topic, config| millrace_with(&node, &format!("produce {topic} --command-config {config}"), "first\n");
+    let (code, said) = produce("orders", "shop.properties");
+    assert_eq!(code, 0, "{said}");
+    assert_ne!(produce("other", "shop.properties").0, 0);
+    millrace(&node, &as_admin("user password shop --out new"));
+    assert_ne!(produce("orders", "shop.properties").0, 0);
+
+    let Some(kcat) = tools::kcat() else { return };
+    let arguments = ["-F", "new/shop.librdkafka.conf", "-C", "-t", "orders", "-o", "beginning", "-c", "1"];
+    // Cargo puts the librdkafka of the tests on the path, and that has no TLS.
+    let mut kcat = Command::new(kcat);
+    kcat.env_remove("LD_LIBRARY_PATH").args(arguments).current_dir(node.dir());
+    assert_eq!(tools::stdout(&mut kcat).trim(), "first");
 }

@@ -63,7 +63,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    fn target(&self) -> Result<Arc<Target>, CliError> {
+    pub(super) fn target(&self) -> Result<Arc<Target>, CliError> {
         let new = || Target::new(self, self.kafka_flag.as_deref(), &variable).map(Arc::new);
         self.target.get_or_init(new).clone()
     }

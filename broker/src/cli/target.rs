@@ -11,7 +11,7 @@ use super::error::CliError;
 use super::profiles::Profiles;
 use millrace_client::{Credentials, Seams, Security};
 use millrace_config::HostPort;
-use millrace_config::client::{ALLOW_PLAINTEXT, ClientFile, HTTP_URL, HttpUrl};
+use millrace_config::client::{ALLOW_PLAINTEXT, ClientFile, ClientSecurity, HTTP_URL, HttpUrl};
 use millrace_config::node::DEFAULT_HTTP;
 use millrace_model::SystemRandom;
 use millrace_peer::TcpDial;
@@ -97,6 +97,11 @@ impl Target {
     /// Returns the path of the file for messages. It is empty if there is none.
     pub fn file_name(&self) -> String {
         self.file.as_ref().map(|(path, _)| path.display().to_string()).unwrap_or_default()
+    }
+
+    /// Returns the settings of TLS and SASL in the file, if there is one.
+    pub fn security(&self) -> Option<&ClientSecurity> {
+        self.file.as_ref().map(|(_, file)| &file.security)
     }
 
     /// Returns the security of connections to Kafka ports.

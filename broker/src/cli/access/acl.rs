@@ -56,9 +56,8 @@ pub struct Principal {
 
 /// Resources by name, by a prefix with `*` after it, or `*`.
 #[derive(Clone, Debug, Args)]
-#[command(next_help_heading = "Resources (\"logs-*\" is a prefix, \"*\" is all)")]
 pub struct ResourceOptions {
-    /// A topic or a view
+    /// A topic or a view. In all resources, "logs-*" is a prefix and "*" is all
     #[arg(long, value_name = "NAME")]
     topic: Vec<String>,
     /// A consumer group

@@ -3,10 +3,14 @@
 //! They get the addresses and the trusted certificates of the caller's own config, and none of its credentials. The certificates are copied
 //! to a PEM file, which both read, so no password of a trust store is passed on.
 
-use crate::cli::client::Client;
+use crate::cli::client::{Client, Connection};
 use crate::cli::error::CliError;
 use crate::cli::output::joined;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use millrace_api::StatusAnswer;
+use millrace_config::client::{BOOTSTRAP, ClientSecurity, HTTP_URL, Login};
+use millrace_config::properties::Properties;
 use millrace_metadata::security::ScramMechanism;
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -47,23 +51,44 @@ impl ClientSettings {
     }
 
     /// Takes everything but the account from the connection of the caller.
-    pub(super) fn new(account: (&str, &str), group: Option<String>, client: &Client) -> Result<Self, CliError> {
-        let bootstrap = joined(client.get::<StatusAnswer>("/v1/status")?.brokers.into_iter().map(|it| it.address), ",");
-        let warnings =
-            vec![format!("check that {bootstrap} has SASL_PLAINTEXT with SCRAM-SHA-512, or edit the configs")];
+    pub(super) fn new(
+        account: (&str, &str),
+        group: Option<String>,
+        connection: &Connection,
+        client: &Client,
+    ) -> Result<Self, CliError> {
+        let target = connection.target()?;
+        let (security, mut bootstrap) = (target.security(), target.kafka.clone());
+        if bootstrap.is_empty() {
+            bootstrap = client.get::<StatusAnswer>("/v1/status")?.brokers.into_iter().map(|it| it.address).collect();
+        }
+        let (bootstrap, has_tls) = (bootstrap.join(","), security.is_some_and(|it| it.protocol.has_tls()));
+        let own = security.filter(|it| it.protocol.has_sasl()).and_then(|it| it.login.as_ref());
+        let (mechanism, warnings) = match own {
+            Some(Login::Scram { mechanism, .. }) => (*mechanism, Vec::new()),
+            _ => {
+                let protocol = protocol(has_tls);
+                let guess = format!(
+                    "you do not log in by SCRAM yourself; check that {bootstrap} has {protocol} with SCRAM-SHA-512, or edit the configs"
+                );
+                (ScramMechanism::Sha512, vec![guess])
+            }
+        };
         Ok(Self {
             group,
-            has_tls: false,
-            trusted: None,
+            has_tls,
+            checks_name: security.is_none_or(|it| it.tls.checks_name),
+            mechanism,
+            trusted: security.filter(|it| it.tls.truststore.is_some()).map(trusted).transpose()?,
             warnings,
-            ..Self::secured(account, bootstrap, String::new(), "")
+            ..Self::secured(account, bootstrap, target.http()?.to_string(), "")
         })
     }
 
     /// Returns the entries that both kinds of clients have.
     fn common(&self) -> Vec<(&'static str, String)> {
         let mut entries = vec![
-            ("bootstrap.servers", self.bootstrap.clone()),
+            (BOOTSTRAP, self.bootstrap.clone()),
             ("security.protocol", protocol(self.has_tls).to_owned()),
             ("sasl.mechanism", self.mechanism.name().to_owned()),
         ];
@@ -75,22 +100,15 @@ impl ClientSettings {
         let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
         let (module, user) = ("org.apache.kafka.common.security.scram.ScramLoginModule", quoted(&self.user));
         let jaas = format!("{module} required username={user} password={};", quoted(&self.password));
-        let mut entries = [self.common(), vec![("sasl.jaas.config", jaas)]].concat();
-        entries.extend((!self.http.is_empty()).then(|| ("millrace.http.url", self.http.clone())));
+        let mut entries = [self.common(), vec![("sasl.jaas.config", jaas), (HTTP_URL, self.http.clone())]].concat();
         if self.trusted.is_some() {
             entries.push(("ssl.truststore.type", "PEM".to_owned()));
             entries.push(("ssl.truststore.location", trusted.display().to_string()));
         }
         entries.extend((!self.checks_name).then(|| ("ssl.endpoint.identification.algorithm", String::new())));
-        let escaped = |unit: u16| match u8::try_from(unit) {
-            Ok(b'\\') => "\\\\".to_owned(),
-            Ok(byte @ b' '..=b'~') => char::from(byte).to_string(),
-            _ => format!("\\u{unit:04x}"),
-        };
-        entries
-            .into_iter()
-            .map(|(key, value)| format!("{key}={}\n", joined(value.encode_utf16().map(escaped), "")))
-            .collect()
+        let mut properties = Properties::default();
+        properties.values.extend(entries.into_iter().map(|(key, value)| (key.to_owned(), value)));
+        properties.text()
     }
 
     fn for_librdkafka(&self, trusted: &Path) -> String {
@@ -104,6 +122,15 @@ impl ClientSettings {
 
 const fn protocol(has_tls: bool) -> &'static str {
     if has_tls { "SASL_SSL" } else { "SASL_PLAINTEXT" }
+}
+
+fn trusted(security: &ClientSecurity) -> Result<String, CliError> {
+    let client = millrace_tls::Client::new(&security.tls).map_err(CliError::new)?;
+    let pem = client.trusted().iter().map(|certificate| {
+        let lines = joined(certificate.der.chunks(48).map(|bytes| STANDARD.encode(bytes)), "\n");
+        format!("-----BEGIN CERTIFICATE-----\n{lines}\n-----END CERTIFICATE-----\n")
+    });
+    Ok(pem.collect())
 }
 
 /// Files that are written as drafts, and get their names when the broker has the password.

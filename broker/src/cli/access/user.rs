@@ -186,7 +186,7 @@ fn with_password(
     let generated = || Ok(scram::random_text(&SystemRandom));
     let password = password_file.as_deref().map_or_else(generated, read_password)?;
     let (client, request) = (Client::new(connection)?, request(credentials(&password)));
-    let settings = ClientSettings::new((name, &password), group, &client)?;
+    let settings = ClientSettings::new((name, &password), group, connection, &client)?;
     // A broker that is down or refuses the caller must leave no drafts behind.
     client.get::<Vec<UserInfo>>("/v1/users")?;
     let configs = ClientConfigs::prepare(&settings, out, matches!(request, AccessRequest::SetPassword { .. }))?;
