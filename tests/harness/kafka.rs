@@ -5,7 +5,8 @@ use std::process::Command;
 
 use crate::{ports, tools};
 
-/// Writes the configuration of a single node and formats its storage. Returns the path of the configuration. `config` takes precedence.
+/// Writes the configuration of a single node and formats its storage. Returns the path of the configuration. `config` takes precedence,
+/// and `<port>` in its values stands for the port.
 pub fn format(dir: &Path, port: u16, config: &[(String, String)]) -> PathBuf {
     let controller = ports::free();
     let file = dir.join("server.properties");
@@ -20,7 +21,7 @@ pub fn format(dir: &Path, port: u16, config: &[(String, String)]) -> PathBuf {
         data_dir(dir).display()
     );
     for (key, value) in config {
-        text.push_str(&format!("{key}={value}\n"));
+        text.push_str(&format!("{key}={}\n", value.replace("<port>", &port.to_string())));
     }
     std::fs::write(&file, text).expect("the configuration can be written");
     format_storage(&file);

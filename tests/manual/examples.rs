@@ -1,5 +1,8 @@
 //! The blocks of TOML in the manual. The broker's parsers must accept them.
 
+use millrace_config::access::{describes_access, parse_access};
+use millrace_config::topic::SourceFile;
+
 use crate::keys::Format;
 use crate::markdown::Page;
 use crate::{expect_no_mistakes, pages, read};
@@ -16,6 +19,9 @@ fn errors(block: &str) -> Vec<String> {
     };
     if has("[topic]") {
         Format::Topic.errors(block)
+    } else if describes_access(block) {
+        let problems = parse_access(&[SourceFile { file: "a.toml".to_owned(), text: block.to_owned() }]).err();
+        problems.iter().map(ToString::to_string).collect()
     } else if has("[connector]") {
         Format::Connector.errors(block)
     } else if has("[[plugin]]") && block.contains("\"fetch\"") && !block.contains("\"produce\"") {
@@ -46,7 +52,9 @@ fn the_broker_accepts_the_files_in_the_manual() {
 
 #[test]
 fn a_wrong_example_is_noticed() {
-    for block in ["a = ", "[topic]", "[[plugin]]\ncolour = 1", "[connector.grants]\nread = 1", "[config]\n'a.b' = 1"] {
+    for block in
+        ["a = ", "[topic]", "[user]", "[[plugin]]\ncolour = 1", "[connector.grants]\nread = 1", "[config]\n'a.b' = 1"]
+    {
         assert!(!errors(block).is_empty(), "{block}");
     }
 }

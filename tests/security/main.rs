@@ -16,6 +16,7 @@ mod acls;
 mod audit;
 mod key_stores;
 mod listeners;
+mod migration;
 mod nodes;
 mod sasl;
 mod tls;

@@ -1,6 +1,7 @@
 //! The files of operators, and the bodies of plan and apply requests.
 
 use millrace_api::{ApplyRequest, Upload};
+use millrace_config::access::{Password, credential, parse_access};
 use millrace_config::connector::{ConnectorSettings, parse_connectors};
 use millrace_config::follow::StateLimits;
 use millrace_config::topic::{SourceFile, parse_all};
@@ -61,6 +62,23 @@ pub(crate) fn connector_seeds() -> Vec<Vec<u8>> {
     [include_str!("../../../examples/connect/log-in.toml"), include_str!("../../../examples/connect/errors-out.toml")]
         .map(Vec::from)
         .into()
+}
+
+/// An access file, with the credentials in it.
+pub(crate) fn access(data: &[u8]) {
+    let Ok(text) = std::str::from_utf8(data) else { return };
+    let files = parse_access(&[SourceFile { file: FILE.to_owned(), text: text.to_owned() }]);
+    for file in files.inspect_err(|problems| fits(problems, text)).unwrap_or_default() {
+        let principal = file.subject.value.principal();
+        assert!(file.acls.iter().all(|acl| Some(&acl.rule.principal) == principal.as_ref()));
+        if let Some(Password::Credentials(read)) = file.password.map(|password| password.value) {
+            assert_eq!(credential::parse_all(&credential::to_texts(&read)), Ok(read));
+        }
+    }
+}
+
+pub(crate) fn access_seeds() -> Vec<Vec<u8>> {
+    cases("access")
 }
 
 /// A node file.

@@ -108,6 +108,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "connector-files", run: files::connectors, seeds: files::connector_seeds },
     Target { name: "client-files", run: clients::files, seeds: clients::file_seeds },
     Target { name: "scram-challenges", run: clients::challenges, seeds: clients::challenge_seeds },
+    Target { name: "access-files", run: files::access, seeds: files::access_seeds },
     Target { name: "apply-requests", run: files::applies, seeds: files::apply_seeds },
     Target { name: "answers", run: guests::answers, seeds: guests::seeds },
 ];

@@ -9,7 +9,7 @@ use millrace_protocol::{ApiKey, Request, Versions, decode_response};
 /// An API key, its versions, and a function that returns true if it can decode a frame.
 type Decoder = (ApiKey, Versions, fn(Bytes, i16) -> bool);
 
-fn decoders() -> [Decoder; 18] {
+fn decoders() -> [Decoder; 21] {
     fn of<T: Request>() -> Decoder {
         let decode = |frame, version| decode_response::<T>(frame, version, 0).is_ok();
         (ApiKey::from_code(T::KEY).unwrap(), common_versions::<T>().unwrap(), decode)
@@ -30,6 +30,9 @@ fn decoders() -> [Decoder; 18] {
         of::<OffsetCommitRequest>(),
         of::<DescribeConfigsRequest>(),
         of::<IncrementalAlterConfigsRequest>(),
+        of::<DescribeAclsRequest>(),
+        of::<DescribeClientQuotasRequest>(),
+        of::<DescribeUserScramCredentialsRequest>(),
         of::<CreateTopicsRequest>(),
         of::<CreatePartitionsRequest>(),
         of::<SaslHandshakeRequest>(),
