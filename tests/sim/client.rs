@@ -97,7 +97,8 @@ impl Client {
         self.roles.remove(&role);
     }
 
-    async fn exchange<R: Request>(&mut self, node: &str, version: i16, request: &R) -> Outcome<R::Response> {
+    /// Sends a request to this node.
+    pub async fn exchange<R: Request>(&mut self, node: &str, version: i16, request: &R) -> Outcome<R::Response> {
         let mut connection = match self.connections.remove(node) {
             Some(connection) => connection,
             None => self.connect(node).await?,

@@ -32,6 +32,7 @@ mod operator;
 mod probes;
 mod producers;
 mod referee;
+mod revocations;
 mod scale;
 mod scenario;
 mod seeded;

@@ -10,6 +10,7 @@ use crate::network::{Network, Stop, Uplink};
 use crate::seeded::Seeded;
 use millrace_api::ApplyRequest;
 use millrace_cluster::{ClusterHandle, StartProgress};
+use millrace_config::kafka_keys::STANDARD_AUTHORIZER;
 use millrace_config::topic::SourceFile;
 use millrace_config::{HostPort, NodeOptions, Overrides, Problems};
 use millrace_control::bundle::Bundle;
@@ -64,6 +65,8 @@ pub struct Setup {
     pub copies: bool,
     pub has_two_disks: bool,
     pub is_operated: bool,
+    /// True if the nodes have an authorizer. Resources without ACLs are open.
+    pub has_authorizer: bool,
     /// True if the nodes advertise names, and not addresses.
     pub has_names: bool,
     /// True if the consoles show the lists of problems.
@@ -94,6 +97,12 @@ impl Setup {
         let mut config = "[config]\n\"log.segment.bytes\" = 1048576\n\"log.index.interval.bytes\" = 256\n".to_owned();
         if self.flush {
             config.push_str("\"log.flush.interval.messages\" = 1\n");
+        }
+        if self.has_authorizer {
+            writeln!(config, "\"authorizer.class.name\" = {STANDARD_AUTHORIZER:?}").unwrap();
+            config.push_str("\"allow.everyone.if.no.acl.found\" = true\n");
+            // The first broker would create this topic with one replica, which cannot keep what the referee demands.
+            config.push_str("\"audit.topic.enable\" = false\n");
         }
         if self.nodes > 1 {
             let address = |number| format!("\"{}:{}\"", self.host(number, name_for_nodes), PORTS[1]);

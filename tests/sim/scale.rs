@@ -86,6 +86,7 @@ pub fn run(partitions: usize) -> Outcome<()> {
         copies: false,
         has_two_disks: false,
         is_operated: false,
+        has_authorizer: false,
         has_names: false,
         lists_problems: false,
         network: network.clone(),

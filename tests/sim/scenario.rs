@@ -23,6 +23,8 @@ pub enum Work {
     CommitOffsets,
     Administrate,
     Clean,
+    /// The nodes have an authorizer, and rights are granted and revoked.
+    Revoke,
     /// Each client has different work.
     Everything,
     /// The same, while two more nodes join and leave.
@@ -96,6 +98,7 @@ const SCENARIOS: &[Scenario] = &[
     together("cluster-full-disk", 3, Work::Everything, &[&[Fault::FullDiskOfLeader]]),
     together("cluster-emptied-disk", 3, Work::Everything, &[&[Fault::EmptiedDisk], DISTURBANCES]),
     together("cluster-power-loss", 3, Work::Produce, &[&[Fault::PowerLoss]]),
+    together("cluster-acls", 3, Work::Revoke, &[STOPS, &[Fault::CutFromNodes, Fault::Pause, Fault::CutLink]]),
     together("operated-cluster", 3, Work::Operate, CLUSTER),
     together("large-cluster", 5, Work::Everything, CLUSTER),
     Scenario { copies: true, ..alone("copies-crash", Work::Transact, &[&[Fault::Crash]]) },

@@ -162,6 +162,11 @@ fn do_harm(scenario: &str, mut harmless: Vec<&str>) {
 }
 
 #[test]
+fn a_revoked_right_never_comes_back() {
+    every_seed_passes("cluster-acls", 3);
+}
+
+#[test]
 fn other_nodes_take_over_from_one_whose_disk_is_full() {
     every_seed_passes("cluster-full-disk", 10);
 }

@@ -36,6 +36,15 @@ const fn edit(file: &'static str, old: &'static str, new: &'static str) -> Edit 
 }
 
 pub const VARIANTS: &[Variant] = &[
+    Variant {
+        name: "a node without a lease serves by its old ACLs",
+        scenario: "cluster-acls",
+        edits: &[edit(
+            "broker/server/src/api/rights.rs",
+            "!self.cluster.has_lease()",
+            "!(BROKEN || self.cluster.has_lease())",
+        )],
+    },
     variant(
         "a record is acknowledged before it is replicated",
         &[edit(
@@ -150,7 +159,11 @@ pub const VARIANTS: &[Variant] = &[
                 "node.filter(|expected| *expected != found)",
                 "node.filter(|expected| !BROKEN && *expected != found)",
             ),
-            edit("broker/peer/src/pool.rs", ".dial.dial(target)", ".dial.dial(if BROKEN { address } else { target })"),
+            edit(
+                "broker/peer/src/pool.rs",
+                ".dial_resolved(target,",
+                ".dial_resolved(if BROKEN { address } else { target },",
+            ),
         ],
     },
     Variant {

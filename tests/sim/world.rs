@@ -14,6 +14,7 @@ use crate::operator::{Operator, resume_again};
 use crate::probes::{self, Probe, Progress, READERS, WRITERS};
 use crate::producers::produce_and_check;
 use crate::referee::Referee;
+use crate::revocations::revoke_and_check;
 use crate::scenario::{EVERYTHING, Scenario, Work};
 use crate::seeded::{Seeded, hash_order};
 use crate::sums::Sums;
@@ -62,6 +63,7 @@ impl World {
             copies: scenario.copies,
             has_two_disks: scenario.has(Fault::EmptiedDisk) || scenario.nodes > 1 && seed.is_multiple_of(3),
             is_operated: scenario.work == Work::Operate,
+            has_authorizer: scenario.work == Work::Revoke,
             has_names: scenario.checks_liveness() && !seed.is_multiple_of(4),
             lists_problems: scenario.checks_liveness(),
             network: Network::new(random.branch()),
@@ -217,6 +219,7 @@ impl World {
                     Machine::start(administrate(client, self.setup.has_two_disks, may_move, is_live))
                 }
                 Work::Operate => Machine::start(Operator { client, nodes }.run()),
+                Work::Revoke => Machine::start(revoke_and_check(client)),
                 Work::Clean => Machine::start(clean_and_check(client)),
                 _ => Machine::start(produce_and_check(client)),
             };
