@@ -128,7 +128,13 @@ impl Authorizer {
         (!identity.principals().any(|principal| self.settings.super_users.contains(principal))).then_some(identity)
     }
 
-    fn permits(&self, image: &Image, identity: &Identity, operation: Operation, resource: Resource<'_>) -> bool {
+    pub(crate) fn acls_permit(
+        &self,
+        image: &Image,
+        identity: &Identity,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
         let (mut has_acls, mut is_allowed, mut is_denied) = (false, false, false);
         image.security().acls.applying_to(resource.kind, resource.name, &mut |rules| {
             has_acls = true;

@@ -5,6 +5,7 @@ mod authorizer;
 #[cfg(test)]
 mod authorizer_tests;
 mod caller;
+mod derived;
 mod for_plugins;
 mod forwarded;
 mod required;
