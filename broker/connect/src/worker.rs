@@ -249,7 +249,10 @@ impl Worker {
         let class = class::of(&self.connector.spec.plugin);
         while !self.must_stop() {
             let image = self.io.cluster.image();
-            if let Err(denied) = self.owner.check_config() {
+            // To stop a connector takes no right of its owner.
+            if self.connector.target != TargetState::Stopped
+                && let Err(denied) = self.owner.check_config()
+            {
                 self.await_rights(&denied, &image).await;
                 continue;
             }
