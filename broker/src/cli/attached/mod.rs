@@ -65,3 +65,17 @@ pub fn find_topic(name: &str, connection: &Connection) -> Result<TopicInfo, CliE
     let found = topics.into_iter().find(|topic| topic.name == name);
     found.ok_or_else(|| CliError::new(format!("there is no topic {name}")).next("list topics with `millrace topics`"))
 }
+
+/// Returns the topic that stores the records of this one: itself, or the source of a view.
+///
+/// # Errors
+/// Fails if the broker has hidden the source from the caller.
+pub fn stored_in(topic: &TopicInfo) -> Result<&str, CliError> {
+    match topic.view_of.as_deref() {
+        Some(millrace_config::secrets::HIDDEN) => {
+            let error = CliError::new(format!("the command needs READ on the source of the view {}", topic.name));
+            Err(error.next("ask an administrator for the right, or use other credentials"))
+        }
+        source => Ok(source.unwrap_or(&topic.name)),
+    }
+}

@@ -11,8 +11,8 @@
 
 use super::records::JsonRecord;
 use super::trial::{LocalPlugin, Trial, name};
-use crate::cli::attached::find_topic;
 use crate::cli::attached::letters::{original, position, record_at};
+use crate::cli::attached::{find_topic, stored_in};
 use crate::cli::client::{Client, KafkaConnection};
 use crate::cli::error::CliError;
 use crate::cli::kafka::Kafka;
@@ -94,7 +94,7 @@ pub fn replay(options: &ReplayOptions, output: &mut Output) -> Result<(), CliErr
     let (mut topic, client) = (find_topic(&options.record.0, http)?, Client::new(http)?);
     options.connection.run(async |mut kafka| {
         kafka.read_committed();
-        let stored = record_at(&mut kafka, topic.view_of.as_ref().unwrap_or(&topic.name), at).await?;
+        let stored = record_at(&mut kafka, stored_in(&topic)?, at).await?;
         let (record, mut selection) = match DEAD_LETTER_HEADERS.map(|name| stored.header(name)) {
             [.., Some(plugin), Some(hash), _] if topic.plugins.is_empty() => {
                 let (source, original) = original(&mut kafka, &stored).await?;

@@ -7,7 +7,7 @@
 
 use super::records::JsonRecord;
 use super::trial::{LocalPlugin, Trial, name};
-use crate::cli::attached::{find_topic, note_repartition};
+use crate::cli::attached::{find_topic, note_repartition, stored_in};
 use crate::cli::client::{Client, KafkaConnection};
 use crate::cli::consume::last;
 use crate::cli::error::CliError;
@@ -145,7 +145,7 @@ fn compare_locally(
     bundle: &Bundle,
     output: &mut Output,
 ) -> Result<Vec<Comparison>, CliError> {
-    let (source, mut comparisons) = (topic.view_of.as_ref().unwrap_or(&topic.name), Vec::new());
+    let (source, mut comparisons) = (stored_in(topic)?, Vec::new());
     if topic.plugins.is_empty() && new.is_empty() {
         return Ok(comparisons);
     }
