@@ -9,6 +9,7 @@ pub mod component;
 pub mod connector;
 mod document;
 pub mod follow;
+pub mod http_port;
 pub mod jaas;
 pub mod kafka_keys;
 pub mod listeners;

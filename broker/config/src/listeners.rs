@@ -200,7 +200,7 @@ fn controller_names(keys: &BrokerKeys) -> impl Iterator<Item = String> {
     items(keys, "controller.listener.names").map(str::to_ascii_uppercase)
 }
 
-fn protocols(keys: &BrokerKeys) -> Result<BTreeMap<String, Protocol>, KeyError> {
+pub(crate) fn protocols(keys: &BrokerKeys) -> Result<BTreeMap<String, Protocol>, KeyError> {
     let mut protocols = BTreeMap::new();
     for item in items(keys, PROTOCOLS) {
         let pair = item.split_once(':').and_then(|(name, protocol)| Some((name.trim(), Protocol::named(protocol)?)));

@@ -5,7 +5,7 @@
 //! listen = "127.0.0.1:9092"            # for Kafka clients
 //! advertised = "broker.example:9092"   # the address that clients connect to; the default is `listen`
 //! http = "127.0.0.1:8092"              # health, metrics, plan, apply, push
-//! http-token-file = "token"            # required if `http` is not a loopback address
+//! http-token-file = "token"            # an `http` beyond loopback needs it, SASL or client certificates
 //! data-dir = "data"                    # or a list, one on each disk; relative paths are relative to this file
 //! topics = "topics"
 //! [cluster]                            # see `config/cluster.rs`; without it, the node is a single-node cluster
@@ -321,11 +321,6 @@ impl Raw {
                           advertised = \"HOST:PORT\" (--advertised)";
             problems.push(advertised_place.problem(reason));
         }
-        if http.as_ref().is_some_and(|http| !http.is_loopback()) && self.paths.http_token_file.is_none() {
-            let reason = "other machines can connect to this address; require a token from them with \
-                          http-token-file = \"FILE\" (--http-token-file)";
-            problems.push(http_place.problem(reason));
-        }
         if let Some(id) = self.node_id.as_ref().filter(|id| id.value < 0) {
             problems.push(id.place.problem(format!("{} is not between 0 and {}", id.value, i32::MAX)));
         }
@@ -340,6 +335,13 @@ impl Raw {
         let keys = BrokerKeys::new(set).map_err(&mut complain).ok()?;
         let settings = BrokerSettings::resolve(&keys).map_err(&mut complain).ok()?;
         let ports = Ports::resolve(&keys, (listen?, advertised?), Protocol::Plaintext).map_err(&mut complain).ok()?;
+        let is_guarded = self.paths.http_token_file.is_some() || ports.http.takes_credentials();
+        if http.as_ref().is_some_and(|http| !http.is_loopback()) && !is_guarded {
+            let reason = "other machines can connect to this address; require a token from them with \
+                          http-token-file = \"FILE\" (--http-token-file), or a password with HTTP:SASL_SSL in \
+                          listener.security.protocol.map";
+            problems.push(http_place.problem(reason));
+        }
         Some(NodeOptions {
             node_id: NodeId::new(self.node_id.map_or(DEFAULT_NODE_ID, |id| id.value)),
             ports,

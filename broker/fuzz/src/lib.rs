@@ -4,6 +4,7 @@
 //! batches records codecs   produced batches, their records, and the compression codecs
 //! messages                 messages in the formats v0 and v1, from segments written before Kafka 0.11
 //! requests                 frames: the header, and the body for every API key and version
+//! callers                  the header `Authorization`, and the identity for which a node forwards a request
 //! responses                the responses that nodes read from each other
 //! subscriptions            the subscriptions and assignments of consumers
 //! group-records            `__consumer_offsets`: keys, values, and a replay
@@ -39,6 +40,7 @@
     reason = "a target says by a panic what is wrong"
 )]
 
+mod callers;
 mod certificates;
 mod clients;
 mod cut;
@@ -87,6 +89,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "codecs", run: model::targets::codecs, seeds: model::codecs },
     Target { name: "messages", run: model::targets::messages, seeds: model::messages },
     Target { name: "requests", run: requests::run, seeds: requests::seeds },
+    Target { name: "callers", run: callers::run, seeds: callers::seeds },
     Target { name: "responses", run: responses::run, seeds: responses::seeds },
     Target { name: "subscriptions", run: groups::subscriptions, seeds: groups::subscription_seeds },
     Target { name: "group-records", run: groups::group_records, seeds: groups::group_seeds },

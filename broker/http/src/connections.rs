@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -115,8 +115,8 @@ pub struct HttpPort {
 
 impl HttpPort {
     /// Returns the paths of a node that starts.
-    pub fn new(token: Option<Arc<str>>, progress: StartProgress) -> Arc<Self> {
-        Arc::new(Self { starting: probes::starting(token, progress), started: watch::Sender::new(None) })
+    pub fn new(admission: guard::Admission, progress: StartProgress) -> Arc<Self> {
+        Arc::new(Self { starting: probes::starting(admission, progress), started: watch::Sender::new(None) })
     }
 
     /// Begins to serve all paths.
@@ -205,7 +205,7 @@ async fn open(
     close_if_unread(&stream);
     let state = Connection::new(idle);
     let Some(https) = https else {
-        let peer = Peer { host: from.ip().to_canonical(), certified: None };
+        let peer = Peer { host: from.ip().to_canonical(), certified: None, login: Arc::new(Once::new()) };
         return serve_connection(Box::new(stream), peer, port, stop, state).await;
     };
     let accepted = tokio::select! {
@@ -318,7 +318,8 @@ mod tests {
         for (token, expected) in
             [(None, "starting: all seeds must answer: b:1 is down\n"), (Some("secret"), "starting\n")]
         {
-            let port = HttpPort::new(token.map(Arc::from), progress.clone());
+            let port =
+                HttpPort::new(guard::Admission { token: token.map(Arc::from), ..Default::default() }, progress.clone());
             let serving = tokio::spawn(serve(Arc::clone(&listener), port, Box::pin(std::future::pending())));
             let get = async |path: &str| {
                 let mut stream = TcpStream::connect(address).await.unwrap();
@@ -398,7 +399,7 @@ mod tests {
     #[tokio::test]
     async fn a_response_that_the_client_reads_is_not_cut_off_by_new_connections() {
         const LENGTH: usize = 16 << 20;
-        let port = HttpPort::new(None, StartProgress::default());
+        let port = HttpPort::new(guard::Admission::default(), StartProgress::default());
         port.started.send_replace(Some(Router::new().fallback(async || vec![b'x'; LENGTH])));
         let listener = Arc::new(TcpListener::bind("127.0.0.1:0").await.unwrap());
         let address = listener.local_addr().unwrap();

@@ -3,8 +3,9 @@
 //! `routes` and `connect` have the paths, and `broker/docs/reference/http-api.md` describes each.
 //!
 //! Invariants:
-//! - Without a token, only this machine is served. The Host header is checked, too, because a web page can use a name
-//!   of its own that resolves to 127.0.0.1.
+//! - Without authentication, only this machine is served. The Host header is checked, too, because a web page can use a
+//!   name of its own that resolves to 127.0.0.1.
+//! - Wrong credentials never fall back to a certificate or to the anonymous user.
 //! - Every route has a rule, which is checked before its body is read.
 //! - The size of bodies is limited, and silent connections are closed.
 //!
@@ -15,6 +16,7 @@ mod access;
 mod call;
 mod connect;
 mod connections;
+mod credentials;
 mod error;
 mod guard;
 mod ingest;
@@ -31,11 +33,14 @@ mod uploads;
 
 pub use connect::LogLevels;
 pub use connections::{HttpPort, serve, serve_with};
+pub use credentials::Credentials;
+pub use guard::{Admission, CLOSED};
 pub use log_targets::log_filter;
 
 use futures::future::BoxFuture;
 use millrace_api::{Scope, UsageAnswer};
 use millrace_control::Control;
+use millrace_login::Login;
 use millrace_problems::Problem;
 use std::sync::Arc;
 
@@ -54,6 +59,8 @@ pub struct HttpContext {
     pub problems: Arc<dyn Fn(Scope) -> BoxFuture<'static, Vec<Problem>> + Send + Sync>,
     /// Returns true if requests of Kafka clients are served.
     pub ready: Arc<dyn Fn() -> bool + Send + Sync>,
-    /// The token that requests must carry as `Authorization: Bearer`. Without a token, only this machine is served.
-    pub token: Option<Arc<str>>,
+    /// What the port requires of its clients.
+    pub admission: Admission,
+    /// Checks passwords and the tokens of identity providers, if the port has SASL.
+    pub login: Option<Arc<Login>>,
 }

@@ -4,7 +4,7 @@ use millrace_access::{Caller, Identity, Proof};
 use millrace_config::listeners::HTTP;
 use millrace_tls::{Endpoint, HANDSHAKE_TIME, HandshakeError, RefusalLog, ServerStream, Socket, linger};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
@@ -19,6 +19,8 @@ pub(crate) struct Peer {
     pub(crate) host: IpAddr,
     /// The owner of its certificate, if it has presented one.
     pub(crate) certified: Option<Caller>,
+    /// Audits the certificate at the first request that relies on it.
+    pub(crate) login: Arc<Once>,
 }
 
 /// The TLS of the port.
@@ -49,7 +51,11 @@ impl Https {
         let host = from.ip().to_canonical();
         Some((
             stream,
-            Peer { host, certified: user.map(|user| Identity::user(&user, host, Proof::Certificate).into()) },
+            Peer {
+                host,
+                certified: user.map(|user| Identity::user(&user, host, Proof::Certificate).into()),
+                login: Arc::new(Once::new()),
+            },
         ))
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::call::Call;
 use crate::error::ApiError;
-use crate::guard;
+use crate::guard::Admission;
 use crate::routes::Answer;
 use axum::Router;
 use axum::extract::Request;
@@ -11,20 +11,18 @@ use axum::response::{IntoResponse, Response};
 use millrace_api::{ErrorKind, Scope};
 use millrace_cluster::StartProgress;
 use millrace_problems::Code;
-use std::sync::Arc;
 
 /// Answers all paths while the node starts.
-pub(crate) fn starting(token: Option<Arc<str>>, progress: StartProgress) -> Router {
-    Router::new()
-        .fallback(move |request: Request| std::future::ready(not_started(token.as_deref(), &progress, &request)))
+pub(crate) fn starting(admission: Admission, progress: StartProgress) -> Router {
+    Router::new().fallback(move |request: Request| std::future::ready(not_started(&admission, &progress, &request)))
 }
 
-fn not_started(token: Option<&str>, progress: &StartProgress, request: &Request) -> Response {
-    let refusal = guard::refusal(token, request.headers());
+fn not_started(admission: &Admission, progress: &StartProgress, request: &Request) -> Response {
+    let is_trusted = admission.while_starting(request);
     // The reason can contain the addresses of other nodes.
-    let reason = if refusal.is_none() { progress.get() } else { String::new() };
+    let reason = if matches!(is_trusted, Ok(true)) { progress.get() } else { String::new() };
     let text = if reason.is_empty() { "starting".to_owned() } else { format!("starting: {reason}") };
-    match (request.uri().path(), refusal) {
+    match (request.uri().path(), is_trusted.err()) {
         ("/health" | "/healthz", _) => line(StatusCode::OK, &text),
         ("/ready" | "/readyz" | "/in-sync", _) => line(StatusCode::SERVICE_UNAVAILABLE, &text),
         (_, Some(refusal)) => refusal.into_response(),

@@ -68,7 +68,7 @@ pub(super) fn router(context: HttpContext) -> Router {
         .method_not_allowed_fallback(other_method)
         .layer(middleware::from_fn(connections::limit_body))
         .layer(middleware::from_fn_with_state(uploads::budget(), uploads::limit))
-        .layer(middleware::from_fn_with_state(Arc::clone(&context), guard::check))
+        .layer(middleware::from_fn_with_state(guard::Guard::new(Arc::clone(&context)), guard::check))
         .with_state(context)
 }
 

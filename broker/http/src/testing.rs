@@ -218,11 +218,12 @@ impl Port {
             plugin_usage: Arc::new(|| Box::pin(async { UsageAnswer::default() })),
             problems: Arc::new(|_| Box::pin(async { Vec::new() })),
             ready: Arc::new(|| true),
-            token: token.map(Arc::from),
+            admission: crate::Admission { token: token.map(Arc::from), ..Default::default() },
+            login: None,
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let base = format!("http://{}", listener.local_addr().unwrap());
-        let port = HttpPort::new(context.token.clone(), StartProgress::default());
+        let port = HttpPort::new(context.admission.clone(), StartProgress::default());
         port.open(context);
         tokio::spawn(serve(Arc::new(listener), port, Box::pin(std::future::pending())));
         Self { base, metadata, store, control, token }

@@ -7,10 +7,11 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, LocalBoxFuture};
 use millrace_api::Scope;
 use millrace_cluster::ClusterHandle;
+use millrace_config::http_port::HttpLogin;
 use millrace_config::paths::read_token;
 use millrace_config::{HostPort, NodeOptions};
 use millrace_control::Control;
-use millrace_http::{HttpContext, HttpPort};
+use millrace_http::{Admission, HttpContext, HttpPort};
 use millrace_model::Offload;
 use millrace_plugin_host::allocator;
 use millrace_server::net::{Listener, Tcp};
@@ -68,8 +69,7 @@ impl Running {
                 }
             };
             let http = http_listener.as_ref().map(|listener| bound("--http", &options.http, listener)).transpose()?;
-            let token = options.http_token_file.as_deref().map(read_token).transpose().map_err(StartError::Config)?;
-            let token = token.map(Arc::from);
+            let admission = admission(options)?;
             let gated = |listener, opened| {
                 let tcp = Tcp::new(listener, settings.socket_send_buffer, settings.socket_receive_buffer);
                 GatedListener { tcp, opened }
@@ -86,7 +86,7 @@ impl Running {
             let offload = Arc::clone(&seams.offload);
             let (stop, stopped) = watch::channel(false);
             // The HTTP port answers before the node has started, because the start may wait for other nodes.
-            let port = HttpPort::new(token.clone(), seams.progress.clone());
+            let port = HttpPort::new(admission.clone(), seams.progress.clone());
             let https = super::gates::of_http(options, &seams)?;
             let serving = http_listener.map(|listener| {
                 let handles = (Arc::new(listener), Arc::clone(&port), stopped.clone());
@@ -97,7 +97,7 @@ impl Running {
             });
             let node = Node::start_on(options, seams, listeners).await;
             let node = node.inspect_err(|_| serving.iter().for_each(JoinHandle::abort))?;
-            port.open(context(&node, token, options, (opened, stopped)));
+            port.open(context(&node, admission, options, (opened, stopped)));
             let topics = (node.cluster().clone(), Arc::clone(node.control()));
             let mut tasks = vec![
                 keep_running("topic files", topics, |(cluster, control)| watch_topics(cluster, control)),
@@ -171,11 +171,20 @@ impl Listener for GatedListener {
     }
 }
 
+fn admission(options: &NodeOptions) -> Result<Admission, StartError> {
+    let token = options.http_token_file.as_deref().map(read_token).transpose().map_err(StartError::Config)?;
+    let login = options.http_login();
+    if token.is_none() && login == HttpLogin::Missing {
+        tracing::warn!("{}", millrace_http::CLOSED);
+    }
+    Ok(Admission { token: token.map(Arc::from), login })
+}
+
 /// Returns the context of the HTTP port. The node is ready from [`Running::open`] until its shutdown, while it has a lease from the controller and
 /// its broker is not fenced.
 fn context(
     node: &Node,
-    token: Option<Arc<str>>,
+    admission: Admission,
     options: &NodeOptions,
     (opened, stopped): (watch::Receiver<bool>, watch::Receiver<bool>),
 ) -> HttpContext {
@@ -197,7 +206,8 @@ fn context(
         metrics: Arc::new(move || Box::pin(scraper.clone().scrape())),
         plugin_usage: Arc::new(move || Box::pin(for_usage.clone().plugin_usage())),
         ready: Arc::new(move || *opened.borrow() && !*stopped.borrow() && takes_part()),
-        token,
+        admission,
+        login: node.login(&options.ports.http),
     }
 }
 
