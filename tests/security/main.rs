@@ -11,13 +11,16 @@
 mod certificates;
 mod node;
 mod sasl_client;
+mod site;
 
 mod acls;
 mod audit;
+mod http;
 mod key_stores;
 mod listeners;
 mod migration;
 mod nodes;
+mod owners;
 mod sasl;
 mod tls;
 mod users;
