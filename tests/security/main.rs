@@ -21,6 +21,7 @@ mod listeners;
 mod migration;
 mod nodes;
 mod owners;
+mod quotas;
 mod sasl;
 mod tls;
 mod users;

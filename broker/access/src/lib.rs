@@ -8,6 +8,7 @@ mod caller;
 mod derived;
 mod for_plugins;
 mod forwarded;
+pub mod quotas;
 mod required;
 pub mod rights;
 mod roles;

@@ -58,6 +58,8 @@ pub struct Services {
     pub follow: FollowStage,
     /// The sources and sinks.
     pub connectors: Connectors,
+    /// Limits the records that clients post.
+    pub quotas: Arc<millrace_access::quotas::Quotas>,
 }
 
 /// The operations of a node on its cluster.

@@ -4,7 +4,14 @@ use crate::{Control, ControlError, Operation, Resource, Services, redrive};
 use bytes::Bytes;
 use millrace_access::Caller;
 use millrace_api::{Destination, IngestAnswer, RedriveReport, RedriveRequest};
+use millrace_metadata::security::QuotaKey;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The client id under which posted records count towards quotas.
+const POSTING_CLIENT: &str = "millrace-http";
+/// The longest time that posted records wait for the quota of their sender.
+const LONGEST_THROTTLE: Duration = Duration::from_secs(10);
 
 impl Control {
     /// Appends values with a common key to one partition, all or none. Returns when all in-sync replicas have them.
@@ -21,6 +28,7 @@ impl Control {
     ) -> Result<IngestAnswer, ControlError> {
         self.authorize(caller, Operation::Write, Resource::topic(topic))?;
         let key = to.key.as_deref().map(str::as_bytes);
+        self.await_quota(caller, values.iter().map(|value| value.len() + key.map_or(0, <[u8]>::len)).sum()).await?;
         let (partition, offset) = self.services()?.io.ingest(caller, topic, to.partition, key, values).await?;
         Ok(IngestAnswer {
             offset: offset.get(),
@@ -28,6 +36,22 @@ impl Control {
             records: values.len(),
             topic: topic.into(),
         })
+    }
+
+    /// Counts posted bytes towards the caller's `producer_byte_rate`, and waits until it has paid for earlier ones.
+    async fn await_quota(&self, caller: &Caller, bytes: usize) -> Result<(), ControlError> {
+        let (Services { io, quotas, .. }, Some(client)) = (self.services()?, caller.client()) else { return Ok(()) };
+        let limit = quotas.of_client(self.image().security(), QuotaKey::Produce, client, POSTING_CLIENT);
+        let Some(limit) = limit else { return Ok(()) };
+        let now = Duration::from_nanos(io.clock.monotonic_ns());
+        let wait = quotas.reserve(&limit, bytes as f64, LONGEST_THROTTLE, now).map_err(|debt| {
+            let (principal, seconds) = (client.principal.escape_debug(), debt.as_secs());
+            crate::IngestError::NotNow(format!("{principal} has exceeded its producer_byte_rate for {seconds} seconds"))
+        })?;
+        if !wait.is_zero() {
+            tokio::time::sleep(wait).await;
+        }
+        Ok(())
     }
 
     /// Sends the letters of a dead-letter topic back, or only counts them.

@@ -78,6 +78,8 @@ served!(
     CreateAclsRequest,
     DeleteAclsRequest,
     DescribeConfigsRequest,
+    DescribeClientQuotasRequest,
+    AlterClientQuotasRequest,
     AlterConfigsRequest,
     IncrementalAlterConfigsRequest,
     AlterReplicaLogDirsRequest,

@@ -191,7 +191,9 @@ impl Node {
             TxnCoordinator::start(options.settings.transactions.clone(), node_context.clone(), groups.clone());
         let authorizer = Arc::new(Authorizer::new(options.settings.authorizer.clone(), Arc::<AuditLog>::clone(&audit)));
         plugins.set_authorizer(&authorizer, &cluster);
+        let quotas = Arc::new(millrace_access::quotas::Quotas::new(options.settings.quotas, metrics.access.clone()));
         let context = Context::new(Subsystems {
+            quotas: Arc::clone(&quotas),
             node_context,
             groups: groups.clone(),
             transactions: transactions.clone(),
@@ -276,7 +278,12 @@ impl Node {
                 options.plugins.state,
                 Arc::clone(&authorizer),
             )
-            .with_services(Services { io: Arc::clone(&io), follow, connectors: connectors.clone() }),
+            .with_services(Services {
+                io: Arc::clone(&io),
+                follow,
+                connectors: connectors.clone(),
+                quotas,
+            }),
         );
         // The logs are open and other nodes are served, so this broker can lead partitions.
         seams.progress.set("the controller must let this broker lead partitions");

@@ -20,6 +20,7 @@ pub mod response_shapes;
 pub mod served;
 pub mod shape;
 pub mod shapes;
+pub mod throttle;
 pub mod txn_markers;
 
 pub use api_key::{ApiKey, Versions};

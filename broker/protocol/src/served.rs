@@ -108,6 +108,8 @@ served! {
     CreatePartitionsRequest = CreatePartitions,
     DeleteGroupsRequest = DeleteGroups,
     OffsetDeleteRequest = OffsetDelete,
+    DescribeClientQuotasRequest = DescribeClientQuotas,
+    AlterClientQuotasRequest = AlterClientQuotas,
     DescribeClusterRequest = DescribeCluster,
     SaslHandshakeRequest = SaslHandshake,
     SaslAuthenticateRequest = SaslAuthenticate,

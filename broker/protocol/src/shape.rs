@@ -111,6 +111,14 @@ impl Shape {
         let mut walk = Walk { reader: Reader::new(body).flexible(flexible), version, flexible, budget: limit, limit };
         walk.fields(&self.body)
     }
+
+    /// Returns the position after the first fields of a body. All versions must have them.
+    pub(crate) fn end_of_fields(&self, count: usize, version: i16, body: &[u8]) -> Option<usize> {
+        let (flexible, limit) = (version >= self.flexible_from, usize::MAX);
+        let mut walk = Walk { reader: Reader::new(body).flexible(flexible), version, flexible, budget: limit, limit };
+        self.body.fields.iter().take(count).try_for_each(|field| walk.kind(&field.kind)).ok()?;
+        Some(walk.reader.at())
+    }
 }
 
 struct Walk<'a> {

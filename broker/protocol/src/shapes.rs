@@ -58,6 +58,8 @@ pub const fn shape_of(key: ApiKey) -> Option<Shape> {
         ApiKey::CreatePartitions => CREATE_PARTITIONS,
         ApiKey::DeleteGroups => DELETE_GROUPS,
         ApiKey::OffsetDelete => OFFSET_DELETE,
+        ApiKey::DescribeClientQuotas => DESCRIBE_CLIENT_QUOTAS,
+        ApiKey::AlterClientQuotas => ALTER_CLIENT_QUOTAS,
         ApiKey::DescribeCluster => DESCRIBE_CLUSTER,
         ApiKey::SaslHandshake => SASL_HANDSHAKE,
         ApiKey::SaslAuthenticate => SASL_AUTHENTICATE,
@@ -296,6 +298,11 @@ const ALTER_CONFIGS: Fields = fields(&[all(Structs(&fields(&[I8, TEXT, all(Struc
 
 const INCREMENTAL_ALTER_CONFIGS: Fields =
     fields(&[all(Structs(&fields(&[I8, TEXT, all(Structs(&fields(&[TEXT, I8, TEXT])))]))), BOOL]);
+
+const DESCRIBE_CLIENT_QUOTAS: Fields = fields(&[all(Structs(&fields(&[TEXT, I8, TEXT]))), BOOL]);
+
+const QUOTA_ENTRY: Fields = fields(&[all(Structs(&fields(&[TEXT, TEXT]))), all(Structs(&fields(&[TEXT, I64, BOOL])))]);
+const ALTER_CLIENT_QUOTAS: Fields = fields(&[all(Structs(&QUOTA_ENTRY)), BOOL]);
 
 const CREATE_PARTITIONS: Fields =
     fields(&[all(Structs(&fields(&[TEXT, I32, all(Structs(&fields(&[I32S])))]))), I32, BOOL]);

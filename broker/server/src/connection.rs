@@ -278,6 +278,7 @@ impl<S: Stream, V: Service> Connection<S, V> {
         while *work <= YIELD_AFTER
             && self.started.len() + self.batch.len() < MAX_IN_FLIGHT
             && self.output.backlog() < BACKLOG
+            && !self.info.mute.holds(cx)
         {
             let key = match self.input.next_key() {
                 // Requests that came before a malformed frame are answered first.
@@ -427,9 +428,9 @@ impl<S: Stream, V: Service> Connection<S, V> {
         Ok(())
     }
 
-    /// Returns how many bytes may be read: none if the next frame has arrived or there is no memory for more of it.
+    /// Returns how many bytes may be read: none if the connection is muted, the next frame has arrived, or there is no memory for more of it.
     fn readable(&mut self, cx: &mut Context<'_>) -> Result<usize, Closed> {
-        if self.input.next_key()?.is_some() {
+        if self.info.mute.holds(cx) || self.input.next_key()?.is_some() {
             return Ok(0);
         }
         let Some(size) = self.input.announced()?.filter(|size| *size >= LARGE) else { return Ok(usize::MAX) };
@@ -491,10 +492,10 @@ impl<S: Stream, V: Service> Connection<S, V> {
             return Ok(());
         }
         let Some(frame) = &mut self.arriving else {
-            let is_stalled = silent >= STALL && self.output.is_empty();
+            let is_stalled = silent >= STALL && self.output.is_empty() && !self.info.mute.is_on();
             return if is_stalled { Err(Closed::Stalled(0, silent)) } else { Ok(()) };
         };
-        if frame.more.is_some() {
+        if frame.more.is_some() || self.info.mute.is_on() {
             // The broker does not read, so the client is not to blame.
             (frame.since, frame.received) = (Instant::now(), received);
         }

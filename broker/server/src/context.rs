@@ -56,6 +56,8 @@ pub struct Context {
     pub(super) creating: Mutex<BTreeSet<String>>,
     /// When the log last said that topics with plugins are not created because a client asked for them.
     pub(super) guarded_reported: Mutex<Option<Instant>>,
+    /// When the log last said that connections are refused because of their rate.
+    pub(super) connection_rate_reported: Mutex<Option<Instant>>,
 }
 
 impl Deref for Context {
@@ -85,6 +87,8 @@ pub struct Subsystems {
     pub metrics: Arc<dyn Metrics>,
     /// Decides what callers may do.
     pub authorizer: Arc<Authorizer>,
+    /// Decides how long clients have to wait.
+    pub quotas: Arc<millrace_access::quotas::Quotas>,
 }
 
 impl Deref for Subsystems {
@@ -127,6 +131,7 @@ impl Context {
             throttle: Throttle::default(),
             creating: Mutex::default(),
             guarded_reported: Mutex::default(),
+            connection_rate_reported: Mutex::default(),
         })
     }
 }

@@ -22,6 +22,7 @@ mod input;
 mod limits;
 mod listener;
 mod local;
+mod mute;
 pub mod net;
 mod node_api;
 mod output;

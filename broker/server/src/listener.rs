@@ -52,12 +52,19 @@ pub async fn serve<L: Listener, V: Service>(
                 continue;
             }
         };
+        let info = ConnectionInfo::new(id, peer, entrance);
+        let Some(pause) = service.admit(&info) else {
+            service.refused();
+            continue;
+        };
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
         if let Err((key, limit)) = shared.admit(peer.ip()) {
             tracing::warn!(%peer, key, limit, "connection refused: the limit for its address is reached");
             service.refused();
             continue;
         }
-        let info = ConnectionInfo::new(id, peer, entrance);
         let (service, shared) = (Arc::clone(&service), Arc::clone(&shared));
         match info.entrance.gate.clone() {
             Some(gate) => tasks.spawn(handshakes.begin((stream, gate), service, shared, info)),

@@ -35,6 +35,8 @@ pub struct ConnectionInfo {
     pub(super) session: Mutex<Option<Session>>,
     /// Notified while a request of another node waits behind an earlier one. This ends the wait of a follower's fetch.
     pub(super) next_request: Notify,
+    /// Holds up the requests of a client that has exceeded a quota.
+    pub(super) mute: super::mute::Mute,
     /// Reads from the disk for a follower's fetches, which do not wait for that.
     pub(super) prefetcher: Arc<Prefetcher>,
     /// The offsets at which the client was last sent to a follower.
@@ -54,6 +56,7 @@ impl ConnectionInfo {
             caller: Mutex::new(Caller::anonymous(peer.ip())),
             session: Mutex::default(),
             next_request: Notify::new(),
+            mute: super::mute::Mute::default(),
             prefetcher: Arc::default(),
             redirects: Mutex::default(),
             other_node: OnceLock::new(),
@@ -173,6 +176,11 @@ pub trait Service: Send + Sync + 'static {
     /// Returns a receiver that changes whenever all connections have to be closed.
     fn dismissals(&self) -> Option<tokio::sync::watch::Receiver<()>> {
         None
+    }
+
+    /// Decides about a new connection. Returns how long no other one may be accepted, or `None` if it must be closed.
+    fn admit(&self, _connection: &ConnectionInfo) -> Option<Duration> {
+        Some(Duration::ZERO)
     }
 
     /// Reports that connections were accepted (positive) or closed (negative).

@@ -15,6 +15,7 @@ mod dynamic;
 mod group;
 mod keys;
 mod options;
+mod quotas;
 mod sasl;
 mod settings;
 #[cfg(test)]
@@ -30,6 +31,7 @@ pub use dynamic::check_dynamic;
 pub use group::{GroupSettings, group_keys, validate_group};
 pub use keys::{BrokerKeys, Source};
 pub use options::{GroupOptions, ReplicationOptions, TxnOptions};
+pub use quotas::{QuotaSettings, QuotaWindows};
 pub use sasl::{Mechanism, MechanismSettings, SaslSettings};
 pub use settings::{BrokerSettings, ThrottledReplicas, TopicSettings};
 pub use tls::{ClientAuth, Store, TlsSettings};

@@ -351,6 +351,8 @@ pub struct BrokerSettings {
     pub cleaner_bytes_per_second: Option<u64>,
     /// The settings of the group coordinator.
     pub groups: GroupOptions,
+    /// The settings of quotas.
+    pub quotas: super::QuotaSettings,
     /// The settings of the audit log.
     pub audit: super::AuditSettings,
     /// The settings of the authorizer.
@@ -416,6 +418,7 @@ impl BrokerSettings {
             cleaner_io_bytes: keys.number("log.cleaner.io.buffer.size")?,
             cleaner_bytes_per_second: keys.whole("log.cleaner.io.max.bytes.per.second", 1.0)?,
             groups: GroupOptions::resolve(keys)?,
+            quotas: super::QuotaSettings::resolve(keys)?,
             audit: super::AuditSettings::resolve(keys)?,
             authorizer: AuthorizerSettings::resolve(keys)?,
             transactions: TxnOptions::resolve(keys)?,

@@ -29,7 +29,12 @@ pub(super) async fn handle(cx: RequestContext, request: CreatePartitionsRequest)
     let decide = |(topic, is_repeated): (&CreatePartitionsTopic, bool)| match is_repeated {
         true => Err((ErrorCode::InvalidRequest, Some("Duplicate topic name.".to_owned()))),
         false if cx.allows(Operation::Alter, Resource::topic(&topic.name)) => {
-            wanted(&image, topic, cx.server.random.u64())
+            let more = wanted(&image, topic, cx.server.random.u64())?;
+            if !request.validate_only {
+                let admitted = cx.admit_mutation(|| Command::CreatePartitions { topics: vec![more.clone()] });
+                admitted.map_err(|(code, reason)| (code, Some(reason)))?;
+            }
+            Ok(more)
         }
         false => Err((ErrorCode::TopicAuthorizationFailed, None)),
     };

@@ -37,7 +37,10 @@ pub(super) async fn handle(cx: RequestContext, request: CreateTopicsRequest) -> 
     // A topic that the request names twice gets one error.
     let decide = |(topic, is_repeated): (&'_ CreatableTopic, bool)| match is_repeated {
         true => refuse("Duplicate topic name."),
-        false if cx.may_create(&topic.name) => new_topic(context, topic),
+        false if cx.may_create(&topic.name) => new_topic(context, topic).and_then(|new| {
+            let command = || Command::CreateTopics { topics: vec![new.clone()] };
+            if request.validate_only { Ok(new) } else { cx.admit_mutation(command).map(|()| new) }
+        }),
         false => Err((ErrorCode::TopicAuthorizationFailed, "Authorization failed.".to_owned())),
     };
     let decided: Vec<_> =

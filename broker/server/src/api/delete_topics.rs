@@ -39,7 +39,11 @@ pub(super) async fn handle(cx: RequestContext, request: DeleteTopicsRequest) -> 
         let results = given.into_iter().map(|given| result(given.name, given.id, code, "Topic deletion is disabled."));
         return DeleteTopicsResponse::default().with_responses(results.collect());
     }
-    let given = refuse_used(&image, given);
+    let mut given = refuse_used(&image, given);
+    for one in &mut given {
+        let admit = |id| cx.admit_mutation(|| Command::DeleteTopics { topics: vec![id] }).map(|()| id);
+        one.outcome = one.outcome.clone().and_then(admit);
+    }
     let mut deleted = delete(&cx, ids(&given)).await.into_iter();
     let results = given.into_iter().map(|given| {
         let outcome = given.outcome.and_then(|id| match deleted.next() {

@@ -73,6 +73,8 @@ struct FetchOperation {
     served_by: ServedBy,
     max_bytes: u32,
     min_bytes: u64,
+    /// The client has exceeded its quota, so it gets no records.
+    is_throttled: bool,
     session: Session,
     /// Partitions that have not changed since the last response are left out of this one.
     incremental: bool,
@@ -145,6 +147,7 @@ struct ReadLimits {
 }
 
 pub(super) fn handle(context: &Arc<Context>, call: Call) -> Answer {
+    let allowance = context.fetch_allowance(&call);
     let Call { header, body, out, caller, connection } = call;
     let version = header.version;
     let request: FetchRequest = match decode(body, version) {
@@ -159,7 +162,7 @@ pub(super) fn handle(context: &Arc<Context>, call: Call) -> Answer {
             return Answer::Now(Outcome::Reply(Reply { bytes: answer.finish(&[]).bytes, regions: Vec::new() }));
         }
     };
-    let limit = context.settings.fetch_max_bytes;
+    let limit = context.settings.fetch_max_bytes.min(allowance.unwrap_or(0));
     let follower = follower(&request, &caller);
     let served_by = if follower.is_some() { ServedBy::Leader } else { ServedBy::of(context, &caller, &request) };
     let is_refused = (request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0)
@@ -176,7 +179,8 @@ pub(super) fn handle(context: &Arc<Context>, call: Call) -> Answer {
         is_refused,
         served_by,
         max_bytes: u32::try_from(request.max_bytes).unwrap_or(0).min(limit),
-        min_bytes: u64::try_from(request.min_bytes).unwrap_or(0),
+        min_bytes: u64::try_from(request.min_bytes).unwrap_or(0).min(allowance.map_or(0, |most| most.max(1).into())),
+        is_throttled: allowance.is_none(),
         session,
         incremental,
     };
@@ -354,7 +358,7 @@ impl FetchOperation {
                 continue;
             }
             let (follower, deferred) = (self.follower, &mut results.deferred);
-            let limits = ReadLimits { left, is_first: results.bytes == 0, may_wait };
+            let limits = ReadLimits { left, is_first: results.bytes == 0 && !self.is_throttled, may_wait };
             let is_early = |handle: &PartitionHandle| {
                 follower.is_none() && entry.offset >= handle.last_stable_offset() && handle.awaits_first_commit()
             };

@@ -184,6 +184,10 @@ fn create_missing<'a>(cx: &RequestContext, image: &Image, names: impl Iterator<I
     let missing = missing.filter(|name| *name != millrace_metadata::AUDIT_TOPIC);
     let (guarded, missing): (Vec<&str>, Vec<&str>) = missing.partition(|name| image.is_guarded(name));
     report_guarded(context, &guarded);
+    let command = |name| Command::CreateTopics { topics: vec![default_topic(context, name)] };
+    let is_admitted =
+        |name: &&'a str| !lock(&context.creating).contains(*name) && cx.admit_mutation(|| command(*name)).is_ok();
+    let missing: Vec<_> = missing.into_iter().filter(is_admitted).collect();
     let names: Vec<String> = {
         let mut creating = lock(&context.creating);
         missing.into_iter().filter(|name| creating.insert((*name).to_owned())).map(str::to_owned).collect()

@@ -15,6 +15,7 @@ mod acl_wire;
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
 mod add_raft_voter;
+mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
@@ -31,6 +32,7 @@ mod delete_groups;
 mod delete_records;
 mod delete_topics;
 mod describe_acls;
+mod describe_client_quotas;
 mod describe_cluster;
 mod describe_configs;
 mod describe_groups;
@@ -64,6 +66,7 @@ mod offset_fetch;
 mod offset_for_leader_epoch;
 mod once;
 mod produce;
+mod quotas;
 mod remove_raft_voter;
 mod rights;
 mod sasl_authenticate;
@@ -123,10 +126,14 @@ impl Service for KafkaApi {
                 _ => refuse(format!("{key} version {version} is not served")),
             };
         }
-        if !api.needs.is_empty() && self.0.doubts_acls(&call.caller) {
-            return rights::when_current(&self.0, api, call);
+        let start = |call: Call| match !api.needs.is_empty() && self.0.doubts_acls(&call.caller) {
+            true => rights::when_current(&self.0, api, call),
+            false => (api.handler)(&self.0, call),
+        };
+        match quotas::Meter::begin(&self.0, &call) {
+            Some(meter) => meter.run(|| start(call)),
+            None => start(call),
         }
-        (api.handler)(&self.0, call)
     }
 
     fn call_batch(&self, calls: Vec<Call>) -> Vec<Answer> {
@@ -145,6 +152,7 @@ impl Service for KafkaApi {
         let pipelining = Api::of(call.header.key).and_then(|api| api.pipelining);
         pipelining.is_some_and(|it| call.header.key.understood().contains(call.header.version) && (it.can_batch)(call))
             && !self.0.doubts_acls(&call.caller)
+            && !self.0.meters_produce(call)
     }
 
     fn can_pipeline(&self, key: ApiKey) -> bool {
@@ -153,6 +161,10 @@ impl Service for KafkaApi {
 
     fn dismissals(&self) -> Option<tokio::sync::watch::Receiver<()>> {
         self.0.cluster.dismissals()
+    }
+
+    fn admit(&self, connection: &ConnectionInfo) -> Option<Duration> {
+        self.0.admit_connection(connection)
     }
 
     fn connections(&self, change: i64) {

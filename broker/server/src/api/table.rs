@@ -11,6 +11,7 @@ use super::{
     list_transactions, metadata, offset_commit, offset_delete, offset_fetch, offset_for_leader_epoch, produce,
     remove_raft_voter, sync_group, txn_offset_commit, unregister_broker, update_features, write_txn_markers,
 };
+use super::{alter_client_quotas, describe_client_quotas};
 use super::{alter_user_scram_credentials, describe_user_scram_credentials, sasl_authenticate, sasl_handshake};
 use crate::service::Answer;
 use millrace_access::{Operation, ResourceType};
@@ -123,6 +124,8 @@ pub const TABLE: &[Api] = &[
     api(ApiKey::AlterPartitionReassignments, needs![Alter Cluster], typed!(alter_partition_reassignments)),
     api(ApiKey::ListPartitionReassignments, needs![Describe Cluster], prompt!(list_partition_reassignments)),
     api(ApiKey::OffsetDelete, needs![Delete Group, Read Topic], typed!(offset_delete)),
+    api(ApiKey::DescribeClientQuotas, needs![DescribeConfigs Cluster], prompt!(describe_client_quotas)),
+    api(ApiKey::AlterClientQuotas, needs![AlterConfigs Cluster], typed!(alter_client_quotas)),
     api(ApiKey::DescribeUserScramCredentials, needs![Describe Cluster], prompt!(describe_user_scram_credentials)),
     api(ApiKey::AlterUserScramCredentials, needs![Alter Cluster], typed!(alter_user_scram_credentials)),
     api(ApiKey::DescribeQuorum, needs![Describe Cluster], typed!(describe_quorum)),

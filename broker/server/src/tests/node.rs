@@ -167,6 +167,7 @@ async fn context(
     });
     let authorizer = Arc::new(Authorizer::new(settings.authorizer.clone(), Arc::new(NoAudit)));
     Context::new(Subsystems {
+        quotas: Arc::new(millrace_access::quotas::Quotas::new(settings.quotas, Default::default())),
         node_context,
         groups,
         transactions,
