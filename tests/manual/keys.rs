@@ -47,9 +47,10 @@ const PLUGIN: &str = "[topic]\nname = 'a'\n[[plugin]]\nuse = 'b'\nstage = 'follo
     table.topic = 'd'\n";
 
 /// The tables of the files: the heading of each in the reference, and a valid file that ends in it.
-const TABLES: [(Format, &str, &str); 9] = [
+const TABLES: [(Format, &str, &str); 10] = [
     (Format::Node, "Top level", ""),
     (Format::Node, "`[cluster]`", "node-id = 1\n[cluster]\nseeds = ['127.0.0.1:9192']\n"),
+    (Format::Node, "`[security]`", "[security]\n"),
     (Format::Node, "`[plugins]`", "[plugins]\n"),
     (Format::Node, "`[connectors]`", "[connectors]\n"),
     (Format::Topic, "`[topic]`", "[topic]\nname = 'a'\n"),

@@ -25,9 +25,10 @@ pub const HTTP: &str = "HTTP";
 pub const CLUSTER: &str = "CLUSTER";
 
 /// Kafka's security protocols.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocol {
     /// Neither TLS nor SASL.
+    #[default]
     Plaintext,
     /// TLS, possibly with client certificates.
     Ssl,
@@ -39,6 +40,15 @@ pub enum Protocol {
 
 impl Protocol {
     const ALL: [Self; 4] = [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl];
+
+    pub(crate) const fn with(tls: bool, sasl: bool) -> Self {
+        match (tls, sasl) {
+            (false, false) => Self::Plaintext,
+            (true, false) => Self::Ssl,
+            (false, true) => Self::SaslPlaintext,
+            (true, true) => Self::SaslSsl,
+        }
+    }
 
     /// Returns Kafka's name.
     pub const fn name(self) -> &'static str {
@@ -70,6 +80,15 @@ impl fmt::Display for Protocol {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
+}
+
+/// The protocols of the ports for which `[config]` names none.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Protocols {
+    /// Of the listener at `listen`, and of the HTTP port.
+    pub(crate) clients: Protocol,
+    /// Of the port for the other nodes.
+    pub(crate) cluster: Protocol,
 }
 
 /// The security of a port.
@@ -128,11 +147,11 @@ pub struct Ports {
 }
 
 impl Ports {
-    /// Reads the ports. Without the key `listeners`, there is one at `listen` and `advertised` with the protocol `default`.
+    /// Reads the ports. Without the key `listeners`, there is one at `listen` and `advertised`.
     pub(crate) fn resolve(
         keys: &BrokerKeys,
         (listen, advertised): (HostPort, HostPort),
-        default: Protocol,
+        defaults: Protocols,
     ) -> Result<Self, KeyError> {
         let protocols = protocols(keys)?;
         let protocol_of = |name: &str| protocols.get(name).copied().or_else(|| Protocol::named(name));
@@ -141,7 +160,7 @@ impl Ports {
             None if keys.get(ADVERTISED).is_some() => {
                 return Err(conflict(ADVERTISED, format!("{ADVERTISED} needs {LISTENERS}")));
             }
-            None => vec![(default.name().to_owned(), listen, advertised)],
+            None => vec![(defaults.clients.name().to_owned(), listen, advertised)],
         };
         let listener = |(name, listen, advertised): (String, HostPort, HostPort)| {
             let unknown = || conflict(LISTENERS, format!("listener {name} has no protocol; add it to {PROTOCOLS}"));
@@ -152,7 +171,7 @@ impl Ports {
             })
         };
         let clients = addresses.into_iter().map(listener).collect::<Result<Vec<_>, KeyError>>()?;
-        let http = Port::resolve(HTTP, protocol_of(HTTP).unwrap_or(Protocol::Plaintext), keys)?;
+        let http = Port::resolve(HTTP, protocol_of(HTTP).unwrap_or(defaults.clients), keys)?;
         let shared = keys.get(INTER_BROKER).or_else(|| keys.get("security.inter.broker.protocol"));
         let cluster = match (protocol_of(CLUSTER), shared.map(|name| name.trim().to_ascii_uppercase())) {
             (None, Some(name)) => {
@@ -160,7 +179,7 @@ impl Ports {
                     || conflict(INTER_BROKER, format!("listener {name} has no protocol; add it to {PROTOCOLS}"));
                 Port::resolve(&name, protocol_of(&name).ok_or_else(unknown)?, keys)?
             }
-            (protocol, _) => Port::resolve(CLUSTER, protocol.unwrap_or(Protocol::Plaintext), keys)?,
+            (protocol, _) => Port::resolve(CLUSTER, protocol.unwrap_or(defaults.cluster), keys)?,
         };
         let ports = Self { clients, http, cluster };
         ports.check_prefixes(keys)?;

@@ -10,6 +10,8 @@
 //! topics = "topics"
 //! [cluster]                            # see `config/cluster.rs`; without it, the node is a single-node cluster
 //! seeds = ["127.0.0.1:9192"]
+//! [security]                           # see `config/security.rs`
+//! login = ["password"]
 //! [plugins]
 //! memory = "256MiB"                    # for all instances together
 //! state-memory = "16MiB"               # for the state of one partition; a larger one is in a file
@@ -27,9 +29,10 @@ use super::connector::ConnectorPolicy;
 use super::document::{Document, Located, Section};
 use super::follow::StateLimits;
 use super::kafka_keys::{self, BrokerKeys, BrokerSettings, KeyError};
-use super::listeners::{Listener, Ports, Protocol};
+use super::listeners::{Listener, Ports};
 use super::paths::Paths;
 use super::problem::{Place, Problem, Problems};
+use super::security::SecurityTable;
 use super::suggest::did_you_mean;
 use super::units;
 use millrace_metadata::HostGrants;
@@ -138,6 +141,8 @@ pub struct NodeOptions {
     pub node_id: NodeId,
     /// The listeners for Kafka clients, and the security of all ports.
     pub ports: Ports,
+    /// True if ports without authentication are no problem, because everybody who reaches them may use the cluster.
+    pub trusted_network: bool,
     /// The address on which HTTP is served.
     pub http: HostPort,
     /// True if `http` was set. If it was not, the node also starts when the default port is in use.
@@ -251,6 +256,7 @@ struct Raw {
     cluster: Option<(Place, Option<ClusterTable>)>,
     plugins: PluginsTable,
     connectors: ConnectorPolicy,
+    security: SecurityTable,
     keys: BTreeMap<String, Located<String>>,
     key_problems: Vec<Problem>,
 }
@@ -260,6 +266,10 @@ impl Raw {
         let plugins = root.table("plugins").map_or(PluginsTable::DEFAULT, plugins_section);
         let (keys, key_problems) =
             root.table("config").map(|section| kafka_section(&section, base)).unwrap_or_default();
+        let has_listeners = keys.contains_key("listeners");
+        let security = root.table("security").map(|section| SecurityTable::read(section, base, has_listeners));
+        let security = security.unwrap_or_default();
+        let keys = security.keys.clone().into_iter().chain(keys).collect();
         Self {
             whole: Place { line: 0, ..root.place() },
             node_id: root.integer("node-id", 0, i32::MAX.into()),
@@ -270,6 +280,7 @@ impl Raw {
             cluster: root.table("cluster").map(|section| (section.place(), ClusterTable::read(section))),
             plugins,
             connectors: root.table("connectors").map(ConnectorPolicy::read).unwrap_or_default(),
+            security,
             keys,
             key_problems,
         }
@@ -334,7 +345,8 @@ impl Raw {
         };
         let keys = BrokerKeys::new(set).map_err(&mut complain).ok()?;
         let settings = BrokerSettings::resolve(&keys).map_err(&mut complain).ok()?;
-        let ports = Ports::resolve(&keys, (listen?, advertised?), Protocol::Plaintext).map_err(&mut complain).ok()?;
+        let ports =
+            Ports::resolve(&keys, (listen?, advertised?), self.security.protocols).map_err(&mut complain).ok()?;
         let is_guarded = self.paths.http_token_file.is_some() || ports.http.takes_credentials();
         if http.as_ref().is_some_and(|http| !http.is_loopback()) && !is_guarded {
             let reason = "other machines can connect to this address; require a token from them with \
@@ -345,6 +357,7 @@ impl Raw {
         Some(NodeOptions {
             node_id: NodeId::new(self.node_id.map_or(DEFAULT_NODE_ID, |id| id.value)),
             ports,
+            trusted_network: self.security.trusted_network,
             http: http?,
             http_required,
             http_token_file: self.paths.http_token_file.map(|path| path.value),

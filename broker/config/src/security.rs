@@ -1,0 +1,142 @@
+//! The `[security]` table of a node file: a short form of Kafka's keys that secures all ports of the node in the same way.
+//!
+//! ```toml
+//! [security]
+//! certificate = "node.pem"             # TLS on all ports
+//! authority = "ca.pem"                 # the nodes authenticate each other with certificates that it has issued
+//! login = ["password"]                 # or "certificate"
+//! admins = ["admin"]
+//! ```
+//!
+//! The table only implies keys of `[config]`, which are checked like those that the file sets. A key that the file sets takes precedence.
+
+use crate::document::{Located, Section};
+use crate::kafka_keys::STANDARD_AUTHORIZER;
+use crate::listeners::{Protocol, Protocols};
+use crate::paths::read_token;
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// Makes the common name of a certificate the name of its user.
+const COMMON_NAME: &str = "RULE:^(?:.*,)?CN=([^,]+).*$/$1/,DEFAULT";
+
+/// What the table means.
+#[derive(Debug, Default)]
+pub(crate) struct SecurityTable {
+    /// Kafka's keys, each with the place that implies it.
+    pub(crate) keys: BTreeMap<String, Located<String>>,
+    /// The protocols of the ports for which `[config]` names none.
+    pub(crate) protocols: Protocols,
+    /// Everybody who can reach the node may use it.
+    pub(crate) trusted_network: bool,
+}
+
+/// The ways in which clients can log in.
+#[derive(Clone, Copy, Debug, Default)]
+struct Logins {
+    password: bool,
+    certificate: bool,
+}
+
+impl SecurityTable {
+    /// Reads the table. Its paths are relative to `base`. `has_listeners` is true if `[config]` has the key `listeners`.
+    pub(crate) fn read(section: Section<'_, '_>, base: &Path, has_listeners: bool) -> Self {
+        let mut table = Self::default();
+        let has_tls = table.tls(&section, base);
+        let logins = Logins::read(&section);
+        let has_sasl = logins.password;
+        if logins.certificate && has_sasl && !has_listeners {
+            let reason = "a listener takes either certificates or SASL; set \"listeners\" in [config], with one SSL:// and one SASL_SSL://";
+            section.complain("login", reason);
+        }
+        table.logins(&section, logins, has_tls);
+        table.authorizer(&section, has_sasl || logins.certificate);
+        table.protocols =
+            Protocols { clients: Protocol::with(has_tls, has_sasl), cluster: Protocol::with(has_tls, false) };
+        table.trusted_network = section.flag("trusted-network").is_some_and(|flag| flag.value);
+        section.finish();
+        table
+    }
+
+    fn imply(&mut self, section: &Section<'_, '_>, from: &str, key: &str, value: impl Into<String>) {
+        self.keys.insert(key.to_owned(), Located { value: value.into(), place: section.place_of(from) });
+    }
+
+    /// Returns true if the node has a certificate.
+    fn tls(&mut self, section: &Section<'_, '_>, base: &Path) -> bool {
+        let stores = [
+            ("certificate", "ssl.keystore.location"),
+            ("key", "ssl.key.location"),
+            ("authority", "ssl.truststore.location"),
+        ];
+        for (own, key) in stores {
+            if let Some(path) = section.text(own) {
+                self.imply(section, own, key, base.join(path.value).display().to_string());
+            }
+        }
+        if let Some(password) = section.parsed("password-file", |path| read_token(&base.join(path))) {
+            self.imply(section, "password-file", "ssl.keystore.password", password.value.clone());
+            self.imply(section, "password-file", "ssl.truststore.password", password.value);
+        }
+        if !self.keys.is_empty() {
+            section.require("certificate", "is missing; TLS needs the file with the certificate of this node");
+        }
+        section.has("certificate")
+    }
+
+    fn logins(&mut self, section: &Section<'_, '_>, logins: Logins, has_tls: bool) {
+        // PLAIN shows the password to everybody who can read the connection.
+        let mechanisms = [
+            ("SCRAM-SHA-512", logins.password),
+            ("SCRAM-SHA-256", logins.password),
+            ("PLAIN", logins.password && has_tls),
+        ];
+        let enabled: Vec<_> = mechanisms.into_iter().filter_map(|(name, is_on)| is_on.then_some(name)).collect();
+        if !enabled.is_empty() {
+            self.imply(section, "login", "sasl.enabled.mechanisms", enabled.join(","));
+        }
+        if logins.certificate {
+            section.require("authority", "is missing; login by certificate needs the authority that issues them");
+            self.imply(section, "login", "ssl.client.auth", "required");
+            // The probes of an orchestrator have no certificate.
+            self.imply(section, "login", "listener.name.http.ssl.client.auth", "requested");
+            self.imply(section, "login", "ssl.principal.mapping.rules", COMMON_NAME);
+        }
+    }
+
+    fn authorizer(&mut self, section: &Section<'_, '_>, has_login: bool) {
+        if let Some(admins) = section.texts("admins") {
+            let principal = |name: &String| match name.split_once(':') {
+                Some(("User" | "Group", _)) => name.clone(),
+                _ => format!("User:{name}"),
+            };
+            if admins.value.iter().any(|name| name.contains(';') || name.trim().is_empty()) {
+                section.complain("admins", "a name can neither be empty nor have a semicolon");
+            }
+            self.imply(section, "admins", "super.users", Vec::from_iter(admins.value.iter().map(principal)).join(";"));
+        }
+        let mode = section.text("acls").map(|text| text.value);
+        match mode.as_deref().unwrap_or(if has_login { "enforce" } else { "off" }) {
+            "off" => {}
+            mode @ ("enforce" | "log") => {
+                self.imply(section, "acls", "authorizer.class.name", STANDARD_AUTHORIZER);
+                self.imply(section, "acls", "authorizer.log.only", (mode == "log").to_string());
+            }
+            _ => section.complain("acls", "write \"enforce\", \"log\" or \"off\""),
+        }
+    }
+}
+
+impl Logins {
+    fn read(section: &Section<'_, '_>) -> Self {
+        let mut logins = Self::default();
+        for name in section.one_or_more_texts("login").into_iter().flat_map(|names| names.value) {
+            match name.as_str() {
+                "password" => logins.password = true,
+                "certificate" => logins.certificate = true,
+                _ => section.complain("login", format!("{name:?} is neither \"password\" nor \"certificate\"")),
+            }
+        }
+        logins
+    }
+}
