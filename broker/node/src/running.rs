@@ -1,5 +1,6 @@
 //! A node with real sockets, its HTTP port and its topic files, for the commands `serve` and `quickstart`.
 
+use super::problems::report_exposure;
 use super::tasks::{keep_running, once};
 use super::watchdog::Watchdog;
 use super::{CLUSTER_DIR, Listeners, Node, Seams, StartError, descriptors};
@@ -14,6 +15,7 @@ use millrace_control::Control;
 use millrace_http::{Admission, HttpContext, HttpPort};
 use millrace_model::Offload;
 use millrace_plugin_host::allocator;
+use millrace_problems::Slot;
 use millrace_server::net::{Listener, Tcp};
 use millrace_storage::StorageError;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -33,6 +35,8 @@ pub struct Running {
     open: watch::Sender<bool>,
     tasks: Vec<JoinHandle<()>>,
     watchdog: Option<Watchdog>,
+    offload: Arc<dyn Offload>,
+    _exposure: Slot,
 }
 
 impl Running {
@@ -102,14 +106,15 @@ impl Running {
             let mut tasks = vec![
                 keep_running("topic files", topics, |(cluster, control)| watch_topics(cluster, control)),
                 keep_running("file descriptors", (), |()| once(descriptors::watch())),
-                keep_running("free memory", offload, give_back_memory),
+                keep_running("free memory", Arc::clone(&offload), give_back_memory),
             ];
             tasks.extend(serving);
             tasks.extend(https.map(|it| it.report_to(node.cluster().problems(), options.node_id)));
             let watchdog = Watchdog::start(node.cluster().clone(), node.partitions().clone())
                 .inspect_err(|error| tracing::warn!(%error, "no thread can be started to notice disks that block"))
                 .ok();
-            Ok(Self { node, kafka, http, stop, open, tasks, watchdog })
+            let _exposure = report_exposure(options, node.cluster().problems());
+            Ok(Self { node, kafka, http, stop, open, tasks, watchdog, offload, _exposure })
         })
     }
 
@@ -126,6 +131,11 @@ impl Running {
     /// Returns the node.
     pub fn node(&self) -> &Node {
         &self.node
+    }
+
+    /// Returns the threads that may block.
+    pub fn offload(&self) -> &dyn Offload {
+        &*self.offload
     }
 
     /// Returns the address of the first listener for Kafka clients. `None` if the node does not have the role of a broker.

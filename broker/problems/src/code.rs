@@ -75,4 +75,6 @@ codes! {
     RecordsSkipped = "records-skipped",
     /// The lag of a plugin, a sink or a group only grows.
     LagGrowing = "lag-growing",
+    /// Other machines can connect to a port without authentication.
+    Unauthenticated = "unauthenticated",
 }

@@ -1,8 +1,10 @@
 //! Puts the list of problems together: what the modules of this node report, what the metadata shows, and what the other nodes have.
 
+mod exposure;
 mod groups;
 mod of_image;
 
+pub(super) use exposure::report_exposure;
 pub(super) use groups::watch_groups;
 
 use millrace_cluster::ClusterHandle;

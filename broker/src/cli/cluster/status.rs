@@ -12,7 +12,7 @@ use millrace_client::{ClientError, Destination, OffsetSpec, PartitionRef, topic_
 use millrace_config::HostPort;
 use millrace_config::units::show_bytes;
 use millrace_model::NodeId;
-use millrace_problems::Problem;
+use millrace_problems::{Code, Problem};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use millrace_protocol::messages::describe_quorum_response::ReplicaState;
@@ -150,7 +150,9 @@ pub(super) fn run(options: &StatusOptions, output: &mut Output) -> Result<ExitCo
     if is_only_kafka && !options.only_replicas {
         output.note("note: with --kafka, the list of problems is not read; name the HTTP port with --broker instead");
     }
-    let needs_a_person = is_degraded || !(options.only_replicas || problems.is_empty());
+    // Scripts wait for the code 0 between restarts, also in a cluster that has never had authentication.
+    let has_problems = problems.iter().any(|problem| problem.code != Code::Unauthenticated.name());
+    let needs_a_person = is_degraded || (has_problems && !options.only_replicas);
     Ok(if needs_a_person && options.exit_code { ExitCode::from(DIFFERS) } else { ExitCode::SUCCESS })
 }
 
