@@ -24,6 +24,7 @@ pub mod quickstart;
 mod remote;
 mod run;
 mod runtime;
+mod security;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -46,6 +47,7 @@ use produce::ProduceOptions;
 use profiles::ProfileCommand;
 use remote::{ApplyOptions, PlanOptions, PushOptions};
 use run::{NodeArguments, QuickstartArguments};
+use security::SecurityCommand;
 use std::process::ExitCode;
 use topics::TopicCommand;
 
@@ -56,6 +58,7 @@ use topics::TopicCommand;
 Examples:
   millrace quickstart                        a broker with real records and plugins
   millrace quickstart --nodes 3              a cluster that loses a node
+  millrace security init                     the files of a broker with TLS, users and ACLs
   millrace serve --topics topics             a broker, with the topics of a directory
   millrace plan topics                       show what applying a directory would change
   millrace apply topics                      apply the directory
@@ -79,7 +82,8 @@ enum Command {
 Examples:
   millrace quickstart
   millrace quickstart --listen 127.0.0.1:19092 --data-dir /tmp/millrace
-  millrace quickstart --nodes 3                       a cluster that loses a node")]
+  millrace quickstart --nodes 3                       a cluster that loses a node
+  millrace quickstart --secure                        two users who see different fields")]
     Quickstart(QuickstartArguments),
     /// Run a broker until it is stopped.
     #[command(after_help = "\
@@ -142,6 +146,9 @@ Examples:
     /// Show the nodes of a cluster, move partitions between them, and change the voters.
     #[command(subcommand)]
     Cluster(ClusterCommand),
+    /// Make the certificates and files of a secured cluster.
+    #[command(subcommand)]
+    Security(SecurityCommand),
     /// Read the metadata of the cluster.
     #[command(subcommand)]
     Metadata(MetadataCommand),
@@ -237,6 +244,7 @@ fn execute(command: Command, output: &mut Output) -> Result<ExitCode, CliError> 
         Command::Quota(command) => access::quota::run(&command, output),
         Command::Metadata(MetadataCommand::Dump(connection)) => cluster::dump_metadata(&connection, output),
         Command::Cluster(command) => return cluster::run(&command, output),
+        Command::Security(command) => security::run(&command, output),
         Command::Produce(options) => produce::run(&options, output),
         Command::Consume(options) => consume::run(&options, output),
         Command::Audit(options) => audit::run(&options, output),

@@ -26,6 +26,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 const LOG: &str = "info,openraft=off";
 /// The default data directory of `quickstart --nodes 3`.
 const CLUSTER_DIR: &str = "millrace-cluster";
+/// The default directory of `quickstart --secure`.
+const SECURE_DIR: &str = "millrace-secure";
 /// The time that the first start of a cluster waits for all brokers before it applies the topic files.
 const ALL_BROKERS: Duration = Duration::from_secs(30);
 
@@ -44,6 +46,12 @@ pub struct QuickstartArguments {
         conflicts_with_all = ["config", "listen", "advertised", "http", "http_token_file", "topics", "node_id"]
     )]
     pub nodes: Option<u8>,
+    /// Run a broker with TLS and passwords, with its files in millrace-secure, and show two users who see different fields
+    #[arg(
+        long,
+        conflicts_with_all = ["nodes", "config", "listen", "advertised", "http", "http_token_file", "topics", "node_id"]
+    )]
+    pub secure: bool,
     /// The options of a single broker.
     #[command(flatten)]
     pub node: NodeArguments,
@@ -187,7 +195,10 @@ async fn wait_for_all_brokers(running: &Running) {
 
 /// Starts a broker, produces the quickstart's records, and serves until a signal arrives.
 pub(super) fn quickstart(arguments: &QuickstartArguments, output: &mut Output) -> Result<(), CliError> {
-    let QuickstartArguments { nodes, node: arguments } = arguments;
+    let QuickstartArguments { nodes, secure, node: arguments } = arguments;
+    if *secure {
+        return quickstart_secure(arguments.data_dir.as_deref().unwrap_or(SECURE_DIR.as_ref()), output);
+    }
     if *nodes == Some(3) {
         return quickstart_cluster(arguments.data_dir.as_deref().unwrap_or(CLUSTER_DIR.as_ref()), output);
     }
@@ -217,6 +228,38 @@ fn quickstart_cluster(dir: &Path, output: &mut Output) -> Result<(), CliError> {
             stop.asked().await;
         }
         nodes.stop().await;
+        done.unwrap_or(Ok(()))
+    })
+}
+
+/// Starts a secured broker, shows what its users can read, and serves until a signal arrives.
+fn quickstart_secure(dir: &Path, output: &mut Output) -> Result<(), CliError> {
+    let options = NodeOptions::load(Some(&quickstart::secure::prepare(dir, output)?), &Overrides::default())?;
+    start_log("error");
+    in_runtime(async {
+        let mut stop = Stop::new()?;
+        let running = Running::start(&options).await?;
+        let story = async {
+            if let Some(topics) = &options.topics {
+                let working = compiling("starting; the first start compiles the plugins", output);
+                let applied =
+                    running.node().control().at_start(&running.node().caller(), &Bundle::of_node(topics)).await;
+                working.finish_and_clear();
+                applied?;
+            }
+            running.open();
+            output.line(format!(
+                "millrace {} serves {} with TLS and SCRAM",
+                env!("CARGO_PKG_VERSION"),
+                kafka_of(&running)?
+            ));
+            quickstart::secure::show(dir, running.offload(), output).await
+        };
+        let done = stop.or(story).await;
+        if matches!(done, Some(Ok(()))) {
+            stop.asked().await;
+        }
+        running.shutdown().await?;
         done.unwrap_or(Ok(()))
     })
 }

@@ -6,6 +6,7 @@
 mod data;
 pub mod failover;
 mod nodes;
+pub mod secure;
 mod story;
 
 pub use data::TOPIC;

@@ -1,0 +1,109 @@
+//! `millrace security`: makes and maintains the files of a secured cluster. No command here connects to a node.
+
+mod directory;
+mod texts;
+
+pub(super) use directory::{ADMIN_CONFIG, Addresses, Directory, NODE_DAYS};
+
+use super::error::CliError;
+use super::output::{Output, counted};
+use clap::{Args, Subcommand};
+use millrace_config::HostPort;
+use std::path::PathBuf;
+
+/// `millrace security`
+#[derive(Debug, Subcommand)]
+pub enum SecurityCommand {
+    /// Make a certificate authority, the certificates and files of the nodes, an administrator, and configs for clients.
+    #[command(after_help = "\
+Examples:
+  millrace security init                                one node on this machine
+  millrace security init localhost localhost localhost  three nodes on this machine
+  millrace security init node-1.example node-2.example node-3.example")]
+    Init {
+        /// The name or the address of each node, by which clients and the other nodes reach it
+        #[arg(value_name = "HOST", default_value = "localhost", value_parser = host)]
+        hosts: Vec<String>,
+        #[command(flatten)]
+        options: DirectoryOptions,
+    },
+    /// Make the certificate and the file of a node that joins the cluster.
+    AddNode {
+        /// The name or the address of the node
+        #[arg(value_parser = host)]
+        host: String,
+        #[command(flatten)]
+        options: DirectoryOptions,
+    },
+    /// Replace the certificates and keys of all nodes. A running node takes its new node.pem without a restart.
+    Renew(DirectoryOptions),
+}
+
+/// The options of all commands.
+#[derive(Debug, Args)]
+pub struct DirectoryOptions {
+    /// The directory of the files
+    #[arg(long, value_name = "DIR", default_value = "secure")]
+    dir: PathBuf,
+    /// The days for which the certificates of the nodes are valid
+    #[arg(long, value_name = "N", default_value_t = NODE_DAYS, value_parser = clap::value_parser!(u32).range(1..=3650))]
+    days: u32,
+}
+
+fn host(text: &str) -> Result<String, String> {
+    let host = text.trim_matches(['[', ']']).to_ascii_lowercase();
+    match (HostPort { host, port: 1 }).to_string().parse::<HostPort>() {
+        Ok(address) if address.is_unspecified() => Err("clients cannot connect to this address".to_owned()),
+        Ok(address) => Ok(address.host),
+        Err(_) => Err("write a host name or an IP address, without a port".to_owned()),
+    }
+}
+
+pub(super) fn run(command: &SecurityCommand, output: &mut Output) -> Result<(), CliError> {
+    match command {
+        SecurityCommand::Init { hosts, options } => init(hosts, options, output),
+        SecurityCommand::AddNode { host, options } => {
+            let node = Directory::open(&options.dir)?.add_node(host, options.days)?;
+            output.line(format!("Copy {} to {host}, and start it there:", node.display()));
+            output.line("  millrace serve --config node.toml");
+            Ok(())
+        }
+        SecurityCommand::Renew(options) => {
+            let renewed = Directory::open(&options.dir)?.renew(options.days)?;
+            output.line(format!(
+                "Renewed {}. Copy each to its node, which needs no restart:",
+                counted(renewed.len(), "certificate")
+            ));
+            renewed.iter().for_each(|(file, host)| output.line(format!("  {}  {host}", file.display())));
+            Ok(())
+        }
+    }
+}
+
+fn init(hosts: &[String], options: &DirectoryOptions, output: &mut Output) -> Result<(), CliError> {
+    let mut nodes: Vec<Addresses> = Vec::new();
+    for host in hosts {
+        nodes.push(Addresses::beside(host, &nodes));
+    }
+    if nodes.iter().any(|node| node.kafka.is_loopback()) && !nodes.iter().all(|node| node.kafka.is_loopback()) {
+        let error = CliError::new("the other machines cannot reach a node at a loopback address");
+        return Err(error.next("give every node the name by which the others reach it"));
+    }
+    Directory::create(&options.dir, &nodes, options.days)?;
+    let dir = options.dir.display();
+    output.line(format!(
+        "{dir} has a certificate authority, the files of {}, and the user admin.",
+        counted(nodes.len(), "node")
+    ));
+    output.line(format!("Keep {dir}/ca.key and {dir}/admin.* to yourself. A node needs only its own directory."));
+    output.heading("Start the nodes");
+    for (id, node) in (1..).zip(&nodes) {
+        let place = if node.kafka.is_loopback() { String::new() } else { format!("    # on {}", node.kafka.host) };
+        output.line(format!("  millrace serve --config {dir}/node-{id}/node.toml{place}"));
+    }
+    output.heading("Add the user of an application");
+    output.line(format!(
+        "  millrace user add app --produce orders --consume orders --command-config {dir}/{ADMIN_CONFIG}"
+    ));
+    Ok(())
+}
