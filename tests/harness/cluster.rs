@@ -14,6 +14,7 @@ use rustix::process::Signal;
 use crate::broker::{Kind, Options, millrace};
 use crate::leash::Leashed;
 use crate::network::Network;
+use crate::secured::Secured;
 use crate::volume::Volume;
 use crate::{kafka, paths, ports, wire};
 
@@ -64,6 +65,7 @@ pub struct Cluster {
     network: Network,
     volumes: Vec<Volume>,
     has_two_disks: bool,
+    secured: Option<Secured>,
     dir: tempfile::TempDir,
     /// The node that [`Self::kill_next`] has killed last.
     victim: usize,
@@ -143,6 +145,8 @@ impl Cluster {
         let controllers = listeners.iter().zip(&roles).filter(|(_, roles)| roles.contains(&"controller"));
         let seeds = controllers.map(|(address, _)| address.clone()).collect();
         let (nodes, volumes) = (Vec::new(), Vec::new());
+        let hosts = ids.clone().map(|id| network.host(id)).chain(["127.0.0.1".to_owned()]).collect();
+        let secured = (kind == Kind::Millrace).then(|| Secured::from_environment(dir.path(), hosts)).flatten();
         let mut cluster = Self {
             kind,
             nodes,
@@ -150,6 +154,7 @@ impl Cluster {
             network,
             volumes,
             has_two_disks,
+            secured,
             dir,
             victim: 0,
             retired: Vec::new(),
@@ -163,6 +168,7 @@ impl Cluster {
         cluster.spawn_missing();
         let brokers: Vec<usize> = ids.filter(|id| roles[id - 1].contains(&"broker")).collect();
         brokers.iter().for_each(|id| cluster.wait_for_brokers(*id, brokers.len()));
+        cluster.secured.iter().for_each(|secured| secured.grant(&brokers));
         cluster
     }
 
@@ -206,6 +212,10 @@ impl Cluster {
             text = text.lines().filter(|line| !line.starts_with(&key)).map(|line| format!("{line}\n")).collect();
             text.push_str(&format!("{key}{value:?}\n"));
         }
+        let (text, address, http) = match &mut self.secured {
+            Some(secured) => secured.secure(&text, &address, http),
+            None => (text, address, http),
+        };
         let file = self.dir.path().join(format!("node-{id}.toml"));
         std::fs::write(&file, text).expect("the configuration can be written");
         self.nodes.push(Node { file, address, http, process: None });

@@ -34,6 +34,7 @@ pub mod record;
 pub mod relay;
 pub mod rest;
 pub mod rights;
+pub mod secured;
 pub mod seed;
 pub mod segments;
 pub mod session;

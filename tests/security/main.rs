@@ -15,7 +15,9 @@ mod site;
 
 mod acls;
 mod audit;
+mod cost;
 mod http;
+mod init;
 mod key_stores;
 mod listeners;
 mod migration;

@@ -29,6 +29,10 @@ impl Node {
         node
     }
 
+    pub fn pid(&mut self) -> u32 {
+        self.process.as_mut().unwrap().child().id()
+    }
+
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }

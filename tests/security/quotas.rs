@@ -249,7 +249,7 @@ fn mutations_request_time_and_connections_are_limited() {
 }
 
 #[test]
-#[ignore = "measures for a minute: .ci/campaign security"]
+#[ignore = "measures for a minute: .ci/campaign measure quotas"]
 fn librdkafka_gets_its_rate_within_a_tenth() {
     const RATE: f64 = 1e6;
     const RECORDS: u32 = 30_000;
