@@ -65,7 +65,7 @@ spec:
     - { name: http, port: 8092 }
     - { name: nodes, port: 9192 }
 ---
-# Connections between nodes are not authenticated, so nobody else may connect to their port.
+# Without [security], connections between nodes are not authenticated, so nobody else may connect to their port.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: { name: nodes, namespace: millrace }
