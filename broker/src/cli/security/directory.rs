@@ -111,10 +111,7 @@ impl Directory {
             })
         };
         let node = Addresses::beside(host, &Vec::from_iter(nodes.iter().filter_map(addresses)));
-        let dir = self.write_node(id, &node, &seeds, days)?;
-        // The cluster already has its administrator.
-        create_directory(&dir.join("topics"))?;
-        Ok(dir)
+        self.write_node(id, &node, &seeds, days)
     }
 
     /// Gives each node a new key and a certificate for the hosts that its file advertises. Returns the files, each with the first host.

@@ -15,6 +15,11 @@ pub(super) fn node(id: i32, node: &Addresses, seeds: &[HostPort]) -> String {
     };
     let [listen, http, for_nodes] = [&node.kafka, &node.http, &node.cluster].map(|it| HostPort::new(host, it.port));
     let (Addresses { kafka, cluster, .. }, replicas) = (node, seeds.len().min(3));
+    // A node that joins later finds the administrator in the cluster.
+    let topics = match seeds.contains(cluster) {
+        true => "topics = \"topics\"                    # the first start creates the user admin\n",
+        false => "",
+    };
     let seeds = Vec::from_iter(seeds.iter().map(|seed| format!("\"{seed}\""))).join(", ");
     let in_sync = replicas.div_ceil(2);
     format!(
@@ -24,8 +29,7 @@ listen = "{listen}"
 advertised = "{kafka}"
 http = "{http}"
 data-dir = "data"
-topics = "topics"                    # the first start creates the user admin
-
+{topics}
 [cluster]
 listen = "{for_nodes}"
 advertised = "{cluster}"
