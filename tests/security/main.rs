@@ -13,6 +13,7 @@ mod node;
 mod sasl_client;
 mod site;
 
+mod acl_cost;
 mod acls;
 mod audit;
 mod cost;
