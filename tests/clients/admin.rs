@@ -123,7 +123,7 @@ fn said(class: &str, arguments: &[&str]) -> Option<String> {
     Some(tools::stdout(tool(class)?.args(arguments)))
 }
 
-const CONFIGS: &str = "kafka.admin.ConfigCommand";
+const CONFIGS: &str = "org.apache.kafka.tools.ConfigCommand";
 const TOPICS: &str = "org.apache.kafka.tools.TopicCommand";
 const LOG_DIRS: &str = "org.apache.kafka.tools.LogDirsCommand";
 const GROUPS: &str = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand";

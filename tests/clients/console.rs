@@ -75,7 +75,7 @@ fn the_topic_tool_lists_describes_and_deletes() {
 
 #[test]
 fn the_config_tool_describes_a_topic() {
-    let Some(mut configs) = tool("kafka.admin.ConfigCommand") else { return };
+    let Some(mut configs) = tool("org.apache.kafka.tools.ConfigCommand") else { return };
     shared::client(Library::Librdkafka).expect("always there").create(
         "console-configs",
         1,

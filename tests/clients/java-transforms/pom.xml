@@ -5,7 +5,7 @@
   <version>1</version>
   <packaging>pom</packaging>
   <properties>
-    <kafka.version>4.3.1</kafka.version>
+    <kafka.version>4.4.0</kafka.version>
   </properties>
   <!-- For ../java/Transform.java. Debezium is not among the jars of ../java, because the Connect workers of other tests would find its plugins. -->
   <dependencies>

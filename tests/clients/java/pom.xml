@@ -5,7 +5,7 @@
   <version>1</version>
   <packaging>pom</packaging>
   <properties>
-    <kafka.version>4.3.1</kafka.version>
+    <kafka.version>4.4.0</kafka.version>
     <log4j.version>2.25.4</log4j.version>
   </properties>
   <dependencies>
@@ -30,7 +30,11 @@
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>connect-file</artifactId>
-      <version>${kafka.version}</version>
+      <!-- A plugin, which runs in the worker and with the clients of the version above. -->
+      <version>4.3.1</version>
+      <exclusions>
+        <exclusion><groupId>org.apache.kafka</groupId><artifactId>*</artifactId></exclusion>
+      </exclusions>
     </dependency>
     <!-- Without a logging backend the broker would say nothing when it fails. -->
     <dependency>

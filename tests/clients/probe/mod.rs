@@ -16,6 +16,7 @@ use millrace_tests::broker::{Broker, Kind, Options};
 use millrace_tests::tools;
 use millrace_tests::wire::Wire;
 
+mod acls;
 mod admin;
 mod cluster;
 pub mod data;
@@ -336,9 +337,7 @@ fn millrace_answers_as_kafka_does_field_by_field() {
     group_scripts::all(&mut pair);
     topics::delete(&mut pair);
     frames::malformed(&mut pair);
-    let gone: Vec<&str> = pair.comparison.known.iter().filter(|known| !known.met).map(|known| known.case).collect();
-    pair.comparison.conclude();
-    assert!(gone.is_empty(), "known.md lists differences that no longer exist: {gone:?}");
+    pair.comparison.conclude_all_cases();
 }
 
 /// This takes 90 seconds, because the shortest retention of offsets is one minute.
@@ -355,6 +354,14 @@ fn overdue_offsets_expire_as_in_kafka_field_by_field() {
 }
 
 impl Comparison {
+    /// Does the same as [`Self::conclude`], and also panics if a known difference has not occurred.
+    fn conclude_all_cases(mut self) {
+        for known in self.known.iter().filter(|known| !known.met) {
+            self.differences.insert(format!("{}\n  is listed as known, and no longer differs", known.case), Vec::new());
+        }
+        self.conclude();
+    }
+
     /// Panics if there are differences that `known.md` does not list.
     fn conclude(self) {
         eprintln!("probe: {} requests compared", self.asked);

@@ -1,4 +1,4 @@
-//! The broker configs of Kafka 4.3, sorted by name, with their descriptions for DescribeConfigs.
+//! The broker configs of Kafka 4.4, sorted by name, with their descriptions for DescribeConfigs.
 //!
 //! Most of them have no effect in Millrace. They are in the table so that tools find the keys that they expect, and so
 //! that the log can list the keys without effect in a node file that was converted from Kafka's.
@@ -91,6 +91,8 @@ pub(super) static BROKER: &[Key] = &[
     key("delete.records.purgatory.purge.interval.requests", Int, Some("1"), Any, Ignored, false, ""),
     key("delete.topic.enable", Bool, Some("true"), Any, Acts, false, "Whether topics may be deleted."),
     key("early.start.listeners", List, None, Any, Ignored, false, ""),
+    key("errors.deadletterqueue.auto.create.topics.enable", Bool, Some("false"), Any, Ignored, true, ""),
+    key("errors.deadletterqueue.topic.name.prefix", Str, Some("dlq."), Any, Ignored, true, ""),
     key("fetch.max.bytes", Int, Some("57671680"), AtLeast(1024), Acts, false, "The most bytes of records in a Fetch response."),
     key("fetch.purgatory.purge.interval.requests", Int, Some("1000"), Any, Ignored, false, ""),
     key("follower.fetch.last.tiered.offset.enable", Bool, Some("false"), Any, Ignored, true, ""),
@@ -137,6 +139,7 @@ pub(super) static BROKER: &[Key] = &[
     key("group.share.record.lock.duration.ms", Int, Some("30000"), Between(1000, 3600000), Ignored, false, ""),
     key("group.share.session.timeout.ms", Int, Some("45000"), AtLeast(1), Ignored, false, ""),
     key("group.streams.assignment.interval.ms", Int, Some("1000"), AtLeast(0), Ignored, true, ""),
+    key("group.streams.assignors", List, Some("sticky"), Any, Ignored, false, ""),
     key("group.streams.heartbeat.interval.ms", Int, Some("5000"), AtLeast(1), Ignored, false, ""),
     key("group.streams.initial.rebalance.delay.ms", Int, Some("3000"), AtLeast(0), Ignored, false, ""),
     key("group.streams.max.assignment.interval.ms", Int, Some("15000"), AtLeast(0), Ignored, false, ""),
@@ -148,7 +151,9 @@ pub(super) static BROKER: &[Key] = &[
     key("group.streams.min.heartbeat.interval.ms", Int, Some("5000"), AtLeast(1), Ignored, false, ""),
     key("group.streams.min.session.timeout.ms", Int, Some("45000"), AtLeast(1), Ignored, false, ""),
     key("group.streams.num.standby.replicas", Int, Some("0"), AtLeast(0), Ignored, false, ""),
+    key("group.streams.rack.aware.assignment.tags", List, Some(""), Any, Ignored, false, ""),
     key("group.streams.session.timeout.ms", Int, Some("45000"), AtLeast(1), Ignored, false, ""),
+    key("group.streams.topology.description.plugin.class", Class, None, Any, Ignored, false, ""),
     key("initial.broker.registration.timeout.ms", Int, Some("60000"), Any, Ignored, false, ""),
     key("inter.broker.listener.name", Str, None, Any, Acts, false, "The listener whose protocol and settings the port for the other nodes shares."),
     key("kafka.metrics.polling.interval.secs", Int, Some("10"), AtLeast(1), Ignored, false, ""),
@@ -184,6 +189,8 @@ pub(super) static BROKER: &[Key] = &[
     key("log.message.timestamp.before.max.ms", Long, Some("9223372036854775807"), AtLeast(0), Acts, true, "How far a record's timestamp may be behind the broker's clock."),
     key("log.message.timestamp.type", Str, Some("CreateTime"), OneOf(&["CreateTime", "LogAppendTime"]), Acts, true, "Whether records carry the producer's time or the broker's."),
     key("log.preallocate", Bool, Some("false"), Any, Acts, true, "Whether segment files are allocated in full when they are created."),
+    key("log.remote.copy.lag.bytes", Long, Some("-1"), AtLeast(-1), Ignored, true, ""),
+    key("log.remote.copy.lag.ms", Long, Some("0"), AtLeast(-1), Ignored, true, ""),
     key("log.retention.bytes", Long, Some("-1"), Any, Acts, true, "The most bytes that a partition keeps; -1 for no limit."),
     key("log.retention.check.interval.ms", Long, Some("300000"), AtLeast(1), Acts, false, "The interval at which retention is applied."),
     key("log.retention.hours", Int, Some("168"), Any, Acts, false, "How long segments are kept, in hours; the keys for minutes and milliseconds take precedence."),
@@ -199,6 +206,7 @@ pub(super) static BROKER: &[Key] = &[
     key("max.connections", Int, Some("2147483647"), AtLeast(0), Acts, true, "The most open connections; more wait until one is closed."),
     key("max.connections.per.ip", Int, Some("2147483647"), AtLeast(0), Acts, true, "The most open connections from one address."),
     key("max.connections.per.ip.overrides", Str, Some(""), Any, Acts, true, "Limits for single hosts that replace max.connections.per.ip, as host:number, separated by commas."),
+    key("max.decompressed.message.bytes", Int, Some("2147483639"), Between(1, 2_147_483_639), Refused, true, ""),
     key("max.incremental.fetch.session.cache.slots", Int, Some("1000"), AtLeast(0), Acts, false, "The most incremental fetch sessions."),
     key("max.request.partition.size.limit", Int, Some("2000"), AtLeast(1), Acts, false, "The most partitions in a DescribeTopicPartitions response."),
     key("message.max.bytes", Int, Some("1048588"), AtLeast(0), Acts, true, "The largest batch that producers can send, after compression."),
@@ -298,6 +306,8 @@ pub(super) static BROKER: &[Key] = &[
     key("sasl.login.retry.backoff.ms", Long, Some("100"), Any, Refused, false, ""),
     key("sasl.mechanism.controller.protocol", Str, Some("GSSAPI"), Any, Refused, false, ""),
     key("sasl.mechanism.inter.broker.protocol", Str, Some("GSSAPI"), Any, Acts, true, "The mechanism whose sasl.jaas.config has the username and password of the nodes."),
+    key("sasl.oauthbearer.allow.unverified.audience", Bool, Some("false"), Any, Refused, false, ""),
+    key("sasl.oauthbearer.allow.unverified.issuer", Bool, Some("false"), Any, Refused, false, ""),
     key("sasl.oauthbearer.assertion.algorithm", Str, Some("RS256"), OneOfAnyCase(&["ES256", "RS256"]), Refused, false, ""),
     key("sasl.oauthbearer.assertion.claim.aud", Str, None, Any, Refused, false, ""),
     key("sasl.oauthbearer.assertion.claim.exp.seconds", Int, Some("300"), Between(0, 86400), Refused, false, ""),

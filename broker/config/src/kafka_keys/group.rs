@@ -1,11 +1,11 @@
-//! The group configs of Kafka 4.3, sorted by name.
+//! The group configs of Kafka 4.4, sorted by name.
 //!
 //! The default of each comes from a broker config (`consumer.session.timeout.ms` from
 //! `group.consumer.session.timeout.ms`), and two others limit its value (`group.consumer.min.session.timeout.ms` and
 //! `group.consumer.max.session.timeout.ms`).
 
 use super::Effect::{Acts, Ignored};
-use super::Kind::{Bool, Int, Str};
+use super::Kind::{Bool, Int, List, Str};
 use super::Rule::{Any, AtLeast, OffsetReset, OneOf};
 use super::keys::{BrokerKeys, Values, as_integer, topic_value};
 use super::topic::key;
@@ -20,6 +20,8 @@ static GROUP: &[Key] = &[
         "The heartbeat interval of the members."),
     key("consumer.session.timeout.ms", Int, "45000", AtLeast(1), Acts, &[("group.consumer.session.timeout.ms", 1)],
         "The time without a heartbeat after which a member is removed."),
+    key("errors.deadletterqueue.copy.record.enable", Bool, "false", Any, Ignored, &[], ""),
+    key("errors.deadletterqueue.topic.name", Str, "", Any, Ignored, &[], ""),
     key("share.assignment.interval.ms", Int, "1000", AtLeast(0), Ignored, &[("group.share.assignment.interval.ms", 1)], ""),
     key("share.auto.offset.reset", Str, "latest", OffsetReset, Ignored, &[], ""),
     key("share.delivery.count.limit", Int, "5", AtLeast(2), Ignored, &[("group.share.delivery.count.limit", 1)], ""),
@@ -30,9 +32,11 @@ static GROUP: &[Key] = &[
     key("share.renew.acknowledge.enable", Bool, "true", Any, Ignored, &[], ""),
     key("share.session.timeout.ms", Int, "45000", AtLeast(1), Ignored, &[("group.share.session.timeout.ms", 1)], ""),
     key("streams.assignment.interval.ms", Int, "1000", AtLeast(0), Ignored, &[("group.streams.assignment.interval.ms", 1)], ""),
+    key("streams.assignor.name", Str, "sticky", Any, Ignored, &[("group.streams.assignors", 1)], ""),
     key("streams.heartbeat.interval.ms", Int, "5000", AtLeast(1), Ignored, &[("group.streams.heartbeat.interval.ms", 1)], ""),
     key("streams.initial.rebalance.delay.ms", Int, "3000", AtLeast(0), Ignored, &[("group.streams.initial.rebalance.delay.ms", 1)], ""),
     key("streams.num.standby.replicas", Int, "0", AtLeast(0), Ignored, &[("group.streams.num.standby.replicas", 1)], ""),
+    key("streams.rack.aware.assignment.tags", List, "", Any, Ignored, &[("group.streams.rack.aware.assignment.tags", 1)], ""),
     key("streams.session.timeout.ms", Int, "45000", AtLeast(1), Ignored, &[("group.streams.session.timeout.ms", 1)], ""),
 ];
 
@@ -138,18 +142,17 @@ fn bounded(name: &str, number: i64, broker: &BrokerKeys) -> Result<(), KeyError>
     let Some((kind, rest)) = name.split_once('.') else { return Ok(()) };
     let rest = rest.strip_prefix("num.").unwrap_or(rest);
     let bound = |word: &str| match broker_key(&format!("group.{kind}.{word}.{rest}")) {
-        Some(key) => Ok(broker.value(key)?.map(|value| (key.name, value))),
+        Some(key) => broker.value(key),
         None => Ok(None),
     };
-    let refuse = |how: &str, other: &str| {
-        let reason = format!("{name} must be {how} than or equal to {other}");
-        Err(KeyError::Conflict { name: name.to_owned(), reason })
+    let rule = match (bound("min")?, bound("max")?) {
+        (Some(Value::Int(low)), Some(Value::Int(high))) if !(low..=high).contains(&number) => {
+            format!("in the range {low} to {high} inclusive.")
+        }
+        (_, Some(Value::Int(high))) if number > high => format!("less than or equal to {high}"),
+        _ => return Ok(()),
     };
-    match (bound("min")?, bound("max")?) {
-        (Some((other, Value::Int(low))), _) if number < low => refuse("greater", other),
-        (_, Some((other, Value::Int(high)))) if number > high => refuse("less", other),
-        _ => Ok(()),
-    }
+    Err(KeyError::Conflict { name: name.to_owned(), reason: format!("{name} must be {rule}") })
 }
 
 #[cfg(test)]
@@ -167,11 +170,11 @@ mod tests {
         assert_eq!(said("consumer.session.timeout.ms", "50000"), "");
         assert_eq!(
             said("consumer.session.timeout.ms", "1"),
-            "consumer.session.timeout.ms must be greater than or equal to group.consumer.min.session.timeout.ms"
+            "consumer.session.timeout.ms must be in the range 45000 to 60000 inclusive."
         );
         assert_eq!(
             said("consumer.heartbeat.interval.ms", "99999"),
-            "consumer.heartbeat.interval.ms must be less than or equal to group.consumer.max.heartbeat.interval.ms"
+            "consumer.heartbeat.interval.ms must be in the range 5000 to 15000 inclusive."
         );
         assert_eq!(said("foo", "2"), "Unknown group config name: foo");
         assert!(said("share.auto.offset.reset", "x").starts_with("Invalid value x for configuration share.auto"));

@@ -4,7 +4,7 @@
 //! Kafka's error message. The other modules use the typed [`TopicSettings`] and [`BrokerSettings`]. DescribeConfigs is
 //! answered from the same tables ([`describe_topic`], [`describe_broker`]), so it shows the values in force.
 //!
-//! Source: Kafka 4.3's `TopicConfig`, `LogConfig`, `ServerTopicConfigSynonyms` and `DescribeConfigs`.
+//! Source: Kafka 4.4's `TopicConfig`, `LogConfig`, `ServerTopicConfigSynonyms` and `DescribeConfigs`.
 
 mod audit;
 mod authorizer;

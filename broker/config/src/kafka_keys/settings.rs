@@ -209,6 +209,11 @@ impl TopicSettings {
                           Topic cannot be configured with remote log storage.";
             return Err(KeyError::Conflict { name: "remote.storage.enable".to_owned(), reason: reason.to_owned() });
         }
+        let name = "max.decompressed.message.bytes";
+        if values.integer(name)? != broker.integer(name)? {
+            let reason = format!("{name} is not supported by this broker");
+            return Err(KeyError::Conflict { name: name.to_owned(), reason });
+        }
         Ok(())
     }
 }

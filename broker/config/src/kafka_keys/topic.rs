@@ -1,4 +1,4 @@
-//! The topic configs of Kafka 4.3, sorted by name.
+//! The topic configs of Kafka 4.4, sorted by name.
 
 use super::Effect::{Acts, Ignored, Refused};
 use super::Kind::{Bool, Double, Int, List, Long, Str};
@@ -38,6 +38,8 @@ pub(super) static TOPIC: &[Key] = &[
         "The zstd level for batches that the broker compresses."),
     key("delete.retention.ms", Long, "86400000", AtLeast(0), Acts, &[("log.cleaner.delete.retention.ms", 1)],
         "How long tombstones stay readable in a compacted topic."),
+    key("errors.deadletterqueue.group.enable", Bool, "false", Any, Ignored, &[],
+        "Known from Kafka's share groups; without effect in this broker."),
     key("file.delete.delay.ms", Long, "60000", AtLeast(0), Acts, &[("log.segment.delete.delay.ms", 1)],
         "How long a deleted segment's files stay on disk under their .deleted names."),
     key("flush.messages", Long, MAX, AtLeast(1), Acts, &[("log.flush.interval.messages", 1)],
@@ -57,6 +59,8 @@ pub(super) static TOPIC: &[Key] = &[
         "Known from Kafka's tiered storage; without effect in this broker."),
     key("max.compaction.lag.ms", Long, MAX, AtLeast(1), Acts, &[("log.cleaner.max.compaction.lag.ms", 1)],
         "The longest time that a record may stay uncompacted."),
+    key("max.decompressed.message.bytes", Int, "2147483639", Between(1, 2_147_483_639), Refused, &[("max.decompressed.message.bytes", 1)],
+        "A limit for decompressed records; this broker stores batches without decompressing them, so it cannot be lowered."),
     key("max.message.bytes", Int, "1048588", AtLeast(0), Acts, &[("message.max.bytes", 1)],
         "The largest batch that producers can send, after compression."),
     key("message.timestamp.after.max.ms", Long, "3600000", AtLeast(0), Acts,
@@ -76,6 +80,10 @@ pub(super) static TOPIC: &[Key] = &[
         "The number of in-sync replicas that a batch with acks=all needs."),
     key("preallocate", Bool, "false", Any, Acts, &[("log.preallocate", 1)],
         "Whether segment files get their full size when they are created, and are truncated when they are closed."),
+    key("remote.copy.lag.bytes", Long, "-1", AtLeast(-1), Ignored, &[("log.remote.copy.lag.bytes", 1)],
+        "Known from Kafka's tiered storage; without effect in this broker."),
+    key("remote.copy.lag.ms", Long, "0", AtLeast(-1), Ignored, &[("log.remote.copy.lag.ms", 1)],
+        "Known from Kafka's tiered storage; without effect in this broker."),
     key("remote.log.copy.disable", Bool, "false", Any, Ignored, &[],
         "Known from Kafka's tiered storage; without effect in this broker."),
     key("remote.log.delete.on.disable", Bool, "false", Any, Ignored, &[],

@@ -576,10 +576,14 @@ impl FetchOperation {
                 if self.version >= 16 {
                     head.current_leader = leaders.for_error(head.error, (id, name.as_str()), head.partition);
                 }
-                // For an unknown partition Kafka returns an empty list instead of null.
-                let unknown =
-                    matches!(result.head.error, ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition);
-                let aborted = (self.committed || unknown).then_some(&result.aborted[..]);
+                // For an unknown or a forbidden partition Kafka returns an empty list instead of null.
+                let is_unread = matches!(
+                    result.head.error,
+                    ErrorCode::UnknownTopicId
+                        | ErrorCode::UnknownTopicOrPartition
+                        | ErrorCode::TopicAuthorizationFailed
+                );
+                let aborted = (self.committed || is_unread).then_some(&result.aborted[..]);
                 let records = match &result.shown[..] {
                     [] => records(&result.slice, &mut scratch),
                     [small] if small.len() <= COPIED as usize => FetchedRecords::Inline(small),

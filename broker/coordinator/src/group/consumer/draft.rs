@@ -153,9 +153,7 @@ impl<'a> Draft<'a> {
             return;
         }
         let epoch = group.value.epoch;
-        let known = |name: &&str| options.consumer_assignors.iter().any(|known| known == name);
-        let assignor = group.preferred_assignor().filter(known);
-        let assignor = assignor.or(options.consumer_assignors.first().map(String::as_str)).unwrap_or(ASSIGNORS[0]);
+        let assignor = self.assignor(options);
         let (seats, shares) = self.table();
         let given = assign(assignor, &seats, &shares);
         tracing::info!(group = ?self.id, epoch, assignor, members = seats.len(), topics = shares.len(), "new assignment");
@@ -165,6 +163,13 @@ impl<'a> Draft<'a> {
             }
         }
         self.push(ConsumerRecord::TargetEpoch(Some(TargetEpochValue { epoch, at: now })));
+    }
+
+    /// Returns the assignor that most members prefer, or else the default one.
+    pub fn assignor<'o>(&self, options: &'o GroupOptions) -> &'o str {
+        let (known, preferred) = (&options.consumer_assignors, self.group.preferred_assignor());
+        let chosen = known.iter().find(|name| Some(name.as_str()) == preferred).or(known.first());
+        chosen.map_or(ASSIGNORS[0], String::as_str)
     }
 
     /// Returns the input of the assignor: the members, and the subscribed topics that exist.

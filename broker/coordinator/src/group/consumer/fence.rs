@@ -6,11 +6,12 @@ use super::group::{AWAY, LEFT};
 use super::heartbeat::{check_instance, unknown};
 use crate::group::classic::Token;
 use crate::group::machine::{Action, GroupAppend, GroupMachine, GroupStep, Kind, Now, Reply};
-use crate::group::records::{ConsumerRecord, CurrentValue, Epochs, GroupRecord, MemberState};
+use crate::group::records::{ConsumerRecord, CurrentValue, Epochs, GroupRecord, MemberState, TargetEpochValue};
 use crate::group::timers::{Due, Key};
 use crate::group::types::{
     ConsumerHeartbeat, ConsumerHeartbeatError, ConsumerHeartbeatReply, GroupError, LeaveGroup, LeaveOutcome,
 };
+use millrace_model::Timestamp;
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -94,6 +95,11 @@ impl GroupMachine {
             draft.drop_unused_regex(regex);
         }
         draft.renew(true, true);
+        if draft.group().members().len() == 0 {
+            // No heartbeat follows to compute the empty assignment. Its time does not delay that of the next member.
+            let target = TargetEpochValue { epoch: draft.group().value.epoch, at: Timestamp::new(0) };
+            draft.push_last(ConsumerRecord::TargetEpoch(Some(target)));
+        }
         GroupStep::store(draft.into_records(), held)
     }
 

@@ -98,7 +98,9 @@ impl GroupMachine {
         draft.check_room(&beat.member_id, &self.options)?;
         let before = find(&mut draft, beat)?;
         let metadata = updated(&before.metadata, beat);
+        let old_assignor = (before.metadata.assignor != metadata.assignor).then(|| draft.assignor(&self.options));
         draft.set_metadata(&before, &metadata);
+        let has_new_assignor = old_assignor.is_some_and(|old| old != draft.assignor(&self.options));
         let regexes = (before.metadata.regex.as_str(), metadata.regex.as_str());
         let changed_regexes =
             draft.follow_regexes(regexes, topics_may_differ, beat.visible.as_deref(), now.wall).map_err(|reason| {
@@ -107,7 +109,7 @@ impl GroupMachine {
                 ConsumerHeartbeatError::new(GroupError::InvalidRegularExpression, message)
             })?;
         let has_new_subscription = before.metadata.topics != metadata.topics || changed_regexes;
-        let must = draft.group().value.epoch == 0 || has_new_subscription;
+        let must = draft.group().value.epoch == 0 || has_new_subscription || has_new_assignor;
         let renewed = draft.renew(must, topics_may_differ);
         draft.retarget(&self.options, now.wall);
         let member = ConsumerMember { metadata, ..ConsumerMember::clone(&before) };
