@@ -21,30 +21,39 @@ pub struct Session {
 
 /// Starts a client of this library. Returns `None` if its language is not installed.
 pub fn open(library: Library, bootstrap: &str) -> Option<Box<dyn Client>> {
+    match library {
+        Library::Librdkafka => Some(Box::new(Librdkafka::new(bootstrap))),
+        _ => open_with(library, bootstrap, &serde_json::json!({})),
+    }
+}
+
+/// Like [`open`], with security properties; see `DRIVERS.md`.
+pub fn open_with(library: Library, bootstrap: &str, security: &Value) -> Option<Box<dyn Client>> {
     let mut command = match library {
-        Library::Librdkafka => return Some(Box::new(Librdkafka::new(bootstrap))),
+        Library::Librdkafka => python(tools::confluent()?, "confluent.py"),
         Library::Java => tools::java()?.tool("Driver"),
         Library::Go => Command::new(tools::go()?.join("franz")),
         Library::Sarama => Command::new(tools::go()?.join("sarama")),
-        Library::Python => python("driver.py")?,
-        Library::Aiokafka => python("aio.py")?,
+        Library::Python => python(tools::python()?, "driver.py"),
+        Library::Aiokafka => python(tools::python()?, "aio.py"),
         Library::Kafkajs => {
             let mut node = Command::new("node");
             node.arg(tools::node()?.join("driver.js"));
             node
         }
     };
+    command.env("DRIVER_SECURITY", security.to_string());
     let mut process = Leashed::spawn(command.arg(bootstrap).stdin(Stdio::piped()).stdout(Stdio::piped()));
     let stdin = process.child().stdin.take().expect("a pipe");
     let stdout = BufReader::new(process.child().stdout.take().expect("a pipe"));
     Some(Box::new(Session { library, stdin, stdout, _process: process }))
 }
 
-fn python(driver: &str) -> Option<Command> {
-    let mut python = Command::new(tools::python()?);
+fn python(interpreter: &std::path::Path, driver: &str) -> Command {
+    let mut python = Command::new(interpreter);
     // `-B` prevents cache files in the source directory.
     python.arg("-B").arg(paths::root().join("tests/clients/python").join(driver));
-    Some(python)
+    python
 }
 
 impl Client for Session {

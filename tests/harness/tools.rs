@@ -106,7 +106,29 @@ pub fn go() -> Option<&'static Path> {
 /// Returns the path of a Python interpreter with the packages of the drivers.
 pub fn python() -> Option<&'static Path> {
     static CELL: OnceLock<Option<PathBuf>> = OnceLock::new();
-    once(&CELL, "Python", prepare_python).map(PathBuf::as_path)
+    once(&CELL, "Python", || prepare_python("python", "requirements.txt")).map(PathBuf::as_path)
+}
+
+/// Does the same with confluent-kafka, which contains a current librdkafka.
+pub fn confluent() -> Option<&'static Path> {
+    static CELL: OnceLock<Option<PathBuf>> = OnceLock::new();
+    once(&CELL, "Python", || prepare_python("confluent", "confluent.txt")).map(PathBuf::as_path)
+}
+
+/// Returns Java with the jars of mock-oauth2-server.
+pub fn mock_oauth() -> Option<&'static Java> {
+    static CELL: OnceLock<Option<Java>> = OnceLock::new();
+    once(&CELL, "Java", || {
+        let libs = found("java").and_then(|()| jars("java-oauth", ""))?;
+        Ok(Java { classes: libs.clone(), libs, log4j: PathBuf::new() })
+    })
+}
+
+/// Returns the archive of Keycloak. Only a campaign needs it.
+pub fn keycloak() -> Option<&'static Path> {
+    static CELL: OnceLock<Option<PathBuf>> = OnceLock::new();
+    let archive = || Ok(jars("java-keycloak", "")?.join("keycloak-quarkus-dist-26.4.7.tar.gz"));
+    once(&CELL, "Keycloak", archive).map(PathBuf::as_path)
 }
 
 /// Returns a directory with the Node driver and its packages.
@@ -193,10 +215,10 @@ fn prepare_node() -> Result<PathBuf, String> {
     })
 }
 
-fn prepare_python() -> Result<PathBuf, String> {
+fn prepare_python(name: &str, requirements: &str) -> Result<PathBuf, String> {
     found("python3")?;
-    let requirements = paths::root().join("tests/clients/python/requirements.txt");
-    let dir = built("python", std::slice::from_ref(&requirements), |dir| {
+    let requirements = paths::root().join("tests/clients/python").join(requirements);
+    let dir = built(name, std::slice::from_ref(&requirements), |dir| {
         run(Command::new("python3").args(["-m", "venv"]).arg(dir))?;
         let mut pip = Command::new(dir.join("bin/pip"));
         run(pip.args(["install", "-q", "--disable-pip-version-check", "-r"]).arg(&requirements))

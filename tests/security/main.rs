@@ -10,6 +10,7 @@
 
 mod certificates;
 mod node;
+mod provider;
 mod sasl_client;
 mod site;
 
@@ -19,12 +20,15 @@ mod audit;
 mod cost;
 mod http;
 mod init;
+mod delegation;
 mod key_stores;
 mod listeners;
 mod migration;
 mod nodes;
 mod owners;
 mod quotas;
+mod oauth;
 mod sasl;
+mod sasl_libraries;
 mod tls;
 mod users;

@@ -11,6 +11,8 @@ use rustix::process::Signal;
 
 /// A node with its own directory, to which the paths in its file are relative.
 pub struct Node {
+    /// `RUST_LOG` for the next start.
+    pub log_filter: Option<&'static str>,
     process: Option<Leashed>,
     ports: BTreeMap<String, u16>,
     dir: tempfile::TempDir,
@@ -19,7 +21,7 @@ pub struct Node {
 impl Node {
     /// Makes the directory. Nothing runs yet.
     pub fn new() -> Self {
-        Self { process: None, ports: BTreeMap::new(), dir: tempfile::tempdir().unwrap() }
+        Self { log_filter: None, process: None, ports: BTreeMap::new(), dir: tempfile::tempdir().unwrap() }
     }
 
     /// Starts a node, as [`Self::start`] does.
@@ -97,6 +99,7 @@ impl Node {
         fs::write(&path, text).unwrap();
         let mut command = Command::new(broker::millrace());
         command.args(["serve", "--config"]).arg(path).stdin(Stdio::null());
+        command.envs(self.log_filter.map(|filter| ("RUST_LOG", filter)));
         command
     }
 }

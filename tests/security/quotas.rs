@@ -151,7 +151,7 @@ fn kafka_configs_sets_and_describes_quotas() {
     let Some(java) = tools::java() else { return };
     let node = Node::with(PLAIN);
     let run = |arguments: &str| {
-        let mut command = java.tool("kafka.admin.ConfigCommand");
+        let mut command = java.tool("org.apache.kafka.tools.ConfigCommand");
         tools::stdout(command.args(["--bootstrap-server", &node.address("kafka")]).args(arguments.split(' ')))
     };
     run("--alter --add-config producer_byte_rate=1024 --user alice --client-defaults");

@@ -12,7 +12,7 @@ use millrace_protocol::messages::{
 use millrace_tests::{patience, rest};
 
 use crate::node::Node;
-use crate::sasl_client::{SaslClient, text, upsertion};
+use crate::sasl_client::{FAILED, SaslClient, text, upsertion};
 
 /// A listener with SASL and the user `admin`, and one without.
 pub const SASL: &str = r#"[config]
@@ -20,7 +20,6 @@ pub const SASL: &str = r#"[config]
 "sasl.enabled.mechanisms" = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512"
 "listener.name.sasl_plaintext.plain.sasl.jaas.config" = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_admin="admin-secret";'
 "#;
-const FAILED: i16 = 58;
 const ILLEGAL_STATE: i16 = 34;
 
 pub fn admin(node: &Node) -> SaslClient {
@@ -87,6 +86,40 @@ fn plain_takes_the_passwords_of_the_jaas_line_and_of_scram() {
     assert_eq!(client.handshake("PLAIN"), 0);
     assert_eq!(client.say("admin\0alice\0second-secret").error_code, FAILED);
     assert!(!node.log().contains("-secret"));
+}
+
+#[test]
+fn a_thousand_wrong_passwords_take_little_memory_and_keep_nobody_out() {
+    let node = Node::with(SASL);
+    let upsertions = vec![upsertion("alice", Sha256, "secret")];
+    admin(&node).ask(&AlterUserScramCredentialsRequest::default().with_upsertions(upsertions));
+    let mut alice = SaslClient::of_user(node.port("sasl"), "alice", "secret");
+    let gauge = |name: &str| {
+        let metrics = rest::call(node.port("http"), "GET", "/metrics", None).unwrap().1;
+        metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok()).unwrap()
+    };
+    let (memory, threads) = (gauge("process_resident_memory_bytes"), gauge("process_threads"));
+    // In rounds, so that the default limit of open files suffices.
+    for _ in 0..4 {
+        let mut guesses = Vec::from_iter((0..250).map(|_| SaslClient::connect(node.port("sasl"))));
+        guesses.iter_mut().for_each(|client| assert_eq!(client.handshake("PLAIN"), 0));
+        for client in &mut guesses {
+            client.send(2, &SaslAuthenticateRequest::default().with_auth_bytes("\0alice\0wrong".into())).unwrap();
+        }
+        assert!(alice.is_served() && SaslClient::of_user(node.port("sasl"), "alice", "secret").is_served());
+        let (_, response) =
+            SaslClient::connect(node.port("sasl")).scram(Sha256, ("alice", "secret"), "", str::to_owned);
+        assert_eq!(response.error_code, 0);
+        assert!(
+            gauge("process_resident_memory_bytes") < memory + (64 << 20) && gauge("process_threads") < threads + 20
+        );
+        for mut client in guesses {
+            // On a slow machine the last ones have waited too long, and get no response.
+            let refusal = client.0.receive_frame().ok();
+            assert!(refusal.is_none_or(|it| String::from_utf8_lossy(&it).contains("Invalid") && client.0.is_closed()));
+        }
+    }
+    assert!(node.log().lines().count() < 200);
 }
 
 #[test]

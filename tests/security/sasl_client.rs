@@ -15,6 +15,9 @@ use millrace_protocol::messages::{
 use millrace_protocol::{Request, StrBytes, decode_response, encode_request};
 use millrace_tests::wire::Wire;
 
+/// SASL_AUTHENTICATION_FAILED
+pub const FAILED: i16 = 58;
+
 pub struct SaslClient(pub Wire);
 
 pub fn text(text: &str) -> StrBytes {
@@ -77,6 +80,13 @@ impl SaslClient {
     pub fn plain(&mut self, user: &str, password: &str) -> SaslAuthenticateResponse {
         assert_eq!(self.handshake("PLAIN"), 0);
         self.say(&format!("\0{user}\0{password}"))
+    }
+
+    /// Logs in with OAUTHBEARER. Returns `None` if the broker closes the connection.
+    pub fn bearer(&mut self, token: &str) -> Option<SaslAuthenticateResponse> {
+        assert_eq!(self.handshake("OAUTHBEARER"), 0);
+        let message = format!("n,,\x01auth=Bearer {token}\x01\x01");
+        self.try_ask(2, &SaslAuthenticateRequest::default().with_auth_bytes(message.into()))
     }
 
     /// Logs in with SCRAM. The nonce of the client is `mine`, and `final_nonce` gets that of the server. Returns the challenge and the last response.

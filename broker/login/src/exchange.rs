@@ -2,7 +2,7 @@
 
 use crate::refused::{Cause, shortened};
 use crate::scram::{self, Challenged};
-use crate::{Login, Refused, Verified};
+use crate::{Login, Refused, Verified, oauth};
 use millrace_access::Identity;
 use millrace_config::kafka_keys::Mechanism;
 use std::net::IpAddr;
@@ -102,11 +102,11 @@ impl Login {
                 Ok((Decision::Open(Stage::Challenged(Box::new(challenged))), reply))
             }
             (Stage::Challenged(challenged), _) => {
-                let (verified, reply) = challenged.verify(&self.environment, message, host)?;
+                let (verified, reply) = challenged.verify(&self.environment, message, host).await?;
                 Ok((Decision::Verified(verified), reply))
             }
             (Stage::First, Mechanism::OAuthBearer) => {
-                Ok((Decision::Verified(self.verify_bearer("", host).await?), Vec::new()))
+                Ok((Decision::Verified(self.oauth_bearer(message, host).await?), Vec::new()))
             }
         }
     }
@@ -125,6 +125,15 @@ impl Login {
         }
         check_acts_as(Some(acts_as).filter(|it| !it.is_empty()), user)?;
         self.verify_password(user, password, host).await
+    }
+
+    /// RFC 7628 lets a server explain a refusal in one more challenge, which some clients take for success. So a refusal ends the exchange.
+    async fn oauth_bearer(&self, message: &[u8], host: IpAddr) -> Result<Verified, Cause> {
+        let malformed = || Cause::told("the message of OAUTHBEARER is malformed");
+        let (acts_as, token) = oauth::read_message(message).ok_or_else(malformed)?;
+        let verified = self.verify_bearer(token, host).await?;
+        check_acts_as(acts_as.as_deref(), verified.identity.name())?;
+        Ok(verified)
     }
 
     fn admit(&self, Verified { identity, expires, .. }: Verified, mechanism: Mechanism) -> Admission {

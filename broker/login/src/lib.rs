@@ -8,16 +8,21 @@
 //! * Every refusal is audited, and is returned no earlier than `connection.failed.authentication.delay.ms` after the attempt began.
 //! * The threads that serve clients never derive a key from a password.
 
+pub mod delegation;
 mod exchange;
+mod oauth;
 mod passwords;
 mod refused;
+mod remembered;
 mod scram;
 
 pub use exchange::{Admission, Exchange, Progress};
+pub use oauth::{KeySet, Provider};
 pub use refused::Refused;
 
+use delegation::TokenCredentials;
 use millrace_access::{Authorizer, Event, Identity, Proof};
-use millrace_config::kafka_keys::{Mechanism, SaslSettings};
+use millrace_config::kafka_keys::{DelegationSettings, Mechanism, SaslSettings};
 use millrace_config::listeners::Port;
 use millrace_metadata::Image;
 use millrace_model::{Clock, Offload, Random};
@@ -37,6 +42,8 @@ pub struct Environment {
     /// For its audit log.
     authorizer: Arc<Authorizer>,
     passwords: Arc<Passwords>,
+    /// Present if the node accepts delegation tokens.
+    tokens: Option<Arc<TokenCredentials>>,
 }
 
 impl Environment {
@@ -47,8 +54,10 @@ impl Environment {
         random: Arc<dyn Random>,
         offload: Arc<dyn Offload>,
         authorizer: Arc<Authorizer>,
+        delegation: Option<DelegationSettings>,
     ) -> Self {
-        Self { images, clock, random, authorizer, passwords: Arc::new(Passwords::new(offload)) }
+        let tokens = delegation.map(|settings| Arc::new(TokenCredentials::new(settings)));
+        Self { images, clock, random, authorizer, passwords: Arc::new(Passwords::new(offload)), tokens }
     }
 
     fn image(&self) -> Arc<Image> {
@@ -62,6 +71,8 @@ pub struct Login {
     listener: String,
     settings: SaslSettings,
     environment: Environment,
+    /// Present if the port has OAUTHBEARER.
+    provider: Option<Provider>,
 }
 
 /// A client whose credential is right.
@@ -78,12 +89,18 @@ impl Login {
     /// Returns the login of a port, or `None` if the port has no SASL.
     pub fn of_port(port: &Port, environment: &Environment) -> Option<Arc<Self>> {
         let settings = port.sasl.clone()?;
-        Some(Arc::new(Self { listener: port.name.clone(), settings, environment: environment.clone() }))
+        let provider = settings.mechanisms.iter().find_map(|it| it.oauth.clone()).map(Provider::new);
+        Some(Arc::new(Self { listener: port.name.clone(), settings, environment: environment.clone(), provider }))
     }
 
     /// Returns the settings of the port.
     pub const fn settings(&self) -> &SaslSettings {
         &self.settings
+    }
+
+    /// Returns the identity provider of a port with OAUTHBEARER. The caller must run its [`Provider::keep_current`].
+    pub const fn provider(&self) -> Option<&Provider> {
+        self.provider.as_ref()
     }
 
     /// Returns true if [`Self::password`] can succeed.
@@ -92,8 +109,8 @@ impl Login {
     }
 
     /// Returns true if [`Self::bearer`] can succeed.
-    pub fn takes_bearer_tokens(&self) -> bool {
-        self.settings.get(Mechanism::OAuthBearer).is_some()
+    pub const fn takes_bearer_tokens(&self) -> bool {
+        self.provider.is_some()
     }
 
     /// Checks the name and the password of an HTTP request. A repeated right password costs one hash, and is audited once in ten minutes.
@@ -121,8 +138,10 @@ impl Login {
         Ok(Verified { identity: Identity::user(user, host, Proof::Password), expires: None, is_repeated })
     }
 
-    async fn verify_bearer(&self, _token: &str, _host: IpAddr) -> Result<Verified, Cause> {
-        Err(Cause::told("this port accepts no tokens of an identity provider"))
+    async fn verify_bearer(&self, token: &str, host: IpAddr) -> Result<Verified, Cause> {
+        let provider =
+            self.provider().ok_or_else(|| Cause::told("this port accepts no tokens of an identity provider"))?;
+        provider.verify(token, &*self.environment.clock, host).await
     }
 
     async fn conclude_request(

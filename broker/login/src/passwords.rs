@@ -5,53 +5,59 @@
 //! delays the others by one check. A right password is remembered by its hash, and does not wait again.
 
 use crate::refused::Cause;
+use crate::remembered::{Remembered, fingerprint};
 use crate::scram::decoy;
 use millrace_access::scram;
 use millrace_config::kafka_keys::{Mechanism, SaslSettings};
 use millrace_metadata::Image;
 use millrace_metadata::security::{ScramCredential, ScramMechanism};
-use millrace_model::{Offload, lock};
-use ring::digest;
-use std::collections::BTreeMap;
-use std::fmt;
+use millrace_model::Offload;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use subtle::ConstantTimeEq;
-use tokio::sync::Semaphore;
-use tokio::time::Instant;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 /// The longest wait for a check.
 const MOST_WAIT: Duration = Duration::from_secs(10);
-/// The time for which a right password is remembered.
-const REMEMBERED_FOR: Duration = Duration::from_secs(600);
-/// The most passwords that are remembered.
-const MOST_REMEMBERED: usize = 10_000;
 /// The number of queues among which the addresses are divided.
 const LANES: usize = 61;
-
-type Fingerprint = Vec<u8>;
+const BUSY: &str = "too many passwords wait to be checked";
 
 /// The checks of passwords of a node.
+#[derive(Debug)]
 pub(crate) struct Passwords {
     offload: Arc<dyn Offload>,
     /// Only the first of each lane waits for `turn`.
     lanes: [Semaphore; LANES],
     turn: Arc<Semaphore>,
-    /// The right passwords, each with the time of its check.
-    remembered: Mutex<BTreeMap<Fingerprint, Instant>>,
+    /// The right passwords.
+    remembered: Remembered,
 }
 
-impl fmt::Debug for Passwords {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Passwords")
+/// The permission to derive keys from one password.
+pub(crate) struct Turn<'a> {
+    offload: &'a dyn Offload,
+    _lane: SemaphorePermit<'a>,
+    permit: OwnedSemaphorePermit,
+}
+
+impl Turn<'_> {
+    pub(crate) async fn run<T: Send + 'static>(self, derive: impl FnOnce() -> T + Send + 'static) -> Result<T, Cause> {
+        let Self { offload, _lane, permit } = self;
+        // The job holds the permit, because it goes on if the client leaves.
+        let job = move || {
+            let _permit = permit;
+            derive()
+        };
+        offload.call(job).await.ok_or_else(|| Cause::unavailable(BUSY))
     }
 }
 
 impl Passwords {
     pub(crate) fn new(offload: Arc<dyn Offload>) -> Self {
         let lanes = std::array::from_fn(|_| Semaphore::new(1));
-        Self { offload, lanes, turn: Arc::new(Semaphore::new(1)), remembered: Mutex::default() }
+        Self { offload, lanes, turn: Arc::new(Semaphore::new(1)), remembered: Remembered::default() }
     }
 
     /// Succeeds if the password is right. Returns true if it was remembered.
@@ -64,9 +70,9 @@ impl Passwords {
     ) -> Result<bool, Cause> {
         let plain = settings.get(Mechanism::Plain);
         let listed = plain.and_then(|it| it.jaas.get(&format!("user_{user}"))).filter(|it| !it.is_empty());
-        let given = fingerprint(user, &[], password);
-        if listed.is_some_and(|listed| fingerprint(user, &[], listed.as_bytes()).ct_eq(&given).into()) {
-            return Ok(self.remember(given));
+        let given = fingerprint(&[user.as_bytes(), password]);
+        if listed.is_some_and(|listed| fingerprint(&[user.as_bytes(), listed.as_bytes()]).ct_eq(&given).into()) {
+            return Ok(self.remembered.insert(given));
         }
         let is_enabled = |it: &ScramMechanism| plain.is_some() || settings.get(Mechanism::Scram(*it)).is_some();
         let own = image.security().users.get(user).into_iter().flat_map(|own| own.iter());
@@ -76,66 +82,85 @@ impl Passwords {
             stored.push((ScramMechanism::Sha512, decoy(image, ScramMechanism::Sha512, user)));
         }
         let wrong = || Cause::hidden(reason, "Authentication failed: Invalid username or password");
-        let of = |credential: &ScramCredential| fingerprint(user, &credential.stored_key.0, password);
+        // The stored key is part of the hash, so a changed or deleted credential takes effect at once.
+        let of = |credential: &ScramCredential| fingerprint(&[user.as_bytes(), password, &credential.stored_key.0]);
         let fingerprints: Vec<_> = stored.iter().map(|(_, credential)| of(credential)).collect();
-        let is_remembered = || fingerprints.iter().any(|it| self.is_remembered(it));
+        let is_remembered = || fingerprints.iter().any(|it| self.remembered.contains(it));
         if stored.is_empty() {
             return Err(wrong());
         } else if is_remembered() {
             return Ok(true);
         }
-        let turn = async {
-            let lane = self.lanes.get(lane_of(host))?.acquire().await.ok()?;
-            Some((lane, Arc::clone(&self.turn).acquire_owned().await.ok()?))
-        };
-        let busy = || Cause::unavailable("too many passwords wait to be checked");
-        let (_lane, turn) = tokio::time::timeout(MOST_WAIT, turn).await.ok().flatten().ok_or_else(busy)?;
+        let turn = self.turn(host).await?;
         // A client opens many connections at once.
         if is_remembered() {
             return Ok(true);
         }
         let password = password.to_vec();
-        // The job holds the turn, because it goes on if the client leaves.
-        let job = move || {
-            let _turn = turn;
-            stored.iter().position(|(mechanism, credential)| scram::is_password_of(*mechanism, credential, &password))
+        let find = move || stored.iter().position(|(mechanism, it)| scram::is_password_of(*mechanism, it, &password));
+        let right = turn.run(find).await?.and_then(|at| fingerprints.get(at));
+        Ok(self.remembered.insert(*right.ok_or_else(wrong)?))
+    }
+
+    /// Waits until no other key is derived, and the addresses that have waited longer have had their turns.
+    pub(crate) async fn turn(&self, host: IpAddr) -> Result<Turn<'_>, Cause> {
+        let turn = async {
+            let _lane = self.lanes.get(lane_of(host))?.acquire().await.ok()?;
+            Some(Turn { offload: &*self.offload, _lane, permit: Arc::clone(&self.turn).acquire_owned().await.ok()? })
         };
-        let right = self.offload.call(job).await.ok_or_else(busy)?.and_then(|at| fingerprints.get(at));
-        Ok(self.remember(right.ok_or_else(wrong)?.clone()))
+        tokio::time::timeout(MOST_WAIT, turn).await.ok().flatten().ok_or_else(|| Cause::unavailable(BUSY))
     }
-
-    fn is_remembered(&self, fingerprint: &Fingerprint) -> bool {
-        lock(&self.remembered).get(fingerprint).is_some_and(|at| at.elapsed() < REMEMBERED_FOR)
-    }
-
-    /// Returns true if the password was remembered before.
-    fn remember(&self, fingerprint: Fingerprint) -> bool {
-        self.is_remembered(&fingerprint) || {
-            let mut remembered = lock(&self.remembered);
-            if remembered.len() >= MOST_REMEMBERED {
-                remembered.clear();
-            }
-            remembered.insert(fingerprint, Instant::now());
-            false
-        }
-    }
-}
-
-/// The stored key is part of the hash, so a changed or deleted credential takes effect at once.
-fn fingerprint(user: &str, stored_key: &[u8], password: &[u8]) -> Fingerprint {
-    let mut hash = digest::Context::new(&digest::SHA256);
-    for part in [user.as_bytes(), stored_key, password] {
-        hash.update(&part.len().to_be_bytes());
-        hash.update(part);
-    }
-    hash.finish().as_ref().to_vec()
 }
 
 /// An IPv6 host can choose the lower half of its address, so that half does not count.
 fn lane_of(host: IpAddr) -> usize {
-    let number = match host {
+    let number = match host.to_canonical() {
         IpAddr::V4(address) => u128::from(address.to_bits()),
         IpAddr::V6(address) => address.to_bits() >> 64,
     };
     usize::try_from(number % LANES as u128).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millrace_model::lock;
+    use std::sync::Mutex;
+
+    /// Keeps its jobs until the test runs them.
+    #[derive(Default)]
+    struct Held(Mutex<Vec<Box<dyn FnOnce() + Send>>>);
+
+    impl std::fmt::Debug for Held {
+        fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            f.write_str("Held")
+        }
+    }
+
+    impl Offload for Held {
+        fn run(&self, job: Box<dyn FnOnce() + Send>) {
+            lock(&self.0).push(job);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_key_is_derived_at_a_time_and_a_thousand_of_one_address_delay_another_by_one() {
+        let held = Arc::new(Held::default());
+        let passwords = Arc::new(Passwords::new(Arc::<Held>::clone(&held)));
+        let derive = |host: u8| {
+            let passwords = Arc::clone(&passwords);
+            tokio::spawn(async move { passwords.turn([10, 0, 0, host].into()).await?.run(|| ()).await })
+        };
+        let (guesses, other) = (Vec::from_iter((0..1000).map(|_| derive(1))), derive(2));
+        for _ in 0..2 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+            let jobs = std::mem::take(&mut *lock(&held.0));
+            assert_eq!(jobs.len(), 1);
+            jobs.into_iter().for_each(|job| job());
+        }
+        assert!(other.await.unwrap().is_ok());
+        let last = guesses.into_iter().next_back().unwrap().await.unwrap();
+        assert_eq!(last.unwrap_err().reason, BUSY);
+        assert_eq!(lock(&held.0).len(), 1);
+    }
 }

@@ -5,7 +5,8 @@
 //! client: c=biws,r=NONCE+OWN,p=PROOF server: v=SIGNATURE
 //! ```
 //!
-//! An unknown user gets the challenge of a [`decoy`], and fails with its proof like a user with a wrong password.
+//! An unknown user gets the challenge of a [`decoy`], and fails with its proof like a user with a wrong password. With the extension
+//! `tokenauth=true`, the user is the id of a [delegation token](crate::delegation).
 
 use crate::refused::Cause;
 use crate::{Environment, Verified};
@@ -24,6 +25,8 @@ const MOST_BYTES: usize = 8 << 10;
 pub(crate) struct Challenged {
     mechanism: ScramMechanism,
     user: String,
+    /// True if `user` is the id of a delegation token.
+    is_token: bool,
     /// What precedes the user in the first message.
     header: String,
     client_nonce: String,
@@ -47,41 +50,57 @@ pub(crate) fn challenge(
     let client_nonce = client_nonce.filter(|it| !it.is_empty() && it.bytes().all(|c| c.is_ascii_graphic()));
     let client_nonce = client_nonce.ok_or_else(malformed)?.to_owned();
     crate::exchange::check_acts_as(acts_as.as_deref(), &user)?;
+    let is_token = fields.any(|extension| extension.eq_ignore_ascii_case("tokenauth=true"));
     let image = environment.image();
     // Both are made, so that the time is the same for all users.
     let decoy = decoy(&image, mechanism, &user);
     let ScramCredential { salt, iterations, .. } = stored(&image, mechanism, &user).unwrap_or(&decoy);
+    let (salt, iterations) =
+        if is_token { (user.as_bytes(), scram::DEFAULT_ITERATIONS) } else { (&*salt.0, *iterations) };
     let nonce = format!("{client_nonce}{}", scram::random_text(&*environment.random));
-    let reply = format!("r={nonce},s={},i={iterations}", BASE64_STANDARD.encode(&salt.0));
+    let reply = format!("r={nonce},s={},i={iterations}", BASE64_STANDARD.encode(salt));
     let (header, transcript) = (header.to_owned(), format!("{bare},{reply}"));
-    Ok((Challenged { mechanism, user, header, client_nonce, nonce, transcript }, reply.into_bytes()))
+    Ok((Challenged { mechanism, user, is_token, header, client_nonce, nonce, transcript }, reply.into_bytes()))
 }
 
 impl Challenged {
     /// Checks the final message of the client against the credential that the user has now. Returns the final message of the server.
-    pub(crate) fn verify(
+    pub(crate) async fn verify(
         &self,
         environment: &Environment,
         message: &[u8],
         host: IpAddr,
     ) -> Result<(Verified, Vec<u8>), Cause> {
-        let name = self.mechanism.name();
-        let refuse = |reason: &str| {
-            let message = format!(
-                "Authentication failed during authentication due to invalid credentials with SASL mechanism {name}"
-            );
-            Cause::hidden(reason, message).of_user(&self.user)
+        let (signed, proof) = self.read_final(message).map_err(|reason| self.refuse(reason))?;
+        let (image, signed) = (environment.image(), format!("{},{signed}", self.transcript));
+        let reply_for = |credential: &ScramCredential| {
+            let signature = scram::verify(self.mechanism, credential, signed.as_bytes(), &proof);
+            let signature = signature.ok_or_else(|| self.refuse("wrong password"))?;
+            Ok::<_, Cause>(format!("v={}", BASE64_STANDARD.encode(signature)).into_bytes())
         };
-        let (signed, proof) = self.read_final(message).map_err(refuse)?;
-        let image = environment.image();
-        let (credential, decoy) =
-            (stored(&image, self.mechanism, &self.user), decoy(&image, self.mechanism, &self.user));
-        let signed = format!("{},{signed}", self.transcript);
-        let signature = scram::verify(self.mechanism, credential.unwrap_or(&decoy), signed.as_bytes(), &proof);
-        credential.ok_or_else(|| refuse("unknown user, or none with a credential for this mechanism"))?;
-        let reply = format!("v={}", BASE64_STANDARD.encode(signature.ok_or_else(|| refuse("wrong password"))?));
-        let identity = Identity::user(&self.user, host, Proof::Password);
-        Ok((Verified { identity, expires: None, is_repeated: false }, reply.into_bytes()))
+        if !self.is_token {
+            let (credential, decoy) =
+                (stored(&image, self.mechanism, &self.user), decoy(&image, self.mechanism, &self.user));
+            let reply = reply_for(credential.unwrap_or(&decoy));
+            credential.ok_or_else(|| self.refuse("unknown user, or none with a credential for this mechanism"))?;
+            let identity = Identity::user(&self.user, host, Proof::Password);
+            return Ok((Verified { identity, expires: None, is_repeated: false }, reply?));
+        }
+        let disabled = || Cause::told("delegation tokens need delegation.token.secret.key on the broker");
+        let credentials = environment.tokens.as_ref().ok_or_else(disabled)?;
+        let token = image.security().tokens.get(&self.user).ok_or_else(|| self.refuse("unknown delegation token"))?;
+        let reply = reply_for(&credentials.of((&image, token), self.mechanism, &environment.passwords, host).await?)?;
+        if token.has_expired(environment.clock.now().get()) {
+            return Err(Cause::told("the delegation token has expired").of_user(&self.user));
+        }
+        let (principal, groups) = (token.owner.clone(), token.groups.clone());
+        let identity = Identity { principal, groups, host, proof: Proof::DelegationToken };
+        Ok((Verified { identity, expires: Some(token.expires), is_repeated: false }, reply))
+    }
+
+    fn refuse(&self, reason: &str) -> Cause {
+        let message = "Authentication failed during authentication due to invalid credentials with SASL mechanism";
+        Cause::hidden(reason, format!("{message} {}", self.mechanism.name())).of_user(&self.user)
     }
 
     /// Returns the message without its proof, and the proof.

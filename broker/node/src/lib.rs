@@ -10,6 +10,7 @@ mod disks;
 mod error;
 mod gates;
 mod joining;
+mod jwks;
 mod logins;
 mod metadata;
 mod plugin_store;
@@ -238,7 +239,7 @@ impl Node {
         tasks.push(keep_running("connectors", connectors.clone(), Connectors::run));
         metrics
             .connector_states(options.node_id, move || (Arc::clone(&states.0.borrow()), states.1.connector_memory()));
-        let logins = logins::Logins::start(options, &seams, &cluster, &authorizer);
+        let logins = logins::Logins::start(options, &seams, &cluster, &authorizer, &mut tasks);
         tasks.extend(gates.report_to(&authorizer, cluster.problems(), options));
         let entrance = |listener: &millrace_config::listeners::Listener| {
             let (port, name) = (&listener.port, &listener.port.name);

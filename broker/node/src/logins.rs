@@ -1,13 +1,23 @@
-//! The authentication of the clients of this node's ports.
+//! The authentication of the clients of this node's ports, with its background tasks.
 
-use super::Seams;
+use super::tasks::keep_running;
+use super::{Seams, jwks};
 use millrace_access::Authorizer;
 use millrace_cluster::ClusterHandle;
 use millrace_config::NodeOptions;
 use millrace_config::listeners::Port;
 use millrace_login::{Environment, Login};
+use millrace_metadata::Command;
+use millrace_metadata::security::SecurityChange;
+use millrace_model::{Clock, Offload};
+use millrace_problems::Code;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinHandle;
+
+/// The most delegation tokens that one command removes.
+const REMOVED_AT_ONCE: usize = 1000;
 
 /// The logins of the ports with SASL, by the names of the ports.
 #[derive(Debug)]
@@ -19,14 +29,50 @@ impl Logins {
         seams: &Seams,
         cluster: &ClusterHandle,
         authorizer: &Arc<Authorizer>,
+        tasks: &mut Vec<JoinHandle<()>>,
     ) -> Self {
         let Seams { clock, random, offload, .. } = seams.clone();
-        let environment = Environment::new(cluster.watch(), clock, random, offload, Arc::clone(authorizer));
+        let delegation = options.settings.delegation.clone();
+        if let Some(settings) = &delegation {
+            let handles = (cluster.clone(), Arc::clone(&clock), settings.check_interval);
+            tasks.push(keep_running("expiry of delegation tokens", handles, remove_expired_tokens));
+        }
+        let environment = Environment::new(cluster.watch(), clock, random, offload, Arc::clone(authorizer), delegation);
         let ports = options.ports.clients.iter().map(|listener| &listener.port).chain([&options.ports.http]);
-        Self(ports.filter_map(|port| Some((port.name.clone(), Login::of_port(port, &environment)?))).collect())
+        let logins = ports.filter_map(|port| Some((port.name.clone(), Login::of_port(port, &environment)?)));
+        let logins = BTreeMap::from_iter(logins);
+        for (name, login) in logins.iter().filter(|(_, login)| login.takes_bearer_tokens()) {
+            let handles = (name.clone(), Arc::clone(login), cluster.clone(), Arc::clone(&seams.offload));
+            tasks.push(keep_running("keys of an identity provider", handles, keep_keys_current));
+        }
+        Self(logins)
     }
 
     pub(crate) fn of(&self, port: &Port) -> Option<Arc<Login>> {
         self.0.get(&port.name).cloned()
+    }
+}
+
+async fn keep_keys_current((name, login, cluster, offload): (String, Arc<Login>, ClusterHandle, Arc<dyn Offload>)) {
+    let Some(provider) = login.provider() else { return };
+    let fetch = || async { jwks::fetch(&provider.settings().source, &*offload).await.map_err(|it| it.to_string()) };
+    let problem = cluster.problems().slot(Code::ProviderUnavailable, format!("listener {name}"));
+    provider.keep_current(fetch, problem).await;
+}
+
+async fn remove_expired_tokens((cluster, clock, interval): (ClusterHandle, Arc<dyn Clock>, Duration)) {
+    loop {
+        tokio::time::sleep(interval).await;
+        if !cluster.is_controller() {
+            continue;
+        }
+        let (tokens, now) = (Arc::clone(&cluster.image().security().tokens), clock.earliest().get());
+        let expired = Vec::from_iter(tokens.values().filter(|it| it.has_expired(now)).map(|it| it.id.clone()));
+        for ids in expired.chunks(REMOVED_AT_ONCE) {
+            if let Err(error) = cluster.propose(Command::Security(SecurityChange::RemoveTokens(ids.to_vec()))).await {
+                tracing::warn!(%error, "expired delegation tokens could not be removed; this is tried again later");
+                break;
+            }
+        }
     }
 }

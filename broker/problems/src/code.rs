@@ -57,6 +57,8 @@ codes! {
     TooFewReplicas = "too-few-replicas",
     /// The cluster has ACLs, and a node has no authorizer.
     AclsNotEnforced = "acls-not-enforced",
+    /// The keys of an identity provider cannot be loaded.
+    ProviderUnavailable = "provider-unavailable",
     /// The owner of a plugin lacks a right that the plugin needs.
     RightMissing = "right-missing",
     /// The topic of the audit log cannot be written.

@@ -551,6 +551,11 @@ impl<S: Stream, V: Service> Future for Connection<S, V> {
         match closed {
             Closed::ByClient => tracing::debug!(id, %peer, "connection closed by the client"),
             reason @ (Closed::Idle(_) | Closed::Io(_)) => tracing::debug!(id, %peer, %reason, "connection closed"),
+            // The audit log has failed logins, and merges their repeats.
+            reason if self.info.sasl.as_ref().is_some_and(|session| session.has_failed()) => {
+                self.service.refused();
+                tracing::debug!(id, %peer, %reason, "connection closed");
+            }
             reason => {
                 self.service.refused();
                 tracing::info!(id, %peer, %reason, "connection closed");

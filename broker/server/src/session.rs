@@ -97,6 +97,11 @@ impl Session {
         }
     }
 
+    /// Returns true if a login was refused.
+    pub(super) fn has_failed(&self) -> bool {
+        matches!(*lock(&self.state), State::Failed(_))
+    }
+
     /// Returns true if a SaslHandshake begins an exchange. As in Kafka, only a session that expires can be renewed.
     pub(super) fn takes_handshake(&self) -> bool {
         matches!(*lock(&self.state), State::Greeting { .. } | State::Open { expires: Some(_) })
@@ -136,6 +141,9 @@ impl Session {
                 (reply, None)
             }
             Progress::Admitted(admission) => {
+                if connection.caller().client().is_some_and(|before| before.principal == admission.identity.principal) {
+                    tracing::debug!(principal = ?admission.identity.principal, "a client has renewed its session");
+                }
                 connection.set_caller(admission.identity.into());
                 let expires = admission.lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime));
                 *lock(&self.state) = State::Open { expires };

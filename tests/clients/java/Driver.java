@@ -43,19 +43,24 @@ public final class Driver {
     private static final ObjectMapper JSON = new ObjectMapper();
 
     private final String bootstrap;
+    private final Map<?, ?> security;
     private final Admin admin;
     private final Map<String, KafkaConsumer<byte[], byte[]>> members = new HashMap<>();
     private final Map<String, KafkaProducer<byte[], byte[]>> producers = new HashMap<>();
     private Load load;
 
-    private Driver(String bootstrap) {
+    private Driver(String bootstrap, Map<?, ?> security) {
         this.bootstrap = bootstrap;
+        this.security = security;
+        if (security.get("sasl.oauthbearer.token.endpoint.url") instanceof String url) {
+            System.setProperty("org.apache.kafka.sasl.oauthbearer.allowed.urls", url);
+        }
         this.admin = Admin.create(client(Map.of("default.api.timeout.ms", "30000")));
     }
 
     public static void main(String[] args) throws Exception {
         PrintStream out = new PrintStream(System.out, false, StandardCharsets.UTF_8);
-        Driver driver = new Driver(args[0]);
+        Driver driver = new Driver(args[0], JSON.readValue(System.getenv().getOrDefault("DRIVER_SECURITY", "{}"), Map.class));
         BufferedReader in = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line = in.readLine(); line != null; line = in.readLine()) {
             ObjectNode answer = JSON.createObjectNode();
@@ -98,6 +103,7 @@ public final class Driver {
         Properties all = new Properties();
         all.put("bootstrap.servers", bootstrap);
         all.put("reconnect.backoff.max.ms", "200");
+        all.putAll(security);
         all.putAll(settings);
         return all;
     }

@@ -4,11 +4,20 @@
 // consume in a group, so `consume` joins a new group with a random id.
 'use strict'
 
+const { readFileSync } = require('node:fs')
 const readline = require('node:readline')
 const { randomUUID } = require('node:crypto')
 const { CompressionTypes, ConfigResourceTypes, Kafka, logLevel } = require('kafkajs')
 
+const security = JSON.parse(process.env.DRIVER_SECURITY ?? '{}')
 const kafka = new Kafka({
+  ssl: security['ssl.ca.location'] && { ca: [readFileSync(security['ssl.ca.location'])] },
+  sasl: security['sasl.mechanism'] && {
+    mechanism: security['sasl.mechanism'].toLowerCase(),
+    username: security['sasl.username'],
+    password: security['sasl.password'],
+    oauthBearerProvider: async () => ({ value: security.token }),
+  },
   brokers: process.argv[2].split(','),
   logLevel: logLevel.NOTHING,
   retry: { initialRetryTime: 50, maxRetryTime: 500, retries: 8 },
@@ -244,10 +253,13 @@ function words(error) {
 }
 
 async function main() {
-  await admin.connect()
+  // A refused login is the answer to each command.
+  const connected = admin.connect()
+  await connected.catch(() => {})
   for await (const line of readline.createInterface({ input: process.stdin })) {
     let answer
     try {
+      await connected
       const command = JSON.parse(line)
       answer = { ok: await commands[command.op](command) }
     } catch (error) {

@@ -1,7 +1,7 @@
 //! The `sasl.*` settings of a port.
 
 use super::keys::Values;
-use super::{BrokerKeys, KeyError};
+use super::{BrokerKeys, KeyError, OAuthSettings};
 use crate::jaas::Jaas;
 use millrace_metadata::security::ScramMechanism;
 use std::fmt;
@@ -69,6 +69,8 @@ pub struct MechanismSettings {
     pub jaas: Jaas,
     /// `connections.max.reauth.ms`
     pub max_session: Option<Duration>,
+    /// Present if the mechanism is OAUTHBEARER.
+    pub oauth: Option<OAuthSettings>,
 }
 
 /// The SASL settings of a port.
@@ -118,9 +120,6 @@ impl MechanismSettings {
             let prefixed = format!("{prefix}{key}");
             conflict(if of_port.get(&prefixed).is_some() { &prefixed } else { key }, format!("{mechanism}: {reason}"))
         };
-        if mechanism == Mechanism::OAuthBearer {
-            return Err(refuse(MECHANISMS, "this broker does not support it".to_owned()));
-        }
         if let Some(class) = keys.get(HANDLER).map(str::trim).filter(|class| !mechanism.handlers().contains(class)) {
             return Err(refuse(
                 HANDLER,
@@ -130,7 +129,9 @@ impl MechanismSettings {
         let jaas = keys.get(JAAS).map(str::parse::<Jaas>).transpose();
         let jaas = jaas.map_err(|error| refuse(JAAS, error.to_string()))?.unwrap_or_default();
         let max_session = u64::try_from(keys.integer("connections.max.reauth.ms")?).ok().filter(|ms| *ms > 0);
-        Ok(Self { mechanism, jaas, max_session: max_session.map(Duration::from_millis) })
+        let oauth = (mechanism == Mechanism::OAuthBearer).then(|| OAuthSettings::resolve(&keys, &jaas)).transpose();
+        let oauth = oauth.map_err(|error| refuse(error.key(), error.to_string()))?;
+        Ok(Self { mechanism, jaas, max_session: max_session.map(Duration::from_millis), oauth })
     }
 }
 

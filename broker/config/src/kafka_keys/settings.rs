@@ -358,6 +358,8 @@ pub struct BrokerSettings {
     pub groups: GroupOptions,
     /// The settings of quotas.
     pub quotas: super::QuotaSettings,
+    /// The settings of delegation tokens, if the node has their secret.
+    pub delegation: Option<super::DelegationSettings>,
     /// The settings of the audit log.
     pub audit: super::AuditSettings,
     /// The settings of the authorizer.
@@ -424,6 +426,7 @@ impl BrokerSettings {
             cleaner_bytes_per_second: keys.whole("log.cleaner.io.max.bytes.per.second", 1.0)?,
             groups: GroupOptions::resolve(keys)?,
             quotas: super::QuotaSettings::resolve(keys)?,
+            delegation: super::DelegationSettings::resolve(keys)?,
             audit: super::AuditSettings::resolve(keys)?,
             authorizer: AuthorizerSettings::resolve(keys)?,
             transactions: TxnOptions::resolve(keys)?,

@@ -59,6 +59,9 @@ pub struct DelegationToken {
     pub id: String,
     /// The principal as which its holder acts, such as `User:alice`.
     pub owner: String,
+    /// The groups that the owner had when it asked for the token. Its holder has them too, so an ACL that denies something to one applies.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
     /// The principal that has asked for it.
     pub requester: String,
     /// The other principals that may renew it.
@@ -69,4 +72,21 @@ pub struct DelegationToken {
     pub expires: i64,
     /// The time beyond which it cannot be renewed.
     pub latest: i64,
+}
+
+impl DelegationToken {
+    /// Returns true if it has expired by this time.
+    pub fn has_expired(&self, now: i64) -> bool {
+        self.expires.min(self.latest) <= now
+    }
+
+    /// Returns the principals that may see, renew and expire it without an ACL.
+    pub fn managers(&self) -> impl Iterator<Item = &str> {
+        [&self.owner, &self.requester].into_iter().chain(&self.renewers).map(String::as_str)
+    }
+
+    /// Returns true if the principal is among [`Self::managers`].
+    pub fn is_managed_by(&self, principal: &str) -> bool {
+        self.managers().any(|manager| manager == principal)
+    }
 }

@@ -13,6 +13,7 @@ use super::{
 };
 use super::{alter_client_quotas, describe_client_quotas};
 use super::{alter_user_scram_credentials, describe_user_scram_credentials, sasl_authenticate, sasl_handshake};
+use super::{create_delegation_token, describe_delegation_token, expire_delegation_token, renew_delegation_token};
 use crate::service::Answer;
 use millrace_access::{Operation, ResourceType};
 use millrace_protocol::ApiKey;
@@ -118,6 +119,10 @@ pub const TABLE: &[Api] = &[
     api(ApiKey::DescribeLogDirs, needs![Describe Cluster], typed!(describe_log_dirs)),
     api(ApiKey::SaslAuthenticate, needs![], sasl_authenticate::handle),
     api(ApiKey::CreatePartitions, needs![Alter Topic], typed!(create_partitions)),
+    api(ApiKey::CreateDelegationToken, needs![CreateTokens User], typed!(create_delegation_token)),
+    api(ApiKey::RenewDelegationToken, needs![], typed!(renew_delegation_token)),
+    api(ApiKey::ExpireDelegationToken, needs![], typed!(expire_delegation_token)),
+    api(ApiKey::DescribeDelegationToken, needs![Describe DelegationToken, DescribeTokens User], prompt!(describe_delegation_token)),
     api(ApiKey::DeleteGroups, needs![Delete Group], typed!(delete_groups)),
     api(ApiKey::ElectLeaders, needs![Alter Cluster], typed!(elect_leaders)),
     api(ApiKey::IncrementalAlterConfigs, needs![AlterConfigs Topic, AlterConfigs Group, AlterConfigs Cluster], typed!(incremental_alter_configs)),

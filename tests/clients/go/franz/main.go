@@ -35,7 +35,7 @@ func main() {
 
 // common returns the options of all clients.
 func (d *driver) common() []kgo.Opt {
-	return []kgo.Opt{
+	return append(security(),
 		kgo.SeedBrokers(d.bootstrap...),
 		kgo.RetryTimeout(30 * time.Second),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }),
@@ -44,7 +44,7 @@ func (d *driver) common() []kgo.Opt {
 		kgo.MetadataMinAge(100 * time.Millisecond),
 		// If a broker is killed during ApiVersions, franz-go would otherwise assume that it requires TLS.
 		kgo.AlwaysRetryEOF(),
-	}
+	)
 }
 
 func (d *driver) client(opts ...kgo.Opt) (*kgo.Client, error) {

@@ -1,0 +1,15 @@
+<project xmlns="http://maven.apache.org/POM/4.0.0">
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>millrace</groupId>
+  <artifactId>identity-provider</artifactId>
+  <version>1</version>
+  <packaging>pom</packaging>
+  <!-- The identity provider of the tests of OAUTHBEARER. -->
+  <dependencies>
+    <dependency>
+      <groupId>no.nav.security</groupId>
+      <artifactId>mock-oauth2-server</artifactId>
+      <version>2.1.10</version>
+    </dependency>
+  </dependencies>
+</project>
