@@ -20,6 +20,8 @@
 //! client-files             a client.properties
 //! scram-challenges         the first SCRAM message of another cluster's broker
 //! apply-requests           the bodies of plan and apply requests
+//! sasl bearer-tokens       the messages of logins; tokens and key sets of identity providers
+//! jaas                     the JAAS lines of nodes and clients
 //! answers                  records as guests read them, and the results of guests
 //! ```
 //!
@@ -49,6 +51,7 @@ mod facts;
 mod files;
 mod groups;
 mod guests;
+mod logins;
 mod meter;
 mod model;
 mod requests;
@@ -113,6 +116,9 @@ pub const TARGETS: &[Target] = &[
     Target { name: "scram-challenges", run: clients::challenges, seeds: clients::challenge_seeds },
     Target { name: "access-files", run: files::access, seeds: files::access_seeds },
     Target { name: "apply-requests", run: files::applies, seeds: files::apply_seeds },
+    Target { name: "sasl", run: logins::sasl, seeds: logins::sasl_seeds },
+    Target { name: "bearer-tokens", run: logins::bearer_tokens, seeds: logins::bearer_token_seeds },
+    Target { name: "jaas", run: logins::jaas, seeds: logins::jaas_seeds },
     Target { name: "answers", run: guests::answers, seeds: guests::seeds },
 ];
 
