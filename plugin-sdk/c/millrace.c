@@ -81,15 +81,42 @@ static inline void append(buffer *to, const void *bytes, size_t length) {
     to->length += length;
 }
 
+static struct {
+    bool is_wanted, is_introduced, is_client;
+    millrace_identity identity;
+} caller;
+
+void millrace_use_caller(void) { caller.is_wanted = true; }
+
+EXPORT("caller", "wanted") bool millrace_caller_wanted(void) { return caller.is_wanted; }
+
+// The arguments are kept, because the instance never gets another caller.
+EXPORT("caller", "introduce")
+void millrace_introduce(bool is_client, char *principal, size_t principal_length, char *name, size_t name_length, millrace_bytes *groups, size_t count) {
+    caller.is_introduced = true;
+    caller.is_client = is_client;
+    caller.identity = (millrace_identity){{principal, principal_length}, {name, name_length}, groups, count};
+}
+
+const millrace_identity *millrace_caller(void) {
+    if (!caller.is_introduced) fail("the caller is known only after plugin_configure has called millrace_use_caller and returned");
+    return caller.is_client ? &caller.identity : NULL;
+}
+
 EXPORT("lifecycle", "configure") void *millrace_configure(char *config, size_t length, millrace_bytes (*context)[2], size_t count) {
     static struct {
         bool is_error;
         millrace_bytes reason;
     } configured;
+    bool gets_caller = false;
     for (size_t i = 0; i < count; i++) {
+        if (context[i][0].length == 6 && !memcmp(context[i][0].data, "caller", 6)) gets_caller = true;
         if (context[i][0].length == 7 && !memcmp(context[i][0].data, "outputs", 7)) outputs = context[i][1];
     }
     const char *reason = plugin_configure(checked(strndup(config, length)));
+    if (!reason && caller.is_wanted && !gets_caller) {
+        reason = "the caller needs `export millrace:plugin/caller@0.1.0;` in wit/world.wit, and a broker that knows this interface";
+    }
     configured.is_error = reason;
     configured.reason = (millrace_bytes){reason, reason ? strlen(reason) : 0};
     return &configured;

@@ -48,6 +48,24 @@ bool millrace_contains(millrace_bytes bytes, const char *text, size_t length);
 // Reads the first header in `rest`, which begins as a copy of a record's `headers`, and removes it. Returns false if none is left.
 bool millrace_next_header(millrace_bytes *rest, millrace_bytes *name, millrace_bytes *value);
 
+// A client: the producer at the stage produce, or the consumer of a view.
+typedef struct {
+    // As ACLs name it, such as "User:alice". That of a client which has not authenticated is "User:ANONYMOUS".
+    millrace_bytes principal;
+    // The principal without its type.
+    millrace_bytes name;
+    // The names of its groups without "Group:", in ascending order.
+    const millrace_bytes *groups;
+    size_t group_count;
+} millrace_identity;
+
+// For plugin_configure of a filter or a transform that uses millrace_caller. wit/world.wit needs `export millrace:plugin/caller@0.1.0;`.
+// Each caller then gets instances of its own, and its own results of a view.
+void millrace_use_caller(void);
+// Returns who calls, or NULL if no user calls, as for the outputs of plugins, source connectors and redrives. Anybody may have written those
+// records. It traps in plugin_configure, and without millrace_use_caller.
+const millrace_identity *millrace_caller(void);
+
 // The following functions apply to the record that the plugin is processing. They copy their arguments.
 
 // Rejects the record, whatever else the plugin does with it. The reason must be UTF-8.

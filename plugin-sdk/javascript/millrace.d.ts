@@ -9,12 +9,27 @@ export type Content = Uint8Array | string | null;
  */
 export class Reject extends Error {}
 
+/** A client: the producer at the stage produce, or the consumer of a view. */
+export interface Identity {
+  /** As ACLs name it, such as `User:alice`. That of a client which has not authenticated is `User:ANONYMOUS`. */
+  readonly principal: string;
+  /** The principal without its type. */
+  readonly name: string;
+  /** The names of its groups without `Group:`, in ascending order. */
+  readonly groups: readonly string[];
+}
+
 /**
  * A record. What a transform assigns to `key`, `value`, `headers` or `timestamp` is stored. **Changes in place, such as `record.value.fill(0)`, are
  * not**, unless the array is assigned afterwards. The object is valid until the plugin's function returns: it then stands for the next record.
  */
 export class Record {
   private constructor();
+  /**
+   * Who calls, or null if no user calls, as for the outputs of plugins, source connectors and redrives. Anybody may have written those records.
+   * It needs `usesCaller`.
+   */
+  get caller(): Identity | null;
   /** The key, or null. */
   get key(): Uint8Array | null;
   set key(key: Content);
@@ -61,6 +76,11 @@ export class Output {
 export interface Functions<Config> {
   /** Checks the `config` of the topic file, and returns what the other function gets. An exception refuses the topic file. */
   configure?(config: { [key: string]: any }): Config;
+  /**
+   * True if a filter or a transform uses `record.caller`. The plugin must also export `caller`, and wit/world.wit needs
+   * `export millrace:plugin/caller@0.1.0;`. Each caller then gets instances of its own, and its own results of a view.
+   */
+  usesCaller?: boolean;
   /** Returns true if the record is kept. */
   filter?(record: Record, config: Config): boolean;
   /** Yields the records that are stored instead of this one. A function that returns nothing stores the record with what it has assigned. */
@@ -74,4 +94,4 @@ export interface Functions<Config> {
 /** Makes the exports of a plugin from its functions. A plugin exports `lifecycle`, and the one that wit/world.wit demands. */
 export function plugin<Config = any>(
   functions: Functions<Config>,
-): { lifecycle: object; filter: object; transform: object; route: object; aggregate: object };
+): { lifecycle: object; caller: object; filter: object; transform: object; route: object; aggregate: object };

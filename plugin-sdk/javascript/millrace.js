@@ -28,6 +28,8 @@ const TWICE = "the list has the record twice; use record.copy() for each result"
 
 /** The topics in the `outputs` of the attachment. */
 let topics = [];
+/** @type {import("./millrace.js").Identity | null | undefined} The caller. It is undefined until the broker has named it. */
+let client;
 
 // The batch of the current call, and the position in its index of the record that the plugin is processing.
 let buffer, start, index, at;
@@ -45,7 +47,7 @@ export class Reject extends Error {
 let nextRandom = Math.random;
 Math.random = () => nextRandom();
 
-export function plugin({ configure = (config) => config, filter, transform, route, aggregate }) {
+export function plugin({ configure = (config) => config, usesCaller = false, filter, transform, route, aggregate }) {
   let config;
   return {
     lifecycle: {
@@ -59,8 +61,12 @@ export function plugin({ configure = (config) => config, filter, transform, rout
           throw error instanceof Reject || error?.name === "Error" ? String(error.message) : String(error);
         }
         if (config instanceof Promise) throw "configure must not be async";
+        if (usesCaller && !new Map(setup.context).has("caller")) {
+          throw "the caller needs `export millrace:plugin/caller@0.1.0;` in wit/world.wit, and a broker that knows this interface";
+        }
       },
     },
+    caller: { wanted: () => Boolean(usesCaller), introduce: (named) => void (client = named ?? null) },
     filter: { filter: (batch) => filterBatch(open(batch), filter, config) },
     transform: { transform: (batch) => transformBatch(open(batch), transform, config) },
     route: { route: (batch) => routeBatch(open(batch), route, config) },
@@ -98,6 +104,11 @@ export class Output {
 }
 
 export class Record {
+  get caller() {
+    if (client === undefined) throw new Reject("the caller is known only with `usesCaller: true`");
+    return client;
+  }
+
   get key() {
     return part("key", 0);
   }

@@ -37,6 +37,10 @@ Configure = Callable[[dict], Any]
 _config: Any = None
 #: The topics in the `outputs` of the attachment.
 _topics: list[str] = []
+#: Whether the plugin exports `Caller`.
+_uses_caller: bool = False
+#: The caller, if it is a client.
+_client: Optional["Identity"] = None
 
 
 class Reject(Exception):
@@ -44,6 +48,18 @@ class Reject(Exception):
 
     Any other exception rejects the record, too, but its reason is only its type and its line, because its text may quote the record.
     """
+
+
+@dataclass(frozen=True)
+class Identity:
+    """A client: the producer at the stage produce, or the consumer of a view."""
+
+    #: As ACLs name it, such as `User:alice`. That of a client which has not authenticated is `User:ANONYMOUS`.
+    principal: str
+    #: The principal without its type.
+    name: str
+    #: The names of its groups without `Group:`, in ascending order.
+    groups: tuple[str, ...]
 
 
 @dataclass(frozen=True)
@@ -98,6 +114,16 @@ class Record:
         self._data: bytes = batch.data
         #: Where the index begins in the data.
         self._index: int = batch.index[0]
+
+    @property
+    def caller(self) -> Optional[Identity]:
+        """Who calls. It needs `caller_export`.
+
+        It is None if no user calls, as for the outputs of plugins, source connectors and redrives. Anybody may have written those records.
+        """
+        if not _uses_caller:
+            raise Reject("the caller is known only with `Caller = caller_export()`")
+        return _client
 
     @property
     def timestamp(self) -> int:
@@ -408,11 +434,32 @@ def aggregate_plugin(
     return _lifecycle(configure), Aggregate
 
 
+def caller_export() -> type:
+    """Makes the export `Caller` of a filter or a transform that uses `Record.caller`.
+
+    wit/world.wit needs `export millrace:plugin/caller@0.1.0;`. Each caller then gets instances of its own, and its own results of a view.
+    """
+    global _uses_caller
+    _uses_caller = True
+
+    class Caller:
+        def wanted(self) -> bool:
+            return True
+
+        def introduce(self, client: Any) -> None:
+            global _client
+            _client = None if client is None else Identity(client.principal, client.name, tuple(client.groups))
+
+    return Caller
+
+
 def _lifecycle(configure: Configure) -> type:
     class Lifecycle:
         def configure(self, setup: Any) -> None:
             global _config, _topics
             packed.declare()
+            if _uses_caller and "caller" not in dict(setup.context):
+                raise Err("the caller needs `export millrace:plugin/caller@0.1.0;` in wit/world.wit, and a broker that knows this interface")
             _topics = dict(setup.context).get("outputs", "").replace(",", " ").split()
             try:
                 _config = configure(json.loads(setup.config))

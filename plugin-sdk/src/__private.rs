@@ -5,6 +5,8 @@ use crate::{Batch, Changes, IntoChange, IntoEmitted, IntoKeep, IntoRoute, Keep, 
 use serde::de::DeserializeOwned;
 use std::sync::OnceLock;
 
+pub use crate::caller::{expect_caller, introduce};
+
 /// The config of a plugin's instance.
 pub struct ConfigCell<T>(OnceLock<T>);
 

@@ -29,6 +29,11 @@
 //! time, or the whole batch in the `batch` form ([`Batch`], [`Keep`], [`Changes`], [`Routes`]), which saves some nanoseconds
 //! per record. A plugin that does not need the values can say so with [`Reads`].
 //!
+//! # The caller
+//!
+//! A filter or a transform can ask for its [`caller()`]: to check or stamp the tenant of a producer, or to show each consumer of a view its own
+//! records.
+//!
 //! # Aggregates and tables
 //!
 //! [`macro@aggregate`] keeps [`State`] and emits any number of records; [`window`] groups records by time. At the stage follow, a plugin
@@ -84,6 +89,7 @@ mod answer;
 #[doc(hidden)]
 #[allow(missing_docs, reason = "generated")]
 pub mod bindings;
+mod caller;
 pub mod connector;
 pub mod examples;
 mod host;
@@ -98,6 +104,7 @@ pub mod window;
 
 pub use aggregate::IntoEmitted;
 pub use answer::{Change, Changes, IntoChange, IntoKeep, Keep, NewRecord};
+pub use caller::{Caller, caller};
 pub use host::{Level, log, now, random, stage};
 pub use millrace_macros::{aggregate, filter, route, transform};
 pub use reads::Reads;

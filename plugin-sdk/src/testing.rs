@@ -40,6 +40,20 @@ pub fn set_outputs(topics: &[&str]) {
     crate::route::set_outputs(topics.iter().map(|topic| (*topic).to_owned()));
 }
 
+/// Makes the user with this name and these groups the [`caller`](crate::caller()) on this thread.
+#[cfg(not(target_arch = "wasm32"))]
+pub fn set_caller(name: &str, groups: &[&str]) {
+    let groups = std::collections::BTreeSet::from_iter(groups).into_iter().map(|group| (*group).to_owned()).collect();
+    let (principal, name) = (format!("User:{name}"), name.to_owned());
+    crate::caller::introduce(Some(crate::bindings::caller::Identity { principal, name, groups }));
+}
+
+/// Leaves this thread without a caller, as it is at first.
+#[cfg(not(target_arch = "wasm32"))]
+pub fn clear_caller() {
+    crate::caller::introduce(None);
+}
+
 /// Sets the keys and values that [`look_up`](crate::look_up) finds on this thread.
 #[cfg(not(target_arch = "wasm32"))]
 pub fn set_table(entries: &[(&str, &str)]) {

@@ -7,8 +7,15 @@ use wit_bindgen_core::{Files, WorldGenerator};
 use wit_bindgen_rust::Opts;
 
 /// The worlds that a component can implement.
-const WORLDS: [&str; 6] =
-    ["filter-plugin", "transform-plugin", "router-plugin", "aggregate-plugin", "source-connector", "sink-connector"];
+const WORLDS: [&str; 7] = [
+    "filter-plugin",
+    "transform-plugin",
+    "router-plugin",
+    "aggregate-plugin",
+    "source-connector",
+    "sink-connector",
+    "caller-aware",
+];
 
 #[test]
 fn the_bindings_match_the_plugin_interface() {

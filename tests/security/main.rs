@@ -17,6 +17,8 @@ mod site;
 mod acl_cost;
 mod acls;
 mod audit;
+mod caller_sdks;
+mod callers;
 mod cost;
 mod http;
 mod init;

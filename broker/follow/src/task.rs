@@ -415,7 +415,7 @@ impl Task {
 
     /// Returns the state and the current table for the plugin.
     async fn stores(&self, changelog: Option<&Changelog>) -> Result<Stores, FollowError> {
-        let mut stores = Stores { state: changelog.map(|changelog| changelog.state.clone()), table: None };
+        let mut stores = Stores { state: changelog.map(|changelog| changelog.state.clone()), ..Stores::default() };
         if let Some(table) = &self.attached.table {
             stores.table = Some(table.current(&self.io).await?);
         }

@@ -2,6 +2,7 @@
 
 use crate::answer::{Answer, Fault};
 use crate::budget::Reclaim;
+use crate::caller::CallerIdentity;
 use crate::cancel::CancelToken;
 use crate::connector::granted::Granted;
 use crate::error::AttachError;
@@ -31,6 +32,7 @@ pub struct Attachment {
     idle: Arc<IdleInstances>,
     log_rate: Arc<LogRate>,
     can_wake: bool,
+    uses_caller: bool,
 }
 
 /// The most bytes of records and index in one call, unless a single record is larger.
@@ -65,11 +67,21 @@ impl Attachment {
         }
         let idle = Arc::<IdleInstances>::default();
         runtime.budget.reclaim_from(Arc::<IdleInstances>::downgrade(&idle));
-        let mut attachment =
-            Self { runtime, plugin, kind, granted, options, idle, log_rate: Arc::default(), can_wake: false };
+        let mut attachment = Self {
+            runtime,
+            plugin,
+            kind,
+            granted,
+            options,
+            idle,
+            log_rate: Arc::default(),
+            can_wake: false,
+            uses_caller: false,
+        };
         let mut waited = Duration::ZERO;
-        let first = attachment.start(cancel, &mut waited)?;
+        let first = attachment.start(None, cancel, &mut waited)?;
         attachment.can_wake = first.instance.can_wake();
+        attachment.uses_caller = first.instance.uses_caller;
         attachment.put_back(first);
         Ok(attachment)
     }
@@ -99,6 +111,11 @@ impl Attachment {
         self.can_wake
     }
 
+    /// Returns true if the plugin gets [`Stores::caller`]. Each caller then has instances of its own.
+    pub const fn uses_caller(&self) -> bool {
+        self.uses_caller
+    }
+
     /// Discards all lines that the plugin logs or prints from now on.
     pub fn mute(&self) {
         self.log_rate.mute();
@@ -120,7 +137,7 @@ impl Attachment {
         self.call_with(&Stores::default(), self.options.limits.time, &CancelToken::default(), records, range)
     }
 
-    /// Like [`Self::call`], with state or a table, another time limit, and a token that cancels the call within a tick.
+    /// Like [`Self::call`], with state, a table or a caller, another time limit, and a token that cancels the call within a tick.
     /// Changes of the state are undone unless the caller accepts them afterwards.
     ///
     /// # Errors
@@ -141,8 +158,9 @@ impl Attachment {
             return Err(Fault::Large { bytes, limit: self.options.limits.memory });
         }
         let (mut waited, mut wants_new) = (Duration::ZERO, false);
+        let caller = stores.caller.as_ref().filter(|_| self.uses_caller);
         loop {
-            let instance = self.check_out(wants_new, cancel, &mut waited)?;
+            let instance = self.check_out(caller, wants_new, cancel, &mut waited)?;
             let may_repeat = range.len() == 1 && instance.instance.is_used && !wants_new;
             match self.try_call(instance, stores, time, cancel, records, range.clone()) {
                 Err(Fault::HostMemory(_)) if self.runtime.calls.wait(&mut waited, cancel) => {}
@@ -153,12 +171,18 @@ impl Attachment {
         }
     }
 
-    /// Returns an idle instance, or starts one.
-    fn check_out(&self, wants_new: bool, cancel: &CancelToken, waited: &mut Duration) -> Result<IdleInstance, Fault> {
-        if !wants_new && let Some(idle) = self.idle.pop() {
+    /// Returns an idle instance of the caller, or starts one.
+    fn check_out(
+        &self,
+        caller: Option<&Arc<CallerIdentity>>,
+        wants_new: bool,
+        cancel: &CancelToken,
+        waited: &mut Duration,
+    ) -> Result<IdleInstance, Fault> {
+        if !wants_new && let Some(idle) = self.idle.pop(caller) {
             return Ok(idle);
         }
-        self.start(cancel, waited).map_err(|error| match error {
+        self.start(caller, cancel, waited).map_err(|error| match error {
             AttachError::Fault(fault) if fault.is_of_host() => fault,
             other => Fault::Instance(other.to_string()),
         })
@@ -198,7 +222,12 @@ impl Attachment {
 
     /// Starts an instance. If the runtime has no place for another one, idle instances are dropped until it has. If running calls use all
     /// memory or all places, waits until there is enough, or until this attachment has an idle instance.
-    fn start(&self, cancel: &CancelToken, waited: &mut Duration) -> Result<IdleInstance, AttachError> {
+    fn start(
+        &self,
+        caller: Option<&Arc<CallerIdentity>>,
+        cancel: &CancelToken,
+        waited: &mut Duration,
+    ) -> Result<IdleInstance, AttachError> {
         loop {
             let_others_run();
             let _running = self.running();
@@ -207,6 +236,7 @@ impl Attachment {
                 (&self.plugin, self.granted.as_ref()),
                 &self.options,
                 &self.log_rate,
+                caller,
                 cancel,
             ) {
                 Ok(instance) => return Ok(IdleInstance { instance, index: Vec::new() }),
@@ -215,7 +245,7 @@ impl Attachment {
                     if self.runtime.calls.wait(waited, cancel) => {}
                 Err(error) => return Err(error),
             }
-            if let Some(idle) = self.idle.pop() {
+            if let Some(idle) = self.idle.pop(caller) {
                 return Ok(idle);
             }
         }

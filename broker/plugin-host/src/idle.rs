@@ -1,12 +1,17 @@
 //! The idle instances of an attachment.
 
 use crate::budget::Reclaim;
+use crate::caller::CallerIdentity;
 use crate::instance::Instance;
 use millrace_model::lock;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
-/// The last instance that became idle is used first.
+/// The most idle instances of an attachment whose callers have their own. Any number of principals may call, and all attachments share the
+/// places of the runtime.
+const MOST_OF_CALLERS: usize = 64;
+
+/// The last instance that became idle is used first, and the first one is dropped first.
 #[derive(Debug, Default)]
 pub(crate) struct IdleInstances {
     instances: Mutex<Vec<IdleInstance>>,
@@ -22,9 +27,15 @@ pub(crate) struct IdleInstance {
 }
 
 impl IdleInstances {
-    pub(crate) fn pop(&self) -> Option<IdleInstance> {
+    /// Takes an instance that was started for this caller.
+    pub(crate) fn pop(&self, caller: Option<&Arc<CallerIdentity>>) -> Option<IdleInstance> {
+        self.take(|instances| instances.iter().rposition(|idle| idle.instance.caller.as_ref() == caller))
+    }
+
+    fn take(&self, choose: impl FnOnce(&[IdleInstance]) -> Option<usize>) -> Option<IdleInstance> {
         let mut instances = lock(&self.instances);
-        let idle = instances.pop()?;
+        let position = choose(&instances)?;
+        let idle = instances.remove(position);
         self.memory.store(self.memory() - idle.instance.memory(), Ordering::Relaxed);
         Some(idle)
     }
@@ -32,7 +43,12 @@ impl IdleInstances {
     pub(crate) fn push(&self, idle: IdleInstance) {
         let mut instances = lock(&self.instances);
         self.memory.store(self.memory() + idle.instance.memory(), Ordering::Relaxed);
+        let is_full = idle.instance.uses_caller && instances.len() >= MOST_OF_CALLERS;
         instances.push(idle);
+        drop(instances);
+        if is_full {
+            self.drop_one();
+        }
     }
 }
 
@@ -42,14 +58,13 @@ impl Reclaim for IdleInstances {
     }
 
     fn drop_one(&self) -> bool {
-        self.pop().is_some()
+        self.take(|instances| (!instances.is_empty()).then_some(0)).is_some()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::Arc;
     use std::time::Duration;
 
     #[test]

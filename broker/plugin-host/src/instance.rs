@@ -1,6 +1,7 @@
 //! An instance of a plugin.
 
 use crate::answer::{Answer, Changes, Emitted, Fault, Routes, Selection};
+use crate::caller::{self, CallerIdentity};
 use crate::cancel::CancelToken;
 use crate::connector::granted::Granted;
 use crate::connector::store::ConnectorState;
@@ -15,7 +16,9 @@ use crate::state::{Mode, State};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-use wasmtime::component::{ComponentExportIndex, ComponentType, Func, InstancePre, Lower, TypedFunc};
+use wasmtime::component::{
+    ComponentExportIndex, ComponentNamedList, ComponentType, Func, InstancePre, Lift, Lower, TypedFunc,
+};
 use wasmtime::{PoolConcurrencyLimitError, Store, StoreContextMut, Trap, UpdateDeadline};
 
 #[derive(Clone, Copy, ComponentType, Lower)]
@@ -50,6 +53,10 @@ pub(crate) struct Instance {
     baseline: u64,
     /// Whether it has been called with records.
     pub(crate) is_used: bool,
+    /// Whether it has asked for its caller.
+    pub(crate) uses_caller: bool,
+    /// The client for which it was started.
+    pub(crate) caller: Option<Arc<CallerIdentity>>,
     interrupt: Interruption,
 }
 
@@ -66,6 +73,7 @@ impl Instance {
         (plugin, granted): (&Plugin, Option<&Granted>),
         options: &AttachmentOptions,
         log_rate: &Arc<LogRate>,
+        caller: Option<&Arc<CallerIdentity>>,
         cancel: &CancelToken,
     ) -> Result<Self, AttachError> {
         let Linked::OfRecords { kind, pre, lifecycle, interface } = &plugin.0.linked else {
@@ -75,16 +83,21 @@ impl Instance {
             (State::new(runtime, options), runtime.interrupt, (*kind, &**lifecycle, &**interface));
         (state.cancel, state.log_rate) = (cancel.clone(), Arc::clone(log_rate));
         state.can_close_windows = plugin.0.can_close_windows;
-        let (store, func) = match granted {
+        let client = caller.map(Arc::as_ref);
+        let (store, func, uses_caller) = match granted {
             None => {
-                start(runtime, (pre, state), exports, options).map(|(store, func)| (AnyStore::Inline(store), func))?
+                let (store, func, uses_caller) = start(runtime, (pre, state), exports, options, client)?;
+                (AnyStore::Inline(store), func, uses_caller)
             }
             Some(granted) => {
-                let (store, func) = start(runtime, (&granted.pre, granted.state(state)?), exports, options)?;
-                (AnyStore::Granted(store), func)
+                let (store, func, uses_caller) =
+                    start(runtime, (&granted.pre, granted.state(state)?), exports, options, client)?;
+                (AnyStore::Granted(store), func, uses_caller)
             }
         };
-        let mut instance = Self { store, kind: *kind, func, baseline: 0, is_used: false, interrupt };
+        let caller = caller.cloned();
+        let mut instance =
+            Self { store, kind: *kind, func, baseline: 0, is_used: false, uses_caller, caller, interrupt };
         instance.baseline = instance.memory();
         Ok(instance)
     }
@@ -153,13 +166,15 @@ fn pack(data: &[u8], index: &[u32]) -> (Vec<u8>, [u32; 1]) {
     (packed, [u32::try_from(offset).unwrap_or(u32::MAX)])
 }
 
-/// Starts and configures an instance of a plugin of this kind, which exports `lifecycle` and `interface`. Returns the function for its records.
+/// Starts and configures an instance of a plugin of this kind, which exports `lifecycle` and `interface`. Returns the function for its records,
+/// and whether the instance has asked for its caller.
 fn start<T: Mode>(
     runtime: &Host,
     (pre, state): (&InstancePre<T>, T),
     (kind, lifecycle, interface): (Kind, &str, &str),
     options: &AttachmentOptions,
-) -> Result<(Store<T>, Func), AttachError> {
+    client: Option<&CallerIdentity>,
+) -> Result<(Store<T>, Func, bool), AttachError> {
     let (mut store, interrupt) = (Store::new(pre.engine(), state), runtime.interrupt);
     store.limiter(|state| &mut state.as_mut().memory);
     // The values that a guest passes to the host are in its memory, so they need not be larger than its memory limit.
@@ -172,11 +187,7 @@ fn start<T: Mode>(
     }
     arm(&mut store, interrupt);
     let instance = T::instantiate(pre, &mut store).map_err(|error| fault(store.data_mut().as_mut(), &error))?;
-    let configure = {
-        let index = export(&instance, &mut store, lifecycle, "configure")?;
-        let configure = instance.get_func(&mut store, index).ok_or_else(|| missing("configure"))?;
-        configure.typed::<(Setup<'_>,), Configured>(&store).map_err(|error| signature("configure", &error))?
-    };
+    let configure = function::<T, (Setup<'_>,), Configured>(&instance, &mut store, lifecycle, "configure")?;
     let name = kind.name();
     let index = export(&instance, &mut store, interface, name)?;
     let func = instance.get_func(&mut store, index).ok_or_else(|| missing(name))?;
@@ -197,13 +208,16 @@ fn start<T: Mode>(
     if !outputs.is_empty() {
         context.push(("outputs", &outputs));
     }
+    let exports_caller = instance.get_export_index(&mut store, None, caller::INTERFACE).is_some();
+    context.extend(exports_caller.then_some(("caller", "true")));
     arm(&mut store, interrupt);
     let configured = T::call(configure, &mut store, (Setup { config: &options.config, context: &context },));
     let state = store.data_mut().as_mut();
     let (answer,) = configured.map_err(|error| fault(state, &error))?;
     answer.map_err(|reason| AttachError::Configure(state.without_secrets(reason)))?;
-    state.end_lines();
-    Ok((store, func))
+    let uses_caller = exports_caller && caller::introduce(&instance, &mut store, client)?;
+    store.data_mut().as_mut().end_lines();
+    Ok((store, func, uses_caller))
 }
 
 /// Calls the function that [`start`] has returned for this store and kind.
@@ -256,6 +270,18 @@ fn arm<T: Mode>(store: &mut Store<T>, interrupt: Interruption) {
             }
         }
     }
+}
+
+/// Returns an exported function, if it has these types.
+pub(crate) fn function<T, P: ComponentNamedList + Lower, R: ComponentNamedList + Lift>(
+    instance: &wasmtime::component::Instance,
+    store: &mut Store<T>,
+    interface: &str,
+    name: &'static str,
+) -> Result<TypedFunc<P, R>, AttachError> {
+    let index = export(instance, store, interface, name)?;
+    let function = instance.get_func(&mut *store, index).ok_or_else(|| missing(name))?;
+    function.typed(&*store).map_err(|error| signature(name, &error))
 }
 
 fn export<T>(

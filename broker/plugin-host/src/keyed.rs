@@ -38,6 +38,8 @@ pub struct Stores {
     pub state: Option<KeyedStore>,
     /// The table for look-ups.
     pub table: Option<KeyedStore>,
+    /// The client that produces or consumes the records. Only a plugin that uses the caller gets it.
+    pub caller: Option<Arc<crate::CallerIdentity>>,
 }
 
 /// A key with its value.

@@ -14,6 +14,7 @@
 //! - Guest code runs on [`GuestThreads`], never on a thread that serves sockets. Lanes that used less CPU time are served first.
 //! - CPU time, memory and the size of the answer are limited for every call. An instance that has trapped is never used again.
 //! - Guest memory is not durable: an instance may be replaced between any two batches. What must last is in a [`KeyedStore`].
+//! - An instance that knows its caller gets the batches of no other.
 //! - Precompiled code is loaded only from the cache directory, to which only the host writes.
 //! - A broker compiles in child processes with limits, so no component can exhaust its memory.
 //!
@@ -25,6 +26,7 @@ mod apply;
 mod attachment;
 mod budget;
 mod cache;
+mod caller;
 mod cancel;
 mod compiler;
 pub mod connector;
@@ -55,6 +57,7 @@ mod wasi;
 pub use answer::{Answer, Fault, Rejection};
 pub use apply::{Applied, OnRejection, Route, RoutePartition};
 pub use attachment::Attachment;
+pub use caller::CallerIdentity;
 pub use cancel::{CancelOnDrop, CancelToken};
 pub use compiler::{Compiler, run_as_compiler};
 pub use error::{AttachError, CompileLimit, LoadError, RuntimeError};

@@ -16,6 +16,7 @@
 //!
 //! This module does not know logs or requests.
 
+mod caller;
 mod components;
 mod dead_letters;
 mod error;
@@ -213,7 +214,11 @@ impl Plugins {
         let (inner, topic, attachment) = (Arc::clone(&self.0), Arc::from(topic), attachment.clone());
         async move {
             check_support(&attachment)?;
-            inner.attach(topic, &attachment).await.map(drop)
+            if inner.attach(topic, &attachment).await?.uses_caller() {
+                caller::check_version(inner.options.cluster.as_ref())
+                    .map_err(|it| AttachmentError::new(&attachment.plugin, it))?;
+            }
+            Ok(())
         }
         .boxed()
     }
@@ -407,6 +412,9 @@ impl PluginsInner {
                 let reason =
                     "idle-timeout has no effect, because this plugin has no windows that close without a record";
                 Err(failed(AttachmentFault::Unsupported(reason.to_owned())))
+            }
+            Some(Ok(attached)) if attached.uses_caller() => {
+                caller::check(attachment).map(|()| attached).map_err(failed)
             }
             Some(attached) => attached.map_err(failed),
             None => Err(failed(ComponentError::Interrupted.into())),

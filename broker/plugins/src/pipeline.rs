@@ -21,7 +21,7 @@ use millrace_model::codec::{CodecError, Compression};
 use millrace_model::validate::DECOMPRESSED_LIMIT;
 use millrace_model::{Batch, LogLimiter, Offset, lock, record, rewrite};
 use millrace_partition::{RecordRejection, StageContext, StageOutcome};
-use millrace_plugin_host::{Applied, Attachment as Attached, CancelToken, Records, Route, Stores};
+use millrace_plugin_host::{Applied, Attachment as Attached, CallerIdentity, CancelToken, Records, Route, Stores};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
@@ -290,6 +290,11 @@ impl Pipeline {
         Self { is_shadow: true, ..self }
     }
 
+    /// Returns true if one of the plugins uses the caller.
+    pub(super) fn uses_caller(&self) -> bool {
+        self.attachments.iter().any(|(attached, _)| attached.uses_caller())
+    }
+
     /// Runs a batch through the plugins.
     ///
     /// # Errors
@@ -302,7 +307,11 @@ impl Pipeline {
         cancel: &CancelToken,
     ) -> Result<Processed, StageOutcome> {
         let mut records = lock(&self.buffers).pop().unwrap_or_default();
-        let outcome = self.transform(batch, context, stores, cancel, &mut records);
+        let with_caller = context.caller.as_ref().filter(|_| self.uses_caller()).map(|client| Stores {
+            caller: Some(Arc::new(CallerIdentity::new(&client.principal, &client.groups))),
+            ..stores.clone()
+        });
+        let outcome = self.transform(batch, context, with_caller.as_ref().unwrap_or(stores), cancel, &mut records);
         records.clear();
         let mut buffers = lock(&self.buffers);
         if buffers.len() < BUFFERS {

@@ -369,6 +369,13 @@ fn unavailable(reason: impl fmt::Display) -> StageOutcome {
 }
 
 impl BatchStage for TopicStage {
+    /// Only plugins that have started can deny it.
+    fn may_use_caller(&self) -> bool {
+        let last = lock(&self.started);
+        let pipeline = last.as_ref().and_then(|(_, started)| started.peek()?.as_ref().ok());
+        pipeline.is_none_or(|pipeline| pipeline.uses_caller())
+    }
+
     fn objection(&self) -> Option<String> {
         self.owners.as_ref()?.objection()
     }

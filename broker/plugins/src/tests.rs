@@ -2,6 +2,7 @@
 //! what to do.
 
 mod added_and_failed;
+mod callers;
 #[path = "../../../tests/harness/guests.rs"]
 mod guests;
 mod host_grants;

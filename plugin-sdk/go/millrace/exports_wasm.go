@@ -45,7 +45,9 @@ var current Record
 //go:wasmexport millrace:plugin/lifecycle@0.1.0#configure
 func configure(config, configLength, context, contextLength uint32) unsafe.Pointer {
 	begin()
+	getsCaller := false
 	for _, entry := range lift[[2]list](list{context, contextLength}) {
+		getsCaller = getsCaller || string(lift[byte](entry[0])) == "caller"
 		if string(lift[byte](entry[0])) == "outputs" {
 			Outputs = strings.Split(string(lift[byte](entry[1])), ",")
 		}
@@ -54,10 +56,31 @@ func configure(config, configLength, context, contextLength uint32) unsafe.Point
 	if plugin.configure != nil {
 		err = plugin.configure(lift[byte](list{config, configLength}))
 	}
+	if err == nil && caller.isWanted && !getsCaller {
+		err = errors.New("the caller needs `export millrace:plugin/caller@0.1.0;` in wit/world.wit, and a broker that knows this interface")
+	}
 	if err != nil {
 		configureResult.isError, configureResult.reason = 1, reason(err)
 	}
 	return unsafe.Pointer(&configureResult)
+}
+
+//go:wasmexport millrace:plugin/caller@0.1.0#wanted
+func wanted() bool { return caller.isWanted }
+
+//go:wasmexport millrace:plugin/caller@0.1.0#introduce
+func introduce(isClient bool, principal, principalLength, name, nameLength, groups, groupCount uint32) {
+	defer release(0)
+	if !isClient {
+		SetCaller(nil)
+		return
+	}
+	text := func(from list) string { return string(lift[byte](from)) }
+	client := &Identity{Principal: text(list{principal, principalLength}), Name: text(list{name, nameLength})}
+	for _, group := range lift[list](list{groups, groupCount}) {
+		client.Groups = append(client.Groups, text(group))
+	}
+	SetCaller(client)
 }
 
 //go:wasmexport millrace:plugin/filter@0.1.0#filter

@@ -17,6 +17,8 @@ use syn::{Expr, FnArg, Ident, ItemFn, Type};
 /// | `#[millrace::filter(batch)]` | `fn(&Batch, &mut Keep)` or `fn(&Batch, &mut Keep, &Config)` |
 ///
 /// The first form may also return `Result<bool, E>`: an error rejects the record with a reason.
+///
+/// With the argument `caller`, or `caller = EXPRESSION` in which `config` is the config, the function can use `millrace::caller()`.
 #[proc_macro_attribute]
 pub fn filter(arguments: TokenStream, item: TokenStream) -> TokenStream {
     expand(&FILTER, arguments.into(), item.into()).unwrap_or_else(|error| error.to_compile_error()).into()
@@ -30,6 +32,8 @@ pub fn filter(arguments: TokenStream, item: TokenStream) -> TokenStream {
 /// | `#[millrace::transform(batch)]` | `fn(&Batch, &mut Changes)` or `fn(&Batch, &mut Changes, &Config)` |
 ///
 /// The first form may also return `Result<Change, E>`: an error rejects the record with a reason.
+///
+/// With the argument `caller`, or `caller = EXPRESSION` in which `config` is the config, the function can use `millrace::caller()`.
 #[proc_macro_attribute]
 pub fn transform(arguments: TokenStream, item: TokenStream) -> TokenStream {
     expand(&TRANSFORM, arguments.into(), item.into()).unwrap_or_else(|error| error.to_compile_error()).into()
@@ -111,7 +115,7 @@ const AGGREGATE: Kind = Kind {
 };
 
 fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
-    let Arguments { whole_batch, reads, wake } = Arguments::parse(kind, arguments)?;
+    let Arguments { whole_batch, reads, wake, caller } = Arguments::parse(kind, arguments)?;
     let declare = reads.map(|reads| {
         quote! {
             #[allow(unused_variables)]
@@ -137,6 +141,7 @@ fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
             }
         }
     });
+    let (expect_caller, export_caller) = caller.as_ref().map(caller_parts).unzip();
     let (name, world, answer) = (ident(kind.name), ident(kind.world), ident(kind.answer));
     Ok(quote! {
         #function
@@ -153,6 +158,7 @@ fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
                     CONFIG.set(&setup.config, &setup.context)?;
                     #declare
                     #declare_wake
+                    #expect_caller
                     ::core::result::Result::Ok(())
                 }
             }
@@ -165,6 +171,8 @@ fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
                 }
             }
 
+            #export_caller
+
             // The names of the exports, such as `millrace:plugin/filter@0.1.0#filter`, are no symbols to a native linker.
             #[cfg(target_arch = "wasm32")]
             ::millrace::bindings::#world::export!(Plugin);
@@ -173,6 +181,34 @@ fn expand(kind: &Kind, arguments: Tokens, item: Tokens) -> syn::Result<Tokens> {
             const _: Plugin = Plugin;
         };
     })
+}
+
+/// Generates the check in `configure`, and the export `caller`, for a plugin that uses the caller if `wanted` is true.
+fn caller_parts(wanted: &Expr) -> (Tokens, Tokens) {
+    let check = quote! {
+        if <Plugin as ::millrace::bindings::caller::Guest>::wanted() {
+            ::millrace::__private::expect_caller(&setup.context)?;
+        }
+    };
+    let export = quote! {
+        impl ::millrace::bindings::caller::Guest for Plugin {
+            fn wanted() -> bool {
+                #[allow(unused_variables)]
+                let config = CONFIG.get();
+                #wanted
+            }
+
+            fn introduce(client: ::core::option::Option<::millrace::bindings::caller::Identity>) {
+                ::millrace::__private::introduce(client);
+            }
+        }
+
+        #[cfg(target_arch = "wasm32")]
+        const _: () = {
+            ::millrace::bindings::caller_aware::export!(Plugin);
+        };
+    };
+    (check, export)
 }
 
 /// Generates the call of the plugin's function.
@@ -194,6 +230,7 @@ struct Arguments {
     whole_batch: bool,
     reads: Option<Expr>,
     wake: Option<syn::Path>,
+    caller: Option<Expr>,
 }
 
 impl Arguments {
@@ -206,8 +243,11 @@ impl Arguments {
                 found.whole_batch = true;
             } else if argument.path.is_ident("wake") && kind.has_state {
                 found.wake = Some(argument.value()?.parse()?);
+            } else if argument.path.is_ident("caller") && [FILTER.name, TRANSFORM.name].contains(&kind.name) {
+                let has_value = argument.input.peek(syn::Token![=]);
+                found.caller = Some(if has_value { argument.value()?.parse()? } else { syn::parse_quote!(true) });
             } else {
-                let known = "there is `reads = …`, for aggregates `wake = …`, and for other plugins `batch`";
+                let known = "there is `reads = …`, for filters and transforms `caller`, for aggregates `wake = …`, and for other plugins `batch`";
                 return Err(argument.error(format!("unknown argument: {known}")));
             }
             Ok(())

@@ -1000,7 +1000,8 @@ pub mod exports {
                     pub config: _rt::String,
                     /// Information about the host and the attachment, as names and values: `host` (name and version of the broker),
                     /// `plugin` (name@version), `topic` and `stage`; at the stage `follow` also `outputs`, the topics to which the
-                    /// attachment writes, separated by commas. Later versions may add names, so a plugin ignores unknown ones.
+                    /// attachment writes, separated by commas; and `caller` if the broker will call that interface. Later versions may add
+                    /// names, so a plugin ignores unknown ones.
                     pub context: _rt::Vec<(_rt::String, _rt::String)>,
                 }
                 impl ::core::fmt::Debug for Setup {
@@ -3923,6 +3924,152 @@ pub mod exports {
                     [::core::mem::MaybeUninit::uninit(); 4
                         * ::core::mem::size_of::<*const u8>()],
                 );
+            }
+            /// Tells a plugin who calls: the producer at the stage `produce`, and the consumer in a view.
+            ///
+            /// The plugin exports this interface, and does not import it, so that brokers from before it still run the component with configs that do not
+            /// use the caller. If a broker will call these functions, the `context` of `configure` has the name `caller`. Without that name, a plugin that
+            /// needs the caller must refuse its config.
+            #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
+            pub mod caller {
+                #[used]
+                #[doc(hidden)]
+                static __FORCE_SECTION_REF: fn() = super::super::super::super::__link_custom_section_describing_imports;
+                use super::super::super::super::_rt;
+                /// A client.
+                #[derive(Clone)]
+                pub struct Identity {
+                    /// Its principal as ACLs name it, such as `User:alice`. That of a client which has not authenticated is `User:ANONYMOUS`.
+                    pub principal: _rt::String,
+                    /// The principal without its type, such as `alice`.
+                    pub name: _rt::String,
+                    /// The names of its groups without `Group:`, in ascending order.
+                    pub groups: _rt::Vec<_rt::String>,
+                }
+                impl ::core::fmt::Debug for Identity {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("Identity")
+                            .field("principal", &self.principal)
+                            .field("name", &self.name)
+                            .field("groups", &self.groups)
+                            .finish()
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case, unused_unsafe)]
+                pub unsafe fn _export_wanted_cabi<T_: Guest>() -> i32 {
+                    unsafe {
+                        #[cfg(target_arch = "wasm32")] _rt::run_ctors_once();
+                        let result0 = { T_::wanted() };
+                        match result0 {
+                            true => 1,
+                            false => 0,
+                        }
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case, unused_unsafe)]
+                pub unsafe fn _export_introduce_cabi<T_: Guest>(
+                    arg0: i32,
+                    arg1: *mut u8,
+                    arg2: usize,
+                    arg3: *mut u8,
+                    arg4: usize,
+                    arg5: *mut u8,
+                    arg6: usize,
+                ) {
+                    unsafe {
+                        #[cfg(target_arch = "wasm32")] _rt::run_ctors_once();
+                        {
+                            T_::introduce(
+                                match arg0 {
+                                    0 => None,
+                                    1 => {
+                                        let e = {
+                                            let len0 = arg2;
+                                            let bytes0 = _rt::Vec::from_raw_parts(
+                                                arg1.cast(),
+                                                len0,
+                                                len0,
+                                            );
+                                            let len1 = arg4;
+                                            let bytes1 = _rt::Vec::from_raw_parts(
+                                                arg3.cast(),
+                                                len1,
+                                                len1,
+                                            );
+                                            let base5 = arg5;
+                                            let len5 = arg6;
+                                            let mut result5 = _rt::Vec::with_capacity(len5);
+                                            for i in 0..len5 {
+                                                let base = base5
+                                                    .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                                let e5 = {
+                                                    let l2 = *base.add(0).cast::<*mut u8>();
+                                                    let l3 = *base
+                                                        .add(::core::mem::size_of::<*const u8>())
+                                                        .cast::<usize>();
+                                                    let len4 = l3;
+                                                    let bytes4 = _rt::Vec::from_raw_parts(
+                                                        l2.cast(),
+                                                        len4,
+                                                        len4,
+                                                    );
+                                                    _rt::string_lift(bytes4)
+                                                };
+                                                result5.push(e5);
+                                            }
+                                            _rt::cabi_dealloc(
+                                                base5,
+                                                len5 * (2 * ::core::mem::size_of::<*const u8>()),
+                                                ::core::mem::size_of::<*const u8>(),
+                                            );
+                                            Identity {
+                                                principal: _rt::string_lift(bytes0),
+                                                name: _rt::string_lift(bytes1),
+                                                groups: result5,
+                                            }
+                                        };
+                                        Some(e)
+                                    }
+                                    _ => _rt::invalid_enum_discriminant(),
+                                },
+                            )
+                        };
+                    }
+                }
+                pub trait Guest {
+                    /// Returns true if the plugin uses the caller with its config. The broker calls it once, after `configure`. Otherwise all callers share the
+                    /// instances of the plugin, and the results of a view.
+                    #[allow(async_fn_in_trait)]
+                    fn wanted() -> bool;
+                    /// Names the caller of all batches that this instance will ever get. The broker calls it once, after `wanted` has returned true.
+                    ///
+                    /// There is none if no user calls, as for the outputs of plugins, source connectors and redrives. Anybody may have written those records,
+                    /// so a plugin must not trust them more than those of a stranger.
+                    #[allow(async_fn_in_trait)]
+                    fn introduce(client: ::core::option::Option<Identity>) -> ();
+                }
+                #[doc(hidden)]
+                #[macro_export]
+                macro_rules! __export_millrace_plugin_caller_0_1_0_cabi {
+                    ($ty:ident with_types_in $($path_to_types:tt)*) => {
+                        const _ : () = { #[unsafe (export_name =
+                        "millrace:plugin/caller@0.1.0#wanted")] unsafe extern "C" fn
+                        export_wanted() -> i32 { unsafe { $($path_to_types)*::
+                        _export_wanted_cabi::<$ty > () } } #[unsafe (export_name =
+                        "millrace:plugin/caller@0.1.0#introduce")] unsafe extern "C" fn
+                        export_introduce(arg0 : i32, arg1 : * mut u8, arg2 : usize, arg3
+                        : * mut u8, arg4 : usize, arg5 : * mut u8, arg6 : usize,) {
+                        unsafe { $($path_to_types)*:: _export_introduce_cabi::<$ty >
+                        (arg0, arg1, arg2, arg3, arg4, arg5, arg6) } } };
+                    };
+                }
+                #[doc(hidden)]
+                pub use __export_millrace_plugin_caller_0_1_0_cabi;
             }
         }
     }

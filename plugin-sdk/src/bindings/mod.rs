@@ -8,7 +8,7 @@ mod interfaces;
 #[rustfmt::skip]
 mod worlds;
 
-pub use interfaces::exports::millrace::plugin::{aggregate, filter, route, sink, source, transform};
+pub use interfaces::exports::millrace::plugin::{aggregate, caller, filter, route, sink, source, transform};
 pub use interfaces::millrace::plugin::{
     clock, connector_types, event_time, logging, random, reads, state, table, types, waiting,
 };

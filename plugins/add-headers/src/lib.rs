@@ -3,11 +3,22 @@
 use millrace::{Change, NewRecord, Record};
 use toolkit::{Fallbacks, Json, Kind, Path, Table};
 
+/// What a header says about the caller.
+#[derive(Clone, Copy)]
+enum Stamp {
+    Principal,
+    Name,
+    Groups,
+}
+
+const STAMPS: [(&str, Stamp); 3] = [("principal", Stamp::Principal), ("name", Stamp::Name), ("groups", Stamp::Groups)];
+
 #[derive(serde::Deserialize)]
 #[serde(try_from = "Table")]
 struct Config {
     texts: Vec<(String, String)>,
     fields: Vec<(String, Path)>,
+    caller: Vec<(String, Stamp)>,
     remove: Vec<String>,
     fallbacks: Fallbacks,
 }
@@ -16,7 +27,7 @@ impl TryFrom<Table> for Config {
     type Error = String;
 
     fn try_from(mut table: Table) -> Result<Self, String> {
-        table.allow(&["texts", "fields", "remove", "invalid", "tombstones"])?;
+        table.allow(&["texts", "fields", "caller", "remove", "invalid", "tombstones"])?;
         let (mut texts, mut fields, mut remove) = (Vec::new(), Vec::new(), Vec::new());
         for (name, text) in table.take("texts").map_or(Ok(Vec::new()), |texts| texts.entries())? {
             texts.push((name, text.text()?.to_owned()));
@@ -27,14 +38,23 @@ impl TryFrom<Table> for Config {
         for name in table.take("remove").map_or(Ok(Vec::new()), |names| names.list())? {
             remove.push(name.text()?.to_owned());
         }
-        if texts.is_empty() && fields.is_empty() && remove.is_empty() {
-            return Err("give at least one of `texts`, `fields` and `remove`".to_owned());
+        let mut caller = Vec::new();
+        for (name, stamp) in table.take("caller").map_or(Ok(Vec::new()), |stamps| stamps.entries())? {
+            if texts.iter().any(|(other, _)| *other == name) || fields.iter().any(|(other, _)| *other == name) {
+                return Err(stamp.error("texts or fields add this header, too; choose another name"));
+            }
+            // A producer must not be able to forge it.
+            remove.push(name.clone());
+            caller.push((name, stamp.one_of(&STAMPS)?));
         }
-        Ok(Self { texts, fields, remove, fallbacks: Fallbacks::take(&mut table)? })
+        if texts.is_empty() && fields.is_empty() && remove.is_empty() {
+            return Err("give at least one of `texts`, `fields`, `caller` and `remove`".to_owned());
+        }
+        Ok(Self { texts, fields, caller, remove, fallbacks: Fallbacks::take(&mut table)? })
     }
 }
 
-#[millrace::transform]
+#[millrace::transform(caller = !config.caller.is_empty())]
 fn add_headers(record: &Record, config: &Config) -> Change {
     let change = if config.fields.is_empty() {
         config.fallbacks.with_value(record, &|_| Ok(Change::Keep))
@@ -63,6 +83,17 @@ impl Config {
             new = new.header(name, (value.kind != Kind::Null).then_some(value.content().as_bytes()));
             is_changed = true;
         }
+        for (name, stamp) in &self.caller {
+            new = match (millrace::caller(), stamp) {
+                (None, _) => new.header(name, None),
+                (Some(caller), Stamp::Principal) => new.header(name, Some(caller.principal.as_bytes())),
+                (Some(caller), Stamp::Name) => new.header(name, Some(caller.name.as_bytes())),
+                (Some(caller), Stamp::Groups) => {
+                    caller.groups.iter().fold(new, |new, group| new.header(name, Some(group.as_bytes())))
+                }
+            };
+            is_changed = true;
+        }
         if is_changed { Change::Record(new) } else { Change::Keep }
     }
 }
@@ -74,7 +105,16 @@ mod tests {
 
     #[test]
     fn the_examples_of_the_readme_are_true() {
+        millrace::testing::set_caller("alice", &["sales", "eu"]);
         Tested(add_headers).check_readme(include_str!("../README.md"));
+    }
+
+    #[test]
+    fn a_forged_header_is_also_removed_if_there_is_no_client_or_no_group() {
+        let run = |stamp: &str| Tested(add_headers).run(&format!("{{ caller = {{ source = '{stamp}' }} }}"), "{}");
+        assert_eq!(["name", "groups"].map(run), ["headers: [source=(null)]"; 2]);
+        millrace::testing::set_caller("bob", &[]);
+        assert_eq!(run("groups"), "headers: []");
     }
 
     #[test]

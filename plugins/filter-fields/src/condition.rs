@@ -1,5 +1,6 @@
 //! A condition as a tree of tests, and the values that tests compare.
 
+use crate::caller::CallerPart;
 use crate::scan::{Json, Kind};
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -23,6 +24,7 @@ pub(crate) enum Operand {
     Value,
     Timestamp,
     Header(String),
+    Caller(CallerPart),
 }
 
 #[derive(Debug, PartialEq)]
@@ -43,6 +45,8 @@ pub(crate) enum Check {
     StartsWith(Vec<u8>),
     EndsWith(Vec<u8>),
     Contains(Vec<u8>),
+    /// Holds if the value is one of the texts of this part of the caller.
+    IsCaller(CallerPart),
 }
 
 /// A value that is written in a condition.
@@ -110,6 +114,7 @@ impl Check {
             Self::StartsWith(part) => text(value).is_some_and(|text| text.starts_with(part)),
             Self::EndsWith(part) => text(value).is_some_and(|text| text.ends_with(part)),
             Self::Contains(part) => text(value).is_some_and(|text| contains(&text, part)),
+            Self::IsCaller(part) => text(value).is_some_and(|text| part.texts().any(|own| *own == *text)),
         }
     }
 }

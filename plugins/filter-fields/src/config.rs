@@ -17,8 +17,12 @@ pub struct Config {
     #[serde(default = "action::reject")]
     invalid: Action,
     /// The answer for a record without a value.
-    #[serde(default = "action::keep")]
-    tombstones: Action,
+    tombstones: Option<Action>,
+    /// The answer for a record that does not meet the condition.
+    otherwise: Option<Action>,
+    /// The answer for every record if the condition names the caller, and that is no client.
+    #[serde(rename = "no-caller")]
+    no_caller: Option<Action>,
 }
 
 /// The validated config.
@@ -30,7 +34,13 @@ pub struct Filter {
     /// The fields that the condition names, each with the numbers of its tests.
     pub(crate) fields: Fields<Vec<usize>>,
     pub(crate) invalid: Action,
-    pub(crate) tombstones: Action,
+    /// `None` if the condition decides.
+    pub(crate) tombstones: Option<Action>,
+    pub(crate) otherwise: Action,
+    pub(crate) uses_caller: bool,
+    pub(crate) no_caller: Action,
+    /// If so, a comparison with the caller must hold for all values of a field or a header, so that a producer cannot add another tenant.
+    pub(crate) is_at_produce: bool,
 }
 
 impl TryFrom<Config> for Filter {
@@ -40,7 +50,20 @@ impl TryFrom<Config> for Filter {
         let in_where = |error| format!("`where`, {error}");
         let (condition, tests) = parse(&config.r#where).map_err(in_where)?;
         refuse_constant(&config.r#where, &condition, &tests).map_err(in_where)?;
-        Ok(Self::new(condition, tests, config.invalid, config.tombstones))
+        let filter = Self::new(condition, tests, config.invalid, Action::Keep);
+        if config.otherwise == Some(Action::Keep) {
+            return Err("`otherwise` must be \"drop\" or \"reject\"".to_owned());
+        }
+        if config.no_caller.is_some() && !filter.uses_caller {
+            return Err("`no-caller` has no effect, because `where` does not name `$caller`".to_owned());
+        }
+        Ok(Self {
+            // A tombstone would show or delete the key of another tenant.
+            tombstones: config.tombstones.or(filter.tombstones.filter(|_| !filter.uses_caller)),
+            otherwise: config.otherwise.unwrap_or(filter.otherwise),
+            no_caller: config.no_caller.unwrap_or(filter.no_caller),
+            ..filter
+        })
     }
 }
 
@@ -52,6 +75,16 @@ impl Filter {
                 fields.entry_at(path).push(number);
             }
         }
-        Self { condition, tests, fields, invalid, tombstones }
+        Self {
+            uses_caller: tests.iter().any(Test::uses_caller),
+            condition,
+            tests,
+            fields,
+            invalid,
+            tombstones: Some(tombstones),
+            otherwise: Action::Drop,
+            no_caller: Action::Reject,
+            is_at_produce: millrace::stage() == "produce",
+        }
     }
 }

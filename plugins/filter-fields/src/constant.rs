@@ -37,7 +37,9 @@ pub(crate) fn refuse_constant(text: &str, condition: &Condition, tests: &[Test])
 fn rule(operand: &Operand) -> &'static str {
     match operand {
         Operand::Field(_) => "`<` and `>` compare texts and numbers",
-        Operand::Key | Operand::Header(_) => "it is text, so compare it with a text in quotes or with a number",
+        Operand::Key | Operand::Header(_) | Operand::Caller(_) => {
+            "it is text, so compare it with a text in quotes or with a number"
+        }
         Operand::Value => "it is text, and `tombstones` decides about records without a value",
         Operand::Timestamp => "it is a whole number of milliseconds since 1970-01-01 UTC",
     }
@@ -94,7 +96,7 @@ impl Search<'_> {
 }
 
 /// Evaluates a condition of which some tests have no result yet.
-fn evaluate(condition: &Condition, results: &[Option<bool>]) -> Option<bool> {
+pub(crate) fn evaluate(condition: &Condition, results: &[Option<bool>]) -> Option<bool> {
     let join = |inner: &[Condition], decisive: bool| {
         let mut result = Some(!decisive);
         for condition in inner {
@@ -117,6 +119,9 @@ fn evaluate(condition: &Condition, results: &[Option<bool>]) -> Option<bool> {
 /// Returns the combinations of results that the checks of one operand can have: bit i is the result of check i. Returns
 /// `None` if the search cannot be exact.
 fn combinations(operand: &Operand, checks: &[&Check]) -> Option<Vec<u32>> {
+    if matches!(operand, Operand::Caller(_)) || checks.iter().any(|check| matches!(check, Check::IsCaller(_))) {
+        return None;
+    }
     let literals: Vec<Literal> = checks.iter().flat_map(|check| literals(check)).collect();
     let is_json = matches!(operand, Operand::Field(_));
     if checks.len() > 1 {
@@ -154,7 +159,7 @@ fn combinations(operand: &Operand, checks: &[&Check]) -> Option<Vec<u32>> {
                 add(Value::Json(Json { kind, text: b"" }));
             }
         }
-        Operand::Value | Operand::Timestamp => {}
+        Operand::Value | Operand::Timestamp | Operand::Caller(_) => {}
     }
     // A field may be missing or, through arrays, have several values. So may a header.
     if matches!(operand, Operand::Field(_) | Operand::Header(_)) {
@@ -195,7 +200,7 @@ fn neighbours(number: Number, fractions: bool, add: &mut impl FnMut(Value<'_>)) 
 /// Returns the values at which the result of a check changes.
 fn literals(check: &Check) -> Vec<Literal> {
     match check {
-        Check::Exists => Vec::new(),
+        Check::Exists | Check::IsCaller(_) => Vec::new(),
         Check::In(literals) => literals.clone(),
         Check::Compare(_, literal) => vec![literal.clone()],
         // The texts with a prefix are those from the prefix up to the next text of its length.

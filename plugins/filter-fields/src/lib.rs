@@ -1,5 +1,6 @@
 //! The plugin `filter-fields`: keeps the records that meet a condition. `README.md` is its reference.
 
+mod caller;
 mod condition;
 mod config;
 mod constant;
@@ -13,7 +14,7 @@ use config::Filter;
 use json_scan as scan;
 use millrace::Record;
 
-#[millrace::filter]
+#[millrace::filter(caller = config.uses_caller)]
 fn keep(record: &Record, filter: &Filter) -> Result<bool, String> {
     filter.keeps(record)
 }

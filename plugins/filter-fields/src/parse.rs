@@ -4,13 +4,15 @@
 //! any     = all { "or" all }
 //! all     = one { "and" one }
 //! one     = "not" one | "(" any ")" | operand check
-//! operand = path | "$key" | "$value" | "$timestamp" | "$header." name
+//! operand = path | "$key" | "$value" | "$timestamp" | "$header." name | caller
+//! caller  = "$caller.name" | "$caller.principal" | "$caller.groups"
 //! check   = "exists" | ( "==" | "!=" | "<" | "<=" | ">" | ">=" ) literal | "in" "[" literal { "," literal } "]"
-//!         | ( "starts-with" | "ends-with" | "contains" ) text
+//!         | ( "starts-with" | "ends-with" | "contains" ) text | ( "==" | "!=" | "in" ) caller
 //! literal = text | number | "true" | "false" | "null"
 //! text    = "'" … "'" | '"' … '"'
 //! ```
 
+use crate::caller::CallerPart;
 use crate::condition::{Check, Condition, Literal, Number, Operand, Test};
 use crate::scan::{Kind, path};
 use std::cmp::Ordering::{Equal, Greater, Less};
@@ -116,6 +118,11 @@ impl Parser<'_> {
     fn test(&mut self) -> Result<Condition, String> {
         let start = self.tokens[self.at].0;
         let operand = self.operand()?;
+        if operand == Operand::Caller(CallerPart::Groups) && *self.peek() == Token::Word("contains") {
+            return Err(
+                self.error("this would also hold for a part of a group's name; write `$caller.groups == 'NAME'`")
+            );
+        }
         let (check, negated) = self.check()?;
         let end = start + self.text[start..self.tokens[self.at].0].trim_end().len();
         self.tests.push(Test { operand, check, source: start..end });
@@ -123,8 +130,18 @@ impl Parser<'_> {
         Ok(if negated { Condition::Not(Box::new(test)) } else { test })
     }
 
+    /// Returns the part of the caller that the next token names, if it is meant to name one.
+    fn caller(&self) -> Result<Option<CallerPart>, String> {
+        let unknown = || self.expected("`$caller.name`, `$caller.principal` or `$caller.groups`");
+        match self.peek() {
+            Token::Word(word) if word.starts_with("$caller") => CallerPart::named(word).map(Some).ok_or_else(unknown),
+            _ => Ok(None),
+        }
+    }
+
     fn operand(&mut self) -> Result<Operand, String> {
         let operand = match self.peek() {
+            _ if let Some(part) = self.caller()? => Operand::Caller(part),
             Token::Word("$key") => Operand::Key,
             Token::Word("$value") => Operand::Value,
             Token::Word("$timestamp") => Operand::Timestamp,
@@ -146,6 +163,9 @@ impl Parser<'_> {
             return Ok((Check::Exists, false));
         }
         if self.accept("in") {
+            if self.accept("$caller.groups") {
+                return Ok((Check::IsCaller(CallerPart::Groups), false));
+            }
             return Ok((Check::In(self.list()?), false));
         }
         for (word, make) in [
@@ -169,7 +189,20 @@ impl Parser<'_> {
             (">", Greater..=Greater),
         ] {
             if self.accept(sign) {
-                return Ok((Check::Compare(orders, self.literal()?), sign == "!="));
+                let check = match self.caller()? {
+                    None => Check::Compare(orders, self.literal()?),
+                    Some(CallerPart::Groups) => {
+                        return Err(self.error("the caller has several groups; write `in $caller.groups`"));
+                    }
+                    Some(_) if orders != (Equal..=Equal) => {
+                        return Err(self.error("only `==` and `!=` compare with the caller"));
+                    }
+                    Some(part) => {
+                        self.at += 1;
+                        Check::IsCaller(part)
+                    }
+                };
+                return Ok((check, sign == "!="));
             }
         }
         Err(self.expected("a comparison such as `==`, `in` or `exists`"))

@@ -1,41 +1,99 @@
 //! The evaluation of a condition for a record: one walk over its JSON, which makes each test where its field is.
 
-use crate::condition::{Number, Operand, Value};
+use crate::condition::{Check, Number, Operand, Test, Value};
 use crate::config::Filter;
+use crate::constant::evaluate;
 use crate::scan::action::TOMBSTONE;
 use crate::scan::path::Fields;
 use crate::scan::{Json, Kind, Scanner, ValueError};
 use millrace::Record;
 
+/// The results of the tests for one record.
+struct Results {
+    /// Whether each test holds for one of its values.
+    held: Vec<bool>,
+    /// The tests that must hold for all of their values, and do not.
+    broken: Vec<usize>,
+}
+
+impl Results {
+    fn end(mut self) -> Vec<bool> {
+        self.broken.iter().for_each(|number| self.held[*number] = false);
+        self.held
+    }
+}
+
 impl Filter {
     /// Returns whether the record is kept.
     ///
     /// # Errors
-    /// Fails if the config rejects the record because it has no value, or because its value is not JSON or is ambiguous.
+    /// Fails if the config rejects the record: because it has no value, because its value is not JSON or is ambiguous, because it does not
+    /// meet the condition, or because the caller is no client.
     pub fn keeps(&self, record: &Record<'_>) -> Result<bool, String> {
-        let Some(json) = record.value() else { return self.tombstones.apply(TOMBSTONE) };
-        let mut results = vec![false; self.tests.len()];
-        for (test, result) in self.tests.iter().zip(&mut results) {
-            *result = match &test.operand {
-                Operand::Field(_) => false,
-                Operand::Key => test.check.holds(record.key().map_or(Value::NoKey, Value::Bytes)),
-                Operand::Value => test.check.holds(Value::Bytes(json)),
-                Operand::Timestamp => test.check.holds(Value::Number(Number::Whole(record.timestamp().into()))),
+        if self.uses_caller && millrace::caller().is_none() {
+            return self.no_caller.apply("the condition names the caller, and that is no client; see `no-caller`");
+        }
+        if let (None, Some(tombstones)) = (record.value(), self.tombstones) {
+            return tombstones.apply(TOMBSTONE);
+        }
+        let mut results = self.test_parts(record);
+        let holds = match record.value() {
+            None => self.holds_for_any_value(&results.end()),
+            Some(json) => {
+                if !self.fields.is_leaf()
+                    && let Err(error) = self.test_fields(json, &mut results)
+                {
+                    return self.invalid.on_error(error);
+                }
+                self.condition.holds(&results.end())
+            }
+        };
+        if holds { Ok(true) } else { self.otherwise.apply("the record does not meet the condition of the topic") }
+    }
+
+    /// Makes the tests that are not about fields.
+    fn test_parts(&self, record: &Record<'_>) -> Results {
+        let mut results = Results { held: vec![false; self.tests.len()], broken: Vec::new() };
+        for (number, test) in self.tests.iter().enumerate() {
+            let mut examine = |value: Value<'_>| self.examine(number, value, &mut results);
+            match &test.operand {
+                Operand::Field(_) => {}
+                Operand::Key => examine(record.key().map_or(Value::NoKey, Value::Bytes)),
+                Operand::Value => examine(record.value().map_or(Value::Null, Value::Bytes)),
+                Operand::Timestamp => examine(Value::Number(Number::Whole(record.timestamp().into()))),
                 Operand::Header(name) => record
                     .headers()
                     .filter(|header| header.name == name)
-                    .any(|header| test.check.holds(header.value.map_or(Value::Null, Value::Bytes))),
-            };
+                    .for_each(|header| examine(header.value.map_or(Value::Null, Value::Bytes))),
+                Operand::Caller(part) => part.texts().for_each(|text| examine(Value::Bytes(text))),
+            }
         }
-        if !self.fields.is_leaf()
-            && let Err(error) = self.test_fields(json, &mut results)
-        {
-            return self.invalid.on_error(error);
-        }
-        Ok(self.condition.holds(&results))
+        results
     }
 
-    fn test_fields(&self, json: &[u8], results: &mut [bool]) -> Result<(), ValueError> {
+    /// Makes a test with one of its values.
+    fn examine(&self, number: usize, value: Value<'_>, results: &mut Results) {
+        let check = &self.tests[number].check;
+        if check.holds(value) {
+            results.held[number] = true;
+        } else if self.is_at_produce
+            && matches!(check, Check::IsCaller(_))
+            && !matches!(value, Value::Json(Json { kind: Kind::Array, .. }))
+            && !results.broken.contains(&number)
+        {
+            results.broken.push(number);
+        }
+    }
+
+    /// Returns true if the condition holds for a tombstone, whatever the value that it deletes was.
+    fn holds_for_any_value(&self, results: &[bool]) -> bool {
+        let known = |(test, result): (&Test, &bool)| {
+            (!matches!(test.operand, Operand::Field(_) | Operand::Value)).then_some(*result)
+        };
+        evaluate(&self.condition, &Vec::from_iter(self.tests.iter().zip(results).map(known))) == Some(true)
+    }
+
+    fn test_fields(&self, json: &[u8], results: &mut Results) -> Result<(), ValueError> {
         let mut scanner = Scanner::new(json)?;
         self.test_value(&mut scanner, &self.fields, results)?;
         scanner.end()
@@ -45,7 +103,7 @@ impl Filter {
         &self,
         scanner: &mut Scanner,
         fields: &Fields<Vec<usize>>,
-        results: &mut [bool],
+        results: &mut Results,
     ) -> Result<(), ValueError> {
         let (kind, from) = (scanner.kind()?, scanner.offset());
         match kind {
@@ -68,7 +126,7 @@ impl Filter {
         }
         let value = Value::Json(Json { kind, text: &scanner.text()[from..scanner.offset()] });
         for test in &fields.entry {
-            results[*test] |= self.tests[*test].check.holds(value);
+            self.examine(*test, value, results);
         }
         Ok(())
     }
@@ -196,6 +254,7 @@ mod tests {
 
     #[test]
     fn the_examples_of_the_readme_are_true() {
+        millrace::testing::set_caller("alice", &["eu", "sales"]);
         readme::check(include_str!("../README.md"), |config, value| {
             let filter: Filter = serde_json::from_value(config).unwrap();
             match filter.keeps(&TestBatch::from([TestRecord::new().value(value)]).record(0)) {

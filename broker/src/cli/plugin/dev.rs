@@ -3,6 +3,7 @@
 //! The broker does not keep records as they were before a plugin. So this command runs its own instance of the plugin, as `test` does.
 
 use super::build::build;
+use super::caller::CallerOptions;
 use super::local::{attach, read, run, stores};
 use super::project::{Project, ProjectOptions};
 use super::records::JsonRecord;
@@ -37,6 +38,9 @@ pub struct DevPluginOptions {
     /// Show what the plugin would do to the new records of this topic
     #[arg(long, value_name = "TOPIC")]
     pub input: Option<String>,
+    /// Who calls the plugin.
+    #[command(flatten)]
+    pub caller: CallerOptions,
     /// How to reach the broker.
     #[command(flatten)]
     pub connection: KafkaConnection,
@@ -95,7 +99,7 @@ impl Session<'_> {
     fn deploy(&mut self, output: &mut Output) -> Result<(), CliError> {
         let (options, http) = (self.options, &self.options.connection.http);
         build(&options.project, output)?;
-        let project = Project::open(&options.project.dir)?;
+        let project = Project { caller: options.caller.clone(), ..Project::open(&options.project.dir)? };
         let (plugin, examples) = ((attach(&project)?, stores(&project)?), project.sources.path("test/input.jsonl"));
         if examples.exists() {
             let mut records = read(&examples, |line| serde_json::from_str(line))?;

@@ -1,5 +1,6 @@
 //! Compiles a plugin and calls it in this process, with the runtime of the broker.
 
+use super::caller::JsonCaller;
 use super::project::Project;
 use super::records::JsonRecord;
 use crate::cli::error::CliError;
@@ -79,9 +80,10 @@ pub(super) fn attach(project: &Project) -> Result<Attachment, CliError> {
     attached.map_err(|error| refused(error.to_string()))
 }
 
-/// Returns an empty state and the table of the test, if the topic file grants them.
+/// Returns an empty state and the table of the test, if the topic file grants them, and the caller.
 pub(super) fn stores(project: &Project) -> Result<Stores, CliError> {
-    let Some(follow) = &project.plugin.follow else { return Ok(Stores::default()) };
+    let caller = project.caller.identity();
+    let Some(follow) = &project.plugin.follow else { return Ok(Stores { caller, ..Stores::default() }) };
     let table = follow.table.as_ref().map(|table| KeyedStore::new(table.value.memory_bytes));
     if let Some(table) = &table {
         for record in read(&project.sources.path("test/table.jsonl"), |line| serde_json::from_str::<JsonRecord>(line))?
@@ -93,7 +95,7 @@ pub(super) fn stores(project: &Project) -> Result<Stores, CliError> {
             ));
         }
     }
-    Ok(Stores { state: follow.state.as_ref().map(|state| KeyedStore::new(state.value)), table })
+    Ok(Stores { state: follow.state.as_ref().map(|state| KeyedStore::new(state.value)), table, caller })
 }
 
 /// Reads a file with JSON in each line.
@@ -130,15 +132,24 @@ pub(super) fn run_in_calls(
         }
     };
     let mut time = Duration::ZERO;
-    let mut ranges: Vec<_> = records.chunks(call_bytes).collect();
+    let mut ranges = Vec::new();
+    for chunk in records.chunks(call_bytes) {
+        let mut start = chunk.start;
+        for of_one_caller in input.get(chunk).unwrap_or_default().chunk_by(|one, next| one.caller == next.caller) {
+            ranges.push(start..start + of_one_caller.len());
+            start += of_one_caller.len();
+        }
+    }
     ranges.reverse();
     while let Some(range) = ranges.pop() {
         let mut applied = Applied::with_capacity(0);
         applied.may_add = attached.options().stage != Stage::Fetch.name();
         applied.outputs = outputs.len();
+        let own = input.get(range.start).and_then(|record| record.caller.as_ref()).map(JsonCaller::identity);
+        let stores = Stores { caller: own.or_else(|| stores.caller.clone()), ..stores.clone() };
         let began = Instant::now();
         let called = attached.call_with(
-            stores,
+            &stores,
             attached.options().limits.time,
             &CancelToken::default(),
             &records,

@@ -1,6 +1,7 @@
 //! `millrace plugin`: the commands for authors of plugins, for the registry, and for attached plugins.
 
 mod build;
+mod caller;
 mod cost;
 mod dev;
 mod inspect;

@@ -1,5 +1,6 @@
 //! The directory of a plugin: its sources, and the topic file or connector file that names the component.
 
+use super::caller::CallerOptions;
 use super::language::Language;
 use crate::cli::error::CliError;
 use clap::Args;
@@ -36,6 +37,8 @@ pub struct Project {
     pub input: Option<String>,
     /// The plugin in the topic file.
     pub plugin: PluginUse,
+    /// Who calls the plugin on this machine.
+    pub caller: CallerOptions,
 }
 
 impl Project {
@@ -69,7 +72,13 @@ impl Project {
             (Some((component, plugin)), None) => {
                 let followed = plugin.follow.is_some().then(|| topic.name.value.clone());
                 let input = topic.view_of.map(|source| source.value).or(followed);
-                Ok(Self { sources: Sources { dir: dir.to_owned(), component }, topic: topic.name.value, input, plugin })
+                Ok(Self {
+                    sources: Sources { dir: dir.to_owned(), component },
+                    topic: topic.name.value,
+                    input,
+                    plugin,
+                    caller: CallerOptions::default(),
+                })
             }
             _ => Err(Problems::from(place.problem("the file must have one [[plugin]] with a path")).into()),
         }

@@ -1,5 +1,6 @@
 //! Records in the JSON that `millrace consume --json` prints.
 
+use super::caller::JsonCaller;
 use crate::cli::kafka::Record;
 use millrace_api::{as_json, from_hex};
 use millrace_model::record::RecordView;
@@ -25,6 +26,9 @@ pub struct JsonRecord {
     /// The topics to which a router writes the record.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub to: Vec<String>,
+    /// Who produces or consumes it, if that is not the caller of the command line.
+    #[serde(skip_serializing)]
+    pub caller: Option<JsonCaller>,
     /// Where the record was. Plugins do not get this.
     #[serde(skip_serializing)]
     partition: i32,

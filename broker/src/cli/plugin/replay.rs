@@ -9,6 +9,7 @@
 //!
 //! Neither the log, a position nor a letter has configs. The metadata has those in force and those before the last change. The report says what was used.
 
+use super::caller::CallerOptions;
 use super::records::JsonRecord;
 use super::trial::{LocalPlugin, Trial, name};
 use crate::cli::attached::letters::{original, position, record_at};
@@ -35,6 +36,9 @@ pub struct ReplayOptions {
     /// The record of a topic or view, or a dead letter
     #[arg(value_name = "TOPIC/PARTITION@OFFSET", value_parser = record)]
     record: (String, (i32, Offset)),
+    /// Who calls the plugin.
+    #[command(flatten)]
+    pub caller: CallerOptions,
     /// How to reach the broker.
     #[command(flatten)]
     pub connection: KafkaConnection,
@@ -103,7 +107,10 @@ pub fn replay(options: &ReplayOptions, output: &mut Output) -> Result<(), CliErr
             }
             _ => (stored.clone(), Selection::of_stored(&topic, at, &mut kafka, &client).await?),
         };
-        let (record, trial) = (JsonRecord::from(record), Trial { kafka, client, topic: &topic.name, files: &[] });
+        let (record, trial) = (
+            JsonRecord::from(record),
+            Trial { kafka, client, topic: &topic.name, files: &[], caller: &options.caller },
+        );
         let results = selection.run(trial, &topic, &record).await?;
         selection.print(&record, &results, http.json, output)
     })

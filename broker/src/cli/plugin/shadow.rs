@@ -5,6 +5,7 @@
 //! Pipelines are compared, as the broker runs them: all plugins at the stage produce or fetch are one, and each plugin at the stage follow is one.
 //! So a plugin can be added to a chain, or moved in it, and only the records whose outputs change are reported.
 
+use super::caller::CallerOptions;
 use super::records::JsonRecord;
 use super::trial::{LocalPlugin, Trial, name};
 use crate::cli::attached::{find_topic, note_repartition, stored_in};
@@ -43,6 +44,9 @@ pub struct ShadowOptions {
     /// Use the records that arrive within this time instead, such as 30s. The stage produce then gets them as they were produced
     #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "last")]
     live: Option<Duration>,
+    /// Who calls the plugin.
+    #[command(flatten)]
+    pub caller: CallerOptions,
     /// How to reach the broker.
     #[command(flatten)]
     pub connection: KafkaConnection,
@@ -152,7 +156,7 @@ fn compare_locally(
     options.connection.run(async |mut kafka| {
         kafka.read_committed();
         let client = Client::new(&options.connection.http)?;
-        let mut trial = Trial { kafka, client, topic: &topic.name, files: &bundle.components };
+        let mut trial = Trial { kafka, client, topic: &topic.name, files: &bundle.components, caller: &options.caller };
         comparisons = start(&mut trial, &topic.plugins, new).await?;
         let compare = |records: &[Record]| comparisons.iter_mut().try_for_each(|comparison| comparison.add(records));
         match options.live {

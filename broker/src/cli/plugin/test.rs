@@ -4,8 +4,9 @@
 //! `{"rejected": "REASON"}`. The record of a router also has the topics to which it is written: `"to": ["TOPIC"]`. If it
 //! chooses the partition, that follows: `"TOPIC/3"` or `"TOPIC/same"`.
 //! The result of an aggregate is `{"emitted": [RECORD]}`, unless it emits nothing. So is that of a transform with several records.
-//! `test/table.jsonl` has the records of a plugin's table.
+//! `test/table.jsonl` has the records of a plugin's table. An input can name its caller: `"caller": {"name": "alice", "groups": ["sales"]}`.
 
+use super::caller::CallerOptions;
 use super::local::{attach, read, run, stores};
 use super::project::{Project, ProjectOptions};
 use super::properties::{self, SHOWN};
@@ -44,6 +45,9 @@ pub struct TestPluginOptions {
     /// The numbers of records in these batches
     #[arg(long, value_name = "N,…", value_delimiter = ',', default_value = "1,10,100", requires = "cost", value_parser = clap::value_parser!(u16).range(1..))]
     pub batches: Vec<u16>,
+    /// Who calls the plugin.
+    #[command(flatten)]
+    pub caller: CallerOptions,
     /// How to reach the broker of --topic.
     #[command(flatten)]
     pub connection: KafkaConnection,
@@ -55,7 +59,7 @@ pub fn test(options: &TestPluginOptions, output: &mut Output) -> Result<(), CliE
         return Err(CliError::new("plugin test prints no JSON").next("leave out --json"));
     }
     start_log("info");
-    let project = Project::open(&options.project.dir)?;
+    let project = Project { caller: options.caller.clone(), ..Project::open(&options.project.dir)? };
     if let Some(topic) = &options.topic {
         return properties::check(&project, topic, &options.connection, options.last, options.faults_only, output);
     }
@@ -68,6 +72,9 @@ pub fn test(options: &TestPluginOptions, output: &mut Output) -> Result<(), CliE
     let (results, time) = run(&attached, &stores(&project)?, &records)?;
     for warning in pitfalls::warnings(&project, attached.kind(), &records, &results) {
         output.note(format!("warning: {warning}"));
+    }
+    if attached.uses_caller() && options.caller.identity().is_none() && records.iter().all(|it| it.caller.is_none()) {
+        output.note("note: the plugin uses the caller and gets none; name one with --caller, or with \"caller\" in test/input.jsonl");
     }
     if options.update {
         let lines: String = results.iter().map(|result| format!("{result}\n")).collect();

@@ -1,5 +1,6 @@
 //! Runs the plugins of a topic on this machine, for `millrace plugin replay` and `shadow`. Nothing changes on the broker.
 
+use super::caller::CallerOptions;
 use super::local;
 use super::local::load;
 use super::records::JsonRecord;
@@ -27,6 +28,7 @@ pub(super) struct Trial<'a> {
     pub topic: &'a str,
     /// The components that the broker may not have.
     pub files: &'a [ComponentFile],
+    pub caller: &'a CallerOptions,
 }
 
 /// A plugin that runs on this machine.
@@ -36,6 +38,7 @@ pub(super) struct LocalPlugin {
     state_bytes: Option<u64>,
     states: BTreeMap<i32, KeyedStore>,
     table: Option<KeyedStore>,
+    caller: CallerOptions,
     pub totals: PluginTotals,
 }
 
@@ -88,6 +91,7 @@ impl Trial<'_> {
                 Some(table) => Some(self.read_table(&table.topic).await?),
                 None => None,
             },
+            caller: self.caller.clone(),
             totals: PluginTotals { plugin: plugin.plugin.clone(), ..PluginTotals::default() },
         })
     }
@@ -114,7 +118,7 @@ impl LocalPlugin {
         let state = self
             .state_bytes
             .map(|limit| self.states.entry(partition).or_insert_with(|| KeyedStore::new(limit)).clone());
-        let stores = Stores { state, table: self.table.clone() };
+        let stores = Stores { state, table: self.table.clone(), caller: self.caller.identity() };
         // An instance that fails is discarded, so there may be none to measure afterwards.
         let memory_before = self.attached.idle_memory();
         let (results, time) = outside_task(|| local::run(&self.attached, &stores, input))?;

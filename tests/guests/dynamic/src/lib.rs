@@ -2,14 +2,15 @@
 //! record or for the whole call. Invalid results, which the SDK prevents, are built by hand.
 //!
 //! Words for a record: `keep`, `drop`, `upper TEXT`, `append TEXT`, `null`, `reject WHY`, `rekey KEY`, `rehead
-//! NAME=VALUE`, `retime MS`, `context NAME`, `count` (the number of batches that this instance has processed). Records
-//! with any other word are kept.
+//! NAME=VALUE`, `retime MS`, `context NAME`, `count` (the number of batches that this instance has processed), `caller` (its
+//! principal, name and groups, if the config has `"caller"`). Records with any other word are kept.
 //!
 //! Words for the whole call: `trap`, `panic WHY`, `loop`, `work MS`, `overflow`, `allocate MIB`, `hold MIB`, `log LINES`, `print
 //! TEXT`, `complain TEXT` (to stderr, and then it traps), `connect`, `amplify N` (each record becomes N of a megabyte), and the invalid results `wrong-count`,
 //! `wrong-verdict`, `wild-span`, `few-spans`, `many-spans`, `double`, `huge MIB`, `bad-headers`, `bad-text`, `many-rejections` and
 //! `wild-rejection`.
 
+use millrace::bindings::caller;
 use millrace::bindings::transform_plugin::exports::millrace::plugin::{lifecycle, transform};
 use millrace::bindings::types::{Batch, Rejection};
 use millrace::{Change, Changes, Level, NewRecord, Record};
@@ -22,6 +23,8 @@ struct State {
     context: Vec<(String, String)>,
     batches: u64,
     held: Vec<Vec<u8>>,
+    wants_caller: bool,
+    caller: String,
 }
 
 thread_local! {
@@ -45,8 +48,21 @@ impl lifecycle::Guest for Dynamic {
         if setup.config.contains("\"keys\"") {
             millrace::bindings::reads::declare(true, false, false);
         }
+        STATE.with_borrow_mut(|state| state.wants_caller = setup.config.contains("\"caller\""));
         STATE.with_borrow_mut(|state| state.context = setup.context);
         Ok(())
+    }
+}
+
+impl caller::Guest for Dynamic {
+    fn wanted() -> bool {
+        STATE.with_borrow(|state| state.wants_caller)
+    }
+
+    fn introduce(client: Option<caller::Identity>) {
+        let shown = client.map_or("nobody".to_owned(), |it| format!("{} {} {:?}", it.principal, it.name, it.groups));
+        // A second introduction would show.
+        STATE.with_borrow_mut(|state| state.caller.push_str(&shown));
     }
 }
 
@@ -89,6 +105,7 @@ fn obey(record: &Record<'_>, word: &str, rest: &str) -> Change {
             let found = state.context.iter().find(|(name, _)| name == rest);
             found.map_or_else(Vec::new, |(_, value)| value.clone().into_bytes())
         })),
+        "caller" => Change::Value(STATE.with_borrow(|state| state.caller.clone().into_bytes())),
         "count" => Change::Value(STATE.with_borrow(|state| state.batches.to_string().into_bytes())),
         _ => Change::Keep,
     }
@@ -174,3 +191,4 @@ fn deep(i: u64) -> u64 {
 }
 
 millrace::bindings::transform_plugin::export!(Dynamic);
+millrace::bindings::caller_aware::export!(Dynamic);
