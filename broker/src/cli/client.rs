@@ -8,12 +8,13 @@ use super::target::{Target, variable};
 use clap::{ArgMatches, Args, FromArgMatches};
 use millrace_api::connect::ErrorBody;
 use millrace_api::{ErrorAnswer, ErrorKind, StatusAnswer};
-use millrace_client::{ClientError, Credentials, LoginError, TransportError};
+use millrace_client::{ClientError, Credentials, LoginError, Security, TransportError};
 use millrace_config::client::HttpUrl;
 use millrace_config::node::DEFAULT_HTTP;
 use millrace_config::paths::read_token;
 use millrace_metadata::security::Hidden;
-use millrace_peer::PeerError;
+use millrace_peer::{Dial, PeerError, TcpDial, TlsDial};
+use millrace_tls::rustls;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -249,11 +250,21 @@ impl Client {
             return CliError::new(format!("the broker at {broker} has not answered within {} s", timeout.as_secs()))
                 .next("look into the broker's log: its plugin threads may be busy, or another program uses the port");
         }
-        match if nobody { None } else { probe(broker) } {
-            Some(Ok(()) | Err(ClientError::NotAdmitted { source: LoginError::ListenerHasSasl { .. }, .. })) => {
-                return CliError::new(format!("{broker} is a broker's Kafka port, not its HTTP port"))
-                    .next(format!("name the HTTP port with --broker HOST:PORT; the default is {DEFAULT_HTTP}"));
-            }
+        // This comes before the probes, because a port with TLS also answers plaintext, with an HTTP error.
+        if let ureq::Error::Io(error) = error
+            && !matches!(error.get_ref().and_then(|it| it.downcast_ref()), Some(rustls::Error::InvalidMessage(_)))
+            && let Some(reason) = millrace_tls::explain(error)
+        {
+            return CliError::new(format!("TLS with {broker} has failed: {reason}"))
+                .next("the settings come from --command-config FILE or --profile NAME");
+        }
+        let plain = if nobody { None } else { probe(broker, Arc::new(TcpDial)) };
+        let with_tls = || probe(broker, Arc::new(TlsDial::new(Arc::new(TcpDial), self.target.http_tls().ok()??)));
+        if is_of_kafka(plain.as_ref()) || plain.is_some() && is_of_kafka(with_tls().as_ref()) {
+            return CliError::new(format!("{broker} is a broker's Kafka port, not its HTTP port"))
+                .next(format!("name the HTTP port with --broker HOST:PORT; the default is {DEFAULT_HTTP}"));
+        }
+        match plain {
             Some(Err(ClientError::NotAdmitted { source: LoginError::ListenerHasTls, .. })) if !self.url.has_tls => {
                 return CliError::new(format!("{broker} expects TLS")).next(format!(
                     "write --broker https://{broker}, and name the trust store with --command-config FILE"
@@ -268,21 +279,20 @@ impl Client {
             }
             _ => {}
         }
-        if let ureq::Error::Io(error) = error
-            && let Some(reason) = millrace_tls::explain(error)
-        {
-            return CliError::new(format!("TLS with {broker} has failed: {reason}"))
-                .next("the settings come from --command-config FILE or --profile NAME");
-        }
         CliError::new(format!("no broker answers at {broker}: {error}")).next(
             "start one with `millrace serve`, or name its HTTP port with --broker HOST:PORT (the broker logs it when it starts)",
         )
     }
 }
 
-/// Returns what a Kafka client without TLS and credentials gets at this address, unless it takes too long.
-fn probe(address: &str) -> Option<Result<(), ClientError>> {
-    wait_for(async { tokio::time::timeout(PROBE, Kafka::connect(address)).await.ok().map(|it| it.map(drop)) }).ok()?
+/// Returns what a Kafka client without credentials gets at this address, unless it takes too long.
+fn probe(address: &str, dial: Arc<dyn Dial>) -> Option<Result<(), ClientError>> {
+    let ask = async { Kafka::connect_with(&[address.to_owned()], Security::none(dial)).await.map(drop) };
+    wait_for(async { tokio::time::timeout(PROBE, ask).await.ok() }).ok()?
+}
+
+const fn is_of_kafka(probed: Option<&Result<(), ClientError>>) -> bool {
+    matches!(probed, Some(Ok(()) | Err(ClientError::NotAdmitted { source: LoginError::ListenerHasSasl { .. }, .. })))
 }
 
 impl KafkaConnection {
@@ -312,6 +322,11 @@ impl KafkaConnection {
                         format!("{broker} is an HTTP port, not a Kafka port")
                     }
                     error @ ClientError::NotAdmitted { .. } => return error.into(),
+                    ClientError::NoResponse { source: TransportError::Handshake(PeerError::Io { .. }), .. } => {
+                        return CliError::new(format!("no Kafka broker answers at {}", describe(&error))).next(
+                            "name the broker's Kafka port with --kafka HOST:PORT; if the listener expects TLS, set security.protocol in --command-config FILE",
+                        );
+                    }
                     error => format!("no Kafka broker answers at {}", describe(&error)),
                 };
                 CliError::new(what).next("name the broker's Kafka port with --kafka HOST:PORT")
