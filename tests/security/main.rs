@@ -30,6 +30,7 @@ mod nodes;
 mod owners;
 mod quotas;
 mod oauth;
+mod outbound;
 mod sasl;
 mod sasl_libraries;
 mod tls;
