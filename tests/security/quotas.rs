@@ -212,6 +212,29 @@ fn a_producer_without_acks_is_held_up_and_posted_records_count_towards_the_same_
 }
 
 #[test]
+fn the_quota_of_a_user_applies_to_the_clients_that_log_in_as_that_user() {
+    let node = Node::with(
+        r#"[config]
+"listeners" = "OPEN://127.0.0.1:<open>,SASL://127.0.0.1:<sasl>"
+"listener.security.protocol.map" = "OPEN:PLAINTEXT,SASL:SASL_PLAINTEXT"
+"inter.broker.listener.name" = "OPEN"
+"sasl.enabled.mechanisms" = "PLAIN"
+"listener.name.sasl.plain.sasl.jaas.config" = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="alice-password" user_bob="bob-password";'
+"#,
+    );
+    wire::ask(&node.address("open"), &create("orders", 1)).unwrap();
+    set(&node.address("open"), "user=alice", "producer_byte_rate=10");
+    for (user, throttles) in [("bob", 0.0), ("alice", 1.0)] {
+        let mut config = librdkafka::config(&node.address("sasl"));
+        config.set("security.protocol", "SASL_PLAINTEXT").set("sasl.mechanism", "PLAIN").set("sasl.username", user);
+        let producer: BaseProducer = config.set("sasl.password", format!("{user}-password")).create().unwrap();
+        producer.send(BaseRecord::<(), _>::to("orders").payload(&[0; 10_000])).unwrap();
+        producer.flush(Duration::from_secs(120)).unwrap();
+        assert_eq!(metric(&node, "millrace_throttles_total{quota=\"producer_byte_rate\"}"), throttles, "{user}");
+    }
+}
+
+#[test]
 fn mutations_request_time_and_connections_are_limited() {
     let node = Node::with(PLAIN);
     let address = &node.address("kafka");
