@@ -5,6 +5,7 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::symlink;
 use std::process::Command;
+use std::time::Duration;
 
 use millrace_config::kafka_keys::TlsSettings;
 use millrace_peer::Peer;
@@ -30,8 +31,10 @@ pub fn client(certificates: &Certificates, own: &str) -> Client {
     Client::new(&settings(&[("ssl.truststore.location", &certificates.ca()), ("ssl.keystore.location", own)])).unwrap()
 }
 
+/// Fails instead of hanging, for example if the end of a response stays in a buffer.
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(future)
+    let limited = async { tokio::time::timeout(Duration::from_secs(150), future).await.unwrap() };
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(limited)
 }
 
 pub async fn connect(client: &Client, address: &str) -> io::Result<ClientStream<tokio::net::TcpStream>> {
