@@ -46,11 +46,14 @@ impl Format {
 const PLUGIN: &str = "[topic]\nname = 'a'\n[[plugin]]\nuse = 'b'\nstage = 'follow'\noutputs = ['c']\nstate = '1MiB'\n\
     table.topic = 'd'\n";
 
+const OIDC: &str = "[security]\nlogin = 'oidc'\n[security.oidc]\nissuer = 'a'\naudience = 'b'\nkeys = 'file:c'\n";
+
 /// The tables of the files: the heading of each in the reference, and a valid file that ends in it.
-const TABLES: [(Format, &str, &str); 10] = [
+const TABLES: [(Format, &str, &str); 11] = [
     (Format::Node, "Top level", ""),
     (Format::Node, "`[cluster]`", "node-id = 1\n[cluster]\nseeds = ['127.0.0.1:9192']\n"),
     (Format::Node, "`[security]`", "[security]\n"),
+    (Format::Node, "`[security.oidc]`", OIDC),
     (Format::Node, "`[plugins]`", "[plugins]\n"),
     (Format::Node, "`[connectors]`", "[connectors]\n"),
     (Format::Topic, "`[topic]`", "[topic]\nname = 'a'\n"),

@@ -4,7 +4,7 @@
 //! [security]
 //! certificate = "node.pem"             # TLS on all ports
 //! authority = "ca.pem"                 # the nodes authenticate each other with certificates that it has issued
-//! login = ["password"]                 # or "certificate"
+//! login = ["password"]                 # and "oidc", "certificate"
 //! admins = ["admin"]
 //! ```
 //!
@@ -35,6 +35,7 @@ pub(crate) struct SecurityTable {
 #[derive(Clone, Copy, Debug, Default)]
 struct Logins {
     password: bool,
+    oidc: bool,
     certificate: bool,
 }
 
@@ -44,7 +45,7 @@ impl SecurityTable {
         let mut table = Self::default();
         let has_tls = table.tls(&section, base);
         let logins = Logins::read(&section);
-        let has_sasl = logins.password;
+        let has_sasl = logins.password || logins.oidc;
         if logins.certificate && has_sasl && !has_listeners {
             let reason = "a listener takes either certificates or SASL; set \"listeners\" in [config], with one SSL:// and one SASL_SSL://";
             section.complain("login", reason);
@@ -90,6 +91,7 @@ impl SecurityTable {
             ("SCRAM-SHA-512", logins.password),
             ("SCRAM-SHA-256", logins.password),
             ("PLAIN", logins.password && has_tls),
+            ("OAUTHBEARER", logins.oidc),
         ];
         let enabled: Vec<_> = mechanisms.into_iter().filter_map(|(name, is_on)| is_on.then_some(name)).collect();
         if !enabled.is_empty() {
@@ -102,6 +104,32 @@ impl SecurityTable {
             self.imply(section, "login", "listener.name.http.ssl.client.auth", "requested");
             self.imply(section, "login", "ssl.principal.mapping.rules", COMMON_NAME);
         }
+        match (section.table("oidc"), logins.oidc) {
+            (Some(oidc), true) => self.oidc(oidc),
+            (Some(_), false) => section.complain("oidc", "has no effect; add \"oidc\" to login"),
+            (None, true) => {
+                section.complain("login", "\"oidc\" needs the table [security.oidc] with issuer, audience and keys")
+            }
+            (None, false) => {}
+        }
+    }
+
+    fn oidc(&mut self, section: Section<'_, '_>) {
+        section.require("issuer", "is missing; it is the claim iss of the tokens");
+        section.require("audience", "is missing; it is the claim aud of the tokens that are meant for this cluster");
+        section.require("keys", "is missing; it is the URL that the provider calls jwks_uri");
+        for (own, key) in [
+            ("issuer", "expected.issuer"),
+            ("audience", "expected.audience"),
+            ("keys", "jwks.endpoint.url"),
+            ("user-claim", "sub.claim.name"),
+            ("groups-claim", "groups.claim.name"),
+        ] {
+            if let Some(text) = section.text(own) {
+                self.imply(&section, own, &format!("sasl.oauthbearer.{key}"), text.value);
+            }
+        }
+        section.finish();
     }
 
     fn authorizer(&mut self, section: &Section<'_, '_>, has_login: bool) {
@@ -133,8 +161,9 @@ impl Logins {
         for name in section.one_or_more_texts("login").into_iter().flat_map(|names| names.value) {
             match name.as_str() {
                 "password" => logins.password = true,
+                "oidc" => logins.oidc = true,
                 "certificate" => logins.certificate = true,
-                _ => section.complain("login", format!("{name:?} is neither \"password\" nor \"certificate\"")),
+                _ => section.complain("login", format!("{name:?} is not \"password\", \"oidc\" or \"certificate\"")),
             }
         }
         logins
