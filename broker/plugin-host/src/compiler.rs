@@ -48,8 +48,8 @@ const ARGUMENT: &str = "compile-component";
 /// The exit code if the component does not compile.
 const REFUSED: u8 = 3;
 
-/// The `nice` value of a child. Requests are served first.
-const PRIORITY: i32 = 10;
+/// The `nice` value of a child. Requests are served first, but a large component must still compile in time on a busy machine.
+const PRIORITY: i32 = 5;
 /// The most children at the same time.
 const CHILDREN: usize = 2;
 /// The most bytes of an error that are read from a child.

@@ -16,7 +16,7 @@ pub(crate) const COMPILER_MEMORY: u64 = 1 << 30;
 /// The most CPU time of a compiler's process, in seconds. A plugin in Python needs 30 to 40.
 pub(crate) const COMPILER_CPU_SECONDS: u64 = 120;
 /// The most time that a compiler's process may take on a busy machine.
-pub(crate) const COMPILER_TIME: Duration = Duration::from_secs(300);
+pub(crate) const COMPILER_TIME: Duration = Duration::from_secs(540);
 /// The most bytes of compiled code.
 pub(crate) const COMPILER_CODE: u64 = 512 << 20;
 

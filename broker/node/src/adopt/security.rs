@@ -91,7 +91,8 @@ fn token(from: &mut Reader<'_>) -> Result<SecurityRecord, WireError> {
     let (owner, requester) = (from.string()?.to_owned(), from.string()?.to_owned());
     let renewers = (0..from.length()?).map(|_| from.string().map(str::to_owned)).collect::<Result<_, _>>()?;
     let (issued, latest, expires, id) = (from.i64()?, from.i64()?, from.i64()?, from.string()?.to_owned());
-    let token = DelegationToken { id: id.clone(), owner, groups: Vec::new(), requester, renewers, issued, expires, latest };
+    let token =
+        DelegationToken { id: id.clone(), owner, groups: Vec::new(), requester, renewers, issued, expires, latest };
     Ok(SecurityRecord::Token(id, Some(token)))
 }
 
