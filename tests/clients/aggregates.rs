@@ -56,7 +56,11 @@ pub fn read_partition(bootstrap: &str, topic: &str, partition: i32) -> Vec<(Stri
 /// Waits until a topic has as many committed values as `expected` has words, and compares them.
 #[track_caller]
 pub fn expect_values(broker: &Broker, topic: &str, expected: &str) {
-    let found = until(|| read(&broker.bootstrap(), topic), |found| found.len() >= expected.split_whitespace().count());
+    // The patience is for each step, because a plugin that computes for long gets little of a busy machine.
+    let mut found = read(&broker.bootstrap(), topic);
+    while found.len() < expected.split_whitespace().count() {
+        found = until(|| read(&broker.bootstrap(), topic), |more| more.len() > found.len());
+    }
     assert_eq!(found.into_iter().map(|(_, value)| value).collect::<Vec<_>>().join(" "), expected);
 }
 
