@@ -101,8 +101,6 @@ impl Setup {
         if self.has_authorizer {
             writeln!(config, "\"authorizer.class.name\" = {STANDARD_AUTHORIZER:?}").unwrap();
             config.push_str("\"allow.everyone.if.no.acl.found\" = true\n");
-            // The first broker would create this topic with one replica, which cannot keep what the referee demands.
-            config.push_str("\"audit.topic.enable\" = false\n");
         }
         if self.nodes > 1 {
             let address = |number| format!("\"{}:{}\"", self.host(number, name_for_nodes), PORTS[1]);

@@ -68,7 +68,7 @@ pub(crate) struct SavedOffsets {
 impl SavedOffsets {
     /// Reads all offsets that were committed before this call.
     pub async fn read(io: &TopicIo, name: &str) -> Result<Self, Failure> {
-        let factor = io.cluster.image().brokers().len().max(io.cluster.expected_brokers()).min(3).try_into().ok();
+        let factor = Some(io.internal_factor());
         let config = CONFIG.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
         let creation = TopicCreation { is_set: true, partitions: Some(PARTITIONS), factor, config };
         let output = topics::output(io, CONNECTOR_OFFSETS, &creation).await?;

@@ -13,6 +13,11 @@ pub fn topic_config(fixed: &[(&str, &str)], inherited: &[&str], from: &Topic) ->
 }
 
 impl TopicIo {
+    /// Returns the replicas of a new topic of the broker's own. It does not get fewer because a broker starts a moment later.
+    pub fn internal_factor(&self) -> i16 {
+        i16::try_from(self.cluster.expected_brokers().min(3)).unwrap_or(1)
+    }
+
     /// Returns a topic that is to be created, with its replicas spread over the brokers.
     pub fn new_topic(&self, name: &str, partitions: i32, factor: i16, config: Settings) -> NewTopic {
         let placement = Placement::Spread { partitions, factor, seed: self.random.u64() };

@@ -78,7 +78,7 @@ async fn write(io: &TopicIo, topic: &str, lines: &[LogLine]) -> Result<(), Topic
         batch.append(*time, Some(topic.as_bytes()), Some(&value), HeaderSource::None)?;
     }
     if io.cluster.image().topic(PLUGIN_LOGS).is_none() {
-        let factor = i16::try_from(io.cluster.image().brokers().len().min(3)).unwrap_or(1);
+        let factor = io.internal_factor();
         let config = CONFIG.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
         let topics = vec![io.new_topic(PLUGIN_LOGS, 1, factor, config)];
         io.cluster.propose(Command::CreateTopics { topics }).await?;

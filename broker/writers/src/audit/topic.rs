@@ -97,8 +97,7 @@ async fn write(io: &TopicIo, kind: EventKind, records: &[(i64, Bytes)]) -> Resul
         batch.append(Timestamp::new(*time_ms), None, Some(value), HeaderSource::None)?;
     }
     if io.cluster.image().topic(AUDIT_TOPIC).is_none() {
-        let brokers = io.cluster.image().brokers().filter(|broker| !broker.fenced).count();
-        let factor = i16::try_from(brokers.clamp(1, 3)).unwrap_or(1);
+        let factor = io.internal_factor();
         let config = CONFIG.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
         let topics = vec![io.new_topic(AUDIT_TOPIC, EventKind::Refusal.partition() + 1, factor, config)];
         io.cluster.propose(Command::All(vec![Command::CreateTopics { topics }])).await?;
