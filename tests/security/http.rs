@@ -2,7 +2,10 @@
 
 use std::fs;
 
-use millrace_tests::{paths, patience, ports};
+use millrace_config::kafka_keys::STANDARD_AUTHORIZER;
+use millrace_tests::broker::Options;
+use millrace_tests::cluster::{Cluster, Layout};
+use millrace_tests::{paths, patience, ports, rest};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -51,6 +54,21 @@ fn a_principal_without_rights_gets_nothing_from_any_route() {
         });
         assert_eq!(present, absent, "{route}");
     }
+}
+
+#[test]
+fn a_node_that_may_have_missed_a_revocation_serves_only_what_shows_its_state() {
+    let config = [("authorizer.class.name", STANDARD_AUTHORIZER), ("allow.everyone.if.no.acl.found", "true")];
+    let config = config.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();
+    let mut cluster = Cluster::launch(&Options { config, ..Options::default() }, Layout::default());
+    let port = cluster.http(1);
+    let get = |path| rest::call(port, "GET", path, None).unwrap();
+    patience::until(|| get("/v1/topics"), |(status, _)| *status == 200);
+    cluster.kill(2);
+    cluster.kill(3);
+    let (_, body) = patience::until(|| get("/v1/topics"), |(status, _)| *status == 503);
+    assert!(body.contains("its ACLs may be outdated"), "{body}");
+    assert_eq!(["/metrics", "/v1/status", "/v1/problems", "/health"].map(|path| get(path).0), [200; 4]);
 }
 
 #[test]

@@ -17,9 +17,11 @@ use crate::node::Node;
 use crate::provider::{Provider, oauth_keys};
 use crate::sasl_client::{FAILED, SaslClient};
 use crate::sasl_libraries::java_oauth;
+use crate::site::send;
 
 const OAUTH: &str = r#"[config]
 "listeners" = "SASL_PLAINTEXT://127.0.0.1:<sasl>"
+"listener.security.protocol.map" = "SASL_PLAINTEXT:SASL_PLAINTEXT,HTTP:PLAINTEXT"
 "sasl.enabled.mechanisms" = "OAUTHBEARER,SCRAM-SHA-256"
 "delegation.token.secret.key" = "secret"
 "#;
@@ -50,7 +52,7 @@ fn a_provider_admits_users_and_groups_and_nobody_new_while_it_is_down() {
     let [app, other] = ["app", "other"].map(|client| provider.token(client));
     let more = "\"super.users\" = \"Group:sales\"\n\
                 \"sasl.oauthbearer.jwks.endpoint.refresh.ms\" = 1000";
-    let file = format!("{OAUTH}{AUTHORIZER}{}{more}", provider.node_keys());
+    let file = format!("{OAUTH}{AUTHORIZER}{}{more}", provider.node_keys()).replace("HTTP:", "HTTP:SASL_");
     let mut node = Node::with(&file);
     let mut client = SaslClient::connect(node.port("sasl"));
     assert!((1..=3_630_000).contains(&client.bearer(&app).unwrap().session_lifetime_ms));
@@ -66,6 +68,9 @@ fn a_provider_admits_users_and_groups_and_nobody_new_while_it_is_down() {
     let mut impostor = SaslClient::connect(node.port("sasl"));
     assert_eq!(impostor.handshake("OAUTHBEARER"), 0);
     assert_eq!(impostor.say(&format!("n,a=other,\x01auth=Bearer {app}\x01\x01")).error_code, FAILED);
+
+    let get = |token: &str| send(&node, "GET /v1/status", &format!("Authorization: Bearer {token}\r\n"), "").0;
+    assert_eq!([&app, &other, &format!("{app}A")].map(|token| get(token)), [200, 403, 401]);
 
     drop(provider);
     patience::until(|| node.log(), |log| log.contains("nobody new is admitted"));

@@ -11,6 +11,16 @@ impl Control {
         &self.authorizer
     }
 
+    /// Returns false if ACLs decide about the caller, and this node may have missed a change of them because it has no lease.
+    pub async fn has_current_acls(&self, caller: &Caller) -> bool {
+        let Some(cluster) = self.services.as_ref().map(|services| &services.io.cluster) else { return true };
+        if !self.authorizer.is_enforced() || !self.authorizer.is_subject(caller) || cluster.has_lease() {
+            return true;
+        }
+        let brokers: Vec<_> = cluster.image().brokers().map(|broker| broker.id()).collect();
+        cluster.confirm_unreplaced(&brokers).await
+    }
+
     /// Decides whether a caller may do something. Each operation calls this before it validates or reveals anything.
     ///
     /// # Errors

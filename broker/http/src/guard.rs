@@ -22,6 +22,8 @@ use std::time::Duration;
 
 /// Probes, which orchestrators send without credentials. Their responses reveal nothing but the state of the node.
 const OPEN: [&str; 5] = ["/health", "/healthz", "/ready", "/readyz", "/in-sync"];
+/// What a node that is cut off serves by its last ACLs, because it shows what is wrong and has no records.
+const DIAGNOSIS: [&str; 3] = ["/metrics", "/v1/status", "/v1/problems"];
 /// The principal of the token file in the audit log. No user has its type.
 const TOKEN_FILE: &str = "Token:http-token-file";
 const NODES_TOKEN: &str = "the node's token: Authorization: Bearer TOKEN";
@@ -94,7 +96,12 @@ pub(super) async fn check(State(guard): State<Arc<Guard>>, mut request: Request,
         true => Ok(Caller::anonymous(peer.host)),
         false => guard.identify(&peer, request.headers()).await,
     };
+    let needs_current_acls = !is_probe(request.uri().path()) && !DIAGNOSIS.contains(&request.uri().path());
     match caller {
+        Ok(caller) if needs_current_acls && !guard.context.control.has_current_acls(&caller).await => {
+            let reason = "this node hears from no controller, so its ACLs may be outdated; ask another node";
+            ApiError::new(ErrorKind::Unavailable, reason).into_response()
+        }
         Ok(caller) => {
             request.extensions_mut().insert(caller);
             next.run(request).await
