@@ -277,6 +277,8 @@ fn the_http_port_speaks_tls_and_tells_a_client_without_it() {
     assert!(get(&certificates.client("alice")).unwrap().starts_with("HTTP/1.1 200 OK"));
     drop(silent);
     assert!(get("").unwrap_err().to_string().contains("it requires a client certificate"));
+    let is_audited = |line: &str| line.contains("audit") && line.contains("it has presented no certificate");
+    patience::until(|| node.log(), |log| log.lines().any(is_audited));
     let answer = rest::call(node.port("http"), "GET", "/health", None);
     assert_eq!(answer, Some((400, "this port has TLS; use https://\n".to_owned())));
 }

@@ -3,11 +3,12 @@
 use crate::{Control, ControlError};
 use millrace_access::{Authorizer, Caller, Denied, Event, Operation, Resource, ResourceType, Right, rights};
 use millrace_metadata::Image;
+use std::sync::Arc;
 use tracing::Span;
 
 impl Control {
     /// Returns the authorizer of the node.
-    pub fn authorizer(&self) -> &Authorizer {
+    pub const fn authorizer(&self) -> &Arc<Authorizer> {
         &self.authorizer
     }
 

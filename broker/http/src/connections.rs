@@ -18,6 +18,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use millrace_access::Authorizer;
 use millrace_cluster::StartProgress;
 use millrace_model::lock;
 use millrace_tls::Endpoint;
@@ -25,7 +26,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, Once};
+use std::sync::{Arc, Mutex, Once, OnceLock};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -111,16 +112,23 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct HttpPort {
     starting: Router,
     started: watch::Sender<Option<Router>>,
+    /// Audits refused handshakes, once the node has started.
+    authorizer: OnceLock<Arc<Authorizer>>,
 }
 
 impl HttpPort {
     /// Returns the paths of a node that starts.
     pub fn new(admission: guard::Admission, progress: StartProgress) -> Arc<Self> {
-        Arc::new(Self { starting: probes::starting(admission, progress), started: watch::Sender::new(None) })
+        Arc::new(Self {
+            starting: probes::starting(admission, progress),
+            started: watch::Sender::new(None),
+            authorizer: OnceLock::new(),
+        })
     }
 
     /// Begins to serve all paths.
     pub fn open(&self, context: HttpContext) {
+        self.authorizer.get_or_init(|| Arc::clone(context.control.authorizer()));
         self.started.send_replace(Some(routes::router(context)));
     }
 
@@ -212,7 +220,7 @@ async fn open(
         biased;
         () = state.close.notified() => None,
         () = stop.clone() => None,
-        accepted = https.accept(stream, from) => accepted,
+        accepted = https.accept(stream, from, port.authorizer.get().map(|it| &**it)) => accepted,
     };
     match accepted {
         Some((stream, peer)) => serve_connection(Box::new(stream), peer, port, stop, state).await,

@@ -1,6 +1,6 @@
 //! The other end of a connection to the HTTP port, and its TLS handshake.
 
-use millrace_access::{Caller, Identity, Proof};
+use millrace_access::{Authorizer, Caller, Event, Identity, Proof};
 use millrace_config::listeners::HTTP;
 use millrace_tls::{Endpoint, HANDSHAKE_TIME, HandshakeError, RefusalLog, ServerStream, Socket, linger};
 use std::net::{IpAddr, SocketAddr};
@@ -35,8 +35,13 @@ impl Https {
         Arc::new(Self { endpoint, log: RefusalLog::default() })
     }
 
-    /// Makes the handshake. Returns `None` if it has failed, which is logged.
-    pub(crate) async fn accept(&self, stream: TcpStream, from: SocketAddr) -> Option<(ServerStream<TcpStream>, Peer)> {
+    /// Makes the handshake. Returns `None` if it has failed, which is logged and audited.
+    pub(crate) async fn accept(
+        &self,
+        stream: TcpStream,
+        from: SocketAddr,
+        authorizer: Option<&Authorizer>,
+    ) -> Option<(ServerStream<TcpStream>, Peer)> {
         let handshake = async {
             let mut socket = Socket::new(stream);
             if !socket.begins_with_tls().await? {
@@ -47,8 +52,17 @@ impl Https {
             self.endpoint.accept(socket).await
         };
         let result = tokio::time::timeout(HANDSHAKE_TIME, handshake).await.unwrap_or(Err(HandshakeError::TimedOut));
-        let (stream, user) = result.inspect_err(|error| self.log.log(HTTP, from, error)).ok()?;
         let host = from.ip().to_canonical();
+        if let (Err(HandshakeError::Refused(reason)), Some(authorizer)) = (&result, authorizer) {
+            authorizer.audit().record(Event::FailedLogin {
+                user: None,
+                host,
+                listener: HTTP,
+                mechanism: "SSL",
+                reason,
+            });
+        }
+        let (stream, user) = result.inspect_err(|error| self.log.log(HTTP, from, error)).ok()?;
         Some((
             stream,
             Peer {
