@@ -26,6 +26,7 @@ mod mute;
 pub mod net;
 mod node_api;
 mod output;
+mod permitted;
 pub mod service;
 mod session;
 #[cfg(test)]

@@ -29,6 +29,8 @@ pub struct ConnectionInfo {
     pub entrance: Arc<Entrance>,
     /// The sender of its requests.
     caller: Mutex<Caller>,
+    /// The topics that the ACLs have permitted to it.
+    pub(super) permitted: super::permitted::Permitted,
     /// Its authentication, on a listener with SASL.
     pub(super) sasl: Option<Box<super::session::Session>>,
     /// The fetch session of the connection; `None` while a request uses it.
@@ -54,6 +56,7 @@ impl ConnectionInfo {
             sasl: entrance.login.clone().map(|login| Box::new(super::session::Session::new(login))),
             entrance,
             caller: Mutex::new(Caller::anonymous(peer.ip())),
+            permitted: super::permitted::Permitted::default(),
             session: Mutex::default(),
             next_request: Notify::new(),
             mute: super::mute::Mute::default(),

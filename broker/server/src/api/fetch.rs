@@ -326,7 +326,7 @@ impl FetchOperation {
             return Some(ErrorCode::TopicAuthorizationFailed);
         }
         let name = (!self.session.by_id).then_some(entry.name.as_str());
-        self.context.refuses_records(&self.caller, Operation::Read, topic, (entry.topic, name))
+        self.context.refuses_records((&self.connection, &self.caller), Operation::Read, topic, (entry.topic, name))
     }
 
     /// Reads all partitions once. Without `may_wait`, the future is ready at its first poll.

@@ -4,7 +4,7 @@
 //! about the resource. Each question is answered by the newest ACLs.
 
 use super::{Api, Context, RequestContext};
-use crate::service::{Answer, Call, Outcome};
+use crate::service::{Answer, Call, ConnectionInfo, Outcome};
 use millrace_access::{Caller, Event, Operation, Resource, ResourceType};
 use millrace_coordinator::group::{GroupError, TopicFilter};
 use millrace_metadata::{ApplyError, is_plugin_transaction};
@@ -42,15 +42,22 @@ impl Context {
     #[inline]
     pub(super) fn refuses_records(
         &self,
-        caller: &Caller,
+        (connection, caller): (&ConnectionInfo, &Caller),
         operation: Operation,
         topic: Option<&TopicPartitions>,
         (id, name): (TopicId, Option<&str>),
     ) -> Option<ErrorCode> {
-        if !self.authorizer.is_on() || !self.authorizer.is_subject(caller) {
+        if !self.authorizer.is_on() {
             return None;
         }
         let image = self.cluster.image();
+        let is_held = |topic: &TopicPartitions| {
+            let holds = || self.authorizer.holds(&image, caller, operation, Resource::topic(topic.name()));
+            connection.permitted.has(&image, caller, (topic.id(), operation), holds)
+        };
+        if caller.node().is_some() || topic.is_some_and(is_held) || !self.authorizer.is_subject(caller) {
+            return None;
+        }
         let name = topic.map(|topic| &**topic.name()).or(name).or_else(|| Some(&image.topic_by_id(id)?.name));
         let Some(name) = name else { return Some(ErrorCode::UnknownTopicId) };
         let is_allowed = self.authorizer.allows(&image, caller, operation, Resource::topic(name));

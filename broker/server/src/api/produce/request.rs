@@ -68,7 +68,7 @@ pub(super) fn read(context: &Arc<Context>, call: Call) -> Result<(Production, Op
         };
         let name = (version < 13).then_some(data.name.as_str());
         let id = TopicId::new(data.topic_id);
-        let refusal = context.refuses_records(&caller, Operation::Write, topic.as_deref(), (id, name));
+        let refusal = context.refuses_records((&connection, &caller), Operation::Write, topic.as_deref(), (id, name));
         match (&fatal, refusal) {
             (None, None) => read_topic(context, facts, topic.as_deref(), data),
             (None, Some(code)) => {
