@@ -19,7 +19,7 @@ mod problem;
 pub mod properties;
 mod repartition;
 pub mod secrets;
-mod security;
+pub mod security;
 pub mod serde_text;
 pub mod suggest;
 pub mod topic;

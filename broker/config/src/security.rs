@@ -17,8 +17,8 @@ use crate::paths::read_token;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Makes the common name of a certificate the name of its user.
-const COMMON_NAME: &str = "RULE:^(?:.*,)?CN=([^,]+).*$/$1/,DEFAULT";
+/// The mapping rule that makes the first common name of a certificate the name of its user. Active Directory adds a second one for the folder.
+pub const COMMON_NAME: &str = r"RULE:^(?:(?:[^,\\]|\\.)*,)*?CN=((?:[^,\\]|\\.)+).*$/$1/,DEFAULT";
 
 /// What the table means.
 #[derive(Debug, Default)]

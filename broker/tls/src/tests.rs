@@ -125,3 +125,18 @@ fn the_first_rule_that_matches_the_whole_subject_gives_the_name() {
     assert_fails(Mapping::parse("RULE:(?=a)/b/"), "look-around");
     assert_fails(Mapping::parse("RULE:a)|(b/c/"), "is not supported");
 }
+
+#[test]
+fn the_rule_of_the_short_form_gives_different_users_different_names() {
+    let mapping = Mapping::parse(millrace_config::security::COMMON_NAME).unwrap();
+    for (subject, user) in [
+        ("CN=alice", "alice"),
+        ("CN=alice,CN=Users,DC=corp,DC=com", "alice"),
+        ("O=shop,OU=sales,CN=alice", "alice"),
+        (r"CN=Doe\, John,O=shop", r"Doe\, John"),
+        (r"O=shop\,CN=admin,CN=alice", "alice"),
+        ("O=shop", "O=shop"),
+    ] {
+        assert_eq!(mapping.apply(subject).unwrap(), user);
+    }
+}
