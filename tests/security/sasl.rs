@@ -54,12 +54,12 @@ fn nothing_is_served_before_a_login() {
     let mut client = connect();
     client.0.send(&(1_i32 << 20).to_be_bytes()).unwrap();
     assert!(client.0.is_closed());
-    patience::until(|| node.log(), |log| log.contains("announces 1048576 bytes, the limit is 524288"));
+    patience::until(|| node.log(), |log| log.contains("announces 1048576 bytes, the limit is 98304"));
     assert!(node.log().contains("the client sent Metadata before it had authenticated"));
 }
 
 #[test]
-#[ignore = "waits half a minute"]
+#[ignore = "waits half a minute: .ci/campaign security"]
 fn a_client_that_does_not_log_in_is_disconnected() {
     let node = Node::with(SASL);
     let (mut silent, mut admin) = (SaslClient::connect(node.port("sasl")), admin(&node));
@@ -120,6 +120,36 @@ fn a_thousand_wrong_passwords_take_little_memory_and_keep_nobody_out() {
         }
     }
     assert!(node.log().lines().count() < 200);
+}
+
+#[test]
+fn a_guess_is_audited_although_its_client_does_not_wait_for_the_refusal() {
+    let node = Node::with(SASL);
+    admin(&node).set_password("alice", "secret");
+    let guess = || {
+        let mut client = SaslClient::connect(node.port("sasl"));
+        assert_eq!(client.handshake("PLAIN"), 0);
+        client.send(2, &SaslAuthenticateRequest::default().with_auth_bytes("\0alice\0wrong".into())).unwrap();
+        node.log()
+    };
+    patience::until(guess, |log| log.contains("the client has left before its password was checked"));
+}
+
+#[test]
+fn clients_that_do_not_log_in_neither_keep_others_out_nor_flood_the_log() {
+    let node = Node::with(&format!("{SASL}\"max.connections\" = 40"));
+    let connect = || SaslClient::connect(node.port("sasl"));
+    let mut early = admin(&node);
+    let _silent = Vec::from_iter((0..100).map(|_| connect()));
+    let began = Instant::now();
+    assert!(admin(&node).is_served() && early.is_served());
+    assert!(began.elapsed() < Duration::from_secs(25), "it has waited for the deadline of the others");
+
+    let mut client = connect();
+    let answers = (0..100).map_while(|_| client.try_ask(0, &ApiVersionsRequest::default()));
+    assert_eq!(answers.count(), 4);
+    assert!((0..200).all(|_| !connect().is_served()));
+    assert!(node.log().lines().count() < 100, "{}", node.log());
 }
 
 #[test]

@@ -124,7 +124,7 @@ impl Login {
             return Err(Cause::told("password not specified").of_user(user));
         }
         check_acts_as(Some(acts_as).filter(|it| !it.is_empty()), user)?;
-        self.verify_password(user, password, host).await
+        self.verify_password((user, password), Mechanism::Plain.name(), host).await
     }
 
     /// RFC 7628 lets a server explain a refusal in one more challenge, which some clients take for success. So a refusal ends the exchange.

@@ -85,6 +85,25 @@ struct Verified {
     is_repeated: bool,
 }
 
+/// Audits the check of a password whose client leaves before its end. A remembered password is accepted at once, so the client has learnt
+/// that its guess is wrong.
+struct Pending<'a> {
+    login: &'a Login,
+    /// `None` when the check has ended.
+    user: Option<&'a str>,
+    mechanism: &'a str,
+    host: IpAddr,
+}
+
+impl Drop for Pending<'_> {
+    fn drop(&mut self) {
+        if let Some(user) = self.user {
+            let cause = Cause::told("the client has left before its password was checked").of_user(user);
+            self.login.record_failure(&cause, self.mechanism, self.host);
+        }
+    }
+}
+
 impl Login {
     /// Returns the login of a port, or `None` if the port has no SASL.
     pub fn of_port(port: &Port, environment: &Environment) -> Option<Arc<Self>> {
@@ -119,7 +138,7 @@ impl Login {
     /// Fails after the delay of the port if the password is wrong. The failure is audited.
     pub async fn password(&self, user: &str, password: &[u8], host: IpAddr) -> Result<Identity, Refused> {
         let began = Instant::now();
-        self.conclude_request(self.verify_password(user, password, host).await, "Basic", host, began).await
+        self.conclude_request(self.verify_password((user, password), "Basic", host).await, "Basic", host, began).await
     }
 
     /// Checks the bearer token of an HTTP request.
@@ -131,9 +150,16 @@ impl Login {
         self.conclude_request(self.verify_bearer(token, host).await, "Bearer", host, began).await
     }
 
-    async fn verify_password(&self, user: &str, password: &[u8], host: IpAddr) -> Result<Verified, Cause> {
+    async fn verify_password(
+        &self,
+        (user, password): (&str, &[u8]),
+        mechanism: &str,
+        host: IpAddr,
+    ) -> Result<Verified, Cause> {
         let image = self.environment.image();
+        let mut pending = Pending { login: self, user: Some(user), mechanism, host };
         let checked = self.environment.passwords.check(&self.settings, &image, (user, password), host).await;
+        pending.user = None;
         let is_repeated = checked.map_err(|cause| cause.of_user(user))?;
         Ok(Verified { identity: Identity::user(user, host, Proof::Password), expires: None, is_repeated })
     }
@@ -167,9 +193,13 @@ impl Login {
         self.environment.authorizer.audit().record(Event::Login { identity, listener: &self.listener, mechanism });
     }
 
-    async fn refuse(&self, cause: Cause, mechanism: &str, host: IpAddr, began: Instant) -> Refused {
+    fn record_failure(&self, cause: &Cause, mechanism: &str, host: IpAddr) {
         let (user, reason, listener) = (cause.user.as_deref(), cause.reason.as_str(), self.listener.as_str());
         self.environment.authorizer.audit().record(Event::FailedLogin { user, host, listener, mechanism, reason });
+    }
+
+    async fn refuse(&self, cause: Cause, mechanism: &str, host: IpAddr, began: Instant) -> Refused {
+        self.record_failure(&cause, mechanism, host);
         tokio::time::sleep_until(began + self.settings.failure_delay).await;
         cause.refused
     }

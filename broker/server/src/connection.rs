@@ -22,6 +22,7 @@ use bytes::BytesMut;
 use futures::future::BoxFuture;
 use millrace_protocol::header::SIZE_LEN;
 use millrace_protocol::{ApiKey, HeaderError, RequestHeader};
+use millrace_tls::HandshakeError;
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
@@ -180,6 +181,16 @@ impl<S: Stream, V: Service> Connection<S, V> {
             active: Instant::now(),
             idle: false,
         }
+    }
+
+    /// Returns true if the listener has SASL, and the client has not logged in.
+    pub(super) fn awaits_login(&self) -> bool {
+        self.info.sasl.as_ref().is_some_and(|session| !session.is_open())
+    }
+
+    /// Logs why a client was not let in, at a bounded rate.
+    pub(super) fn log_refusal(&self, error: &HandshakeError) {
+        self.shared.refusals.log(self.info.listener().unwrap_or_default(), self.info.peer, error);
     }
 
     /// Serves requests; completes when the connection ends.
@@ -555,6 +566,10 @@ impl<S: Stream, V: Service> Future for Connection<S, V> {
             reason if self.info.sasl.as_ref().is_some_and(|session| session.has_failed()) => {
                 self.service.refused();
                 tracing::debug!(id, %peer, %reason, "connection closed");
+            }
+            reason if self.awaits_login() => {
+                self.service.refused();
+                self.log_refusal(&HandshakeError::Refused(reason.to_string()));
             }
             reason => {
                 self.service.refused();

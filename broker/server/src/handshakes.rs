@@ -1,7 +1,7 @@
-//! What happens on a connection before its first request: TLS, and between nodes the proof of a password.
+//! What happens on a connection before its first request: TLS, SASL, and between nodes the proof of a password.
 //!
 //! Invariants:
-//! * A handshake runs in the task of its connection, and ends within [`HANDSHAKE_TIME`].
+//! * A handshake runs in the task of its connection, and ends within [`HANDSHAKE_TIME`]. A login keeps the place of its handshake.
 //! * A new connection never waits for others that are in their handshakes. If there are too many, the oldest one of the address that has the most
 //!   is closed. So one address with half handshakes displaces only its own.
 
@@ -15,11 +15,14 @@ use millrace_model::lock;
 use millrace_peer::{Handshake, NodePassword};
 use millrace_tls::{HANDSHAKE_TIME, HandshakeError, RefusalLog, Socket, session_secret};
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::net::IpAddr;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock};
+use std::task::Poll;
 use tokio::sync::oneshot;
 
-/// The most handshakes at the same time. Each can hold 64 KiB.
+/// The most handshakes at the same time. Each can hold about 100 KiB.
 const MOST: usize = 1024;
 /// The most handshakes if `max.connections` is small. Otherwise they get a quarter of the connections.
 const FEW: usize = 16;
@@ -87,8 +90,28 @@ struct Place {
     handshakes: Arc<Handshakes>,
     /// `None` once a [`Connection`] gives the place in the limits back.
     shared: Option<Arc<Shared>>,
+    /// Completes when a newer connection needs the place.
+    displaced: oneshot::Receiver<()>,
     host: IpAddr,
     id: u64,
+}
+
+impl Place {
+    /// Serves a connection until its client has logged in. Returns false if it ends or is displaced before.
+    async fn keep_until_login<S: Stream, V: Service>(mut self, connection: &mut Connection<S, V>) -> bool {
+        poll_fn(|cx| {
+            if connection.awaits_login() && Pin::new(&mut *connection).poll(cx).is_ready() {
+                return Poll::Ready(false);
+            } else if !connection.awaits_login() {
+                return Poll::Ready(true);
+            }
+            Pin::new(&mut self.displaced).poll(cx).map(|_| {
+                connection.log_refusal(&HandshakeError::Displaced);
+                false
+            })
+        })
+        .await
+    }
 }
 
 impl Drop for Place {
@@ -115,14 +138,14 @@ impl Handshakes {
         shared: Arc<Shared>,
         info: ConnectionInfo,
     ) -> impl Future<Output = ()> + Send + use<S, V> {
-        let (host, id) = (info.peer.ip(), info.id);
-        let displaced = self.add(host, id, (shared.options.limits.total() / 4).clamp(FEW, MOST));
-        let mut place = Place { handshakes: Arc::clone(self), shared: Some(shared), host, id };
+        let host = info.peer.ip();
+        let mut place = self.enter(&shared, &info);
+        place.shared = Some(shared);
         // The state of a handshake is large, and is freed before the connection is served.
         let handshake = Box::pin(async move {
             let passed = tokio::select! {
                 biased;
-                _ = displaced => Err(HandshakeError::Displaced),
+                _ = &mut place.displaced => Err(HandshakeError::Displaced),
                 passed = tokio::time::timeout(HANDSHAKE_TIME, gate.pass(stream)) => passed.unwrap_or(Err(HandshakeError::TimedOut)),
             };
             let (listener, mechanism) =
@@ -145,13 +168,37 @@ impl Handshakes {
                 info.set_caller(identity.into());
             }
             let shared = place.shared.take()?;
-            drop(place);
-            Some(Connection::new(stream, service, shared, info))
+            Some((Connection::new(stream, service, shared, info), place))
         });
         async move {
-            let Some(connection) = handshake.await else { return };
-            connection.await;
+            let Some((mut connection, place)) = handshake.await else { return };
+            if place.keep_until_login(&mut connection).await {
+                (&mut connection).await;
+            }
         }
+    }
+
+    /// Like [`Self::begin`], for a listener that has SASL without TLS.
+    pub(super) fn begin_login<S: Stream, V: Service>(
+        self: &Arc<Self>,
+        stream: S,
+        service: Arc<V>,
+        shared: Arc<Shared>,
+        info: ConnectionInfo,
+    ) -> impl Future<Output = ()> + Send + use<S, V> {
+        let place = self.enter(&shared, &info);
+        let mut connection = Connection::new(stream, service, shared, info);
+        async move {
+            if place.keep_until_login(&mut connection).await {
+                (&mut connection).await;
+            }
+        }
+    }
+
+    fn enter(self: &Arc<Self>, shared: &Shared, info: &ConnectionInfo) -> Place {
+        let (host, id) = (info.peer.ip(), info.id);
+        let displaced = self.add(host, id, (shared.options.limits.total() / 4).clamp(FEW, MOST));
+        Place { handshakes: Arc::clone(self), shared: None, displaced, host, id }
     }
 
     /// Adds a handshake. The result completes when it is displaced.

@@ -91,6 +91,8 @@ pub(super) struct Shared {
     open: AtomicUsize,
     /// The number of connections by address. Locked when a connection is accepted and when it is closed.
     by_address: Mutex<BTreeMap<IpAddr, usize>>,
+    /// For clients that have not logged in.
+    pub(super) refusals: millrace_tls::RefusalLog,
 }
 
 /// Frames of at least this size share [`Options::request_memory`] with each other only.
@@ -145,6 +147,7 @@ impl Shared {
             ordinary_memory: Pool::new(memory.max(HUGE / PERMIT)),
             open: AtomicUsize::new(0),
             by_address: Mutex::default(),
+            refusals: millrace_tls::RefusalLog::default(),
         })
     }
 

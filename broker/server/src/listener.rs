@@ -68,6 +68,7 @@ pub async fn serve<L: Listener, V: Service>(
         let (service, shared) = (Arc::clone(&service), Arc::clone(&shared));
         match info.entrance.gate.clone() {
             Some(gate) => tasks.spawn(handshakes.begin((stream, gate), service, shared, info)),
+            None if info.sasl.is_some() => tasks.spawn(handshakes.begin_login(stream, service, shared, info)),
             None => tasks.spawn(Connection::new(stream, service, shared, info)),
         };
     }

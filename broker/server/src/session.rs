@@ -20,6 +20,11 @@ use tokio::time::Instant;
 /// The time from the start of a connection or of a re-authentication to the end of the exchange.
 const DEADLINE: Duration = Duration::from_secs(30);
 
+/// The largest frame before a login. It has room for the largest token, and needs none of the memory that the frames of other clients share.
+const LARGEST_FRAME: usize = 96 << 10;
+/// The most ApiVersions requests before the exchange. A client repeats one only if the broker lacks its version.
+const MOST_GREETINGS: u8 = 4;
+
 /// The SASL state of a connection.
 #[derive(Debug)]
 pub(super) struct Session {
@@ -31,6 +36,8 @@ pub(super) struct Session {
 enum State {
     Greeting {
         since: Instant,
+        /// The number of ApiVersions requests.
+        greetings: u8,
     },
     Exchange {
         since: Instant,
@@ -59,19 +66,23 @@ pub(super) enum Passage {
 
 impl Session {
     pub(super) fn new(login: Arc<Login>) -> Self {
-        Self { login, state: Mutex::new(State::Greeting { since: Instant::now() }) }
+        Self { login, state: Mutex::new(State::Greeting { since: Instant::now(), greetings: 0 }) }
     }
 
     /// Decides about a frame that begins with this API key. Fails with the reason to close the connection.
     pub(super) fn passage(&self, key: i16) -> Result<Passage, String> {
         let key = ApiKey::from_code(key);
-        match (&*lock(&self.state), key) {
+        match (&mut *lock(&self.state), key) {
             (State::Open { expires: Some(at) }, _) if *at <= Instant::now() && key != Some(ApiKey::SaslHandshake) => {
                 Err("the session has expired, and the client has not authenticated again".to_owned())
             }
             (State::Exchange { is_raw: true, .. }, _) => Ok(Passage::Raw),
+            (State::Greeting { greetings, .. }, Some(ApiKey::ApiVersions)) if *greetings < MOST_GREETINGS => {
+                *greetings += 1;
+                Ok(Passage::Request)
+            }
             (State::Open { .. }, _)
-            | (State::Greeting { .. }, Some(ApiKey::ApiVersions | ApiKey::SaslHandshake))
+            | (State::Greeting { .. }, Some(ApiKey::SaslHandshake))
             | (State::Exchange { .. }, Some(ApiKey::SaslAuthenticate)) => Ok(Passage::Request),
             (State::Failed(_), _) => Ok(Passage::Dropped),
             (_, key) => Err(format!(
@@ -83,13 +94,18 @@ impl Session {
 
     /// Returns the largest frame if the client has not authenticated.
     pub(super) fn frame_limit(&self) -> Option<usize> {
-        (!matches!(*lock(&self.state), State::Open { .. })).then(|| self.login.settings().max_receive_size)
+        (!self.is_open()).then(|| self.login.settings().max_receive_size.min(LARGEST_FRAME))
+    }
+
+    /// Returns true if the client has authenticated.
+    pub(super) fn is_open(&self) -> bool {
+        matches!(*lock(&self.state), State::Open { .. })
     }
 
     /// Fails if the connection must be closed: the deadline has passed, or the login has failed and `is_answered`.
     pub(super) fn check(&self, is_answered: bool) -> Result<(), String> {
         match &*lock(&self.state) {
-            State::Greeting { since } | State::Exchange { since, .. } if since.elapsed() >= DEADLINE => {
+            State::Greeting { since, .. } | State::Exchange { since, .. } if since.elapsed() >= DEADLINE => {
                 Err(format!("the client has not authenticated within {DEADLINE:?}"))
             }
             State::Failed(reason) if is_answered => Err(reason.clone()),
@@ -115,7 +131,7 @@ impl Session {
         is_raw: bool,
     ) -> Result<(), Refused> {
         let (since, principal) = match *lock(&self.state) {
-            State::Greeting { since } => (since, None),
+            State::Greeting { since, .. } => (since, None),
             _ => (Instant::now(), connection.caller().client().map(|it| it.principal.clone())),
         };
         let exchange = self.login.begin(mechanism, connection.peer.ip(), principal).await;

@@ -8,7 +8,7 @@ use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use secured::Secured;
 
 #[test]
-#[ignore = "starts Kafka"]
+#[ignore = "starts Kafka: .ci/campaign security"]
 fn the_command_line_and_the_mirror_work_with_a_secured_kafka() {
     let module = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
     let kafka = Secured::kafka(&[
