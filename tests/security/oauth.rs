@@ -50,8 +50,7 @@ fn issuer(certificates: &Certificates) -> Option<(Leashed, Value)> {
 fn a_provider_admits_users_and_groups_and_nobody_new_while_it_is_down() {
     let Some(provider) = Provider::mock() else { return };
     let [app, other] = ["app", "other"].map(|client| provider.token(client));
-    let more = "\"super.users\" = \"Group:sales\"\n\
-                \"sasl.oauthbearer.jwks.endpoint.refresh.ms\" = 1000";
+    let (late, more) = (provider.token("late"), "\"super.users\" = \"Group:sales\"");
     let file = format!("{OAUTH}{AUTHORIZER}{}{more}", provider.node_keys()).replace("HTTP:", "HTTP:SASL_");
     let mut node = Node::with(&file);
     let mut client = SaslClient::connect(node.port("sasl"));
@@ -73,8 +72,9 @@ fn a_provider_admits_users_and_groups_and_nobody_new_while_it_is_down() {
     assert_eq!([&app, &other, &format!("{app}A")].map(|token| get(token)), [200, 403, 401]);
 
     drop(provider);
-    patience::until(|| node.log(), |log| log.contains("nobody new is admitted"));
-    assert_eq!((login(&node, &app), login(&node, &other)), (Some(0), None));
+    std::thread::sleep(std::time::Duration::from_secs(10));
+    assert_eq!((login(&node, &app), login(&node, &late), login(&node, &app)), (Some(0), None, Some(0)));
+    assert!(node.log().contains("nobody new is admitted"));
     assert!(client.is_served() && !node.log().contains(app.rsplit_once('.').unwrap().1));
     node.stop();
     node.start(&file);

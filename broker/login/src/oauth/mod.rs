@@ -26,6 +26,8 @@ use token::Token;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
+/// A new principal is admitted only if the provider has answered within this time.
+const FRESH: Duration = Duration::from_secs(10);
 /// The least time between two fetches, however many tokens have unknown keys.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The longest fetch.
@@ -121,13 +123,15 @@ impl Provider {
         let (name, mut fetched) = (verified.identity.name(), self.fetched.borrow().clone());
         let unavailable = || Cause::unavailable("the keys of the identity provider cannot be loaded").of_user(name);
         let mut is_signed = fetched.keys.has_signed(&token);
-        if !is_signed && !fetched.has_failed {
+        let principal = fingerprint(&[name.as_bytes()]);
+        let is_known = self.principals.contains(&principal);
+        let is_fresh = fetched.began.is_some_and(|began| began.elapsed() < FRESH);
+        if !(fetched.has_failed || is_signed && (is_known || is_fresh)) {
             let tried = fetched.keys;
             fetched = self.fetch_again().await.ok_or_else(unavailable)?;
-            is_signed = fetched.keys != tried && fetched.keys.has_signed(&token);
+            is_signed = if fetched.keys == tried { is_signed } else { fetched.keys.has_signed(&token) };
         }
-        let principal = fingerprint(&[name.as_bytes()]);
-        if fetched.has_failed && !(is_signed && self.principals.contains(&principal)) {
+        if fetched.has_failed && !(is_signed && is_known) {
             return Err(unavailable());
         } else if !is_signed {
             return Err(Cause::told("no key of the identity provider has signed the token").of_user(name));
