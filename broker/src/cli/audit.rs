@@ -17,7 +17,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// `millrace audit`
 #[derive(Clone, Debug, Args)]
 pub struct AuditOptions {
-    /// Only these events: change, login, failed-login or refusal
+    /// Only these events: change, routine, login, failed-login or refusal
     #[arg(long, value_name = "KIND", value_delimiter = ',', value_parser = kind)]
     event: Vec<EventKind>,
     /// Only the events of this principal, such as User:alice or alice
@@ -115,6 +115,6 @@ fn shown(record: &AuditRecord, json: bool, output: &Output) -> String {
     let text = printable(&format!("{time} node {} {:12} {words}", record.node, event.name()));
     match event {
         EventKind::FailedLogin | EventKind::Refusal => output.paint(Paint::Yellow, text) + "\n",
-        EventKind::Change | EventKind::Login => text + "\n",
+        EventKind::Change | EventKind::Routine | EventKind::Login => text + "\n",
     }
 }

@@ -95,7 +95,7 @@ impl Audit for AuditLog {
         let (details, now) = (EventDetails::from(event), self.clock.now().get());
         self.close_windows(false);
         let admission = match details.event {
-            EventKind::Change => Admission::First,
+            EventKind::Change | EventKind::Routine => Admission::First,
             kind => lock(&self.windows).1.entry(kind).or_default().admit(&details, now, settings.max_events),
         };
         match admission {

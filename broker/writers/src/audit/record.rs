@@ -22,11 +22,23 @@ pub enum EventKind {
     FailedLogin,
     /// The ACLs do not permit an operation.
     Refusal,
+    /// A caller has made a change that applications make all the time, and for which they need few rights or none.
+    Routine,
 }
+
+/// The actions of [`EventKind::Routine`].
+const ROUTINE: [&str; 6] = [
+    "DeleteRecords",
+    "DeleteGroups",
+    "OffsetDelete",
+    "CreateDelegationToken",
+    "RenewDelegationToken",
+    "ExpireDelegationToken",
+];
 
 impl EventKind {
     /// All kinds.
-    pub const ALL: [Self; 4] = [Self::Change, Self::Login, Self::FailedLogin, Self::Refusal];
+    pub const ALL: [Self; 5] = [Self::Change, Self::Login, Self::FailedLogin, Self::Refusal, Self::Routine];
 
     /// Returns the name that users see.
     pub const fn name(self) -> &'static str {
@@ -35,6 +47,7 @@ impl EventKind {
             Self::Login => "login",
             Self::FailedLogin => "failed-login",
             Self::Refusal => "refusal",
+            Self::Routine => "routine",
         }
     }
 
@@ -127,8 +140,9 @@ impl From<Event<'_>> for EventDetails {
                 ..of(EventKind::Refusal, identity)
             },
             Event::Change { caller, action, subject } => {
+                let kind = if ROUTINE.contains(&action) { EventKind::Routine } else { EventKind::Change };
                 let by = match caller {
-                    Caller::Client(identity) => of(EventKind::Change, identity),
+                    Caller::Client(identity) => of(kind, identity),
                     Caller::Node(node) => Self { principal: Some(format!("Node:{node}")), ..Self::default() },
                 };
                 Self { action: text(action), subject: Some(bounded(subject, CHANGE_TEXT)), ..by }

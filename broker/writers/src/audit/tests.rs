@@ -57,9 +57,11 @@ async fn a_flood_is_counted_and_hides_neither_other_clients_nor_changes() {
     (0..5000).for_each(|n| refuse(&audit, &format!("user-{n}"), "orders"));
     let caller = &Caller::from(user("admin"));
     (0..100).for_each(|_| audit.record(Event::Change { caller, action: "DeleteTopics", subject: "topic orders" }));
+    (0..9).for_each(|_| audit.record(Event::Change { caller, action: "RenewDelegationToken", subject: "token" }));
     audit.close_windows(true);
 
     assert_eq!(counts(&take(&audit, EventKind::Change)), [1; 100]);
+    assert_eq!(counts(&take(&audit, EventKind::Routine)), [1; 9]);
     let records = take(&audit, EventKind::Refusal);
     assert_eq!((records.len(), counts(&records).iter().sum::<u64>()), (42, 10_001));
     assert!(records.iter().any(|it| it.details.principal.as_deref() == Some("User:alice")));

@@ -99,7 +99,7 @@ async fn write(io: &TopicIo, kind: EventKind, records: &[(i64, Bytes)]) -> Resul
     if io.cluster.image().topic(AUDIT_TOPIC).is_none() {
         let factor = io.internal_factor();
         let config = CONFIG.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
-        let topics = vec![io.new_topic(AUDIT_TOPIC, EventKind::Refusal.partition() + 1, factor, config)];
+        let topics = vec![io.new_topic(AUDIT_TOPIC, EventKind::Routine.partition() + 1, factor, config)];
         io.cluster.propose(Command::All(vec![Command::CreateTopics { topics }])).await?;
     }
     let image = io.cluster.image();
