@@ -267,7 +267,7 @@ async fn a_view_cannot_become_a_topic_or_have_views() {
         (topic, "a.toml:2: topic.name: orders-public exists and is a view of orders; delete it first"),
         (
             of_view,
-            "a.toml:4: topic.of: orders-public is a view of orders, which has its records, partitions and configs",
+            "a.toml:4: topic.of: orders-public is a view, which has no records, partitions and configs of its own",
         ),
         (into_view, "a.toml:4: topic.of: orders exists and is a topic of its own; delete it first"),
     ] {

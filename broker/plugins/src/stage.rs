@@ -384,8 +384,10 @@ impl BatchStage for TopicStage {
         if batch.header().attributes.is_control() || batch.header().records_count == 0 {
             return ready(StageOutcome::Unchanged).boxed();
         }
-        if let Some(reason) = self.objection() {
-            return ready(unavailable(format!("a plugin has stopped, because {reason}"))).boxed();
+        // The right can name a topic or a secret, of which a producer may know nothing.
+        if self.objection().is_some() {
+            let reason = "a plugin has stopped, because its owner lacks a right; `millrace status` names it";
+            return ready(unavailable(reason.to_owned())).boxed();
         }
         self.metrics.batches.inc();
         let (stage, started) = (self.weak.clone(), self.started());

@@ -93,9 +93,7 @@ fn writable<'a>(image: &'a Image, name: &str) -> Result<&'a Arc<Topic>, IngestEr
     match image.topic(name) {
         None => Err(missing("create it with `millrace topic create`, or apply its topic file")),
         Some(_) if name.starts_with("__") => Err(missing("this one belongs to the broker, so choose another")),
-        Some(view) if view.view_of.is_some() => {
-            Err(missing(&format!("this is a view, so post them to {}", image.source(view).name)))
-        }
+        Some(view) if view.view_of.is_some() => Err(missing("this is a view, so post them to its source")),
         Some(mirror) if mirror.is_mirror() => Err(IngestError::Closed(format!(
             "{name} is a read-only mirror topic; post to its original, or make it writable with `millrace topic promote {name}`"
         ))),

@@ -334,7 +334,11 @@ fn refused(file: &TopicFile, error: &ApplyError) -> Problem {
         (ApplyError::ReplicaAssignment { .. }, _) => {
             file.replica_assignment.as_ref().map_or(&file.name.place, |lists| &lists.place).problem(error.to_string())
         }
-        (ApplyError::IsView { .. }, _) => file.view_of.as_ref().unwrap_or(&file.name).place.problem(error.to_string()),
+        // The caller may have no right to know the source.
+        (ApplyError::IsView { view, .. }, _) => {
+            let problem = format!("{view} is a view, which has no records, partitions and configs of its own");
+            file.view_of.as_ref().unwrap_or(&file.name).place.problem(problem)
+        }
         _ => file.name.place.problem(error.to_string()),
     }
 }

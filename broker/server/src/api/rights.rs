@@ -37,6 +37,13 @@ impl Context {
         !self.authorizer.is_on() || self.authorizer.would_allow(&self.cluster.image(), caller, operation, resource)
     }
 
+    /// Returns true if the caller may write with a transactional id. No client may use that of a plugin or a connector, because it could
+    /// fence the task, or end its transaction.
+    pub(super) fn may_transact(&self, caller: &Caller, id: &str) -> bool {
+        self.allows(caller, Operation::Write, Resource::transactional_id(id))
+            && (caller.node().is_some() || !is_plugin_transaction(id))
+    }
+
     /// Returns the error if the caller may not read or write the records of a topic. The request gives its name, or else its id.
     /// `topic` is what the request would use, so its name counts even if the metadata has changed meanwhile.
     #[inline]
@@ -98,11 +105,9 @@ impl RequestContext {
         self.allows(operation, Resource::group(group)).then_some(()).ok_or(GroupError::GroupNotAuthorized)
     }
 
-    /// Returns true if the caller may write with a transactional id. No client may use that of a plugin or a connector, because it could
-    /// fence the task, or end its transaction.
+    /// Returns true if the caller may write with a transactional id.
     pub(super) fn may_transact(&self, id: &str) -> bool {
-        self.allows(Operation::Write, Resource::transactional_id(id))
-            && (self.caller.node().is_some() || !is_plugin_transaction(id))
+        self.server.may_transact(&self.caller, id)
     }
 
     /// Returns the message of a refused command, without the source of a view that the caller may not see.

@@ -53,9 +53,7 @@ pub(super) fn read(context: &Arc<Context>, call: Call) -> Result<(Production, Op
     let batches = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     let mut batches = batches.filter_map(|data| data.records.as_deref());
     let refused_id = request.transactional_id.as_ref().filter(|id| {
-        context.authorizer.is_on()
-            && batches.clone().any(is_transactional)
-            && !context.allows(&caller, Operation::Write, Resource::transactional_id(id))
+        context.authorizer.is_on() && batches.clone().any(is_transactional) && !context.may_transact(&caller, id)
     });
     let fatal = match refused_id {
         Some(_) => Some(FatalError::transaction("the client may not write with the transactional id of the request")),
