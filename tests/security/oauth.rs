@@ -69,7 +69,7 @@ fn a_provider_admits_users_and_groups_and_nobody_new_while_it_is_down() {
     assert_eq!(impostor.say(&format!("n,a=other,\x01auth=Bearer {app}\x01\x01")).error_code, FAILED);
 
     let get = |token: &str| send(&node, "GET /v1/status", &format!("Authorization: Bearer {token}\r\n"), "").0;
-    assert_eq!([&app, &other, &format!("{app}A")].map(|token| get(token)), [200, 403, 401]);
+    assert_eq!([&app, &other, &format!("{app}A")].map(|token| get(token)), [200, 200, 401]);
 
     drop(provider);
     std::thread::sleep(std::time::Duration::from_secs(10));

@@ -47,6 +47,7 @@ impl Call {
 
     /// Reads the body and drops it, because a client that is still sending would miss the response.
     async fn discard_body(&self) {
+        self.head.extensions.get().into_iter().for_each(crate::uploads::Counted::discard);
         let mut chunks = self.take_request().into_body().into_data_stream();
         drop(tokio::time::timeout(DISCARDING, async { while let Some(Ok(_)) = chunks.next().await {} }).await);
     }

@@ -206,7 +206,12 @@ impl Guard {
     /// Many clients send a password only when they are asked for it (RFC 9110, 11.6.1).
     fn refusal(&self, error: ApiError) -> Response {
         let takes_passwords = self.context.login.as_ref().is_some_and(|login| login.takes_passwords());
-        let challenge = if takes_passwords { r#"Basic realm="millrace", charset="UTF-8""# } else { "Bearer" };
+        let challenge = match (takes_passwords, self.context.login.as_ref().is_some_and(|it| it.takes_bearer_tokens()))
+        {
+            (true, true) => r#"Basic realm="millrace", charset="UTF-8", Bearer realm="millrace""#,
+            (true, false) => r#"Basic realm="millrace", charset="UTF-8""#,
+            (false, _) => "Bearer",
+        };
         let challenge = (error.0.kind == ErrorKind::Unauthorized).then_some([(header::WWW_AUTHENTICATE, challenge)]);
         (challenge, error).into_response()
     }

@@ -28,12 +28,24 @@ pub(super) fn budget() -> Arc<Semaphore> {
 struct Taken {
     permit: Option<OwnedSemaphorePermit>,
     is_refused: bool,
+    is_discarded: bool,
+}
+
+/// An extension of a request whose body is counted.
+#[derive(Clone, Debug)]
+pub(super) struct Counted(Arc<Mutex<Taken>>);
+
+impl Counted {
+    /// Stops counting, because the rest of the body is not kept. Otherwise a caller without any right could use up the budget.
+    pub(super) fn discard(&self) {
+        lock(&self.0).is_discarded = true;
+    }
 }
 
 impl Taken {
     /// Takes more bytes. Returns false if the budget has too few.
     fn add(&mut self, budget: &Arc<Semaphore>, bytes: usize) -> bool {
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        let bytes = if self.is_discarded { 0 } else { u32::try_from(bytes).unwrap_or(u32::MAX) };
         match (Arc::clone(budget).try_acquire_many_owned(bytes), &mut self.permit) {
             (Ok(more), Some(permit)) => permit.merge(more),
             (Ok(more), permit) => *permit = Some(more),
@@ -45,12 +57,13 @@ impl Taken {
 
 /// Counts the body of a request until it is answered. Refuses the request if all bodies together become too large.
 pub(super) async fn limit(State(budget): State<Arc<Semaphore>>, request: Request, next: Next) -> Response {
-    let (parts, body) = request.into_parts();
+    let (mut parts, body) = request.into_parts();
     if body.is_end_stream() {
         return next.run(Request::from_parts(parts, body)).await;
     }
     let taken = Arc::<Mutex<Taken>>::default();
     let counted = Arc::clone(&taken);
+    parts.extensions.insert(Counted(Arc::clone(&taken)));
     let chunks = body.into_data_stream().map(move |chunk| match chunk? {
         chunk if lock(&counted).add(&budget, chunk.len()) => Ok(chunk),
         _ => Err(axum::Error::new(io::Error::from(io::ErrorKind::OutOfMemory))),
