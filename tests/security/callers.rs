@@ -179,7 +179,8 @@ fn two_users_read_one_view_at_the_same_time_and_each_gets_only_its_rows() {
     assert_eq!(read(&node, "admin", "my-orders"), Ok(Vec::new()));
     assert_eq!(read(&node, "alice", "orders"), Err(RDKafkaErrorCode::TopicAuthorizationFailed));
 
-    for (user, offset) in [("alice", 6), ("bob", 3)] {
+    // Offset 0 is the control record that names the plugins.
+    for (user, offset) in [("alice", 7), ("bob", 4)] {
         let found =
             consumer(&node, user).offsets_for_times(position("my-orders", Offset::Offset(timestamp(4))), PATIENCE);
         assert_eq!(found.unwrap().elements()[0].offset(), Offset::Offset(offset), "{user}");
@@ -240,7 +241,8 @@ fn neither_the_output_of_a_plugin_nor_a_redrive_passes_for_its_owner() {
     let checked = "[topic]\nname = 'checked'\n[[plugin]]\nuse = 'filter-fields'\nstage = 'produce'\non-fault = 'dead-letter'\n\
                    config = { where = 'tenant == $caller.name', otherwise = 'reject' }";
     let inbox = format!("[topic]\nname = 'inbox'\n{}{}", copy("orders"), copy("stamped"));
-    succeed(&node, "POST /v1/apply", &files(&[stamped, checked, &inbox]));
+    let [first, second] = ["checked", "inbox"].map(|topic| format!("[topic]\nname = '{topic}-dead-letters'"));
+    succeed(&node, "POST /v1/apply", &files(&[stamped, checked, &inbox, &first, &second]));
 
     // The tenant of the records owns the plugins, and starts the redrive.
     let admin = client(&node, "admin").create().unwrap();

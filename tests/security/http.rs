@@ -75,7 +75,8 @@ fn a_node_that_may_have_missed_a_revocation_serves_only_what_shows_its_state() {
 fn the_body_of_a_refused_request_takes_nothing_from_the_memory_for_uploads() {
     let site = Site::start();
     // All uploads together may have 128 MiB. Beyond that, the status would be 503.
-    let (status, ..) = send_bytes(&site.0, "PUT /v1/plugins/x/1.0.0", &basic("eve", "eve-password"), &vec![0; 129 << 20]);
+    let (status, ..) =
+        send_bytes(&site.0, "PUT /v1/plugins/x/1.0.0", &basic("eve", "eve-password"), &vec![0; 129 << 20]);
     assert_eq!(status, 403);
 }
 

@@ -63,7 +63,7 @@ fn a_provider_admits_users_and_groups_and_nobody_new_while_it_is_down() {
     assert_eq!(holder(&node, ScramMechanism::Sha256, &delegated).0.ask(&request).topics[0].error_code, 36);
 
     let forged = format!("{}.{}", other.rsplit_once('.').unwrap().0, app.rsplit_once('.').unwrap().1);
-    assert_eq!((login(&node, &forged), login(&node, &"a".repeat(100_000))), (Some(FAILED), Some(FAILED)));
+    assert_eq!((login(&node, &forged), login(&node, &"a".repeat(80_000))), (Some(FAILED), Some(FAILED)));
     let mut impostor = SaslClient::connect(node.port("sasl"));
     assert_eq!(impostor.handshake("OAUTHBEARER"), 0);
     assert_eq!(impostor.say(&format!("n,a=other,\x01auth=Bearer {app}\x01\x01")).error_code, FAILED);

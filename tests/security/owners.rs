@@ -66,7 +66,7 @@ fn the_stage_produce_and_a_view_refuse_clients_while_their_owner_lacks_a_right()
     // The cache has the result of this fetch. The error is KAFKA_STORAGE_ERROR.
     assert_eq!(site.numbers("public"), Err(56));
     let (status, body) = site.ask("admin", "POST /v1/topics/orders/records", &json!({"number": 9}));
-    assert!(status == 503 && body.to_string().contains("User:alice lacks READ"), "{status} {body}");
+    assert!(status == 503 && body.to_string().contains("its owner lacks a right"), "{status} {body}");
     site.await_problem("right-missing", "User:alice lacks READ on the topic \"orders\"");
     site.grant("alice", &["read topic orders", "write topic orders"]);
     site.post("orders", 2);
