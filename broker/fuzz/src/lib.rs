@@ -11,12 +11,14 @@
 //! txn-records              `__transaction_state`: the same
 //! partition                the directory of a log: segments, indexes, aborted transactions, snapshots, epochs, generations, swaps
 //! data-dir                 the shared files of a data directory: meta.properties, checkpoints, partition.metadata
+//! kraft                    the records of Kafka's metadata log, at a takeover
 //! metadata                 commands in the Raft log, and images in snapshots
 //! journal                  the files of the Raft log and of the snapshot (only in builds for fuzzing)
 //! node-requests            requests between the nodes of a cluster (likewise)
 //! certificates             key stores, and the certificates that the other side of a TLS handshake presents
 //! topic-files node-files   the files of operators
 //! connector-files          likewise, with the settings that the broker reads from them
+//! access-files             users, roles, ACLs and quotas
 //! client-files             a client.properties
 //! scram-challenges         the first SCRAM message of another cluster's broker
 //! apply-requests           the bodies of plan and apply requests
@@ -51,6 +53,7 @@ mod facts;
 mod files;
 mod groups;
 mod guests;
+mod kraft;
 mod logins;
 mod meter;
 mod model;
@@ -99,6 +102,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "txn-records", run: groups::txn_records, seeds: groups::txn_seeds },
     Target { name: "partition", run: disk::partition, seeds: disk::partition_seeds },
     Target { name: "data-dir", run: disk::data_dir, seeds: disk::data_dir_seeds },
+    Target { name: "kraft", run: kraft::run, seeds: kraft::seeds },
     Target { name: "metadata", run: facts::metadata, seeds: facts::metadata_seeds },
     #[cfg(fuzzing)]
     Target { name: "journal", run: millrace_cluster::hostile::files, seeds: millrace_cluster::hostile::seeds },

@@ -25,7 +25,7 @@ mod tests;
 mod unenforced;
 mod watchdog;
 
-pub use adopt::kafka_credentials;
+pub use adopt::{is_kafka_record, kafka_credentials};
 pub use error::StartError;
 pub use running::Running;
 pub use seams::{Seams, new_runtime};

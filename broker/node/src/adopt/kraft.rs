@@ -56,6 +56,11 @@ pub(super) enum MetadataRecord {
     Ignored,
 }
 
+/// Returns true if the bytes are a record of Kafka's metadata log. For fuzzing.
+pub fn is_kafka_record(value: &[u8]) -> bool {
+    read(value).is_ok()
+}
+
 /// Parses the value of a record.
 pub(super) fn read(value: &[u8]) -> Result<MetadataRecord, String> {
     let mut from = Reader::new(value).flexible(true);

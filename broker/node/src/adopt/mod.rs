@@ -22,6 +22,7 @@ mod survey;
 #[cfg(test)]
 mod tests;
 
+pub use kraft::is_kafka_record;
 pub use security::kafka_credentials;
 
 use super::error::StartError;
