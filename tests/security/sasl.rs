@@ -89,6 +89,19 @@ fn plain_takes_the_passwords_of_the_jaas_line_and_of_scram() {
 }
 
 #[test]
+fn a_reference_in_the_jaas_line_is_never_the_password_itself() {
+    let secret = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&secret, "from-a-file\r\n").unwrap();
+    let reference = format!("${{file:{}}}", secret.path().display());
+    let mut node = Node::with(&SASL.replace("admin-secret", &reference));
+    let plain = |password: &str| SaslClient::connect(node.port("sasl")).plain("admin", password).error_code;
+    assert_eq!((plain("from-a-file"), plain(&reference)), (0, FAILED));
+    node.stop();
+    assert!(node.refusal(&SASL.replace("admin-secret", "${env:NOT_SET}")).contains("NOT_SET is not set"));
+    assert!(node.refusal(&SASL.replace("admin-secret", "${vault:kafka}")).contains("a reference of an unknown kind"));
+}
+
+#[test]
 fn a_thousand_wrong_passwords_take_little_memory_and_keep_nobody_out() {
     let node = Node::with(SASL);
     let upsertions = vec![upsertion("alice", Sha256, "secret")];

@@ -441,6 +441,10 @@ fn kafka_section(section: &Section<'_, '_>, base: &Path) -> (BTreeMap<String, Lo
             continue;
         }
         match BrokerKeys::check(&name, &text.value) {
+            Ok(key) if key.is_sensitive() => match with_secrets(&text.value) {
+                Ok(value) => drop(keys.insert(name, Located { value, ..text })),
+                Err(reason) => problems.push(text.place.problem(reason)),
+            },
             Ok(_) => {
                 keys.insert(name, text);
             }
@@ -448,6 +452,19 @@ fn kafka_section(section: &Section<'_, '_>, base: &Path) -> (BTreeMap<String, Lo
         }
     }
     (keys, problems)
+}
+
+/// Replaces the references in a value that has passwords. One that stayed as it is would be a password that anybody can guess.
+fn with_secrets(text: &str) -> Result<String, String> {
+    let references = text.split("${").skip(1).filter(|rest| rest.contains('}'));
+    if references.count() > crate::secrets::references(text).count() {
+        return Err(
+            "has a reference of an unknown kind; write ${env:NAME}, ${file:PATH} or ${file:PATH:KEY}".to_owned()
+        );
+    }
+    let mut secrets = Vec::new();
+    let text = ConnectorPolicy::default().substitute(text, &mut secrets)?;
+    if secrets.iter().any(String::is_empty) { Err("refers to a secret that is empty".to_owned()) } else { Ok(text) }
 }
 
 /// Returns the error, with a suggestion if the name is a misspelled broker config or a topic config.

@@ -218,7 +218,7 @@ impl ConnectorPolicy {
     }
 
     /// Replaces `${env:NAME}` and `${file:PATH:KEY}`, the notation of Kafka's config providers. Other uses of `${` remain.
-    fn substitute(&self, mut text: &str, secrets: &mut Vec<String>) -> Result<String, String> {
+    pub(crate) fn substitute(&self, mut text: &str, secrets: &mut Vec<String>) -> Result<String, String> {
         let mut done = String::new();
         while let Some((before, (reference, after))) =
             text.split_once("${").and_then(|(a, b)| Some((a, b.split_once('}')?)))
