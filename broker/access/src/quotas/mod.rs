@@ -22,6 +22,8 @@ use std::time::Duration;
 
 /// Client ids that are equal in this many characters share a quota.
 const CLIENT_ID: usize = 128;
+/// Requests together add up to no longer debt. Clients give up after this time and send again on a new connection, so it would only grow.
+const LONGEST_DEBT: Duration = Duration::from_secs(30);
 /// The key for the rate of all connections of a broker.
 pub const CONNECTION_RATE: &str = "max.connection.creation.rate";
 
@@ -91,9 +93,13 @@ impl Quotas {
     pub fn charge(&self, limit: &Limit, amount: f64, now: Duration) -> Duration {
         let key = limit.holder.key;
         // As in Kafka, one slow request does not hold its client up for more than a window.
-        let least = if key == QuotaKey::RequestTime { -limit.initial } else { f64::MIN };
+        let least = if key == QuotaKey::RequestTime {
+            -limit.initial
+        } else {
+            -amount.max(limit.rate * LONGEST_DEBT.as_secs_f64())
+        };
         let left = lock(&self.buckets).with(limit, now, |left| {
-            *left = (*left - amount).max(least);
+            *left = (*left - amount).max(least.min(*left));
             *left
         });
         self.waits(key.name(), limit.time_for(-left))

@@ -93,6 +93,14 @@ fn a_new_connection_gets_no_records_during_a_debt_and_a_new_rate_applies_to_that
 }
 
 #[test]
+fn clients_that_send_again_on_new_connections_do_not_pile_up_a_debt() {
+    let (quotas, produce) = (quotas(), limit(QuotaKey::Produce, &[("user", 1000.0)], "a", "").unwrap());
+    assert_eq!((0..100).map(|_| quotas.charge(&produce, 9000.0, ZERO)).last(), Some(30 * SECOND));
+    // One large request is paid for whole, and a small one does not shorten that.
+    assert_eq!([50_000.0, 1.0].map(|bytes| quotas.charge(&produce, bytes, ZERO)), [50 * SECOND; 2]);
+}
+
+#[test]
 fn a_slow_request_costs_at_most_a_window() {
     let (quotas, time) = (quotas(), limit(QuotaKey::RequestTime, &[("user", 50.0)], "a", "").unwrap());
     assert_eq!(quotas.charge(&time, 0.75, ZERO), SECOND / 2);
@@ -128,7 +136,7 @@ fn a_flood_of_client_ids_takes_bounded_memory_and_no_quota_of_other_users() {
         quotas.charge(&limit, 1000.0, now)
     };
     let waits: Vec<_> = (0..buckets::MOST + 100).map(|id| charge("mallory", &id.to_string(), ZERO)).collect();
-    assert_eq!((waits.last(), charge("alice", "app", ZERO)), (Some(&(99 * SECOND)), ZERO));
+    assert_eq!((waits.last(), charge("alice", "app", ZERO)), (Some(&LONGEST_DEBT), ZERO));
     assert_eq!(lock(&quotas.buckets).len(), buckets::MOST + 2);
     charge("alice", "app", 1000 * SECOND);
     assert_eq!(lock(&quotas.buckets).len(), 1);
