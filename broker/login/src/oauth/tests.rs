@@ -109,6 +109,7 @@ async fn a_token_gives_a_user_with_groups_and_an_expiry() {
     assert_eq!((expires, is_repeated), (Some((NOW + 1) * 1000), false));
     assert!(rig.verify(&text).await.unwrap().is_repeated);
     assert!(rig.verify(&signed(1, json!({"kid": null}), json!({}))).await.is_ok());
+    assert!(rig.verify(&token(1, json!({"aud": null, "client_id": "millrace", "groups": ""}))).await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
@@ -121,6 +122,9 @@ async fn each_claim_is_checked() {
         (json!({"iss": null}), "the claim iss is missing"),
         (json!({"aud": ["account"]}), "the claim aud is [\"account\"]"),
         (json!({"aud": null}), "the claim aud is missing"),
+        (json!({"aud": null, "client_id": "stranger"}), "the claim aud is missing"),
+        (json!({"aud": "account", "client_id": "millrace"}), "the claim aud is \"account\""),
+        (json!({"hasgroups": true}), "only refers to the claim groups"),
         (json!({"exp": NOW - 30}), "expired 30 s ago"),
         (json!({"exp": -1e300}), "expired"),
         (json!({"exp": null}), "no time in the claim exp"),

@@ -9,6 +9,8 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+/// The way out if the groups of tokens cannot be read.
+const OR_NONE: &str = "; if no ACL needs groups, make sasl.oauthbearer.groups.claim.name empty";
 /// The longest token.
 const MOST_BYTES: usize = 64 << 10;
 /// The longest name of a user or a group.
@@ -75,7 +77,9 @@ impl<'a> Token<'a> {
             return Err(wrong("iss", "issuer"));
         }
         let is_expected = |audience: &Value| settings.audiences.iter().any(|expected| audience == expected);
-        if self.list("aud").iter().any(is_expected) { Ok(()) } else { Err(wrong("aud", "audience")) }
+        // The access tokens of Amazon Cognito name only their client.
+        let claim = if self.claim("aud").is_none() { "client_id" } else { "aud" };
+        if self.list(claim).iter().any(is_expected) { Ok(()) } else { Err(wrong("aud", "audience")) }
     }
 
     /// Returns the time from which the token is refused.
@@ -99,13 +103,16 @@ impl<'a> Token<'a> {
     fn groups(&self, settings: &OAuthSettings) -> Result<Vec<String>, Cause> {
         let mut groups = BTreeSet::new();
         for claim in &settings.group_claims {
-            for name in self.list(claim) {
-                let wrong = || Cause::told(format!("the claim {claim} is not a list of the names of groups"));
+            for name in self.list(claim).iter().filter(|name| *name != "") {
+                let wrong = || Cause::told(format!("the claim {claim} is not a list of the names of groups{OR_NONE}"));
                 groups.insert(format!("Group:{}", name.as_str().filter(|it| is_name(it)).ok_or_else(wrong)?));
             }
             // Entra ID only refers to the groups of a user who has many (OpenID Connect Core, section 5.6.2).
-            if self.claim("_claim_names").is_some_and(|elsewhere| elsewhere.get(claim).is_some()) {
-                return Err(Cause::told(format!("the token only refers to the claim {claim}; it must contain it")));
+            let is_marked = claim == "groups" && self.claim(claim).is_none() && self.claim("hasgroups").is_some();
+            if is_marked || self.claim("_claim_names").is_some_and(|elsewhere| elsewhere.get(claim).is_some()) {
+                return Err(Cause::told(format!(
+                    "the token only refers to the claim {claim}; it must contain it{OR_NONE}"
+                )));
             }
         }
         if groups.iter().map(|group| group.len() + 3).sum::<usize>() > MOST_GROUP_BYTES {
