@@ -198,6 +198,30 @@ fn a_client_without_a_trusted_certificate_is_refused_and_both_sides_say_why() {
 }
 
 #[test]
+fn certificates_of_openssl_are_named_by_their_uri_or_refused_with_the_next_step() {
+    let certificates = Certificates::new();
+    let (ca, key, own) = (certificates.path("other.pem"), certificates.path("other.key"), certificates.path("own.pem"));
+    let request = |arguments: &str| {
+        let common = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
+        tools::stdout(with_own_libraries("openssl").args(common.split(' ')).args(arguments.split(' ')))
+    };
+    request(&format!("-subj /CN=other -keyout {key} -out {ca}"));
+    let keys =
+        certificates.node_keys().replace("ssl.truststore.location", "listener.name.http.ssl.truststore.location");
+    let node =
+        Node::with(&format!("{LISTENER}{keys}'ssl.truststore.location' = {ca:?}\n'ssl.client.auth' = 'required'"));
+    let ask = |arguments: &str| {
+        std::fs::write(&own, request(&format!("-CA {ca} -CAkey {key} -keyout /dev/stdout {arguments}"))).unwrap();
+        metadata(&client(&certificates, &own), &node.address("ssl"))
+    };
+    assert!(ask("-subj /CN=alice").is_err());
+    wait_for_line(&node, "issue it with basicConstraints = CA:FALSE");
+    let spiffe = "-subj / -addext basicConstraints=CA:FALSE -addext subjectAltName=critical,URI:spiffe://shop/app";
+    assert_eq!(ask(spiffe), Ok(()));
+    wait_for_line(&node, "User:spiffe://shop/app");
+}
+
+#[test]
 fn half_handshakes_and_plaintext_neither_keep_clients_out_nor_flood_the_log() {
     let certificates = Certificates::new();
     let node = Node::with(&format!("{LISTENER}{}\"max.connections\" = 40", certificates.node_keys()));

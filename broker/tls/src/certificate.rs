@@ -24,6 +24,8 @@ pub struct Certificate {
     pub not_before: i64,
     /// The end of its validity, likewise.
     pub not_after: i64,
+    /// Its first URI, such as the id of SPIFFE.
+    pub(crate) uri: Option<String>,
     pub(crate) has_alternative_names: bool,
     pub(crate) is_version_1: bool,
     /// Whether it may issue others.
@@ -37,6 +39,9 @@ impl Certificate {
         let (_, parsed) = x509_parser::parse_x509_certificate(der).ok().filter(|(rest, _)| rest.is_empty())?;
         let alternatives = parsed.subject_alternative_name().ok()?;
         let names = alternatives.iter().flat_map(|extension| &extension.value.general_names);
+        let uri = names
+            .clone()
+            .find_map(|name| if let GeneralName::URI(uri) = name { Some((*uri).to_owned()) } else { None });
         let mut hosts: Vec<_> = names.filter_map(host).collect();
         let has_alternative_names = !hosts.is_empty();
         if !has_alternative_names {
@@ -53,6 +58,7 @@ impl Certificate {
             hosts,
             not_before: parsed.validity().not_before.timestamp(),
             not_after: parsed.validity().not_after.timestamp(),
+            uri,
             has_alternative_names,
             is_version_1,
             public_key: parsed.public_key().subject_public_key.data.to_vec(),

@@ -87,11 +87,23 @@ pub(crate) fn of_certificate(error: &CertificateError) -> String {
         CertificateError::InvalidPurposeContext { required, .. } => {
             format!("does not permit {required}; issue it with extendedKeyUsage = serverAuth, clientAuth")
         }
-        CertificateError::UnsupportedSignatureAlgorithmContext { .. } => {
-            "is signed with an algorithm that is not supported, such as SHA-1; issue it with SHA-256".to_owned()
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "is signed with an algorithm that is not supported, such as SHA-1, P-521, ECDSA with SHA-512, or RSA-PSS with a long salt; \
+             issue it with SHA-256, and RSA, P-256, P-384 or Ed25519".to_owned()
         }
         CertificateError::Other(other) if other.0.is::<io::Error>() => other.0.to_string(),
-        other => format!("is not valid: {other}"),
+        // rustls passes these on in a type that it does not export.
+        other => match format!("{other:?}") {
+            text if text.contains("CaUsedAsEndEntity") => {
+                "is that of an authority; issue it with basicConstraints = CA:FALSE".to_owned()
+            }
+            text if text.contains("CriticalExtension") || text.contains("NameConstraint") => format!(
+                "or its issuer has a critical extension or a name constraint that is not met or not supported ({other}); issue it \
+                 without, or add this certificate itself to ssl.truststore.location"
+            ),
+            _ => format!("is not valid: {other}"),
+        },
     }
 }
 

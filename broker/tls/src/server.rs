@@ -82,7 +82,8 @@ impl Server {
     /// # Errors
     /// Fails with the reason if the rules give it no name.
     pub fn user(&self, certificate: &Certificate) -> Result<String, String> {
-        let subject = &certificate.subject;
+        let subject =
+            certificate.uri.as_ref().filter(|_| certificate.subject.is_empty()).unwrap_or(&certificate.subject);
         let name = self.mapping.apply(subject).filter(|name| !name.is_empty());
         name.ok_or_else(|| format!("ssl.principal.mapping.rules gives no name to its certificate {subject:?}"))
     }
