@@ -150,7 +150,7 @@ pub fn prometheus() -> Option<&'static str> {
 }
 
 fn prepare_java() -> Result<Java, String> {
-    project("java", &["Driver.java", "Counts.java", "Job.java", "Transform.java"])
+    project("java", &["Driver.java", "Counts.java", "Job.java", "Transform.java", "AppInfoParser.java"])
 }
 
 fn prepare_spring() -> Result<Java, String> {
