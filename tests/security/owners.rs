@@ -17,6 +17,14 @@ fn owner(site: &Site, topic: &str) -> Value {
 }
 
 #[test]
+fn a_plugin_that_is_added_anonymously_while_refusals_are_only_logged_gets_no_owner() {
+    let node = crate::node::Node::with("listen = '127.0.0.1:<kafka>'\n[security]\nacls = 'log'");
+    let topic = "[topic]\nname = 'a'\n[[plugin]]\nuse = 'add-headers'\nstage = 'produce'\nconfig.texts.x = 'y'";
+    let (status, _, body) = crate::site::send(&node, "POST /v1/apply", "", &files(&[topic]).to_string());
+    assert!(status == 200 && body.contains("add-headers") && !body.contains("owner"), "{body}");
+}
+
+#[test]
 fn a_plugin_at_the_stage_follow_waits_without_a_right_and_loses_nothing() {
     let site = Site::start();
     site.create(&["orders", "out"]);

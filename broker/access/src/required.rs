@@ -72,7 +72,9 @@ impl Authorizer {
     /// Returns the owner of what the caller adds or changes. `None` stands for the node.
     pub fn owner(&self, image: &Image, caller: &Caller) -> Option<Owner> {
         let Identity { principal, groups, host, proof } = caller.client()?;
-        let is_stored = self.is_on() && image.version() >= MetadataVersion::V10 && *proof != Proof::TokenFile;
+        // While a cluster is being secured, its administrators are anonymous. Their plugins must not stop when the ACLs are enforced.
+        let has_owners = self.is_enforced() || self.is_on() && *proof != Proof::None;
+        let is_stored = has_owners && image.version() >= MetadataVersion::V10 && *proof != Proof::TokenFile;
         is_stored.then(|| Owner { principal: principal.clone(), groups: groups.clone(), host: *host })
     }
 }
