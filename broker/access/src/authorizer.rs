@@ -122,10 +122,15 @@ impl Authorizer {
         self.settings.enforcement == Enforcement::On
     }
 
+    /// Returns true if `super.users` has the principal.
+    pub fn is_super_user(&self, principal: &str) -> bool {
+        self.settings.super_users.contains(principal)
+    }
+
     /// Returns the client if ACLs decide about it.
     fn subject<'a>(&self, caller: &'a Caller) -> Option<&'a Identity> {
         let identity = caller.client().filter(|it| self.is_on() && it.proof != Proof::TokenFile)?;
-        (!identity.principals().any(|principal| self.settings.super_users.contains(principal))).then_some(identity)
+        (!identity.principals().any(|principal| self.is_super_user(principal))).then_some(identity)
     }
 
     pub(crate) fn acls_permit(

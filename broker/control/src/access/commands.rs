@@ -29,6 +29,14 @@ impl Control {
     pub async fn change_access(&self, caller: &Caller, request: &AccessRequest) -> Result<Plan, ControlError> {
         let is_quota = matches!(request, AccessRequest::SetQuotas { .. });
         self.authorize(caller, if is_quota { Operation::AlterConfigs } else { Operation::Alter }, Resource::CLUSTER)?;
+        if let (AccessRequest::RemoveUser(name), Some(own)) = (request, caller.client())
+            && own.proof == millrace_access::Proof::Password
+            && own.name() == name
+        {
+            return Err(invalid(format!(
+                "you have logged in as {name}, and would lock yourself out; remove it as another administrator"
+            )));
+        }
         // This node may not know yet what the request is about.
         self.metadata.propose(Command::BARRIER).await?;
         let mut attempts = 1..ATTEMPTS;

@@ -28,7 +28,9 @@ impl Control {
         if self.may(caller, Operation::Describe, Resource::CLUSTER) {
             let named: BTreeSet<_> = files.iter().map(|file| &file.subject.value).collect();
             let unnamed = security.described.iter().filter(|it| !named.contains(it) && security.knows(it));
-            plan.unnamed_access = unnamed.map(Subject::to_string).collect();
+            // The file of the first administrator is in the directory of a node.
+            let is_admin = |it: &Subject| matches!(it, Subject::User(name) if self.authorizer.is_super_user(&format!("User:{name}")));
+            plan.unnamed_access = unnamed.filter(|it| !is_admin(it)).map(Subject::to_string).collect();
         }
         let Some(first) = files.first() else { return Ok(()) };
         check_version(image).map_err(|reason| Problems::from(first.subject.place.problem(reason)))?;
