@@ -237,7 +237,13 @@ impl Client {
                     .next("give the file that the broker was started with: --http-token-file")
             }
             None if error.kind == Some(ErrorKind::Unauthorized) && !self.target.file_name().is_empty() => {
-                error.next(format!("check the credentials in {}", self.target.file_name()))
+                error.next(format!(
+                    "check the credentials in {}, or give the node's token with --token-file",
+                    self.target.file_name()
+                ))
+            }
+            _ if error.error.ends_with("use https://") => {
+                error.next("write https:// in --broker, or in millrace.http.url of the client config")
             }
             _ => error,
         }

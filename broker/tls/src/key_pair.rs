@@ -21,7 +21,9 @@ impl KeyPair {
     pub(crate) fn find(keys: &[PrivateKeyDer<'static>], certificates: &[Certificate]) -> Result<Self, String> {
         let Some(first) = certificates.first() else { return Err("it has no certificate".to_owned()) };
         if keys.is_empty() {
-            return Err("it has no private key; append the key to it, or set ssl.key.location".to_owned());
+            return Err(
+                "it has no private key; append the key to it, or set ssl.key.location (in [security]: key)".to_owned()
+            );
         }
         let pairs = certificates.iter().filter_map(|it| Some((it, keys.iter().find_map(|key| fit(key, it))?)));
         match pairs.max_by_key(|(it, _)| (it.invalidity().is_none(), it.not_after)) {

@@ -26,7 +26,20 @@ pub fn describe(error: &ClientError) -> String {
 impl From<ClientError> for CliError {
     fn from(error: ClientError) -> Self {
         let next = match error.code() {
-            _ if error.lacks_right() => "ask an administrator for an ACL that allows it, or use other credentials",
+            _ if error.lacks_right() => match &error {
+                ClientError::Refused { request: "Fetch", .. } => {
+                    "ask an administrator for an ACL that allows READ on the topic"
+                }
+                ClientError::Refused { request: "Produce", .. } => {
+                    "ask an administrator for an ACL that allows WRITE on the topic"
+                }
+                ClientError::Refused { request: "CreateTopics", .. } => {
+                    "ask an administrator for an ACL that allows CREATE on the topic"
+                }
+                _ => {
+                    "ask an administrator for an ACL that allows it; `millrace audit --event refusal` shows them the missing right"
+                }
+            },
             None if error.is_of_access() => "the settings come from --command-config FILE or --profile NAME",
             Some(ErrorCode::UnknownTopicOrPartition) => {
                 "list topics with `millrace topics`, or create one with `millrace topic create NAME`"
