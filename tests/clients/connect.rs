@@ -224,9 +224,9 @@ fn restart_failed(port: u16, name: &str) {
 
 /// Returns the number of transactions of the source that were committed with lines and without their offset.
 fn torn(broker: &Broker) -> usize {
-    const PREPARE_COMMIT: u64 = 2;
     let said = segments::transaction(&broker.data_dir(), "connect-cluster-file-source-0").expect("Java is there");
-    let ended = said.iter().filter(|txn| txn["transactionStatus"].as_u64() == Some(PREPARE_COMMIT));
+    let ended = said.iter().filter(|txn| txn["transactionStatus"] == "PrepareCommit");
+    assert!(ended.clone().count() > 0, "{said:?}");
     let topics = |txn: &Value| {
         let partitions = txn["transactionPartitions"].as_array().into_iter().flatten();
         partitions.filter_map(|it| it["topic"].as_str().map(str::to_owned)).collect::<Vec<_>>()

@@ -157,7 +157,7 @@ fn kafkas_tools_remove_and_add_a_controller_and_list_the_brokers() {
     let directory = meta.lines().find_map(|line| line.strip_prefix("directory.id=")).unwrap();
     let role = || command(&cluster, "status")["nodes"][2]["metadata"].take();
     let line = format!("remove-controller --controller-id 3 --controller-directory-id={directory}");
-    assert!(kafka(&cluster, "MetadataQuorumCommand", &line).contains("Removed  KRaft controller 3"));
+    assert!(kafka(&cluster, "MetadataQuorumCommand", &line).contains("Removed KRaft controller 3"));
     until(role, |role| role == "observer");
 
     // The tool reads the node id and the directory from a file in the form of Kafka's `server.properties`.

@@ -26,10 +26,6 @@ use serde_json::json;
 const TOPIC: &str = "txn";
 const WORKERS: usize = 4;
 const PARTITIONS: i32 = 3;
-/// The states of a transaction in the transaction log.
-const EMPTY: u64 = 0;
-const COMPLETE_COMMIT: u64 = 4;
-const COMPLETE_ABORT: u64 = 5;
 /// librdkafka waits a minute for the response of a paused node.
 const PATIENCE: Duration = Duration::from_secs(180);
 
@@ -323,8 +319,11 @@ fn committed_transactions_are_read_once_and_whole_and_aborted_ones_never_though_
     // Kafka's tool reads the transaction log. The last record of each id must be a state without open transaction.
     for n in 0..WORKERS {
         let Some(said) = segments::transaction(&broker.data_dir(), &format!("w{n}")) else { break };
-        let statuses: Vec<_> = said.iter().map(|payload| payload["transactionStatus"].as_u64()).collect();
-        assert!(matches!(statuses.last(), Some(Some(EMPTY | COMPLETE_COMMIT | COMPLETE_ABORT))), "w{n}: {statuses:?}");
+        let statuses: Vec<_> = said.iter().map(|payload| payload["transactionStatus"].as_str()).collect();
+        assert!(
+            matches!(statuses.last(), Some(Some("Empty" | "CompleteCommit" | "CompleteAbort"))),
+            "w{n}: {statuses:?}"
+        );
     }
     eprintln!("txn: {kills} kills, {verdict:?}");
     assert!(kills > 0);
