@@ -37,11 +37,11 @@ func main() {
 func (d *driver) common() []kgo.Opt {
 	return append(security(),
 		kgo.SeedBrokers(d.bootstrap...),
-		kgo.RetryTimeout(30 * time.Second),
+		kgo.RetryTimeout(30*time.Second),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }),
 		// With this backoff, the default of 20 retries would end after two seconds.
 		kgo.RequestRetries(300),
-		kgo.MetadataMinAge(100 * time.Millisecond),
+		kgo.MetadataMinAge(100*time.Millisecond),
 		// If a broker is killed during ApiVersions, franz-go would otherwise assume that it requires TLS.
 		kgo.AlwaysRetryEOF(),
 	)
