@@ -41,6 +41,8 @@ const BACKLOG: u64 = 64 << 10;
 pub(super) const LARGE: usize = 128 << 10;
 /// The memory that a large frame takes at first. When that is full, the frame takes as much again.
 const FIRST_MEMORY: usize = 64 << 10;
+/// The most bytes of a large frame that the system collects before it wakes the connection.
+const MOST_AWAITED: usize = 256 << 10;
 /// A client that has sent a part of a frame must send more within this time. Clients give up a request that takes longer than 30
 /// seconds by default.
 const STALL: Duration = Duration::from_secs(30);
@@ -132,6 +134,8 @@ struct Arriving {
     /// The beginning of the current period, and the bytes that had arrived by then.
     since: Instant,
     received: usize,
+    /// It has been on its way for so long that each byte must wake the connection, to count as progress.
+    is_slow: bool,
 }
 
 /// A connection. Its task ends when the connection does.
@@ -148,6 +152,8 @@ pub(super) struct Connection<S, V: Service> {
     output: Output,
     /// The number of bytes that were read since there are unsent responses.
     read_ahead: usize,
+    /// The number that [`Stream::wake_after`] has got last.
+    awaited: u32,
     /// The client sends no more; the connection ends once the started requests are answered.
     ending: bool,
     /// The client has gone, so nobody waits for responses.
@@ -175,6 +181,7 @@ impl<S: Stream, V: Service> Connection<S, V> {
             started: VecDeque::new(),
             output: Output::default(),
             read_ahead: 0,
+            awaited: 1,
             ending: false,
             gone: false,
             timer: Box::pin(tokio::time::sleep(IDLE)),
@@ -271,9 +278,20 @@ impl<S: Stream, V: Service> Connection<S, V> {
         match self.input.poll_read(&mut self.stream, most, cx)? {
             Poll::Ready(0) => self.end()?,
             Poll::Ready(read) => return Ok(read),
-            Poll::Pending => {}
+            Poll::Pending => self.await_input()?,
         }
         Ok(0)
+    }
+
+    /// Lets the system collect the rest of a large frame. Otherwise each packet, and each record of TLS, would wake the connection.
+    fn await_input(&mut self) -> Result<(), Closed> {
+        let size = self.input.announced()?.filter(|_| self.arriving.as_ref().is_some_and(|frame| !frame.is_slow));
+        let missing = size.map_or(0, |size| size.saturating_sub(self.input.received()));
+        let awaited = u32::try_from(missing.clamp(1, MOST_AWAITED)).unwrap_or(1);
+        if std::mem::replace(&mut self.awaited, awaited) != awaited {
+            self.stream.wake_after(awaited)?;
+        }
+        Ok(())
     }
 
     /// Starts the requests that have arrived and may be started now.
@@ -447,7 +465,8 @@ impl<S: Stream, V: Service> Connection<S, V> {
         let Some(size) = self.input.announced()?.filter(|size| *size >= LARGE) else { return Ok(usize::MAX) };
         let received = self.input.received();
         let frame = self.arriving.get_or_insert_with(|| {
-            Box::new(Arriving { memory: FrameMemory::default(), more: None, since: Instant::now(), received })
+            let (memory, since) = (FrameMemory::default(), Instant::now());
+            Box::new(Arriving { memory, more: None, since, received, is_slow: false })
         });
         while frame.memory.size() <= received {
             let mut more = frame.more.take().unwrap_or_else(|| {
@@ -524,6 +543,11 @@ impl<S: Stream, V: Service> Connection<S, V> {
 
     fn poll_timer(&mut self, cx: &mut Context<'_>) -> Result<(), Closed> {
         while self.timer.as_mut().poll(cx).is_ready() {
+            if let Some(frame) = self.arriving.as_mut().filter(|frame| !frame.is_slow) {
+                // The system may hold bytes that were not counted.
+                (frame.is_slow, self.active) = (true, Instant::now());
+                self.await_input()?;
+            }
             let silent = self.active.elapsed();
             self.check_progress(silent)?;
             self.notice_end(cx);

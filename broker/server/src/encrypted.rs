@@ -19,6 +19,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The most bytes that are encrypted before they are written.
 const AT_ONCE: usize = 128 << 10;
+/// The most bytes of a record of TLS. So many can have left the socket without being decrypted.
+const LARGEST_RECORD: u32 = (18 << 10) + 5;
 
 thread_local! {
     /// The bytes of a file between their read and their encryption.
@@ -94,6 +96,15 @@ impl<S: Stream> Drop for Encrypted<S> {
 }
 
 impl<S: Stream> Stream for Secured<S> {
+    fn wake_after(&mut self, bytes: u32) -> io::Result<()> {
+        match self {
+            Self::Encrypted(it) => {
+                it.stream.get_mut().0.get_mut().wake_after(bytes.saturating_sub(LARGEST_RECORD).max(1))
+            }
+            Self::Plain(socket) => socket.get_mut().wake_after(bytes),
+        }
+    }
+
     fn has_ended(&self) -> bool {
         match self {
             Self::Encrypted(encrypted) => encrypted.stream.get_ref().0.get_ref().has_ended(),

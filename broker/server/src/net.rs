@@ -22,6 +22,14 @@ pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {
         Poll::Ready(Ok(()))
     }
 
+    /// Tells that nothing is to be done before so many more bytes have arrived. The stream may become readable earlier.
+    ///
+    /// # Errors
+    /// Fails if the system refuses the option.
+    fn wake_after(&mut self, _bytes: u32) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Returns true if the client has closed its side, even if there are bytes that were not read.
     fn has_ended(&self) -> bool {
         false
@@ -125,6 +133,17 @@ fn avoid_pacing(socket: impl AsFd) {
 impl Stream for TcpStream {
     fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.poll_read_ready(cx)
+    }
+
+    /// Linux wakes the reader earlier if the receive buffer is full, and at once if enough bytes are there already.
+    #[cfg(target_os = "linux")]
+    fn wake_after(&mut self, bytes: u32) -> io::Result<()> {
+        let (socket, value) = (std::os::fd::AsRawFd::as_raw_fd(self), (&raw const bytes).cast());
+        // SAFETY: the socket is open, and the option's value is a number of four bytes that outlives the call.
+        match unsafe { libc::setsockopt(socket, libc::SOL_SOCKET, libc::SO_RCVLOWAT, value, 4) } {
+            0 => Ok(()),
+            _ => Err(io::Error::last_os_error()),
+        }
     }
 
     fn has_ended(&self) -> bool {

@@ -18,7 +18,16 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::{mpsc, oneshot, watch};
 
-impl Stream for DuplexStream {}
+thread_local! {
+    static AWAITED: std::cell::Cell<u32> = const { std::cell::Cell::new(1) };
+}
+
+impl Stream for DuplexStream {
+    fn wake_after(&mut self, bytes: u32) -> std::io::Result<()> {
+        AWAITED.set(bytes);
+        Ok(())
+    }
+}
 
 struct Given(mpsc::Receiver<DuplexStream>);
 
@@ -196,6 +205,27 @@ async fn frames_arrive_in_any_pieces() {
         tokio::task::yield_now().await;
     }
     assert_eq!(bench.answers(20).await, (0..20).collect::<Vec<_>>());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_system_collects_what_a_large_frame_lacks_unless_the_frame_is_slow() {
+    let mut bench = Bench::new(Options::default()).await;
+    let frame = request(PRODUCE, 1, "now", 400_000);
+    let (first, last) = (100, frame.len() - 5);
+    let mut awaited_after = async |piece: &[u8]| {
+        bench.client.write_all(piece).await.unwrap();
+        bench.settle().await;
+        AWAITED.get()
+    };
+    assert_eq!(awaited_after(&frame[..first]).await, 256 << 10);
+    assert_eq!(awaited_after(&frame[first..last]).await, 5);
+    assert_eq!(awaited_after(&frame[last..]).await, 1);
+    assert_eq!(awaited_after(&frame[..first]).await, 256 << 10);
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert_eq!(AWAITED.get(), 1);
+    assert_eq!(awaited_after(&frame[first..last]).await, 1);
+    assert_eq!(awaited_after(&frame[last..]).await, 1);
+    assert_eq!(bench.answers(2).await, [1, 1]);
 }
 
 #[tokio::test(start_paused = true)]
