@@ -1,7 +1,8 @@
 //! The CPU time of a broker for Java's performance tools over TLS, beside Apache Kafka. This is a benchmark: it prints a table, and fails only
 //! if a tool fails. `.ci/campaign measure tls` runs it.
 //!
-//! The rounds alternate which broker is first, and one before them warms the JVM. Both brokers have the same certificate.
+//! The rounds alternate which broker is first, and one before them warms the JVM. Both brokers have the same certificate,
+//! and free the files of a round equally soon: a virtual machine pays for the first use of each page of memory.
 
 use std::fs::File;
 use std::net::TcpStream;
@@ -18,6 +19,7 @@ use crate::node::Node;
 
 /// Each load has a gigabyte.
 const RECORDS: &str = "1000000";
+const DELETE_DELAY: (&str, &str) = ("log.segment.delete.delay.ms", "1000");
 
 /// A broker with a listener without TLS for the administration, and one with TLS for the loads.
 struct Measured {
@@ -69,7 +71,7 @@ fn start_kafka(dir: &std::path::Path, keystore: &str) -> (Leashed, Measured) {
         ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:PLAINTEXT"),
         ("ssl.keystore.type", "PEM"),
         ("ssl.keystore.location", keystore),
-        ("log.segment.delete.delay.ms", "1000"),
+        DELETE_DELAY,
     ]
     .map(|(key, value)| (key.to_owned(), value.to_owned()));
     let log = File::create(dir.join("kafka.log")).unwrap();
@@ -91,7 +93,9 @@ fn the_cpu_time_of_tls_beside_kafka() {
     let client = certificates.write("client.properties", &client);
     let (_kafka, kafka) = start_kafka(dir.path(), &keystore);
     let listeners = "PLAINTEXT://127.0.0.1:<plain>,SSL://127.0.0.1:<tls>";
-    let mut node = Node::with(&format!("[config]\nlisteners = {listeners:?}\n'ssl.keystore.location' = {keystore:?}"));
+    let config = [("listeners", listeners), ("ssl.keystore.location", &keystore), DELETE_DELAY];
+    let mut node =
+        Node::with(&format!("[config]\n{}", config.map(|(key, value)| format!("{key:?} = {value:?}\n")).concat()));
     let ours =
         Measured { pid: node.pid(), plain: node.address("plain"), tls: node.address("tls"), seconds: Vec::new() };
     let mut brokers = [kafka, ours];
