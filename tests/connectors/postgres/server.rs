@@ -1,6 +1,8 @@
 //! A PostgreSQL server with the databases `a` and `b`, and the superuser `owner`, who logs in with SCRAM.
 
+use std::ffi::OsStr;
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -30,6 +32,52 @@ host all plain 127.0.0.1/32 password
 host all postgres 127.0.0.1/32 trust
 ";
 
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Version {
+    /// The newest of Debian's packages, which is 15 in Debian 12.
+    #[default]
+    Debian,
+    /// The one whose programs are in the directory `MILLRACE_POSTGRES_18`.
+    #[allow(dead_code, reason = "no test needs it yet")]
+    V18,
+}
+
+impl Version {
+    /// Returns the directory of the programs, or `None` if they are not installed.
+    fn programs(self) -> Option<PathBuf> {
+        let (candidates, name, advice): (Vec<PathBuf>, _, _) = match self {
+            Self::Debian => {
+                let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+                let programs = versions.map(|it| it.path().join("bin")).collect();
+                (programs, "PostgreSQL", "install the Debian package postgresql")
+            }
+            Self::V18 => {
+                let programs = std::env::var_os("MILLRACE_POSTGRES_18").into_iter().map(PathBuf::from).collect();
+                (programs, "PostgreSQL 18", "set MILLRACE_POSTGRES_18 to the directory of its programs")
+            }
+        };
+        let found = candidates.into_iter().filter(|it| it.join("initdb").exists()).max();
+        if found.is_none() {
+            tools::missing(name, advice);
+        }
+        found
+    }
+}
+
+/// The ways in which a server differs from the usual one.
+#[derive(Clone, Copy, Default)]
+pub struct Options<'a> {
+    pub version: Version,
+    /// Lines at the end of `postgresql.conf`.
+    pub settings: &'a str,
+    /// Lines at the beginning of `pg_hba.conf`. The user `postgres` must still get in without a password.
+    pub access: &'a str,
+    /// Further arguments of initdb.
+    pub initdb: &'a [&'a str],
+    /// The names and the contents of files in the data directory, such as `server.key`.
+    pub files: &'a [(&'a str, &'a [u8])],
+}
+
 pub struct Postgres {
     programs: PathBuf,
     /// The user and the group of the server if the tests run as root, as which it refuses to run.
@@ -53,25 +101,40 @@ pub fn run(command: &mut Command) -> String {
     String::from_utf8(output.stdout).unwrap().trim_end().to_owned()
 }
 
+/// Returns the program PgBouncer, or `None` if it is not installed.
+#[allow(dead_code, reason = "no test needs it yet")]
+pub fn pgbouncer() -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let dirs = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
+    let found = dirs.map(|dir| dir.join("pgbouncer")).find(|it| it.is_file());
+    if found.is_none() {
+        tools::missing("PgBouncer", "install the Debian package pgbouncer");
+    }
+    found
+}
+
 impl Postgres {
     /// Starts a server. Returns `None` if PostgreSQL is not installed.
     pub fn start() -> Option<Self> {
-        let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
-        let Some(programs) = versions.map(|it| it.path().join("bin")).filter(|it| it.join("initdb").exists()).max()
-        else {
-            tools::missing("PostgreSQL", "install the Debian package postgresql");
-            return None;
-        };
+        Self::with(Options::default())
+    }
+
+    /// Starts a server with options. Returns `None` if its version is not installed.
+    pub fn with(options: Options<'_>) -> Option<Self> {
+        let programs = options.version.programs()?;
         // The temporary directory of the environment may be closed to other users.
         let dir = tempfile::tempdir_in("/tmp").unwrap();
         let mut server = Self { programs, account: account(), port: ports::free(), process: None, dir };
         if let Some((user, group)) = server.account {
             std::os::unix::fs::chown(server.dir.path(), Some(user), Some(group)).unwrap();
         }
-        run(server.server_command("initdb").args(["-U", "postgres", "-E", "UTF8", "--locale=C", "--no-sync"]));
-        fs::write(server.dir.path().join("data/postgresql.conf"), format!("{SETTINGS}port = {}\n", server.port))
-            .unwrap();
-        fs::write(server.dir.path().join("data/pg_hba.conf"), ACCESS).unwrap();
+        let arguments = ["-U", "postgres", "-E", "UTF8", "--locale=C", "--no-sync"];
+        run(server.server_command("initdb").args(arguments).args(options.initdb));
+        server.write("postgresql.conf", format!("{SETTINGS}port = {}\n{}\n", server.port, options.settings));
+        server.write("pg_hba.conf", format!("{}{ACCESS}", options.access));
+        for (name, content) in options.files {
+            server.write(name, content);
+        }
         server.restart();
         let owner = format!("CREATE ROLE owner LOGIN SUPERUSER PASSWORD $${PASSWORD}$$");
         run(server.psql("postgres").args(["-c", &owner, "-c", "CREATE DATABASE a", "-c", "CREATE DATABASE b"]));
@@ -86,9 +149,27 @@ impl Postgres {
         format!("127.0.0.1:{}", self.port)
     }
 
+    /// Writes a file into the data directory, and returns its path. Only the account of the server can read it.
+    pub fn write(&self, name: &str, content: impl AsRef<[u8]>) -> PathBuf {
+        let path = self.dir.path().join("data").join(name);
+        fs::write(&path, content).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
+        if let Some((user, group)) = self.account {
+            std::os::unix::fs::chown(&path, Some(user), Some(group)).unwrap();
+        }
+        path
+    }
+
     fn server_command(&self, program: &str) -> Command {
-        let mut command = Command::new(self.programs.join(program));
-        command.current_dir(self.dir.path()).env_clear().args(["-D", "data"]);
+        let mut command = self.account_command(self.programs.join(program));
+        command.args(["-D", "data"]);
+        command
+    }
+
+    /// Returns a command that runs under the account of the server.
+    pub fn account_command(&self, program: impl AsRef<OsStr>) -> Command {
+        let mut command = Command::new(program);
+        command.current_dir(self.dir.path()).env_clear();
         if let Some((user, group)) = self.account {
             command.uid(user).gid(group);
         }
