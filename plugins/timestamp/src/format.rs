@@ -8,6 +8,9 @@ pub const SECOND: i128 = 1000 * MILLISECOND;
 const DAY: i128 = 86_400 * SECOND;
 /// The years 1 to 9999.
 const YEARS: Range<i128> = -719_162 * DAY..2_932_897 * DAY;
+const OTHER_YEAR: &str = "is not in the years 1 to 9999";
+/// The times of PostgreSQL that are later and earlier than all others.
+const INFINITE: [&str; 2] = ["infinity", "-infinity"];
 
 /// A notation of times.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -19,16 +22,23 @@ pub enum Format {
 }
 
 impl Format {
-    pub fn read(self, text: &str) -> Result<i128, &'static str> {
+    /// Reads a time. `zone` is the offset from UTC of those that have none.
+    pub fn read(self, text: &str, zone: Option<i128>) -> Result<i128, &'static str> {
+        let or_else = |reason| beyond_the_years(text).unwrap_or(reason);
         in_range(match self {
-            Self::Rfc3339 => rfc3339(text).ok_or("is not a time such as 2024-02-29T12:00:00Z")?,
-            Self::Date => date(text).ok_or("is not a date such as 2024-02-29")?,
+            Self::Rfc3339 => rfc3339(text).map_or_else(|| sql(text, zone), Ok).map_err(or_else)?,
+            Self::Date => date(text).ok_or_else(|| or_else("is not a date such as 2024-02-29"))?,
             Self::Unix(unit) => match text.strip_prefix('-') {
                 Some(text) => decimal(text, unit).map(|time| -time),
                 None => decimal(text, unit),
             }
             .ok_or("is not a decimal number of at most 21 digits")?,
         })
+    }
+
+    /// Returns true if this notation has a word for infinite times, and the text is one.
+    pub fn is_infinite(self, text: &str) -> bool {
+        !matches!(self, Self::Unix(_)) && INFINITE.contains(&text)
     }
 
     /// Appends a time as JSON.
@@ -47,7 +57,14 @@ impl Format {
 }
 
 fn in_range(time: i128) -> Result<i128, &'static str> {
-    if YEARS.contains(&time) { Ok(time) } else { Err("is not in the years 1 to 9999") }
+    if YEARS.contains(&time) { Ok(time) } else { Err(OTHER_YEAR) }
+}
+
+/// Returns the reason why a time or a date of PostgreSQL cannot be converted, if it is its year.
+fn beyond_the_years(text: &str) -> Option<&'static str> {
+    let has_long_year = text.split_once('-').is_some_and(|(year, _)| year.len() > 4 && year.parse::<u32>().is_ok());
+    let infinite = INFINITE.contains(&text).then_some("is infinite, which no Unix time can be");
+    infinite.or((has_long_year || text.ends_with(" BC")).then_some(OTHER_YEAR))
 }
 
 fn date(text: &str) -> Option<i128> {
@@ -62,6 +79,38 @@ fn rfc3339(text: &str) -> Option<i128> {
     // chrono also accepts the minus sign of Unicode.
     let time = DateTime::parse_from_rfc3339(text).ok().filter(|_| text.is_ascii())?;
     Some(i128::from(time.timestamp()) * SECOND + i128::from(time.timestamp_subsec_nanos()))
+}
+
+/// Reads a time as PostgreSQL writes it. It is like RFC 3339, but its offset may have only hours, have seconds, or be missing.
+fn sql(text: &str, zone: Option<i128>) -> Result<i128, &'static str> {
+    const WRONG: &str = "is not a time such as 2024-02-29T12:00:00Z";
+    let (day, rest) = text.split_at_checked(10).ok_or(WRONG)?;
+    let (time, own_zone) = rest.split_at(rest.find(['+', '-']).unwrap_or(rest.len()));
+    let local = rfc3339(&[day, time, "Z"].concat()).ok_or(WRONG)?;
+    let zone = match own_zone {
+        // Debezium and Kafka Connect take a `timestamp` of SQL for UTC. With a `T`, ISO 8601 makes it a local time.
+        "" => zone.or(time.starts_with(' ').then_some(0)).ok_or("has no time zone; set zone in the config")?,
+        own => offset(own).ok_or(WRONG)?,
+    };
+    Ok(local - zone)
+}
+
+/// Reads an offset from UTC: `Z`, `+01`, `-03:30` or `+00:53:28`.
+pub fn offset(text: &str) -> Option<i128> {
+    let (sign, parts) = match text.split_at_checked(1)? {
+        ("Z", "") => return Some(0),
+        ("+", parts) => (1, parts),
+        ("-", parts) => (-1, parts),
+        _ => return None,
+    };
+    let (mut units, mut seconds) = ([(3600, 24), (60, 60), (1, 60)].into_iter(), 0);
+    for part in parts.split(':') {
+        let (&[tens @ b'0'..=b'9', ones @ b'0'..=b'9'], (unit, end)) = (part.as_bytes(), units.next()?) else {
+            return None;
+        };
+        seconds += unit * Some(i128::from((tens - b'0') * 10 + ones - b'0')).filter(|count| *count < end)?;
+    }
+    Some(sign * seconds * SECOND)
 }
 
 /// Reads a number of units such as `12` or `12.5`.
@@ -84,6 +133,18 @@ mod tests {
     #[test]
     fn the_years_are_those_from_1_to_9999() {
         assert_eq!([date("0001-01-01"), rfc3339("9999-12-31T23:59:60Z")], [YEARS.start, YEARS.end].map(Some));
+    }
+
+    #[test]
+    fn a_time_of_postgres_is_the_same_in_every_zone_and_a_wrong_offset_is_refused() {
+        let read = |text: &str| Format::Rfc3339.read(&format!("2024-02-29{text}"), None);
+        for text in [" 12:00:00", " 12:00:00+00", "T13:00:00+01", " 08:30:00-03:30", " 11:06:32-00:53:28"] {
+            assert_eq!(read(text), Ok(1_709_208_000 * SECOND), "{text}");
+        }
+        for zone in ["+", "+1", "+24", "+01:", "+01:60", "+01:00:00:00", "+0é", "Z+01", "+01 x", " CET"] {
+            assert!(read(&format!(" 12:00:00{zone}")).is_err_and(|it| it.starts_with("is not a time")), "{zone}");
+        }
+        assert_eq!(Format::Date.read("12024-02-29", None), Err(OTHER_YEAR));
     }
 
     #[test]

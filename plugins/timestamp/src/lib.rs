@@ -4,12 +4,14 @@ mod format;
 
 use format::{Format, MILLISECOND, SECOND};
 use millrace::{Change, NewRecord, Record};
-use toolkit::{Fallbacks, Path, Paths, Table, add_fields};
+use toolkit::{Fallbacks, Path, Paths, Setting, Table, add_fields};
 
 #[derive(serde::Deserialize)]
 #[serde(try_from = "Table")]
 struct Config {
     conversion: Conversion,
+    /// The offset from UTC of the times that have none.
+    zone: Option<i128>,
     fallbacks: Fallbacks,
 }
 
@@ -23,7 +25,7 @@ impl TryFrom<Table> for Config {
     type Error = String;
 
     fn try_from(mut table: Table) -> Result<Self, String> {
-        table.allow(&["field", "from", "to", "invalid", "tombstones"])?;
+        table.allow(&["field", "from", "to", "zone", "invalid", "tombstones"])?;
         let formats = [
             ("record", None),
             ("rfc3339", Some(Format::Rfc3339)),
@@ -44,7 +46,11 @@ impl TryFrom<Table> for Config {
             (None, Some(_)) => return Err("`field`: a new field must be at the top level".to_owned()),
             _ => return Err("`from` and `to` are the same".to_owned()),
         };
-        Ok(Self { conversion, fallbacks: Fallbacks::take(&mut table)? })
+        let offset = |zone: Setting| {
+            format::offset(zone.text()?).ok_or_else(|| zone.error("expected Z, or an offset such as +01:00"))
+        };
+        let zone = table.take("zone").map(offset).transpose()?;
+        Ok(Self { conversion, zone, fallbacks: Fallbacks::take(&mut table)? })
     }
 }
 
@@ -52,13 +58,23 @@ impl TryFrom<Table> for Config {
 fn convert(record: &Record, config: &Config) -> Change {
     config.fallbacks.with_object(record, &|scanner| match &config.conversion {
         Conversion::InPlace { field, from, to } => {
-            field.replace(scanner, &|_, value, out| to.write(from.read(&value.content())?, out)).map(Change::Value)
+            let converted = field.replace(scanner, &|_, value, out| {
+                let text = value.content();
+                if from.is_infinite(&text) && to.is_infinite(&text) {
+                    out.extend_from_slice(value.text);
+                    return Ok(());
+                }
+                to.write(from.read(&text, config.zone)?, out)
+            });
+            converted.map(Change::Value)
         }
-        Conversion::ToRecord { field, from } => match from.read(&field.require(scanner.value()?)?.content()) {
-            Ok(..0) => Err(field.rejects("is before 1970, which the timestamp of a record cannot be")),
-            Ok(time) => Ok(Change::Record(NewRecord::new().timestamp((time / MILLISECOND) as i64))),
-            Err(reason) => Err(field.rejects(reason)),
-        },
+        Conversion::ToRecord { field, from } => {
+            match from.read(&field.require(scanner.value()?)?.content(), config.zone) {
+                Ok(..0) => Err(field.rejects("is before 1970, which the timestamp of a record cannot be")),
+                Ok(time) => Ok(Change::Record(NewRecord::new().timestamp((time / MILLISECOND) as i64))),
+                Err(reason) => Err(field.rejects(reason)),
+            }
+        }
         Conversion::FromRecord { field, to } => {
             let mut time = Vec::new();
             match record.timestamp() {
