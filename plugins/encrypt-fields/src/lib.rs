@@ -44,7 +44,9 @@ impl TryFrom<Table> for Config {
         }
         let decrypts =
             table.take("mode").map_or(Ok(false), |mode| mode.one_of(&[("encrypt", false), ("decrypt", true)]))?;
-        Ok(Self { fields: table.require("fields")?.paths()?, keys, decrypts, fallbacks: Fallbacks::take(&mut table)? })
+        let fields = table.require("fields")?.paths()?.in_both_rows();
+        let fields = if decrypts { fields } else { fields.watched() };
+        Ok(Self { fields, keys, decrypts, fallbacks: Fallbacks::take(&mut table)? })
     }
 }
 
@@ -52,6 +54,11 @@ impl TryFrom<Table> for Config {
 fn process(record: &Record, config: &Config) -> Change {
     config.fallbacks.with_fields(record, &config.fields, &|scanner| {
         let replaced = config.fields.replace(scanner, &|at, value, out| {
+            // Earlier versions did not encrypt what a path implies.
+            if config.decrypts && config.fields.is_implied(at) && !value.content().starts_with(PREFIX) {
+                out.extend_from_slice(value.text);
+                return Ok(());
+            }
             let path = config.fields.list[at].names.join(".");
             if config.decrypts { config.decrypt(&path, value, out) } else { config.encrypt(&path, value, out) }
         });
@@ -110,6 +117,18 @@ mod tests {
             assert!(run("decrypt", "A", &run("encrypt", "A", &value)) == value, "{name}");
         }
         Tested(process).check_invalid(&decrypt);
+    }
+
+    #[test]
+    fn both_rows_of_a_change_event_are_encrypted_and_events_with_one_stay_readable() {
+        let run = |mode, value: &str| Tested(process).run(&config(mode, "A").replace(r#""a""#, r#""after.a""#), value);
+        let event = r#"{"before":{"a":"old!"},"after":{"a":"new!"},"op":"u"}"#;
+        let encrypted = run("encrypt", event);
+        assert!(!encrypted.contains('!'), "{encrypted}");
+        assert_eq!(run("decrypt", &encrypted), event);
+        let earlier = run("encrypt", &event.replace(r#""op""#, r#""o-p""#)).replace("o-p", "op");
+        assert!(earlier.contains("old!"), "{earlier}");
+        assert_eq!(run("decrypt", &earlier), event);
     }
 
     #[test]

@@ -36,7 +36,7 @@ fn enrich(record: &Record, config: &Config) -> Change {
         let object = scanner.value()?;
         let found = match &config.field {
             Some(path) => {
-                let key = path.find(object).filter(|key| key.kind != Kind::Null);
+                let key = path.find_available(object)?.filter(|key| key.kind != Kind::Null);
                 key.and_then(|key| millrace::look_up(key.content().as_bytes()))
             }
             None => record.key().and_then(millrace::look_up),

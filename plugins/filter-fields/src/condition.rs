@@ -1,7 +1,7 @@
 //! A condition as a tree of tests, and the values that tests compare.
 
 use crate::caller::CallerPart;
-use crate::scan::{Json, Kind};
+use crate::scan::{Json, Kind, unavailable};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::ops::{Range, RangeInclusive};
@@ -106,6 +106,18 @@ pub(crate) enum Value<'a> {
 }
 
 impl Check {
+    /// Returns true if the result for the placeholder of an unavailable value is meant: the check names it, or does not look at the value.
+    pub(crate) fn applies_to_placeholder(&self) -> bool {
+        let names_it = |literal: &Literal| matches!(literal, Literal::Text(text) if unavailable::is_named_by(text));
+        match self {
+            Self::Exists | Self::Compare(_, Literal::Word(Kind::Null)) => true,
+            Self::Compare(_, literal) => names_it(literal),
+            Self::In(literals) => literals.iter().any(names_it),
+            Self::StartsWith(part) | Self::EndsWith(part) | Self::Contains(part) => unavailable::is_named_by(part),
+            Self::IsCaller(_) => false,
+        }
+    }
+
     pub(crate) fn holds(&self, value: Value<'_>) -> bool {
         match self {
             Self::Exists => !matches!(value, Value::NoKey),

@@ -5,8 +5,9 @@ use crate::config::Filter;
 use crate::constant::evaluate;
 use crate::scan::action::TOMBSTONE;
 use crate::scan::path::Fields;
-use crate::scan::{Json, Kind, Scanner, ValueError};
+use crate::scan::{Json, Kind, Scanner, ValueError, unavailable};
 use millrace::Record;
+use std::collections::BTreeSet;
 
 /// The results of the tests for one record.
 struct Results {
@@ -14,12 +15,20 @@ struct Results {
     held: Vec<bool>,
     /// The tests that must hold for all of their values, and do not.
     broken: Vec<usize>,
+    /// The tests of a value that is unavailable.
+    open: BTreeSet<usize>,
 }
 
 impl Results {
     fn end(mut self) -> Vec<bool> {
         self.broken.iter().for_each(|number| self.held[*number] = false);
         self.held
+    }
+
+    /// Returns the results, or `None` for those that depend on an unavailable value.
+    fn known(mut self) -> Vec<Option<bool>> {
+        let open = std::mem::take(&mut self.open);
+        self.end().into_iter().enumerate().map(|(number, held)| (!open.contains(&number)).then_some(held)).collect()
     }
 }
 
@@ -28,7 +37,7 @@ impl Filter {
     ///
     /// # Errors
     /// Fails if the config rejects the record: because it has no value, because its value is not JSON or is ambiguous, because it does not
-    /// meet the condition, or because the caller is no client.
+    /// meet the condition, because that depends on an unavailable value, or because the caller is no client.
     pub fn keeps(&self, record: &Record<'_>) -> Result<bool, String> {
         if self.uses_caller && millrace::caller().is_none() {
             return self.no_caller.apply("the condition names the caller, and that is no client; see `no-caller`");
@@ -45,7 +54,12 @@ impl Filter {
                 {
                     return self.invalid.on_error(error);
                 }
-                self.condition.holds(&results.end())
+                if results.open.is_empty() {
+                    self.condition.holds(&results.end())
+                } else {
+                    evaluate(&self.condition, &results.known())
+                        .ok_or_else(|| format!("a field of the condition {}", unavailable::REASON))?
+                }
             }
         };
         if holds { Ok(true) } else { self.otherwise.apply("the record does not meet the condition of the topic") }
@@ -53,7 +67,7 @@ impl Filter {
 
     /// Makes the tests that are not about fields.
     fn test_parts(&self, record: &Record<'_>) -> Results {
-        let mut results = Results { held: vec![false; self.tests.len()], broken: Vec::new() };
+        let mut results = Results { held: vec![false; self.tests.len()], broken: Vec::new(), open: BTreeSet::new() };
         for (number, test) in self.tests.iter().enumerate() {
             let mut examine = |value: Value<'_>| self.examine(number, value, &mut results);
             match &test.operand {
@@ -106,6 +120,11 @@ impl Filter {
         results: &mut Results,
     ) -> Result<(), ValueError> {
         let (kind, from) = (scanner.kind()?, scanner.offset());
+        if scanner.is_at_unavailable() {
+            let own = fields.entry.iter().filter(|test| !self.tests[**test].check.applies_to_placeholder());
+            results.open.extend(own);
+            fields.each_below(&mut |tests| results.open.extend(tests));
+        }
         match kind {
             Kind::Array => {
                 scanner.enter()?;

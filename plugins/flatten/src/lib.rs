@@ -47,7 +47,7 @@ fn write_fields(
     while let Some(name) = scanner.next_field()? {
         path.truncate(prefix);
         path.extend_from_slice(name.written);
-        if scanner.kind()? == Kind::Object {
+        if scanner.kind()? == Kind::Object && !scanner.is_at_unavailable() {
             path.extend_from_slice(delimiter);
             write_fields(scanner, delimiter, path, out)?;
         } else {

@@ -5,6 +5,9 @@ use millrace::{Change, NewRecord, Record};
 use sha2::{Digest, Sha256};
 use toolkit::{Fallbacks, Paths, Table, push_string};
 
+/// The headers in which a change event has the other key of a row whose key has changed.
+const KEY_HEADERS: [&str; 2] = ["__debezium.oldkey", "__debezium.newkey"];
+
 #[derive(serde::Deserialize)]
 #[serde(try_from = "Table")]
 struct Config {
@@ -21,6 +24,7 @@ impl TryFrom<Table> for Config {
     fn try_from(mut table: Table) -> Result<Self, String> {
         table.allow(&["fields", "record-key", "algorithm", "secret", "missing", "invalid", "tombstones"])?;
         let fields = table.take("fields").map(|fields| fields.paths()).transpose()?;
+        let fields = fields.map(|fields| fields.in_both_rows().watched());
         let record_key = table.take("record-key").map_or(Ok(false), |flag| flag.flag())?;
         if fields.is_none() && !record_key {
             return Err("give `fields`, or `record-key = true`".to_owned());
@@ -53,7 +57,13 @@ fn hash(record: &Record, config: &Config) -> Change {
     };
     let Some(key) = record.key().filter(|_| config.record_key) else { return change };
     // A tombstone needs the new key, too, or it would delete nothing.
-    let new = NewRecord::new().key(Some(config.hash(key).into_bytes()));
+    let mut new = NewRecord::new().key(Some(config.hash(key).into_bytes()));
+    if record.headers().any(|header| KEY_HEADERS.contains(&header.name)) {
+        new = record.headers().fold(new.without_headers(), |new, header| {
+            let hash = header.value.filter(|_| KEY_HEADERS.contains(&header.name)).map(|key| config.hash(key));
+            new.header(header.name, hash.as_deref().map(str::as_bytes).or(header.value))
+        });
+    }
     match change {
         Change::Keep => Change::Record(new),
         Change::Value(value) => Change::Record(new.value(Some(value))),
@@ -74,6 +84,7 @@ impl Config {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use millrace::testing::{TestBatch, TestRecord};
     use toolkit::testing::{CONTENT, Tested};
 
     #[test]
@@ -85,6 +96,16 @@ mod tests {
     fn the_field_is_hashed_in_awkward_values() {
         let config = r#"{ fields = ["a"], secret = "0123456789abcdef" }"#;
         Tested(hash).check_awkward(config, |result| result.contains('{') && !result.contains(CONTENT));
+    }
+
+    #[test]
+    fn the_old_key_of_a_change_event_is_hashed_like_the_key() {
+        let config = millrace::serde_json::from_str(r#"{"record-key":true,"algorithm":"sha256"}"#).unwrap();
+        let record = TestRecord::new().key("new").header("a", Some("b")).header(KEY_HEADERS[0], Some("old"));
+        let [new, old] = [b"new", b"old"].map(|key| format!("{:x}", Sha256::digest(key)).into_bytes());
+        let expected = NewRecord::new().key(Some(new)).without_headers().header("a", Some(b"b".as_slice()));
+        let expected = expected.header(KEY_HEADERS[0], Some(old.as_slice()));
+        assert_eq!(hash(&TestBatch::from([record]).record(0), &config), Change::Record(expected));
     }
 
     #[test]

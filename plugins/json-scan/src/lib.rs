@@ -10,10 +10,12 @@
 //! ```
 
 pub mod action;
+pub mod hiding;
 mod names;
 pub mod number;
 pub mod path;
 pub mod tree;
+pub mod unavailable;
 
 pub use names::check_names;
 
@@ -96,7 +98,12 @@ impl<'a> Json<'a> {
 
     /// Returns the field with this name, if this value is an object.
     pub fn field(self, name: &str) -> Option<Self> {
-        Scanner::at(self.text, 0).find(&[name]).ok()?
+        Scanner::at(self.text, 0).find(&[name]).ok()?.filter(|_| !self.is_unavailable())
+    }
+
+    /// Returns true if this is Debezium's placeholder for an [unavailable] value.
+    pub fn is_unavailable(self) -> bool {
+        unavailable::begins(self.text)
     }
 }
 
@@ -169,6 +176,12 @@ impl<'a> Scanner<'a> {
         })
     }
 
+    /// Returns true if the value that begins at the next byte, as it does after [`Self::kind`], is the placeholder for an [unavailable] one.
+    #[inline]
+    pub fn is_at_unavailable(&self) -> bool {
+        unavailable::begins(&self.text[self.at..])
+    }
+
     /// Enters the object or the array that begins at the next byte, as it does after [`Self::kind`].
     #[inline]
     pub fn enter(&mut self) -> Result<(), ValueError> {
@@ -224,10 +237,15 @@ impl<'a> Scanner<'a> {
         Ok(Json { kind, text: &self.text[from..self.at] })
     }
 
-    /// Reads the next value, and returns the part of it to which these names lead. They do not pass through arrays.
+    /// Reads the next value, and returns the part of it to which these names lead. They do not pass through arrays. The placeholder for an
+    /// [unavailable] value also stands for all its parts.
     pub fn find(&mut self, names: &[impl AsRef<str>]) -> Result<Option<Json<'a>>, ValueError> {
         let Some((wanted, rest)) = names.split_first() else { return self.value().map(Some) };
-        if self.kind()? != Kind::Object {
+        let kind = self.kind()?;
+        if self.is_at_unavailable() {
+            return self.value().map(Some);
+        }
+        if kind != Kind::Object {
             return self.skip().map(|()| None);
         }
         let mut found = None;

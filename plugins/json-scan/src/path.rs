@@ -8,7 +8,7 @@
 //! Every other character needs a backslash, and so does a name of digits only. So a path of another language, such as
 //! `$.items[*].sku` or `items.0.sku`, is an error instead of the name of a field that no value has.
 
-use super::{Json, Kind, MAX_DEPTH, Scanner, ValueError};
+use super::{Json, Kind, MAX_DEPTH, Scanner, ValueError, unavailable};
 
 /// The path of a field.
 #[derive(Clone, Debug, serde::Deserialize)]
@@ -39,9 +39,18 @@ impl Path {
         Scanner::at(value.text, 0).find(&self.names).ok()?
     }
 
-    /// Like [`Self::find`], but rejects the record if the field is missing or null.
+    /// Like [`Self::find`], but rejects the record if the value is [unavailable].
+    pub fn find_available<'a>(&self, value: Json<'a>) -> Result<Option<Json<'a>>, ValueError> {
+        match self.find(value) {
+            Some(found) if found.is_unavailable() => Err(self.rejects(unavailable::REASON)),
+            found => Ok(found),
+        }
+    }
+
+    /// Like [`Self::find_available`], but also rejects the record if the field is missing or null.
     pub fn require<'a>(&self, value: Json<'a>) -> Result<Json<'a>, ValueError> {
-        self.find(value).filter(|found| found.kind != Kind::Null).ok_or_else(|| self.rejects("is missing or null"))
+        let found = self.find_available(value)?;
+        found.filter(|found| found.kind != Kind::Null).ok_or_else(|| self.rejects("is missing or null"))
     }
 
     /// Returns a rejection that names the field.
@@ -125,14 +134,22 @@ impl<T: Default> Fields<T> {
         self.children.iter().find(|(child, _)| child.as_bytes() == name).map(|(_, field)| field)
     }
 
+    /// Calls a function with the entries of all fields below this one.
+    pub fn each_below(&self, each: &mut dyn FnMut(&T)) {
+        for (_, child) in &self.children {
+            each(&child.entry);
+            child.each_below(each);
+        }
+    }
+
     /// Returns true if there are no fields below this one.
     #[inline]
     pub fn is_leaf(&self) -> bool {
         self.children.is_empty()
     }
 
-    /// Returns the reason for a rejection if a JSON text lacks a field of this tree. A null and an empty array lack nothing, because
-    /// they contain no data. The reason has only names of the tree.
+    /// Returns the reason for a rejection if a JSON text lacks a field of this tree. A null, an empty array and a placeholder lack nothing,
+    /// because they contain no data. The reason has only names of the tree.
     ///
     /// # Errors
     /// Fails if the text is not JSON.
@@ -142,7 +159,7 @@ impl<T: Default> Fields<T> {
 
     fn first_missing(&self, scanner: &mut Scanner<'_>) -> Result<Option<String>, ValueError> {
         let kind = scanner.kind()?;
-        if self.is_leaf() || kind == Kind::Null {
+        if self.is_leaf() || kind == Kind::Null || scanner.is_at_unavailable() {
             return scanner.skip().map(|()| None);
         }
         if kind == Kind::Array {

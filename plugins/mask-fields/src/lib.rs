@@ -8,7 +8,7 @@ mod readme;
 
 use json_scan as scan;
 use mask::Masker;
-use millrace::{Batch, Change, Changes};
+use millrace::{Batch, Change, Changes, Level};
 use scan::action::TOMBSTONE;
 
 #[millrace::transform(batch)]
@@ -16,8 +16,14 @@ fn mask(batch: &Batch, changes: &mut Changes, masker: &Masker) {
     for record in batch.records() {
         match record.value() {
             Some(value) => changes.try_value_with(|out| {
-                let masked = masker.mask(value, out).map_err(|error| change(masker.invalid.on_error(error)))?;
-                masker.missing_in(value).map_or(Ok(masked), |reason| Err(change(masker.missing.apply(reason))))
+                let masked = masker.mask(value, out).map_err(|error| change(masker.invalid.on_error(error)));
+                let answer = masked.and_then(|masked| {
+                    masker.missing_in(value).map_or(Ok(masked), |reason| Err(change(masker.missing.apply(reason))))
+                });
+                if !matches!(answer, Err(Change::Reject(_))) {
+                    masker.sightings.report(|line| millrace::log(Level::Trace, line));
+                }
+                answer
             }),
             None => changes.push(change(masker.tombstones.apply(TOMBSTONE))),
         }

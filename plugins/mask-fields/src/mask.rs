@@ -2,6 +2,7 @@
 
 use crate::config::{Config, Mask};
 use crate::scan::action::Action;
+use crate::scan::hiding::{self, Sightings};
 use crate::scan::path::{Fields, Path};
 use crate::scan::{Json, Kind, Scanner, ValueError};
 use hmac::{Hmac, Mac};
@@ -12,11 +13,18 @@ use std::cmp::Ordering;
 /// The shortest key for a hash, in bytes. A guessed key gives away every value that can be guessed.
 const MIN_KEY: usize = 16;
 
+/// The fields to mask, each with the position of its path in the config.
+type Masks = Fields<Option<(usize, Replacement)>>;
+
 /// The validated config.
 #[derive(Debug, Deserialize)]
 #[serde(try_from = "Config")]
 pub struct Masker {
-    fields: Fields<Option<Replacement>>,
+    fields: Masks,
+    /// The fields of change events, if the config implies further ones for these.
+    of_events: Option<Masks>,
+    /// The fields that records have had.
+    pub sightings: Sightings,
     /// The answer for a value that is not JSON.
     pub invalid: Action,
     /// The answer for a record without a value.
@@ -42,8 +50,7 @@ impl TryFrom<Config> for Masker {
             return Err("`fields` names no field".to_owned());
         }
         let default = replacement(&config.with).map_err(|error| format!("`with`: {error}"))?;
-        let mut fields: Fields<Option<Replacement>> = Fields::default();
-        let mut seen: Vec<Path> = Vec::new();
+        let (mut seen, mut masks): (Vec<Path>, _) = (Vec::new(), Vec::new());
         for field in config.fields {
             let path = Path::try_from(field.path).map_err(|error| format!("`fields`: {error}"))?;
             if let Some(other) = seen.iter().find(|other| other.names.iter().zip(&path.names).all(|(a, b)| a == b)) {
@@ -55,10 +62,25 @@ impl TryFrom<Config> for Masker {
             }
             let mask = field.with.as_ref().map(replacement).transpose();
             let mask = mask.map_err(|error| format!("`fields`: the mask of `{}`: {error}", path.text))?;
-            *fields.entry_at(&path.names) = Some(mask.unwrap_or_else(|| default.clone()));
+            masks.push(mask.unwrap_or_else(|| default.clone()));
             seen.push(path);
         }
-        Ok(Self { fields, invalid: config.invalid, tombstones: config.tombstones, missing: config.missing })
+        let tree = |implied: &[(usize, Path)]| {
+            let mut tree = Masks::default();
+            for (at, path) in seen.iter().enumerate().chain(implied.iter().map(|(at, path)| (*at, path))) {
+                *tree.entry_at(&path.names) = Some((at, masks[at].clone()));
+            }
+            tree
+        };
+        let implied = hiding::implied(&seen);
+        Ok(Self {
+            fields: tree(&[]),
+            of_events: (!implied.is_empty()).then(|| tree(&implied)),
+            sightings: Sightings::new(&seen),
+            invalid: config.invalid,
+            tombstones: config.tombstones,
+            missing: config.missing,
+        })
     }
 }
 
@@ -94,8 +116,8 @@ impl Masker {
     /// Fails if the text is not JSON, or has a repeated name.
     pub fn mask(&self, text: &[u8], out: &mut Vec<u8>) -> Result<bool, ValueError> {
         let begin = out.len();
-        let mut walk = Walk { scanner: Scanner::new(text)?, copied: 0, out };
-        walk.value(&self.fields)?;
+        let mut walk = Walk { scanner: Scanner::new(text)?, copied: 0, out, sightings: &self.sightings };
+        walk.value(self.of_events.as_ref().filter(|_| hiding::is_change_event(text)).unwrap_or(&self.fields))?;
         walk.scanner.end()?;
         let masked = walk.out.len() > begin;
         if masked {
@@ -115,11 +137,12 @@ struct Walk<'a> {
     /// The length of the prefix of the text that is in `out`, masked where necessary.
     copied: usize,
     out: &'a mut Vec<u8>,
+    sightings: &'a Sightings,
 }
 
 impl Walk<'_> {
     /// Walks over a value that is on the way to a masked field, or is one.
-    fn value(&mut self, field: &Fields<Option<Replacement>>) -> Result<(), ValueError> {
+    fn value(&mut self, field: &Masks) -> Result<(), ValueError> {
         match (self.scanner.kind()?, &field.entry) {
             (Kind::Object, None) => {
                 self.scanner.enter()?;
@@ -136,8 +159,12 @@ impl Walk<'_> {
                     self.value(field)?;
                 }
             }
-            (Kind::Null, _) | (_, None) => self.scanner.skip()?,
-            (_, Some(mask)) => {
+            (_, None) => self.scanner.skip()?,
+            (kind, Some((at, mask))) => {
+                self.sightings.note(*at);
+                if kind == Kind::Null || self.scanner.is_at_unavailable() {
+                    return self.scanner.skip();
+                }
                 self.out.extend_from_slice(&self.scanner.text()[self.copied..self.scanner.offset()]);
                 mask.write(self.scanner.value()?, self.out);
                 self.copied = self.scanner.offset();

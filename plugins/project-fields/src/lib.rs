@@ -18,11 +18,11 @@ impl TryFrom<Table> for Config {
     fn try_from(mut table: Table) -> Result<Self, String> {
         table.allow(&["keep", "remove", "missing", "invalid", "tombstones"])?;
         let (fields, keeps) = match (table.take("keep"), table.take("remove")) {
-            (Some(fields), None) => (fields, true),
-            (None, Some(fields)) => (fields, false),
+            (Some(fields), None) => (fields.paths()?, true),
+            (None, Some(fields)) => (fields.paths()?.in_both_rows(), false),
             _ => return Err("give either `keep` or `remove`".to_owned()),
         };
-        Ok(Self { fields: fields.paths()?, keeps, fallbacks: Fallbacks::take(&mut table)? })
+        Ok(Self { fields, keeps, fallbacks: Fallbacks::take(&mut table)? })
     }
 }
 
@@ -30,29 +30,30 @@ impl TryFrom<Table> for Config {
 fn project(record: &Record, config: &Config) -> Change {
     config.fallbacks.with_fields(record, &config.fields, &|scanner| {
         let mut out = Vec::with_capacity(scanner.text().len());
-        config.write(scanner, Some(&config.fields.root), &mut out)?;
+        config.write(scanner, Some(config.fields.root_for(scanner.text())), &mut out)?;
         Ok(Change::Value(out))
     })
 }
 
 impl Config {
-    /// Returns true if any part of a value remains. `node` is its place among the paths.
-    fn remains(&self, kind: Kind, node: Option<&Node>) -> bool {
-        match node {
+    /// Returns true if any part of the next value remains. `node` is its place among the paths.
+    fn remains(&self, scanner: &mut Scanner, node: Option<&Node>) -> Result<bool, ValueError> {
+        let kind = scanner.kind()?;
+        Ok(match node {
             Some(node) if node.is_leaf() => self.keeps,
-            Some(_) if matches!(kind, Kind::Object | Kind::Array | Kind::Null) => true,
+            Some(_) if matches!(kind, Kind::Object | Kind::Array | Kind::Null) || scanner.is_at_unavailable() => true,
             _ => !self.keeps,
-        }
+        })
     }
 
     fn write(&self, scanner: &mut Scanner, node: Option<&Node>, out: &mut Vec<u8>) -> Result<(), ValueError> {
-        match (scanner.kind()?, node.filter(|node| !node.is_leaf())) {
+        match (scanner.kind()?, node.filter(|node| !node.is_leaf() && !scanner.is_at_unavailable())) {
             (Kind::Object, Some(node)) => {
                 out.push(b'{');
                 scanner.enter()?;
                 while let Some(name) = scanner.next_field()? {
                     let child = node.child(&name.plain);
-                    if self.remains(scanner.kind()?, child) {
+                    if self.remains(scanner, child)? {
                         push_name(out, name.written);
                         self.write(scanner, child, out)?;
                     } else {
@@ -65,7 +66,7 @@ impl Config {
                 out.push(b'[');
                 scanner.enter()?;
                 while scanner.next_element()? {
-                    if self.remains(scanner.kind()?, node) {
+                    if self.remains(scanner, node)? {
                         separate(out);
                         self.write(scanner, node, out)?;
                     } else {

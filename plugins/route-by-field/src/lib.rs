@@ -7,7 +7,7 @@ mod readme;
 use json_scan::action::{self, Action, TOMBSTONE};
 use json_scan::number::Decimal;
 use json_scan::path::Path;
-use json_scan::{Json, Kind, Scanner, ValueError};
+use json_scan::{Json, Kind, Scanner, ValueError, unavailable};
 use millrace::{Batch, Output, Record, Routes};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -68,9 +68,11 @@ impl Router {
             scanner.end().map(|()| found)
         });
         match found {
-            Ok(Some(value)) => {
-                self.topic_of(value).map_or_else(|| self.otherwise("no topic belongs to the value of the field"), Ok)
-            }
+            Ok(Some(value)) => match self.topic_of(value) {
+                Some(output) => Ok(output),
+                None if value.is_unavailable() => Err(self.config.field.rejects(unavailable::REASON).to_string()),
+                None => self.otherwise("no topic belongs to the value of the field"),
+            },
             Ok(None) => self.otherwise("the field does not exist"),
             Err(ValueError::Invalid(reason)) => self.otherwise(&reason),
             Err(ValueError::Rejected(reason)) => Err(reason),

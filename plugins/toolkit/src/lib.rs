@@ -78,7 +78,7 @@ impl Fallbacks {
         fields: &Paths,
         process: &dyn Fn(&mut Scanner) -> Result<Change, ValueError>,
     ) -> Change {
-        self.with_object(record, &|scanner| {
+        let change = self.with_object(record, &|scanner| {
             let change = process(scanner)?;
             if self.missing == Action::Keep {
                 return Ok(change);
@@ -88,7 +88,11 @@ impl Fallbacks {
                 Some(_) if self.missing == Action::Drop => Ok(Change::Drop),
                 Some(reason) => Err(ValueError::Rejected(reason)),
             }
-        })
+        });
+        if record.value().is_some() && !matches!(change, Change::Reject(_)) {
+            fields.report_sightings();
+        }
+        change
     }
 }
 

@@ -1,7 +1,9 @@
 //! Finds and replaces the values at the paths of a config.
 
 use crate::{Json, Kind, Path, Scanner, ValueError, check_growth};
+use json_scan::hiding::{self, Sightings};
 use json_scan::path::Fields;
+use millrace::Level;
 
 /// A field in a tree of paths. Its entry is the position of the path that ends there.
 pub type Node = Fields<Option<usize>>;
@@ -12,10 +14,15 @@ type Replace<'a> = &'a dyn Fn(usize, Json, &mut Vec<u8>) -> Result<(), &'static 
 /// Several different paths.
 #[derive(Debug)]
 pub struct Paths {
-    /// The paths in the order of the config.
+    /// The paths in the order of the config, and then the implied ones.
     pub list: Vec<Path>,
-    /// The paths as a tree.
+    /// The paths of the config as a tree.
     pub root: Node,
+    /// The number of paths in the config.
+    named: usize,
+    /// The tree for change events, if there are implied paths.
+    of_events: Option<Node>,
+    sightings: Option<Sightings>,
 }
 
 impl Paths {
@@ -27,7 +34,7 @@ impl Paths {
                 return Err(format!("{} is named twice", path.text));
             }
         }
-        Ok(Self { list, root })
+        Ok(Self { named: list.len(), list, root, of_events: None, sightings: None })
     }
 
     /// Also fails if a path leads into the field of another one.
@@ -41,12 +48,38 @@ impl Paths {
         Self::new(list)
     }
 
-    /// Reads a value and returns it with other values at these paths. Paths pass through arrays, also at their end. Nulls and all other
-    /// bytes stay as they are.
+    /// Makes each path into `after` of a change event imply the one into `before`.
+    pub fn in_both_rows(mut self) -> Self {
+        self.list.extend(hiding::implied(&self.list).into_iter().map(|(_, path)| path));
+        let all = (self.list.len() > self.named).then(|| Self::new(self.list.clone()).expect("implied paths are new"));
+        Self { of_events: all.map(|all| all.root), ..self }
+    }
+
+    /// Makes the broker list a problem while [`Self::replace`] has found the field of a path in no record.
+    pub fn watched(self) -> Self {
+        Self { sightings: Some(Sightings::new(&self.list[..self.named])), ..self }
+    }
+
+    /// Returns true if the path at this position is not in the config.
+    pub fn is_implied(&self, at: usize) -> bool {
+        at >= self.named
+    }
+
+    /// Returns the tree of the paths that apply to a text.
+    pub fn root_for(&self, text: &[u8]) -> &Node {
+        self.of_events.as_ref().filter(|_| hiding::is_change_event(text)).unwrap_or(&self.root)
+    }
+
+    pub(crate) fn report_sightings(&self) {
+        self.sightings.iter().for_each(|it| it.report(|line| millrace::log(Level::Trace, line)));
+    }
+
+    /// Reads a value and returns it with other values at these paths. Paths pass through arrays, also at their end. Nulls, placeholders for
+    /// unavailable values and all other bytes stay as they are.
     pub fn replace(&self, scanner: &mut Scanner, replace: Replace) -> Result<Vec<u8>, ValueError> {
         let text = scanner.text();
         let (mut out, mut copied) = (Vec::with_capacity(text.len() + 64), 0);
-        visit(scanner, &self.root, &mut |at, value, end| {
+        self.visit(scanner, self.root_for(text), &mut |at, value, end| {
             out.extend_from_slice(&text[copied..end - value.text.len()]);
             copied = end;
             replace(at, value, &mut out).map_err(|reason| self.list[at].rejects(reason))?;
@@ -55,32 +88,37 @@ impl Paths {
         out.extend_from_slice(&text[copied..]);
         Ok(out)
     }
-}
 
-/// Calls `found` with the position of the path, the value and the offset of its end, for each value at a path.
-fn visit(
-    scanner: &mut Scanner,
-    node: &Node,
-    found: &mut dyn FnMut(usize, Json, usize) -> Result<(), ValueError>,
-) -> Result<(), ValueError> {
-    match (scanner.kind()?, node.entry) {
-        (Kind::Array, _) => {
-            scanner.enter()?;
-            while scanner.next_element()? {
-                visit(scanner, node, found)?;
-            }
+    /// Calls `found` with the position of the path, the value and the offset of its end, for each value at a path.
+    fn visit(
+        &self,
+        scanner: &mut Scanner,
+        node: &Node,
+        found: &mut dyn FnMut(usize, Json, usize) -> Result<(), ValueError>,
+    ) -> Result<(), ValueError> {
+        if let (Some(at), Some(sightings)) = (node.entry, &self.sightings) {
+            sightings.note(at);
         }
-        (Kind::Object, None) => {
-            scanner.enter()?;
-            while let Some(name) = scanner.next_field()? {
-                match node.child(&name.plain) {
-                    Some(child) => visit(scanner, child, found)?,
-                    None => scanner.skip()?,
+        match (scanner.kind()?, node.entry) {
+            (_, Some(_)) if scanner.is_at_unavailable() => scanner.skip()?,
+            (Kind::Array, _) => {
+                scanner.enter()?;
+                while scanner.next_element()? {
+                    self.visit(scanner, node, found)?;
                 }
             }
+            (Kind::Object, None) => {
+                scanner.enter()?;
+                while let Some(name) = scanner.next_field()? {
+                    match node.child(&name.plain) {
+                        Some(child) => self.visit(scanner, child, found)?,
+                        None => scanner.skip()?,
+                    }
+                }
+            }
+            (Kind::Null, _) | (_, None) => scanner.skip()?,
+            (_, Some(at)) => found(at, scanner.value()?, scanner.offset())?,
         }
-        (Kind::Null, _) | (_, None) => scanner.skip()?,
-        (_, Some(at)) => found(at, scanner.value()?, scanner.offset())?,
+        Ok(())
     }
-    Ok(())
 }

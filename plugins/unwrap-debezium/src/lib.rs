@@ -3,13 +3,6 @@
 use millrace::{Change, NewRecord, Record};
 use toolkit::{Fallbacks, Json, Kind, Path, Scanner, Table, ValueError, add_fields};
 
-/// What Debezium writes for a column whose value the database has not logged: in a text, in an array, and as bytes in Base64.
-const UNAVAILABLE: [&str; 3] = [
-    r#""__debezium_unavailable_value""#,
-    r#"["__debezium_unavailable_value"]"#,
-    r#""X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==""#,
-];
-
 #[derive(serde::Deserialize)]
 #[serde(try_from = "Table")]
 struct Config {
@@ -93,8 +86,7 @@ fn check_available(row: Json) -> Result<(), ValueError> {
     let mut scanner = Scanner::new(row.text)?;
     scanner.enter()?;
     while scanner.next_field()?.is_some() {
-        let value = scanner.value()?;
-        if UNAVAILABLE.iter().any(|placeholder| placeholder.as_bytes() == value.text) {
+        if scanner.value()?.is_unavailable() {
             return Err(ValueError::Rejected("the event lacks the value of an unchanged column".to_owned()));
         }
     }

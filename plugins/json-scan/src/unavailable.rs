@@ -1,0 +1,124 @@
+//! Debezium's placeholder for a large (TOAST) column that an update has not changed, and that PostgreSQL therefore has not logged.
+//!
+//! A sink keeps the old value of such a column. So a plugin must pass the placeholder on as it is, and must not decide by it. All forms are
+//! constants, so a value that passes a mask as a placeholder contains no data.
+
+/// The end of the reason for a record that needs the value.
+pub const REASON: &str = "is the placeholder for an unchanged large column; give the table REPLICA IDENTITY FULL";
+
+const TEXT: &str = "__debezium_unavailable_value";
+/// The contents of the strings: the text, its bytes in Base64 and in hexadecimal digits, and an `hstore` as JSON.
+const STRINGS: [&str; 4] = [
+    TEXT,
+    "X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==",
+    "5f5f646562657a69756d5f756e617661696c61626c655f76616c7565",
+    r#"{\"__debezium_unavailable_value\":\"__debezium_unavailable_value\"}"#,
+];
+/// The only element of a `uuid[]`: the name-based UUID of the text.
+const UUID: &str = "b68a35a7-17ad-35b3-af2a-ae46edb4545a";
+
+/// Returns true if a JSON text begins with a placeholder. It reads only up to the first byte that differs.
+#[inline]
+pub(super) fn begins(text: &[u8]) -> bool {
+    // Nearly all values differ in their first letter.
+    let may_be = match text {
+        [b'"', first, ..] | [b'{', b'"', first, ..] => matches!(first, b'_' | b'X' | b'5' | b'{'),
+        _ => matches!(text, [b'[' | b'{', ..]),
+    };
+    may_be && has_form(text)
+}
+
+fn has_form(text: &[u8]) -> bool {
+    match text {
+        [b'"', ..] => any_string(text).is_some(),
+        [b'[', elements @ ..] => {
+            let rest = any_string(elements).or_else(|| string(elements, UUID)).or_else(|| numbers(elements));
+            rest.and_then(|rest| token(rest, b']')).is_some()
+        }
+        [b'{', fields @ ..] => {
+            let value = string(fields, TEXT).and_then(|rest| token(rest, b':'));
+            value.and_then(|value| token(string(value, TEXT)?, b'}')).is_some()
+        }
+        _ => false,
+    }
+}
+
+/// Returns true if a text of a config is meant to match a placeholder.
+pub fn is_named_by(text: &[u8]) -> bool {
+    text.starts_with(b"__debezium") || STRINGS.iter().chain([&UUID]).any(|form| form.as_bytes() == text)
+}
+
+// Each of these functions returns the text after what it expects.
+
+fn token(text: &[u8], token: u8) -> Option<&[u8]> {
+    text.trim_ascii_start().strip_prefix(&[token])
+}
+
+fn string<'a>(text: &'a [u8], content: &str) -> Option<&'a [u8]> {
+    token(text, b'"')?.strip_prefix(content.as_bytes())?.strip_prefix(b"\"")
+}
+
+fn any_string(text: &[u8]) -> Option<&[u8]> {
+    STRINGS.iter().find_map(|form| string(text, form))
+}
+
+/// Expects the bytes of the text as the elements of an array of numbers.
+fn numbers(text: &[u8]) -> Option<&[u8]> {
+    let mut bytes = TEXT.bytes();
+    let rest = number(text, bytes.next()?)?;
+    bytes.try_fold(rest, |rest, byte| number(token(rest, b',')?, byte))
+}
+
+/// Expects a number such as `95`, `95.0` or `"95.00"`.
+fn number(text: &[u8], value: u8) -> Option<&[u8]> {
+    let (digits, quoted) = ([value / 100, value / 10 % 10, value % 10].map(|digit| b'0' + digit), token(text, b'"'));
+    let mut rest = quoted.unwrap_or(text.trim_ascii_start()).strip_prefix(&digits[usize::from(value < 100)..])?;
+    if let Some(fraction) = rest.strip_prefix(b".") {
+        rest = &fraction[fraction.iter().take_while(|digit| **digit == b'0').count()..];
+    }
+    if quoted.is_some() { rest.strip_prefix(b"\"") } else { Some(rest) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Json;
+    use super::*;
+    use serde_json::{Value, json};
+
+    fn forms() -> Vec<Value> {
+        let hex: String = TEXT.bytes().map(|byte| format!("{byte:02x}")).collect();
+        let map = json!({ TEXT: TEXT });
+        vec![
+            json!(TEXT),
+            json!(STRINGS[1]),
+            json!(hex),
+            json!(map.to_string()),
+            map,
+            json!([TEXT]),
+            json!([STRINGS[1]]),
+            json!([UUID]),
+            json!(TEXT.as_bytes()),
+            TEXT.bytes().map(f64::from).collect(),
+            TEXT.bytes().map(|byte| format!("{byte}.00")).collect(),
+        ]
+    }
+
+    #[test]
+    fn every_form_is_recognised_with_and_without_white_space() {
+        for text in forms().iter().flat_map(|form| [format!("{form}"), format!("{form:#}")]) {
+            assert!(Json::parse(text.as_bytes()).unwrap().is_unavailable(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_form_with_anything_added_or_changed_is_data() {
+        for text in forms().iter().map(Value::to_string) {
+            for (at, other) in (0..text.len()).flat_map(|at| ["3", ",3", r#","a":3"#].map(|other| (at, other))) {
+                for changed in [at, at + 1].map(|end| format!("{}{other}{}", &text[..at], &text[end..])) {
+                    let is_placeholder = Json::parse(changed.as_bytes()).is_ok_and(Json::is_unavailable);
+                    assert!(!is_placeholder || changed == text, "{changed}");
+                }
+            }
+        }
+    }
+}
