@@ -1,6 +1,7 @@
 //! A session with the server. It has at most one request under way.
 
 use crate::authentication::authenticate;
+use crate::session::{Session, startup_settings};
 use crate::{Cells, Message, PostgresError};
 use bytes::BytesMut;
 use millrace::connector::{Error, Socket};
@@ -15,17 +16,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The most bytes of one read.
 const READ_BYTES: usize = 64 << 10;
 
-/// The settings of every session. They make the text of a value independent of the defaults of the server and of the user.
-const SESSION: &[(&str, &str)] = &[
-    ("client_encoding", "UTF8"),
-    ("client_min_messages", "error"),
-    ("DateStyle", "ISO"),
-    ("IntervalStyle", "iso_8601"),
-    ("TimeZone", "UTC"),
-    ("bytea_output", "hex"),
-    ("extra_float_digits", "3"),
-    ("jit", "off"),
-];
 /// The most bytes of the rows that [`Connection::finish`] collects.
 const LARGEST_RESPONSE: usize = 32 << 20;
 
@@ -55,6 +45,9 @@ pub enum Protocol {
     Sql,
     /// A session that accepts the commands of logical replication, and simple queries.
     Replication,
+    /// A session that may go through a pooler, which can give each transaction another process of the server. Nothing is set on the
+    /// session, so the caller must run all statements after [`Connection::begin`].
+    Pooled,
 }
 
 /// A row of a result.
@@ -87,6 +80,8 @@ impl Row {
 pub struct Response {
     /// The rows of all statements.
     pub rows: Vec<Row>,
+    /// For each statement, the number of rows that it has changed or returned, or 0 if it has no such number.
+    pub counts: Vec<u64>,
 }
 
 impl Response {
@@ -108,6 +103,7 @@ pub struct Connection {
     timeout: Duration,
     /// True until `ReadyForQuery` has ended the response to the last request.
     is_busy: bool,
+    pub(crate) session: Session,
 }
 
 impl Connection {
@@ -120,18 +116,26 @@ impl Connection {
 
     fn log_in(options: &Options, protocol: Protocol) -> Result<Self, PostgresError> {
         let (socket, chunk, timeout) = (connect(options)?, vec![0; READ_BYTES], options.timeout);
-        let mut connection =
-            Self { socket, chunk, input: BytesMut::new(), output: BytesMut::new(), timeout, is_busy: true };
+        let mut connection = Self {
+            socket,
+            chunk,
+            input: BytesMut::new(),
+            output: BytesMut::new(),
+            timeout,
+            is_busy: true,
+            session: Session::default(),
+        };
         let identity =
             [("user", &options.user), ("database", &options.database), ("application_name", &options.application)];
         let replication = (protocol == Protocol::Replication).then_some(("replication", "database"));
         let parameters = identity.into_iter().map(|(name, value)| (name, value.as_str()));
         frontend::startup_message(
-            parameters.chain(replication).chain(SESSION.iter().copied()),
+            parameters.chain(replication).chain(startup_settings(protocol)),
             &mut connection.output,
         )?;
         authenticate(&mut connection, options)?;
         connection.finish()?;
+        connection.settle(protocol)?;
         Ok(connection)
     }
 
@@ -141,7 +145,7 @@ impl Connection {
         self.finish()
     }
 
-    /// Runs a statement with the parameters `$1`, `$2` and so on. It needs [`Protocol::Sql`].
+    /// Runs a statement with the parameters `$1`, `$2` and so on. [`Protocol::Replication`] cannot do that.
     pub fn query(&mut self, sql: &str, parameters: &[&str]) -> Result<Response, PostgresError> {
         self.begin_request()?;
         let write = |value: &&str, output: &mut BytesMut| {
@@ -200,6 +204,8 @@ impl Connection {
                 }
                 let text = |cell: Option<&[u8]>| cell.map(|bytes| String::from_utf8_lossy(bytes).into_owned());
                 response.rows.push(Row(Cells::new(&message.body)?.map(text).collect()));
+            } else if message.tag == Message::COMMAND_COMPLETE && response.counts.len() < LARGEST_RESPONSE / 8 {
+                response.counts.push(message.row_count());
             }
         }
         Ok(response)

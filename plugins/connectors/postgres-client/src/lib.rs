@@ -5,6 +5,7 @@ mod authentication;
 mod connection;
 mod error;
 mod message;
+mod session;
 pub mod sql;
 
 pub use connection::{Connection, Options, Protocol, Response, Row};

@@ -18,6 +18,8 @@ pub struct Message {
 impl Message {
     /// The tag of `Authentication`.
     pub const AUTHENTICATION: u8 = b'R';
+    /// The tag of `CommandComplete`.
+    pub const COMMAND_COMPLETE: u8 = b'C';
     /// The tag of `CopyBothResponse`.
     pub const COPY_BOTH: u8 = b'W';
     /// The tag of `CopyData`.
@@ -34,6 +36,12 @@ impl Message {
     pub const PARAMETER_STATUS: u8 = b'S';
     /// The tag of `ReadyForQuery`.
     pub const READY: u8 = b'Z';
+
+    /// Returns the number at the end of a `CommandComplete` such as `INSERT 0 7`, or 0.
+    pub(crate) fn row_count(&self) -> u64 {
+        let tag = str::from_utf8(&self.body).unwrap_or_default().trim_end_matches('\0');
+        tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0)
+    }
 
     /// Removes the first message from `input` if it is complete.
     pub(crate) fn take(input: &mut BytesMut) -> Result<Option<Self>, PostgresError> {
