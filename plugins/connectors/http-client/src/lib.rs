@@ -141,13 +141,16 @@ pub fn within(field: &str, value: i64, range: RangeInclusive<usize>) -> Result<u
 }
 
 /// Returns true if the same request may succeed later.
-pub fn is_transient(status: u16) -> bool {
-    matches!(status, 408 | 425 | 429 | 500..=599)
+pub fn is_transient(response: &Response) -> bool {
+    let is_temporary = matches!(response.status, 409 | 413) && response.header("retry-after").is_some();
+    is_temporary || matches!(response.status, 408 | 421 | 423 | 425 | 429 | 500..=599)
 }
 
 /// Returns the pause that the header `Retry-After` asks for (RFC 9110, section 10.2.3), if it has one.
 pub fn retry_after(response: &Response, now: SystemTime) -> Option<Duration> {
     let text = response.header("retry-after")?.trim();
+    // The clock of the server may differ.
+    let now = response.header("date").and_then(|date| httpdate::parse_http_date(date).ok()).unwrap_or(now);
     let pause = match text.parse() {
         Ok(seconds) => Duration::from_secs(seconds),
         Err(_) => httpdate::parse_http_date(text).ok()?.duration_since(now).ok()?,
@@ -165,7 +168,8 @@ pub fn excerpt(bytes: &[u8]) -> String {
 pub fn describe(response: &Response) -> String {
     let advice = match response.status {
         401 | 403 => "; check `bearer.token`, `connection.user` or the header with the credentials",
-        300..=399 | 404 | 405 | 410 => "; check the URL",
+        300..=399 | 404 | 405 | 410 | 414 | 426 => "; check the URL",
+        406 | 412 | 415 | 417 | 428 | 431 => "; check `http.header.NAME`",
         _ => "",
     };
     let body = excerpt(&response.body);
@@ -211,6 +215,9 @@ mod tests {
         assert_eq!(pause("Sun, 06 Nov 1994 08:50:37 GMT"), Some(60));
         assert_eq!(pause("18446744073709551615"), Some(3600));
         assert_eq!([pause("0"), pause("-1"), pause("soon"), pause("Sun, 06 Nov 1994 08:00:00 GMT")], [None; 4]);
+        let headers = [("date", "Sun, 06 Nov 1994 08:00:00 GMT"), ("retry-after", "Sun, 06 Nov 1994 08:00:09 GMT")];
+        let behind = Response { headers: headers.map(|(a, b)| (a.into(), b.into())).into(), ..Response::default() };
+        assert_eq!(retry_after(&behind, now), Some(Duration::from_secs(9)));
     }
 
     #[test]

@@ -8,6 +8,10 @@ use millrace::testing::{TestBatch, TestRecord};
 const ARRAYS: (&str, &str) = ("request.body.format", "json-array");
 /// In place of a status: the server does not respond.
 const TIMEOUT: u16 = 0;
+/// In place of a status: 409 with a body that names the idempotency key.
+const IN_USE: u16 = 1;
+/// Added to a status: the response has the header Retry-After.
+const LATER: u16 = 1000;
 const LONG: Duration = Duration::from_secs(3600);
 
 fn sink(settings: &[(&str, &str)]) -> HttpSink {
@@ -48,6 +52,12 @@ fn put_until(
         match status(body) {
             TIMEOUT => Err(HttpError { reason: "late".into(), may_have_arrived: true, oversized_status: None }),
             429 => Ok(Response { status: 429, headers: vec![("retry-after".into(), "600".into())], body: Vec::new() }),
+            IN_USE => Ok(Response { status: 409, headers: Vec::new(), body: b"idempotency_key_in_use".into() }),
+            status @ 1000.. => Ok(Response {
+                status: status - 1000,
+                headers: vec![("retry-after".into(), "0".into())],
+                body: Vec::new(),
+            }),
             status => Ok(Response { status, ..Response::default() }),
         }
     };
@@ -86,9 +96,9 @@ fn bisection_rejects_only_the_culprit() {
 
 #[test]
 fn nothing_is_sent_after_a_request_that_must_be_repeated() {
-    for (status, outcome) in
-        [(408, "retry"), (429, "retry"), (500, "retry"), (504, "uncertain"), (TIMEOUT, "uncertain")]
-    {
+    let certain = [408, 421, 423, 429, 500, 413 + LATER].map(|status| (status, "retry"));
+    let uncertain = [504, 524, TIMEOUT, IN_USE, 409 + LATER].map(|status| (status, "uncertain"));
+    for (status, outcome) in certain.into_iter().chain(uncertain) {
         let call = put(&mut sink(&[]), 0, &["a", "b", "c"], status_for("b", status));
         assert_eq!(call.bodies, ["a", "b"]);
         assert_eq!(call.outcomes, [&format!("1 {outcome}"), "2 retry"]);
@@ -105,7 +115,7 @@ fn nothing_is_sent_during_the_pause_that_the_server_asks_for() {
 
 #[test]
 fn a_status_that_all_records_would_get_is_fatal() {
-    for status in [301, 401, 403, 404] {
+    for status in [301, 401, 402, 403, 404, 406, 411, 412, 414, 417, 426, 428, 431] {
         assert!(!put(&mut sink(&[]), 0, &["a", "b"], status_for("b", status)).error.unwrap().retriable);
     }
 }
@@ -151,4 +161,18 @@ fn a_call_that_is_out_of_time_still_makes_progress() {
 fn a_call_leaves_no_records_if_the_broker_would_not_put_them_again() {
     let call = put_until(Instant::now(), &mut sink(&[("errors.retry.timeout", "0")]), &[1, 2], &["a", "b"], |_| 200);
     assert!(call.outcomes.is_empty());
+}
+
+#[test]
+fn a_conflict_is_the_sink_s_own_request_only_if_that_may_still_run() {
+    let mut sink = sink(&[ARRAYS]);
+    let first = put(&mut sink, 0, &["0", "1"], |_| TIMEOUT);
+    for status in [409, 503, 409] {
+        let call = put(&mut sink, 0, &["0", "1"], |_| status);
+        assert_eq!(call.keys, first.keys);
+        assert!(call.outcomes.len() == 2 && !call.outcomes.concat().contains("rejected"), "{call:?}");
+    }
+    let call = put(&mut sink, 0, &["0", "1", "2", "3"], status_for("3", 409));
+    assert_eq!(call.bodies, ["[0,1]", "[2,3]", "[2]", "[3]"]);
+    assert_eq!(call.outcomes, ["3 rejected"]);
 }

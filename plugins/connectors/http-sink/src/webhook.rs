@@ -6,10 +6,13 @@ use http_client::{Headers, Transport, Url, add_default, describe, is_transient, 
 use millrace::connector::Problem;
 use millrace::connector::http::{Request, Response};
 use sha2::{Digest as _, Sha256};
-use std::time::{Duration, SystemTime};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant, SystemTime};
 
 /// The most bytes of a response that are read. The status of a longer response still counts.
 const MOST_RESPONSE_BYTES: usize = 1 << 20;
+/// The time for which a server may still work on a request to which it has not given a final response.
+const LONGEST_REQUEST: Duration = Duration::from_secs(300);
 
 /// A record that is to be sent.
 pub struct Message<'a> {
@@ -50,6 +53,8 @@ pub struct Webhook {
     signer: Option<Signer>,
     /// The buffer for bodies.
     body: Vec<u8>,
+    /// For each partition, the key of the request that the server may still work on, and the last time at which it may have begun.
+    outstanding: BTreeMap<String, (String, Instant)>,
 }
 
 impl Webhook {
@@ -75,7 +80,8 @@ impl Webhook {
         add_default(&mut headers, "content-type", content_type);
         add_default(&mut headers, "user-agent", "millrace-http-sink");
         let signer = config.signing_secret.as_deref().map(Signer::parse).transpose()?;
-        Ok(Self { url, method, headers, timeout: config.client.timeout()?, format, signer, body: Vec::new() })
+        let timeout = config.client.timeout()?;
+        Ok(Self { url, method, headers, timeout, format, signer, body: Vec::new(), outstanding: BTreeMap::new() })
     }
 
     /// Sends messages in one request. `origin` names their connector and partition.
@@ -95,10 +101,16 @@ impl Webhook {
         let response = transport(&request).or_else(|error| {
             error.oversized_status.map(|status| Response { status, ..Response::default() }).ok_or(error)
         });
+        let key = self.headers.pop().map(|(_, key)| key).unwrap_or_default();
         self.headers.truncate(fixed_headers);
+        let is_outstanding =
+            self.outstanding.get(origin).is_some_and(|(last, since)| *last == key && since.elapsed() < LONGEST_REQUEST);
+        if response.as_ref().map_or_else(|error| error.may_have_arrived, |response| response.status >= 500) {
+            self.outstanding.insert(origin.to_owned(), (key, Instant::now()));
+        }
         let (cause, reason, retry_after) = match response {
             Ok(Response { status: 200..=299, .. }) => return Ok(()),
-            Ok(response) => (cause_of(response.status), describe(&response), retry_after(&response, SystemTime::now())),
+            Ok(it) => (cause_of(&it, is_outstanding), describe(&it), retry_after(&it, SystemTime::now())),
             Err(error) if error.may_have_arrived => (Cause::NoResponse, error.reason, None),
             Err(error) => (Cause::Unavailable, error.reason, None),
         };
@@ -125,12 +137,16 @@ impl Webhook {
     }
 }
 
-fn cause_of(status: u16) -> Cause {
-    match status {
+/// `is_outstanding` tells whether an earlier request with the same key may still run.
+fn cause_of(response: &Response, is_outstanding: bool) -> Cause {
+    let names_the_key = || response.body.windows(9).any(|word| word.eq_ignore_ascii_case(b"idempoten"));
+    match response.status {
         // A gateway has passed the request on, and has got no valid response.
-        502 | 504 => Cause::NoResponse,
-        _ if is_transient(status) => Cause::Unavailable,
-        401 | 403 | 404 | 405 | 407 | 410 | 415 => Cause::Config,
+        502 | 504 | 520 | 524 => Cause::NoResponse,
+        // The conflict is with an earlier attempt, perhaps of an earlier task. Its halves would have other keys, and be processed again.
+        409 if is_outstanding || is_transient(response) || names_the_key() => Cause::NoResponse,
+        _ if is_transient(response) => Cause::Unavailable,
+        401..=407 | 410..=412 | 414..=417 | 426 | 428 | 431 => Cause::Config,
         400..=499 => Cause::Content,
         _ => Cause::Config,
     }

@@ -6,6 +6,7 @@
 mod config;
 mod cursor;
 mod json;
+mod order;
 mod page;
 mod position;
 #[cfg(test)]
@@ -70,21 +71,19 @@ impl HttpSource {
         let requested = self.config.page_url(self.position.cursor.value.as_deref(), page).map_err(|why| {
             Error::fatal(format!("the saved cursor or page gives no usable URL: {why}; correct the connector's offset"))
         })?;
-        let url_fingerprint = fingerprint([requested.as_str().as_bytes()]);
-        let etag =
-            self.position.etag.as_ref().filter(|(_, url)| *url == url_fingerprint).map(|(etag, _)| etag.as_str());
-        let (url, response) = self.get(transport, requested, etag)?;
+        let (url, response) = self.get(transport, &requested)?;
         let interval = Duration::from_millis(self.config.request_interval_ms.into());
         match response.status {
-            200..=299 => {}
-            304 if etag.is_some() => return Ok(interval),
+            // With 202, the records are not ready.
+            200 | 201 | 203..=299 => {}
+            304 if self.etag(&requested, &url).is_some() => return Ok(interval),
             _ => return pause_after_failure(&url, &response),
         }
         let mut position = self.advance(&url, &response, polled).map_err(|error| error.about(format!("GET {url}")))?;
         // The ETag of one page says nothing about the other pages, or about a link to a new one.
         let etag = response.header("etag").filter(|etag| etag.len() <= LONGEST_ETAG && etag.is_ascii());
         let etag = etag.filter(|_| self.config.pagination == Pagination::None);
-        position.etag = etag.map(|etag| (etag.to_owned(), url_fingerprint));
+        position.etag = etag.map(|etag| (etag.to_owned(), resource(&requested, &url)));
         let follows_cursor = self.config.pagination == Pagination::Cursor && !polled.is_empty();
         let has_more = position.round.is_some() || (follows_cursor && position.cursor != self.position.cursor);
         if position != self.position {
@@ -94,14 +93,21 @@ impl HttpSource {
         Ok(if has_more { Duration::ZERO } else { interval })
     }
 
+    /// Returns the saved ETag if it is that of the resource `url`, to which `requested` has led.
+    fn etag(&self, requested: &Url, url: &Url) -> Option<&str> {
+        let (etag, saved) = self.position.etag.as_ref()?;
+        (*saved == resource(requested, url)).then_some(etag)
+    }
+
     /// Follows redirects. Returns the last URL with its response.
-    fn get(&self, transport: Transport<'_>, mut url: Url, etag: Option<&str>) -> Result<(Url, Response), Error> {
+    fn get(&self, transport: Transport<'_>, requested: &Url) -> Result<(Url, Response), Error> {
         let (deadline, most_bytes) = (Instant::now() + self.timeout, self.config.http_response_max_bytes);
-        let mut timeout = self.timeout;
+        let (mut url, mut timeout) = (requested.clone(), self.timeout);
         for _ in 0..=MOST_REDIRECTS {
             let mut headers = if url.has_origin_of(&self.base_url) { self.headers.clone() } else { Headers::new() };
             add_default(&mut headers, "user-agent", "millrace-http-source");
-            headers.extend(etag.map(|etag| ("if-none-match".to_owned(), etag.to_owned())));
+            add_default(&mut headers, "accept-encoding", "identity");
+            headers.extend(self.etag(requested, &url).map(|etag| ("if-none-match".to_owned(), etag.to_owned())));
             let request =
                 Request { method: "GET", url: url.as_str(), headers: &headers, body: &[], timeout, most_bytes };
             let response = transport(&request).or_else(|error| match error.oversized_status {
@@ -132,7 +138,8 @@ impl HttpSource {
             millrace::log(Level::Warn, &format!("GET {url}: {warning}"));
             return Ok(Position { cursor, etag: None, round: None });
         }
-        page.write(&self.position.cursor, &mut cursor, polled)?;
+        let mut met = round.map_or(0, |round| round.met);
+        page.write(&self.position.cursor, &mut cursor, &mut met, polled)?;
         let Some(next_page) = page.next(url, round.map(|round| round.next_page.as_str()))? else {
             return Ok(Position { cursor, etag: None, round: None });
         };
@@ -141,15 +148,21 @@ impl HttpSource {
             let advice = "raise `pagination.max.pages` unless the pages form a cycle";
             return Err(Error::fatal(format!("the round has more than {pages} pages; {advice}")));
         }
-        let round = Some(Round { next_page, pages, last_page, cursor });
+        let round = Some(Round { next_page, pages, last_page, cursor, met });
         Ok(Position { cursor: self.position.cursor.clone(), etag: None, round })
     }
+}
+
+/// Returns the fingerprint of a resource, within which an ETag has a meaning. The query of a redirect often has a new signature each time.
+fn resource(requested: &Url, reached: &Url) -> u64 {
+    let target = (reached != requested).then(|| reached.to_string());
+    fingerprint([Some(requested.as_str()), target.as_deref()].into_iter().flatten().map(str::as_bytes))
 }
 
 /// Returns the pause that the server asks for. Otherwise fails, so that the broker chooses the pause or stops the task.
 fn pause_after_failure(url: &Url, response: &Response) -> Result<Duration, Error> {
     let reason = format!("GET {url}: {}", describe(response));
-    if !is_transient(response.status) {
+    if !is_transient(response) && response.status != 202 {
         return Err(Error::fatal(reason));
     }
     let pause = retry_after(response, SystemTime::now()).ok_or_else(|| Error::retriable(&reason))?;

@@ -3,6 +3,7 @@
 use crate::config::{Config, CursorMode, Format, Pagination};
 use crate::cursor::{self, Cursor};
 use crate::json::{self, Pointer};
+use crate::order::Mark;
 use http_client::{Url, excerpt};
 use millrace::connector::http::Response;
 use millrace::connector::{Error, Polled, SourceRecord};
@@ -23,6 +24,7 @@ pub struct Page<'a> {
 
 impl<'a> Page<'a> {
     pub fn parse(config: &'a Config, response: &'a Response) -> Result<Self, Error> {
+        check_whole(config, response)?;
         let text = response.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&response.body);
         let mut page = Self { config, response, body: None, records: Vec::new() };
         match config.http_response_format {
@@ -47,8 +49,15 @@ impl<'a> Page<'a> {
         Ok(page)
     }
 
-    /// Adds the records that `written` does not cover to the poll, and moves `reached` over them.
-    pub fn write(&self, written: &Cursor, reached: &mut Cursor, polled: &mut Polled) -> Result<(), Error> {
+    /// Adds the records that `written` does not cover to the poll, and moves `reached` over them. `met` is that of
+    /// [`Cursor::covers`].
+    pub fn write(
+        &self,
+        written: &Cursor,
+        reached: &mut Cursor,
+        met: &mut usize,
+        polled: &mut Polled,
+    ) -> Result<(), Error> {
         let (topic, mode) = (&self.config.topic, self.config.cursor_mode);
         for &record in &self.records {
             let (key, cursor) = match self.key_and_cursor(record) {
@@ -59,9 +68,9 @@ impl<'a> Page<'a> {
                 }
             };
             match (mode, cursor) {
-                (CursorMode::Greatest, Some(cursor)) if written.covers(&cursor, record) => continue,
-                (CursorMode::Greatest, Some(cursor)) => reached.advance(&cursor, record),
-                (_, Some(cursor)) => reached.set(&cursor),
+                (CursorMode::Greatest, Some(cursor)) if written.covers(&cursor, record, met)? => continue,
+                (CursorMode::Greatest, Some(cursor)) => reached.advance(&cursor, record)?,
+                (_, Some(cursor)) => reached.set(&cursor.text),
                 (_, None) => {}
             }
             polled.push(topic, SourceRecord { key: key.as_deref().map(str::as_bytes), ..SourceRecord::value(record) });
@@ -73,7 +82,7 @@ impl<'a> Page<'a> {
         Ok(())
     }
 
-    fn key_and_cursor(&self, record: &'a [u8]) -> Result<(Text<'a>, Text<'a>), String> {
+    fn key_and_cursor(&self, record: &'a [u8]) -> Result<(Text<'a>, Option<Mark<'a>>), String> {
         let Config { key_json_pointer, cursor_json_pointer, cursor_mode, http_response_format, .. } = self.config;
         let cursor_pointer = cursor_json_pointer.as_ref().filter(|_| *cursor_mode != CursorMode::Body);
         if key_json_pointer.is_none() && cursor_pointer.is_none() && *http_response_format != Format::JsonLines {
@@ -88,7 +97,10 @@ impl<'a> Page<'a> {
             pointer.find(record)?.ok_or_else(|| format!("the record has no key at {pointer}; check `key.json.pointer`"))
         });
         let cursor = cursor_pointer.map(|pointer| {
-            let cursor = pointer.find(record)?.and_then(json::text).filter(|text| text.len() <= cursor::LONGEST);
+            let found = pointer.find(record)?;
+            let is_number = found.is_some_and(|it| it.get().starts_with(|first| matches!(first, '-' | '0'..='9')));
+            let text = found.and_then(json::text).filter(|text| text.len() <= cursor::LONGEST);
+            let cursor = text.map(|text| Mark { text, is_number });
             cursor.ok_or_else(|| format!("the record has no usable cursor at {pointer}; check `cursor.json.pointer`"))
         });
         Ok((key.transpose()?.and_then(json::text), cursor.transpose()?))
@@ -141,6 +153,28 @@ impl<'a> Page<'a> {
 
 /// The text of a JSON value, unless it is missing or null.
 type Text<'a> = Option<Cow<'a, str>>;
+
+/// Fails unless the body of a success is a whole page, as it is (RFC 9110, sections 8.4 and 15.3.7).
+fn check_whole(config: &Config, response: &Response) -> Result<(), Error> {
+    let range = response.header("content-range").unwrap_or_default();
+    if response.status == 206 && (config.pagination == Pagination::None || range.starts_with("bytes")) {
+        let range = excerpt(range.as_bytes());
+        return Err(Error::fatal(format!(
+            "the server sent only a part (status 206, range {range:?}); set `pagination`, or ask for all records"
+        )));
+    }
+    match response.header("content-encoding").filter(|_| config.http_response_format != Format::Bytes) {
+        Some(coding)
+            if ["gzip", "deflate", "compress", "br", "zstd"].iter().any(|it| coding.to_lowercase().contains(it)) =>
+        {
+            Err(Error::fatal(format!(
+                "the body is compressed with {}; remove `http.header.Accept-Encoding`, or use a URL without compression",
+                excerpt(coding.as_bytes())
+            )))
+        }
+        _ => Ok(()),
+    }
+}
 
 fn records_of<'a>(config: &Config, body: &'a RawValue) -> Result<Vec<&'a [u8]>, Error> {
     let whole = Pointer::default();

@@ -25,6 +25,8 @@ pub struct Round {
     pub last_page: Option<u64>,
     /// The cursor that covers these pages. It takes effect when the round ends, because later pages may be older.
     pub cursor: Cursor,
+    /// The number of records in these pages that were left out because they have the old cursor, without a fingerprint.
+    pub met: usize,
 }
 
 impl Position {
@@ -37,6 +39,7 @@ impl Position {
         let members = [
             ("cursor", json!(self.cursor.value)),
             ("seen", json!(seen(&self.cursor))),
+            ("tied", json!(self.cursor.tied)),
             ("etag", json!(etag.map(|(etag, _)| etag))),
             ("etag_url", json!(etag.map(|(_, url)| hex(url)))),
             ("next_page", json!(round.map(|round| &round.next_page))),
@@ -44,6 +47,8 @@ impl Position {
             ("last_page", json!(round.and_then(|round| round.last_page.as_ref().map(hex)))),
             ("next_cursor", json!(round.map(|round| &round.cursor.value))),
             ("next_seen", json!(round.map(|round| seen(&round.cursor)))),
+            ("next_tied", json!(round.map(|round| round.cursor.tied))),
+            ("met", json!(round.map(|round| round.met).filter(|met| *met > 0))),
         ];
         members.into_iter().filter(|(_, value)| !value.is_null()).collect()
     }
@@ -56,19 +61,21 @@ impl Position {
             other => Some(other.to_string()),
         };
         let hex = |text: &str| u64::from_str_radix(text, 16).ok();
-        let cursor = |value, seen| Cursor {
-            value: text(value),
-            seen: text(seen).map(|list| list.split(',').filter_map(hex).collect()),
+        let number = |name: &str| text(name)?.parse().ok();
+        let cursor = |prefix: &str| Cursor {
+            value: text(&format!("{prefix}cursor")),
+            seen: text(&format!("{prefix}seen")).map(|list| list.split(',').filter_map(hex).collect()),
+            tied: number(&format!("{prefix}tied")),
         };
         let round = text("next_page").map(|next_page| Round {
             next_page,
-            pages: text("pages").and_then(|pages| pages.parse().ok()).unwrap_or(0),
+            pages: number("pages").unwrap_or(0),
             last_page: text("last_page").as_deref().and_then(hex),
-            cursor: text("next_cursor")
-                .map_or_else(|| cursor("cursor", "seen"), |_| cursor("next_cursor", "next_seen")),
+            cursor: cursor(text("next_cursor").map_or("", |_| "next_")),
+            met: number("met").unwrap_or(0),
         });
         let etag = text("etag").zip(text("etag_url").as_deref().and_then(hex));
-        Self { cursor: cursor("cursor", "seen"), etag, round }
+        Self { cursor: cursor(""), etag, round }
     }
 }
 
@@ -78,8 +85,9 @@ mod tests {
 
     #[test]
     fn the_format_of_the_offset_is_frozen() {
-        let cursor = |value: &str, seen: &[u64]| Cursor { value: Some(value.into()), seen: Some(seen.to_vec()) };
-        let round = Round { next_page: "3".into(), pages: 2, last_page: Some(12), cursor: cursor("9", &[3]) };
+        let cursor =
+            |value: &str, seen: &[u64]| Cursor { value: Some(value.into()), seen: Some(seen.to_vec()), tied: None };
+        let round = Round { next_page: "3".into(), pages: 2, last_page: Some(12), cursor: cursor("9", &[3]), met: 0 };
         let position = Position { cursor: cursor("7", &[1, 2]), etag: Some(("\"a\"".into(), 11)), round: Some(round) };
         let offset = json!({
             "cursor": "7", "seen": "0000000000000001,0000000000000002", "etag": "\"a\"", "etag_url": "000000000000000b",

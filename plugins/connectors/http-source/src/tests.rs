@@ -182,3 +182,99 @@ fn settings_that_do_not_fit_together_are_refused() {
         assert_eq!(problems[0].field, field, "{setting:?}");
     }
 }
+
+/// Returns the records of two rounds. The second one has a further record.
+fn after_cursor(first: &str, second: &str) -> Result<Vec<String>, Error> {
+    let (first, second) = (format!(r#"{{"id":{first}}}"#), format!(r#"{{"id":{second}}}"#));
+    Ok(run(&GREATEST_ID, &[ok(&format!("[{first}]")), ok(&format!("[{second},{first}]"))])?.records)
+}
+
+#[test]
+fn numbers_and_times_are_ordered_by_value_however_they_are_written() {
+    for (less, greater) in [
+        ("9", "10"),
+        ("-2", "-1.5"),
+        ("-0.0", "1e-30"),
+        ("1.25", "1.3"),
+        ("1.7672256E9", "1.767225601E9"),
+        ("9999999.0", "1.0E7"),
+        ("9e2", "1e+3"),
+        ("0.0000000001", "0.0000000002"),
+        ("999999999999999999999999999999999", "1000000000000000000000000000000000"),
+        (r#""9.5E8""#, r#""1.7672256E9""#),
+        (r#""9""#, "10"),
+        (r#""2024-05-01T10:00:00Z""#, r#""2024-05-01T10:00:00.5Z""#),
+        (r#""2024-05-01T10:00Z""#, r#""2024-05-01T10:00:01Z""#),
+        (r#""2024-10-27T02:30:00+02:00""#, r#""2024-10-27T02:10:00+0100""#),
+        (r#""2024-10-27T02:30+02:00[Europe/Paris]""#, r#""2024-10-27T02:10+01:00[Europe/Paris]""#),
+        (r#""2024-10-27 02:30:00 +0200""#, r#""2024-10-27 01:10:00 UTC""#),
+        (r#""2024-03-01T00:30:00+01""#, r#""2024-02-29 23:45:00""#),
+        (r#""2024-01-01T00:30:00Z""#, r#""2023-12-31T20:00:00-05:00""#),
+        (r#""2024-01-01T00:30:00+01:00""#, r#""2024-01-01""#),
+        (r#""Wed, 31 Dec 2025 23:00:00 GMT""#, r#""Thu, 01 Jan 2026 00:00:00 +0000""#),
+        (r#""01HZ""#, r#""01J0""#),
+        (r#""6512345e9""#, r#""6512346e1""#),
+        (r#""65123459""#, r#""6512345a""#),
+        (r#""2024-05-01T10:00:üü""#, r#""2024-05-01T10:00:üüü""#),
+    ] {
+        assert_eq!(after_cursor(less, greater).map(|it| it.len()), Ok(2), "{less} {greater}");
+        assert_eq!(after_cursor(greater, less).map(|it| it.len()), Ok(1), "{greater} {less}");
+    }
+}
+
+#[test]
+fn cursors_whose_order_is_in_doubt_stop_the_task() {
+    for (first, second) in [
+        (r#""evt_9""#, r#""evt_10""#),
+        (r#""evt_10""#, r#""evt_9""#),
+        (r#""1700000000000-9""#, r#""1700000000000-10""#),
+        (r#"{"seq":9}"#, r#"{"seq":10}"#),
+        (r#""12/31/2025""#, r#""01/01/2026""#),
+        (r#""31.12.2025 10:00""#, r#""01.01.2026 10:00""#),
+        (r#""Dec 31, 2025""#, r#""Apr 01, 2026""#),
+        (r#""Wed Dec 31 23:00:00 +0000 2025""#, r#""Thu Jan 01 00:00:00 +0000 2026""#),
+        (r#""2026-01-01 11:00:00 AM""#, r#""2026-01-01 01:00:00 PM""#),
+        (r#""2026-01-01T00:00:00Z""#, "1767225601"),
+    ] {
+        let error = after_cursor(first, second).expect_err(second);
+        assert!(!error.retriable && error.reason.contains("`cursor.mode`"), "{error}");
+    }
+}
+
+#[test]
+fn an_initial_cursor_of_another_kind_is_before_the_records() {
+    let settings = [&GREATEST_ID[..], &[("cursor.initial", "0")]].concat();
+    assert_eq!(run(&settings, &[ok(r#"[{"id":"2026-01-01T00:00:00Z"}]"#)]).unwrap().records.len(), 1);
+}
+
+#[test]
+fn a_further_record_among_very_many_with_one_cursor_is_not_left_out_silently() {
+    let settings = [&GREATEST_ID[..], &[("pagination", "link-header")]].concat();
+    let body = |numbers: std::ops::Range<u32>| {
+        format!("[{}]", Vec::from_iter(numbers.map(|n| format!(r#"{{"id":5,"n":{n}}}"#))).join(","))
+    };
+    let round = |count| [response(200, &[("link", "<?p=2>; rel=next")], &body(0..300)), ok(&body(300..count))];
+    assert_eq!(run(&settings, &[round(600), round(600), round(600)].concat()).unwrap().records.len(), 600);
+    let error = run(&settings, &[round(600), round(601)].concat()).unwrap_err();
+    assert!(!error.retriable && error.reason.contains("more records with the cursor \"5\" than the 600"), "{error}");
+}
+
+#[test]
+fn a_success_that_is_not_the_whole_page_is_not_taken_for_it() {
+    let error = |settings, response| run(settings, &[response]).unwrap_err();
+    assert!(error(&[], response(202, &[], r#"{"status":"pending"}"#)).retriable);
+    assert!(error(&[], response(206, &[("content-range", "items 0-1/9")], "[1,2]")).reason.contains("`pagination`"));
+    let lines = [("http.response.format", "json-lines")];
+    assert!(error(&lines, response(200, &[("content-encoding", "gzip")], "1")).reason.contains("gzip"));
+    let paged = [("pagination", "offset"), ("pagination.parameter", "o")];
+    assert!(!error(&paged, response(206, &[("content-range", "bytes 0-1/9")], "[]")).retriable);
+    assert_eq!(run(&paged, &[response(206, &[("content-range", "0-1/9")], "[1,2]")]).unwrap().records, ["1", "2"]);
+    assert_eq!(sent(&run(&[], &[ok("[]")]).unwrap(), "accept-encoding"), [true]);
+}
+
+#[test]
+fn an_etag_is_not_sent_to_another_target_of_a_redirect() {
+    let round = |target| [response(302, &[("location", target)], ""), response(200, &[("etag", "\"1\"")], "[]")];
+    let history = run(&[], &[round("/a?signature=1"), round("/a?signature=2"), round("/b")].concat()).unwrap();
+    assert_eq!(sent(&history, "if-none-match"), [false, false, false, true, false, false]);
+}
