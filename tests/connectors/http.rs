@@ -1,6 +1,6 @@
 //! `http-source` and `http-sink` against servers on loopback.
 
-mod server;
+pub mod server;
 
 use std::collections::BTreeSet;
 use std::path::Path;

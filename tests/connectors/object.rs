@@ -61,6 +61,37 @@ fn at_least(broker: &Broker, topic: &str, count: usize) -> Vec<Seen> {
     committed(&broker.bootstrap(), topic)
 }
 
+#[test]
+#[ignore = "needs the optional plugins: .ci/campaign plugins optional"]
+fn an_archived_object_is_rejected_and_does_not_block_later_ones() {
+    use crate::http::server::{Reply, Server, response};
+    let entry = |key, second| {
+        format!(
+            "<Contents><Key>{key}</Key><LastModified>2026-01-01T00:00:0{second}Z</LastModified><ETag>e</ETag><Size>2</Size></Contents>"
+        )
+    };
+    let listing = format!(
+        "<ListBucketResult xmlns='http://s3.amazonaws.com/doc/2006-03-01/'>{}{}</ListBucketResult>",
+        entry("old", 1),
+        entry("new", 2)
+    );
+    let server = Server::start(move |request, _| {
+        Reply::Send(match request.target.split('?').next().unwrap() {
+            "/lake/old" => response(403, &[], "<Error><Code>InvalidObjectState</Code></Error>"),
+            "/lake/new" => response(206, &[], "7\n"),
+            _ => response(200, &[], &listing),
+        })
+    });
+    let broker = start();
+    let storage = json!({"store.url": server.url(""), "s3.bucket.name": "lake", "grants.network": server.address});
+    deploy(broker.http(), "s", source(&storage, &json!({})));
+    let task = status_when(broker.http(), "s", |status| status["tasks"][0]["trace"].is_string())["tasks"][0].take();
+    assert!(task["trace"].as_str().unwrap().contains("old at 0: the object is archived"), "{task}");
+    task_in_state(broker.http(), "s", "FAILED");
+    deploy(broker.http(), "s", source(&storage, &json!({"errors.tolerance": "all"})));
+    assert_eq!(at_least(&broker, "out", 1).iter().map(value).collect::<Vec<_>>(), [7]);
+}
+
 fn value(seen: &Seen) -> Value {
     serde_json::from_slice(seen.record.value.as_ref().unwrap()).unwrap()
 }

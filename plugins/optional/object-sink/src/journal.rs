@@ -14,7 +14,7 @@
 //! Nothing depends on a second attempt producing the same objects.
 
 use millrace::connector::Error;
-use object_storage::{Object, Storage, unique_name};
+use object_storage::{Missing, Object, Storage, unique_name};
 use serde::{Deserialize, Serialize};
 
 /// The directory of all journals. Query engines skip names that begin with an underscore.
@@ -64,7 +64,13 @@ impl Journal {
         let mut journal = Self { root: root.to_owned(), directory, number: 0 };
         let entries = journal.entries(storage)?;
         let Some((number, object)) = last_commit(&entries) else { return Ok((journal, None)) };
-        let bytes = storage.read(object, 0..object.size.min(MOST_COMMIT_BYTES))?.ok_or_else(|| journal.overtaken())?;
+        let bytes = storage.read(object, 0..object.size.min(MOST_COMMIT_BYTES))?.map_err(|missing| match missing {
+            Missing::Gone => journal.overtaken(),
+            Missing::Archived => Error::fatal(format!(
+                "{} is archived; restore it, and exclude {DIRECTORY} from the bucket's lifecycle rules",
+                object.key
+            )),
+        })?;
         let is_inside = |staged: &Staged| object_storage::prefix("", &staged.to).is_ok();
         let commit =
             serde_json::from_slice::<Commit>(&bytes).ok().filter(|commit| commit.objects.iter().all(is_inside));

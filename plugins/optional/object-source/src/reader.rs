@@ -4,7 +4,7 @@ use crate::config::Options;
 use crate::lines::Lines;
 use crate::rows::Rows;
 use millrace::connector::{Error, Polled, SourceRecord};
-use object_storage::{Format, Object, Storage};
+use object_storage::{Format, Missing, Object, Storage};
 use std::io::Write as _;
 use std::ops::Range;
 
@@ -14,7 +14,7 @@ pub enum Interruption {
     Failed(Error),
     /// The object has been removed or replaced.
     Gone,
-    /// The content is damaged or not supported.
+    /// The content is damaged, not supported, or archived.
     Unreadable(String),
 }
 
@@ -31,7 +31,12 @@ impl Input<'_> {
     }
 
     pub fn read(self, range: Range<u64>) -> Result<Vec<u8>, Interruption> {
-        self.storage.read(self.object, range).map_err(Interruption::Failed)?.ok_or(Interruption::Gone)
+        self.storage.read(self.object, range).map_err(Interruption::Failed)?.map_err(|missing| match missing {
+            Missing::Gone => Interruption::Gone,
+            Missing::Archived => Interruption::Unreadable(
+                "the object is archived (InvalidObjectState); restore it, or set `errors.tolerance` to all to go on without it".to_owned(),
+            ),
+        })
     }
 }
 

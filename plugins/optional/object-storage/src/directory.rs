@@ -1,6 +1,6 @@
 //! Objects as the files below a directory. Links are not followed.
 
-use crate::{Object, Storage, is_hidden, unique_name};
+use crate::{Missing, Object, Storage, is_hidden, unique_name};
 use millrace::connector::{Error, Problem};
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
@@ -64,15 +64,15 @@ impl Storage for Directory {
         Ok(None)
     }
 
-    fn read(&self, object: &Object, range: Range<u64>) -> Result<Option<Vec<u8>>, Error> {
+    fn read(&self, object: &Object, range: Range<u64>) -> Result<Result<Vec<u8>, Missing>, Error> {
         self.at("read", &object.key, |path| {
-            let Some(mut file) = if_found(File::open(path))? else { return Ok(None) };
+            let Some(mut file) = if_found(File::open(path))? else { return Ok(Err(Missing::Gone)) };
             let mut bytes = vec![0; usize::try_from(range.end - range.start).map_err(io::Error::other)?];
             let outcome = file.seek(SeekFrom::Start(range.start)).and_then(|_| file.read_exact(&mut bytes));
             if described(String::new(), &file.metadata()?)?.version != object.version {
-                return Ok(None);
+                return Ok(Err(Missing::Gone));
             }
-            outcome.map(|()| Some(bytes))
+            outcome.map(|()| Ok(bytes))
         })
     }
 

@@ -56,6 +56,15 @@ pub struct Object {
     pub version: String,
 }
 
+/// The reason why the bytes of a listed object are not there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Missing {
+    /// It has been removed or replaced.
+    Gone,
+    /// It is in a storage class from which it must be restored first.
+    Archived,
+}
+
 /// A bucket or a directory. A change is atomic, and it is durable and visible to listings when its call returns.
 ///
 /// Each function fails if the storage cannot be used. A change may then have happened, or may still happen.
@@ -64,8 +73,8 @@ pub trait Storage {
     /// the `token` for the next call.
     fn list(&self, prefix: &str, token: Option<&str>, visit: &mut dyn FnMut(Object)) -> Result<Option<String>, Error>;
 
-    /// Returns exactly these bytes of an object, or `None` if it has been removed or replaced since it was listed.
-    fn read(&self, object: &Object, range: Range<u64>) -> Result<Option<Vec<u8>>, Error>;
+    /// Returns exactly these bytes of an object as it was listed.
+    fn read(&self, object: &Object, range: Range<u64>) -> Result<Result<Vec<u8>, Missing>, Error>;
 
     /// Creates an object. Returns false, and changes nothing, if it exists.
     fn create(&self, key: &str, bytes: &[u8]) -> Result<bool, Error>;

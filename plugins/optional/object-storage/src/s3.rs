@@ -1,6 +1,6 @@
 //! Objects in a bucket. The crate `rusty-s3` signs the URLs (Signature Version 4), and the broker sends the requests.
 
-use crate::{Object, Storage, StorageConfig};
+use crate::{Missing, Object, Storage, StorageConfig};
 use millrace::connector::http::{Request, Response};
 use millrace::connector::{Error, Problem};
 use rusty_s3::actions::{ListObjectsV2, S3Action};
@@ -88,23 +88,26 @@ impl Storage for S3 {
         })
     }
 
-    fn read(&self, object: &Object, range: Range<u64>) -> Result<Option<Vec<u8>>, Error> {
+    fn read(&self, object: &Object, range: Range<u64>) -> Result<Result<Vec<u8>, Missing>, Error> {
         if range.is_empty() {
-            return Ok(Some(Vec::new()));
+            return Ok(Ok(Vec::new()));
         }
         self.at("read", &object.key, || {
             let length = usize::try_from(range.end - range.start).map_err(|error| error.to_string())?;
             let (bytes, etag) = (format!("bytes={}-{}", range.start, range.end - 1), format!("\"{}\"", object.version));
             let action = self.bucket.get_object(self.credentials.as_ref(), &object.key);
             let response = Self::send(action, &[("if-match", &etag), ("range", &bytes)], &[], length)?;
-            if response.status == 412 || (response.status == 404 && element(&response, "Code") == "NoSuchKey") {
-                return Ok(None);
+            match response.status {
+                412 => return Ok(Err(Missing::Gone)),
+                404 if element(&response, "Code") == "NoSuchKey" => return Ok(Err(Missing::Gone)),
+                403 if element(&response, "Code") == "InvalidObjectState" => return Ok(Err(Missing::Archived)),
+                _ => {}
             }
             let body = success(response)?.body;
             if body.len() != length {
                 return Err(format!("the server sent {} bytes for the range {bytes}", body.len()));
             }
-            Ok(Some(body))
+            Ok(Ok(body))
         })
     }
 

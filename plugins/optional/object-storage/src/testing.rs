@@ -1,6 +1,6 @@
 //! A storage in memory, for unit tests.
 
-use crate::{Object, Storage};
+use crate::{Missing, Object, Storage};
 use millrace::connector::Error;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -43,10 +43,10 @@ impl Storage for Memory {
         Ok(last)
     }
 
-    fn read(&self, object: &Object, range: Range<u64>) -> Result<Option<Vec<u8>>, Error> {
+    fn read(&self, object: &Object, range: Range<u64>) -> Result<Result<Vec<u8>, Missing>, Error> {
         let objects = self.objects.borrow();
         let found = objects.get(&object.key).filter(|(_, bytes)| version(bytes) == object.version);
-        Ok(found.map(|(_, bytes)| bytes[range.start as usize..range.end as usize].to_vec()))
+        Ok(found.map(|(_, bytes)| bytes[range.start as usize..range.end as usize].to_vec()).ok_or(Missing::Gone))
     }
 
     fn create(&self, key: &str, bytes: &[u8]) -> Result<bool, Error> {
