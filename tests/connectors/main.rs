@@ -23,6 +23,7 @@ mod granted;
 mod hostile;
 mod http;
 mod ingest;
+mod look_ups;
 mod metrics;
 mod mirror;
 mod mqtt;

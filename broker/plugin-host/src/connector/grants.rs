@@ -2,12 +2,14 @@
 
 use super::descriptors::has_spare_descriptors;
 use millrace_model::lock;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::net::TcpStream;
 use wasmtime_wasi::sockets::SocketAddrUse;
 
@@ -19,6 +21,9 @@ const METADATA_SERVICES: [IpAddr; 5] = [
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
     IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
 ];
+
+/// The most addresses that are remembered for a granted name.
+const MOST_FOUND: usize = 64;
 
 /// Returns true if this machine has the address, or if that cannot be found out. It sends nothing.
 fn is_own(ip: IpAddr) -> bool {
@@ -116,15 +121,36 @@ pub(super) struct Gate {
     listen: Vec<Address>,
     /// The last request that was denied. It often explains a failure.
     denied: Mutex<Option<String>>,
+    /// Whether a request was denied only because a look-up has failed.
+    is_unsure: AtomicBool,
+    /// The latest addresses that the instance was given for each granted name. Another look-up could fail, or give other addresses.
+    found: Mutex<BTreeMap<String, VecDeque<IpAddr>>>,
 }
 
 impl Gate {
     pub(super) fn new(grants: &Grants) -> Self {
-        Self { network: grants.network.clone(), listen: grants.listen.clone(), denied: Mutex::default() }
+        Self { network: grants.network.clone(), listen: grants.listen.clone(), ..Self::default() }
     }
 
     pub(super) fn take_denied(&self) -> Option<String> {
         lock(&self.denied).take()
+    }
+
+    /// Returns true if a request since the last call may be allowed when it is repeated.
+    pub(super) fn take_unsure(&self) -> bool {
+        self.is_unsure.swap(false, Ordering::Relaxed)
+    }
+
+    /// Remembers an address to which a name has resolved for the instance.
+    pub(super) fn note(&self, name: &str, ip: IpAddr) {
+        let host = Address::new(name, 0).host;
+        if self.network.iter().any(|it| it.host == host) {
+            let mut found = lock(&self.found);
+            let found = found.entry(host).or_default();
+            found.retain(|known| *known != ip);
+            found.push_front(ip);
+            found.truncate(MOST_FOUND);
+        }
     }
 
     fn decide(&self, is_allowed: bool, key: &str, subject: &dyn fmt::Display) -> bool {
@@ -165,13 +191,25 @@ impl Gate {
         if self.network.contains(&asked) {
             return true;
         }
-        for granted in self.network.iter().filter(|it| it.port == asked.port && it.ip().is_none()) {
+        let names = || self.network.iter().filter(|it| it.port == asked.port && it.ip().is_none());
+        let ip = address.ip().to_canonical();
+        let was_found = |it: &&Address| lock(&self.found).get(&it.host).is_some_and(|found| found.contains(&ip));
+        if let Some(granted) = names().find(was_found) {
+            return self.may_resolve_to(granted, address);
+        }
+        let mut failure = None;
+        for granted in names() {
             let found = tokio::net::lookup_host((granted.host.as_str(), granted.port)).await;
-            if found.is_ok_and(|mut found| found.any(|it| Address::from(it) == asked)) {
-                return self.may_resolve_to(granted, address);
+            match found.map(|mut found| found.any(|it| Address::from(it) == asked)) {
+                Ok(true) => return self.may_resolve_to(granted, address),
+                Ok(false) => {}
+                Err(error) => {
+                    failure = Some(format!("{asked}, unless {} has it; its look-up failed: {error}", granted.host))
+                }
             }
         }
-        self.decide(false, "network", &asked)
+        self.is_unsure.fetch_or(failure.is_some(), Ordering::Relaxed);
+        self.decide(false, "network", &failure.unwrap_or_else(|| asked.to_string()))
     }
 
     /// Returns true if the instance may use an address in this way.
@@ -200,6 +238,16 @@ mod tests {
         assert_eq!(parsed("[::ffff:10.0.0.1]:80").as_deref(), Some("10.0.0.1:80"));
         assert_eq!(parsed("[0::1]:80").as_deref(), Some("[::1]:80"));
         assert_eq!(["db", ":80", "db:0", "db:*", "http://db:80", "*:80"].map(parsed), [const { None }; 6]);
+    }
+
+    #[tokio::test]
+    async fn what_a_name_has_resolved_to_is_allowed_without_another_look_up() {
+        let gate = Gate::new(&Grants { network: vec!["localhost:80".parse().unwrap()], ..Grants::default() });
+        let allows = async |address: &str| gate.allows(address.parse().unwrap(), SocketAddrUse::TcpConnect).await;
+        gate.note("other", [127, 0, 0, 8].into());
+        gate.note("LocalHost", [127, 0, 0, 9].into());
+        assert!(allows("127.0.0.9:80").await && !allows("127.0.0.9:81").await && !allows("127.0.0.8:80").await);
+        assert!(!gate.take_unsure());
     }
 
     #[test]

@@ -97,7 +97,8 @@ impl Guest {
 
     fn explained(&self, failure: Failure) -> Failure {
         let denied = self.store.data().gate.take_denied().map(|denied| format!(" ({denied})")).unwrap_or_default();
-        Failure { reason: self.shown(&failure.reason) + &self.shown(&denied), ..failure }
+        let retriable = self.store.data().gate.take_unsure() || failure.retriable;
+        Failure { reason: self.shown(&failure.reason) + &self.shown(&denied), retriable }
     }
 }
 

@@ -4,6 +4,7 @@
 //! the arguments, and then call wasmtime's own.
 
 use super::descriptors::has_spare_descriptors;
+use super::grants::Address;
 use super::store::ConnectorState;
 use crate::error::LoadError;
 use crate::imports::{OURS, define_ours};
@@ -15,8 +16,10 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{
     self as files, Descriptor, DescriptorFlags, DescriptorType, HostDescriptor as _, OpenFlags, PathFlags,
 };
 use wasmtime_wasi::p2::bindings::io::streams::{Host as _, HostOutputStream, OutputStream};
-use wasmtime_wasi::p2::bindings::sockets::ip_name_lookup::Host as _;
-use wasmtime_wasi::p2::bindings::sockets::network::{ErrorCode, Host as _, IpAddressFamily, Network};
+use wasmtime_wasi::p2::bindings::sockets::ip_name_lookup::{
+    Host as _, HostResolveAddressStream as _, ResolveAddressStream,
+};
+use wasmtime_wasi::p2::bindings::sockets::network::{ErrorCode, Host as _, IpAddress, IpAddressFamily, Network};
 use wasmtime_wasi::p2::bindings::sockets::tcp_create_socket::Host as _;
 use wasmtime_wasi::p2::bindings::sockets::udp_create_socket::Host as _;
 use wasmtime_wasi::sockets::WasiSocketsView as _;
@@ -108,8 +111,27 @@ fn restrict_sockets(linker: &mut Linker<ConnectorState>) -> Result<()> {
             return Ok((Err(ErrorCode::PermanentResolverFailure),));
         }
         let mut sockets = store.data_mut().sockets();
-        Ok((separate(sockets.resolve_addresses(network, name), |error| sockets.convert_error_code(error))?,))
+        let stream =
+            separate(sockets.resolve_addresses(network, name.clone()), |error| sockets.convert_error_code(error))?;
+        store.data_mut().look_ups.extend(stream.iter().map(|stream| (stream.rep(), Address::new(&name, 0).host)));
+        Ok((stream,))
     })?;
+    names.func_wrap(
+        "[method]resolve-address-stream.resolve-next-address",
+        |mut store: Store<'_>, (stream,): (Resource<ResolveAddressStream>,)| {
+            let (state, number) = (store.data_mut(), stream.rep());
+            let mut sockets = state.sockets();
+            let next = separate(sockets.resolve_next_address(stream), |error| sockets.convert_error_code(error))?;
+            if let (Ok(Some(address)), Some(name)) = (next, state.look_ups.get(&number)) {
+                let ip = match address {
+                    IpAddress::Ipv4(parts) => <[u8; 4]>::from(parts).into(),
+                    IpAddress::Ipv6(parts) => <[u16; 8]>::from(parts).into(),
+                };
+                state.gate.note(name, ip);
+            }
+            Ok((next,))
+        },
+    )?;
     let mut tcp = linker.instance(&format!("wasi:sockets/tcp-create-socket@{VERSION}"))?;
     tcp.func_wrap("create-tcp-socket", |mut store: Store<'_>, (family,): (IpAddressFamily,)| {
         check_descriptors()?;

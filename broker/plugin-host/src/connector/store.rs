@@ -6,6 +6,7 @@ use super::host::ConnectorHost;
 use super::http::Client;
 use crate::state::{Output, State};
 use millrace_model::lock;
+use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::AsRawFd as _;
 use std::pin::Pin;
@@ -27,6 +28,8 @@ const PRINTED: usize = 16 << 10;
 pub(crate) struct ConnectorState {
     pub(crate) base: State,
     pub(super) gate: Arc<Gate>,
+    /// The name of the latest look-up with each number of a resource.
+    pub(super) look_ups: BTreeMap<u32, String>,
     /// The threads that serve its sockets and timers.
     pub(super) threads: Handle,
     wasi: WasiCtx,
@@ -63,6 +66,7 @@ impl ConnectorState {
         Ok(Self {
             base,
             gate,
+            look_ups: BTreeMap::new(),
             threads: host.threads.clone(),
             wasi: wasi.build(),
             http: WasiHttpCtx::new(),
