@@ -6,7 +6,9 @@ mod pgbench;
 mod publication;
 mod redrive;
 mod server;
+mod session;
 mod sink;
+mod sink_cases;
 
 use millrace_tests::patience::until;
 use serde_json::{Value, json};

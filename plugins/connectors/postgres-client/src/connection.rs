@@ -165,11 +165,14 @@ impl Connection {
     /// Runs statements of which one is `COPY … FROM STDIN` and gets `data`.
     pub fn copy_in(&mut self, sql: &str, data: &[u8]) -> Result<Response, PostgresError> {
         self.send(sql)?;
-        self.skip_to(Message::COPY_IN)?;
+        let response = self.collect(Response::default(), Message::COPY_IN)?;
+        if !self.is_busy {
+            return Err(PostgresError::malformed("no response to COPY"));
+        }
         frontend::CopyData::new(data)?.write(&mut self.output);
         frontend::copy_done(&mut self.output);
         self.flush()?;
-        self.finish()
+        self.collect(response, Message::READY)
     }
 
     /// Runs `START_REPLICATION`. Afterwards both sides send `CopyData`.
@@ -194,10 +197,17 @@ impl Connection {
 
     /// Waits for the rest of the response.
     pub fn finish(&mut self) -> Result<Response, PostgresError> {
-        let (mut response, mut bytes) = (Response::default(), 0);
+        self.collect(Response::default(), Message::READY)
+    }
+
+    /// Adds to a response until it ends, or until a message has the tag `last`.
+    fn collect(&mut self, mut response: Response, last: u8) -> Result<Response, PostgresError> {
+        let mut bytes = 0;
         while self.is_busy {
             let message = self.receive()?;
-            if message.tag == Message::DATA_ROW {
+            if message.tag == last {
+                break;
+            } else if message.tag == Message::DATA_ROW {
                 bytes += message.body.len() + size_of::<Row>();
                 if bytes > LARGEST_RESPONSE {
                     return Err(PostgresError::Unusable(format!("a result has more than {LARGEST_RESPONSE} bytes")));

@@ -1,9 +1,12 @@
 //! Turns records into changes of rows. It does not talk to the server.
 
-use crate::config::InsertMode;
-use crate::record::{Fields, Key, Operation, Parsed};
+use crate::config::Config;
+use crate::evolution::NO_KEY;
+use crate::json::{Fields, Json, field};
+use crate::record::{Key, Operation, Parsed};
+use crate::schema::Schema;
 use crate::table::Table;
-use postgres_client::UNAVAILABLE_VALUE;
+use crate::value::Reading;
 use std::borrow::Cow;
 use std::ops::Range;
 
@@ -11,10 +14,10 @@ use std::ops::Range;
 pub enum Action {
     Insert,
     Upsert,
-    /// Sets some columns of the row with the key, if it exists.
+    /// Sets some columns of the row with the key, which must exist.
     Patch,
     DeleteKey,
-    /// Deletes one row that has all these values.
+    /// Deletes one row that has all these values, which must exist.
     DeleteEqual,
     Truncate,
 }
@@ -47,39 +50,50 @@ impl<'a> Changes<'a> {
         self.cells.get(change.cells.clone()).unwrap_or_default()
     }
 
-    /// Adds all changes of a record, or none.
-    pub fn add(
-        &mut self,
-        record: usize,
-        (operation, mode): (Operation, InsertMode),
-        parsed: &Parsed<'a>,
-        table: &Table,
-    ) -> Result<(), String> {
-        let length = self.list.len();
-        let mut builder = Builder { changes: self, record, parsed, table };
-        let result = match (operation, table.key.is_empty()) {
-            (Operation::Message, _) => Ok(()),
-            (Operation::Truncate, _) => builder.push(Action::Truncate, 0..0),
-            (Operation::Create, true) => builder.insert(),
-            (Operation::Update, true) => builder.delete_equal().and_then(|()| builder.insert()),
-            (Operation::Delete, true) => builder.delete_equal(),
-            (Operation::Create, false) if mode == InsertMode::Insert => builder.write(Action::Insert),
-            (Operation::Create | Operation::Update, false) => builder.write(Action::Upsert),
-            (Operation::Delete, false) => builder.delete_key(),
-        };
-        result.inspect_err(|_| self.list.truncate(length))
+    /// Returns the texts that a change has for some columns.
+    pub fn texts<'s>(
+        &'s self,
+        change: &Change,
+        columns: &'s [usize],
+    ) -> impl Iterator<Item = Option<&'s str>> + use<'s, 'a> {
+        let cells = self.cells(change);
+        columns.iter().map(|column| cells.iter().find(|cell| cell.column == *column)?.text.as_deref())
     }
 }
 
 /// Adds the changes of one record.
-struct Builder<'b, 'a> {
-    changes: &'b mut Changes<'a>,
-    record: usize,
-    parsed: &'b Parsed<'a>,
-    table: &'b Table,
+pub struct Builder<'b, 'a> {
+    pub changes: &'b mut Changes<'a>,
+    pub record: usize,
+    pub parsed: &'b Parsed<'a>,
+    pub table: &'b Table,
+    pub config: &'b Config,
+    pub reading: Reading,
 }
 
+/// The reason why a key cannot change by a deletion and an insertion.
+pub const CASCADE: &str = "the key of a row has changed, and deleting the old row would make a foreign key change the rows that refer \
+                           to it; drop the foreign keys of the copy";
+const UNAVAILABLE: &str = "the record lacks the value of an unchanged large column, and does not tell which row has it; give the \
+                           original table REPLICA IDENTITY FULL";
+
 impl<'a> Builder<'_, 'a> {
+    /// Adds all changes of the record, or none.
+    pub fn add(mut self, operation: Operation) -> Result<(), String> {
+        let length = self.changes.list.len();
+        let result = match (operation, self.table.key.is_empty()) {
+            (Operation::Message, _) => Ok(()),
+            (Operation::Truncate, _) => self.push(Action::Truncate, 0..0),
+            (Operation::Create, true) if self.config.demands_key(self.parsed) => Err(NO_KEY.into()),
+            (Operation::Create, true) => self.insert(),
+            (Operation::Update, true) => self.delete_equal().and_then(|()| self.insert()),
+            (Operation::Delete, true) => self.delete_equal(),
+            (Operation::Create | Operation::Update, false) => self.write(operation),
+            (Operation::Delete, false) => self.delete_key(),
+        };
+        result.inspect_err(|_| self.changes.list.truncate(length))
+    }
+
     fn push(&mut self, action: Action, cells: Range<usize>) -> Result<(), String> {
         if cells.is_empty() && action != Action::Truncate {
             return Err("the record has no field that is a column".into());
@@ -89,29 +103,67 @@ impl<'a> Builder<'_, 'a> {
     }
 
     fn insert(&mut self) -> Result<(), String> {
-        let (cells, _) = self.row(&self.parsed.after, false)?;
-        self.push(Action::Insert, cells)
+        match self.after()? {
+            (_, true) => Err(UNAVAILABLE.into()),
+            (cells, false) => self.push(Action::Insert, cells),
+        }
     }
 
-    fn write(&mut self, action: Action) -> Result<(), String> {
-        let (cells, is_partial) = self.row(&self.parsed.after, false)?;
-        // A row without its key is new, because only a default such as a sequence can give it one.
+    fn write(&mut self, operation: Operation) -> Result<(), String> {
+        let (parsed, config) = (self.parsed, self.config);
+        let (cells, is_partial) = self.after()?;
+        // The key of this table can change in an update if the origin has another key or none.
+        let has_moved = parsed.before.iter().any(|old| self.is_key(&old.0) && !parsed.after.contains(old));
+        let is_new = operation == Operation::Create || has_moved;
         let action = match self.has_key(&cells) {
             true if is_partial => Action::Patch,
-            true => action,
+            true if operation == Operation::Create && !config.upserts() => Action::Insert,
+            // An original table without a key, or with a deferrable one, can have two rows with the key of this table.
+            true if is_new && config.verify_row_counts && parsed.is_from_keyless_table() => Action::Insert,
+            true => Action::Upsert,
+            false if is_partial => return Err(UNAVAILABLE.into()),
+            false if config.upserts() && (!is_new || (config.demands_key(parsed) && parsed.has_key())) => {
+                return Err(self.lack_of_key());
+            }
+            // A row without its key is new, because only a default such as a sequence can give it one.
             false => Action::Insert,
         };
-        // The key of this table can change in an update if the origin has another key or none.
-        if self.parsed.before.iter().any(|old| self.is_key(&old.0) && !self.parsed.after.contains(old)) {
+        if !parsed.is_event && config.is_keyed_by_record() {
+            self.compare_keys(&cells)?;
+        }
+        if has_moved && self.table.has_cascade && config.verify_row_counts {
+            return Err(CASCADE.into());
+        } else if has_moved {
             self.delete_key()?;
         }
         self.push(action, cells)
     }
 
+    /// Fails if the record's key differs from the key in its value, because records with one key would then give several rows.
+    fn compare_keys(&mut self, cells: &Range<usize>) -> Result<(), String> {
+        let start = self.changes.cells.len();
+        self.complete_key(start)?;
+        let (earlier, of_key) = self.changes.cells.split_at(start);
+        let row = earlier.get(cells.clone()).unwrap_or_default();
+        let is_same = of_key.iter().all(|cell| row.contains(cell));
+        self.changes.cells.truncate(start);
+        let reason =
+            "the record's key differs from the key of its row; correct `pk.fields`, or set `pk.mode` to record_value";
+        if is_same { Ok(()) } else { Err(reason.into()) }
+    }
+
+    fn lack_of_key(&self) -> String {
+        let names: Vec<_> =
+            self.table.key.iter().filter_map(|index| Some(self.table.columns.get(*index)?.name.as_str())).collect();
+        format!("the record does not have all columns of the table's key ({}); correct `pk.fields`", names.join(", "))
+    }
+
     fn delete_key(&mut self) -> Result<(), String> {
-        let (cells, _) = self.row(&self.parsed.before, true)?;
+        let (start, table) = (self.changes.cells.len(), self.table);
+        self.append(&self.parsed.before, self.parsed.schema("before"), |column| table.key.contains(&column))?;
+        let cells = self.finish_row(start)?;
         if !self.has_key(&cells) {
-            return Err("the record does not have all columns of the table's key".into());
+            return Err(self.lack_of_key());
         }
         self.push(Action::DeleteKey, cells)
     }
@@ -125,7 +177,11 @@ impl<'a> Builder<'_, 'a> {
         if self.parsed.before.is_empty() {
             return Err("the table has no primary key, and the record has no row `before`; set `pk.fields`".into());
         }
-        let (cells, _) = self.row(&self.parsed.before, false)?;
+        let start = self.changes.cells.len();
+        if self.append(&self.parsed.before, self.parsed.schema("before"), |_| true)? {
+            return Err(UNAVAILABLE.into());
+        }
+        let cells = self.finish_row(start)?;
         self.push(Action::DeleteEqual, cells)
     }
 
@@ -133,41 +189,84 @@ impl<'a> Builder<'_, 'a> {
         self.table.find(name, 0).is_some_and(|column| self.table.key.contains(&column))
     }
 
-    /// Appends the cells of a row with its key. Also returns whether a value is unavailable.
-    fn row(&mut self, fields: &Fields<'a>, only_key: bool) -> Result<(Range<usize>, bool), String> {
-        let (start, table) = (self.changes.cells.len(), self.table);
-        let is_partial = self.append(fields, |column| !only_key || table.key.contains(&column))?;
-        for &column in &table.key {
-            if !self.changes.cells.get(start..).unwrap_or_default().iter().any(|cell| cell.column == column) {
-                match self.parsed.key() {
-                    Key::Object(fields) => drop(self.append(&fields, |other| other == column)?),
-                    Key::Scalar(text) if table.key.len() == 1 => {
-                        self.changes.cells.push(Cell { column, text: Some(text) })
-                    }
-                    Key::Scalar(_) | Key::Absent => {}
-                }
-            }
-        }
+    /// Appends the cells of the new row with its key. Also returns whether a value is unavailable.
+    fn after(&mut self) -> Result<(Range<usize>, bool), String> {
+        let start = self.changes.cells.len();
+        let is_partial = self.append(&self.parsed.after, self.parsed.schema("after"), |_| true)?;
+        Ok((self.finish_row(start)?, is_partial))
+    }
+
+    /// Completes and sorts the cells from `start` on.
+    fn finish_row(&mut self, start: usize) -> Result<Range<usize>, String> {
+        self.complete_key(start)?;
         let cells = self.changes.cells.get_mut(start..).unwrap_or_default();
         cells.sort_unstable_by_key(|cell| cell.column);
         if !cells.is_sorted_by(|first, second| first.column < second.column) {
             return Err("a field occurs twice".into());
         }
-        Ok((start..start + cells.len(), is_partial))
+        Ok(start..start + cells.len())
     }
 
-    fn append(&mut self, fields: &Fields<'a>, is_wanted: impl Fn(usize) -> bool) -> Result<bool, String> {
-        let mut is_partial = false;
-        for (hint, (name, value)) in fields.iter().enumerate() {
-            let Some(index) = self.table.find(name, hint).filter(|index| is_wanted(*index)) else { continue };
-            let Some(column) = self.table.columns.get(index).filter(|column| !column.is_generated) else { continue };
-            let text = value.text(column.is_array).map_err(|reason| format!("the field {name}: {reason}"))?;
-            if text.as_deref() == Some(UNAVAILABLE_VALUE) && !self.table.key.is_empty() {
-                is_partial = true;
-            } else {
-                self.changes.cells.push(Cell { column: index, text });
+    /// Takes the columns of the key that the cells from `start` on lack from the record's key.
+    fn complete_key(&mut self, start: usize) -> Result<(), String> {
+        let table = self.table;
+        for &column in &table.key {
+            if self.changes.cells.get(start..).unwrap_or_default().iter().any(|cell| cell.column == column) {
+                continue;
+            }
+            match (self.parsed.key()?, table.columns.get(column).filter(|_| table.key.len() == 1)) {
+                (Key::Object(fields, schema), _) => {
+                    _ = self.append(&fields, schema.as_ref(), |other| other == column)?;
+                }
+                (Key::Scalar(json, schema), Some(_)) => self.append_cell(column, json, schema.as_ref())?,
+                (Key::Text(text), Some(only)) => {
+                    self.reading.for_key().check(text, true, only).map_err(|reason| format!("the key: {reason}"))?;
+                    self.changes.cells.push(Cell { column, text: Some(text.into()) });
+                }
+                _ => {}
             }
         }
+        Ok(())
+    }
+
+    /// Returns whether a value is unavailable.
+    fn append(
+        &mut self,
+        fields: &Fields<'a>,
+        schema: Option<&Schema>,
+        is_wanted: impl Fn(usize) -> bool,
+    ) -> Result<bool, String> {
+        let mut is_partial = false;
+        for (hint, (name, value)) in fields.iter().enumerate() {
+            let Some(column) = self.table.find(name, hint).filter(|index| is_wanted(*index)) else { continue };
+            if self.table.columns.get(column).is_some_and(|it| it.is_generated) && !self.table.key.contains(&column) {
+                continue;
+            }
+            let Some(value) = self.available(name, *value) else {
+                is_partial = true;
+                continue;
+            };
+            self.append_cell(column, value, schema.and_then(|schema| schema.field(name, hint)))?;
+        }
         Ok(is_partial)
+    }
+
+    /// Replaces the placeholder for an unchanged value by the value before, if the event has that. A snapshot has no placeholders.
+    fn available(&self, name: &str, value: Json<'a>) -> Option<Json<'a>> {
+        if self.parsed.is_read || !value.is_unavailable() {
+            return Some(value);
+        }
+        // Where a key finds the row, Debezium may have made up the other values of `before`.
+        let is_whole = self.table.key.is_empty() || !self.parsed.has_key();
+        Some(field(&self.parsed.before, name)).filter(|old| is_whole && !old.is_unavailable() && !old.is_null())
+    }
+
+    fn append_cell(&mut self, index: usize, value: Json<'a>, schema: Option<&Schema>) -> Result<(), String> {
+        let Some(column) = self.table.columns.get(index) else { return Ok(()) };
+        let reading = if self.table.key.contains(&index) { self.reading.for_key() } else { self.reading };
+        let text =
+            reading.text(value, schema, column).map_err(|reason| format!("the field {}: {reason}", column.name))?;
+        self.changes.cells.push(Cell { column: index, text });
+        Ok(())
     }
 }

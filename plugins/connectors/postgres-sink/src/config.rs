@@ -1,5 +1,6 @@
 //! The settings.
 
+use crate::record::Parsed;
 use millrace::connector::{Field, Problem};
 use postgres_client::{Options, sql};
 use serde::Deserialize;
@@ -13,12 +14,19 @@ pub const FIELDS: &[Field] = &[
     Field::text("table.name.format", "TABLE or SCHEMA.TABLE, with ${topic}, ${topic.schema} or ${topic.table}.")
         .default("${topic}"),
     Field::text("value.format", "plain, debezium, or auto, which tells them apart by their fields.").default("auto"),
-    Field::text("insert.mode", "upsert replaces a row with the same key, and insert does not.").default("upsert"),
+    Field::text("value.encoding", "How values without a schema are written: text, debezium or auto.").default("auto"),
+    Field::text(
+        "insert.mode",
+        "upsert replaces a row with the same key, and insert does not. Without it, a table with a key gets upserts.",
+    ),
     Field::texts("pk.fields", "The columns of the key. The default is the primary key of the table.").default(""),
     Field::boolean("delete.enabled", "Whether tombstones and deletions delete rows.").default("true"),
     Field::boolean("truncate.enabled", "Whether a truncation empties the table.").default("true"),
     Field::boolean("auto.create", "Whether missing tables are created.").default("false"),
     Field::boolean("auto.evolve", "Whether missing columns are added.").default("false"),
+    Field::boolean("rounding.enabled", "Whether a column may round or cut a value.").default("false"),
+    Field::boolean("verify.row.counts", "Whether a record must change exactly the rows that it describes.")
+        .default("true"),
     Field::text("offsets.table", "The table in which the positions are stored.").default("millrace_offsets"),
     // If these keys of the JDBC sinks were ignored like other unknown ones, withheld fields would be written, or rows would get other keys.
     Field::text("pk.mode", MODE).default("record_value"),
@@ -28,8 +36,7 @@ pub const FIELDS: &[Field] = &[
     Field::text("field.include.list", REFUSED).default(""),
     Field::text("field.exclude.list", REFUSED).default(""),
 ];
-const MODE: &str =
-    "record_key or record_value. With both, the key of a row comes from the value, or else from the record's key.";
+const MODE: &str = "record_key or record_value. The key of a row comes from the value, or else from the record's key. With record_key, the two must agree.";
 const REFUSED: &str = "A setting of a JDBC sink that this connector refuses.";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -45,6 +52,14 @@ pub enum ValueFormat {
 pub enum InsertMode {
     Insert,
     Upsert,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ValueEncoding {
+    Auto,
+    Text,
+    Debezium,
 }
 
 #[derive(Debug, PartialEq, Eq, Deserialize)]
@@ -85,12 +100,15 @@ pub struct Config {
     connection_timeout_ms: u64,
     table_name_format: String,
     pub value_format: ValueFormat,
-    pub insert_mode: InsertMode,
+    pub value_encoding: ValueEncoding,
+    insert_mode: Option<InsertMode>,
     pub pk_fields: Vec<String>,
     pub delete_enabled: bool,
     pub truncate_enabled: bool,
     pub auto_create: bool,
     pub auto_evolve: bool,
+    pub rounding_enabled: bool,
+    pub verify_row_counts: bool,
     offsets_table: String,
     pk_mode: String,
     primary_key_mode: String,
@@ -135,6 +153,21 @@ impl Config {
         ];
         let refused = checks.into_iter().filter(|check| !check.1);
         refused.map(|(key, _, advice)| Problem::new(key, format!("this connector does not support it; {advice}")))
+    }
+
+    /// Returns true if a new row replaces the one with its key.
+    pub fn upserts(&self) -> bool {
+        self.insert_mode != Some(InsertMode::Insert)
+    }
+
+    pub fn is_keyed_by_record(&self) -> bool {
+        self.pk_mode == "record_key" || self.primary_key_mode == "record_key"
+    }
+
+    /// Returns true if the config says that this record replaces a row. An event without a key comes from a table without one.
+    pub fn demands_key(&self, record: &Parsed<'_>) -> bool {
+        let is_demanded = self.insert_mode.map_or(self.is_keyed_by_record(), |mode| mode == InsertMode::Upsert);
+        is_demanded && (!record.is_event || record.has_key())
     }
 
     pub fn connection(&self, connector: &str) -> Options {

@@ -4,22 +4,31 @@
 //! after the broker has decided to skip that record.
 
 mod change;
+mod column;
 mod config;
+mod decoder;
+mod encoding;
+mod evolution;
+mod json;
+mod overlap;
 mod record;
+mod rounding;
+mod run;
+mod schema;
+mod script;
 mod statement;
 mod table;
 mod transaction;
+mod value;
 mod writer;
 
-use change::Changes;
 use config::Config;
-use millrace::Record;
+use decoder::Decoder;
 use millrace::connector::{Error, Field, Position, Problem, Sink, SinkRecords, Task, Unconfirmed};
 use postgres_client::{Connection, Protocol};
-use record::{Operation, Parsed};
 use std::collections::BTreeMap;
 use table::Table;
-use transaction::{Transaction, WriteError};
+use transaction::Transaction;
 use writer::Writer;
 
 struct PostgresSink {
@@ -27,6 +36,8 @@ struct PostgresSink {
     transaction: Transaction,
     /// The tables by their quoted names.
     tables: BTreeMap<String, Table>,
+    /// For each partition whose last record was the event of a deletion, its key.
+    deleted: BTreeMap<(String, i32), Vec<u8>>,
     /// The buffer for the data of `COPY`.
     data: Vec<u8>,
 }
@@ -40,12 +51,12 @@ impl Sink for PostgresSink {
     }
 
     fn open(config: Config, task: &Task, assigned: &[Position]) -> Result<Self, Error> {
-        let connection = Connection::open(&config.connection(&task.connector), Protocol::Sql)?;
+        let connection = Connection::open(&config.connection(&task.connector), Protocol::Pooled)?;
         let offsets = config.offsets_table()?;
         let subject = format!("the table {offsets} (`offsets.table`)");
         let transaction = Transaction::claim(connection, &task.connector, offsets, assigned);
         let transaction = transaction.map_err(|error| Error::from(error).about(subject))?;
-        Ok(Self { config, transaction, tables: BTreeMap::new(), data: Vec::new() })
+        Ok(Self { config, transaction, tables: BTreeMap::new(), deleted: BTreeMap::new(), data: Vec::new() })
     }
 
     fn positions(&self) -> Vec<Position> {
@@ -83,54 +94,19 @@ impl PostgresSink {
         records: SinkRecords<'_>,
         rejected: &mut Vec<(usize, String)>,
     ) -> Result<Option<(usize, String)>, Error> {
-        let Self { config, transaction, tables, data } = self;
+        let Self { config, transaction, tables, deleted, data } = self;
         transaction.begin()?;
         let table = tables.entry(name.to_owned()).or_insert_with(|| Table::new(name.to_owned()));
         // After `ALTER TABLE`, a cast to the former type could round a value, and a new column would get its default instead of a null.
         table.load(config, transaction)?;
-        let (parsed, changes) = (Parsed::default(), Changes::default());
-        let mut decoder = Decoder { config, transaction, table, topic: records.topic, parsed, changes };
-        let mut events = Vec::new();
-        for (index, record) in records.batch.records().enumerate() {
-            match decoder.add(index, record) {
-                Ok(()) => events.extend(decoder.parsed.is_event.then_some(index)),
-                Err(WriteError::Rejected(reason) | WriteError::Duplicate(reason)) => rejected.push((index, reason)),
-                Err(WriteError::Failed(error)) => return Err(error),
-            }
-        }
-        let (changes, topic) = (decoder.changes, records.topic);
-        Writer { transaction, table, all: &changes, data, rejected, topic, events: &events, waiting: None }.write_all()
-    }
-}
-
-/// Collects the changes of a batch, and adapts the table to them.
-struct Decoder<'d, 'a> {
-    config: &'d Config,
-    transaction: &'d mut Transaction,
-    table: &'d mut Table,
-    topic: &'a str,
-    parsed: Parsed<'a>,
-    changes: Changes<'a>,
-}
-
-impl<'a> Decoder<'_, 'a> {
-    fn add(&mut self, index: usize, record: Record<'a>) -> Result<(), WriteError> {
-        let Self { config, transaction, table, topic, parsed, changes } = self;
-        let operation =
-            parsed.parse(record.key(), record.value(), config.value_format).map_err(WriteError::Rejected)?;
-        match operation {
-            Operation::Message => return Ok(()),
-            Operation::Delete if !config.delete_enabled => return Ok(()),
-            Operation::Truncate if !config.truncate_enabled => return Ok(()),
-            Operation::Delete | Operation::Truncate if !table.exists && config.auto_create => return Ok(()),
-            // All records without a key are in one partition.
-            Operation::Truncate if !table.key.is_empty() && transaction.has_several_partitions(topic)? => {
-                let reason = "a truncation has no order with other partitions; use a topic with one, or unset `truncate.enabled`";
-                return Err(WriteError::Rejected(reason.into()));
-            }
-            _ => table.fit(parsed, config, transaction)?,
-        }
-        changes.add(index, (operation, config.insert_mode), parsed, table).map_err(WriteError::Rejected)
+        let partition = (records.topic.to_owned(), records.partition);
+        let earlier = deleted.remove(&partition);
+        let batch = Decoder::new(config, transaction, table, records, earlier.as_deref()).decode(rejected)?;
+        let (all, events) = (&batch.changes, &batch.events);
+        let waiting =
+            Writer { transaction, config, table, all, data, rejected, records, events, waiting: None }.write_all()?;
+        deleted.extend(batch.deleted.filter(|_| waiting.is_none()).map(|key| (partition, key.to_vec())));
+        Ok(waiting)
     }
 }
 

@@ -1,98 +1,8 @@
-//! Parses the JSON of a record. The fields borrow from it.
+//! Takes a record apart: the envelope with its schema, the change event, and the key. The fields borrow from the record.
 
 use crate::config::ValueFormat;
-use serde::de::{Deserialize, Deserializer as _, MapAccess, Visitor};
-use serde_json::value::RawValue;
-use std::borrow::Cow;
-use std::fmt;
-
-/// A JSON string. It is copied only if it has escapes.
-#[derive(serde::Deserialize)]
-struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
-
-/// A JSON value that is known to be well-formed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Json<'a>(&'a str);
-
-impl<'a> Json<'a> {
-    pub fn is_null(self) -> bool {
-        self.0 == "null"
-    }
-
-    /// Returns the type for a column that is created for this value.
-    pub fn column_type(self) -> &'static str {
-        match self.0.as_bytes().first() {
-            Some(b't' | b'f') => "boolean",
-            Some(b'{' | b'[') => "jsonb",
-            Some(b'-' | b'0'..=b'9') if self.0.parse::<i64>().is_ok() => "bigint",
-            Some(b'-' | b'0'..=b'9') => "numeric",
-            _ => "text",
-        }
-    }
-
-    /// Returns the value in PostgreSQL's text format, or `None` for null.
-    pub fn text(self, is_array_column: bool) -> Result<Option<Cow<'a, str>>, String> {
-        let invalid = |error| format!("it is not valid ({error})");
-        let text = match self.0.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
-            Some(content) if !content.contains('\\') => return Ok(Some(content.into())),
-            Some(_) => serde_json::from_str::<Text<'_>>(self.0).map_err(invalid)?.0,
-            None if self.is_null() => return Ok(None),
-            None if is_array_column && self.0.starts_with('[') => array_text(self.0, 1).map_err(invalid)?.into(),
-            None => return Ok(Some(self.0.into())),
-        };
-        if text.contains('\0') {
-            return Err("it has the character U+0000, which PostgreSQL cannot store".into());
-        }
-        Ok(Some(text))
-    }
-}
-
-/// Returns a JSON array as an array of PostgreSQL. Numbers keep all their digits.
-fn array_text(json: &str, depth: usize) -> serde_json::Result<String> {
-    const MOST_DIMENSIONS: usize = 6;
-    let element = |raw: &RawValue| {
-        let text = match raw.get() {
-            "null" => return Ok("NULL".to_owned()),
-            array if array.starts_with('[') && depth < MOST_DIMENSIONS => return array_text(array, depth + 1),
-            string if string.starts_with('"') => serde_json::from_str(string)?,
-            other => other.to_owned(),
-        };
-        Ok(format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"")))
-    };
-    let elements = serde_json::from_str::<Vec<&RawValue>>(json)?.into_iter().map(element);
-    Ok(format!("{{{}}}", elements.collect::<serde_json::Result<Vec<_>>>()?.join(",")))
-}
-
-/// The fields of an object.
-pub type Fields<'a> = Vec<(Cow<'a, str>, Json<'a>)>;
-
-/// Appends the fields of an object to a vector.
-struct Collector<'v, 'a>(&'v mut Fields<'a>);
-
-impl<'a> Visitor<'a> for Collector<'_, 'a> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<M: MapAccess<'a>>(self, mut map: M) -> Result<(), M::Error> {
-        const MOST_COLUMNS: usize = 1600;
-        while let Some((Text(name), value)) = map.next_entry::<_, &RawValue>()? {
-            if self.0.len() >= MOST_COLUMNS {
-                return Err(serde::de::Error::custom("more fields than a table can have columns"));
-            }
-            self.0.push((name, Json(value.get())));
-        }
-        Ok(())
-    }
-}
-
-fn parse_object<'a>(json: &'a str, fields: &mut Fields<'a>) -> serde_json::Result<()> {
-    let mut deserializer = serde_json::Deserializer::from_str(json);
-    deserializer.deserialize_map(Collector(fields))?;
-    deserializer.end()
-}
+use crate::json::{Fields, Json, field, parse_row};
+use crate::schema::Schema;
 
 /// What a record asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,23 +15,44 @@ pub enum Operation {
     Message,
 }
 
-/// The parts of a record. The vectors are reused for the next one.
+/// The parts of a record. The vectors and the schema are reused for the next one.
 #[derive(Debug, Default)]
 pub struct Parsed<'a> {
     pub before: Fields<'a>,
     pub after: Fields<'a>,
     /// Whether it is a change event.
     pub is_event: bool,
-    envelope: Fields<'a>,
+    /// Whether it is a row of a snapshot.
+    pub is_read: bool,
+    /// The fields of a change event.
+    event: Fields<'a>,
+    /// The last schema, and its JSON.
+    schema: Option<(Schema, &'a str)>,
+    has_schema: bool,
     key: Option<&'a [u8]>,
 }
 
 /// The key of a record.
 pub enum Key<'a> {
-    Object(Fields<'a>),
-    /// The text of a single column.
-    Scalar(Cow<'a, str>),
+    Object(Fields<'a>, Option<Schema>),
+    /// The value of a single column.
+    Scalar(Json<'a>, Option<Schema>),
+    /// The text of a single column, which is no JSON.
+    Text(&'a str),
     Absent,
+}
+
+/// Returns the schema and the payload if the fields are those that Connect's `JsonConverter` writes with `schemas.enable`.
+fn envelope<'a>(fields: &Fields<'a>) -> Option<(Json<'a>, Json<'a>)> {
+    let (schema, payload) = match fields.as_slice() {
+        [(first, schema), (second, payload)] | [(second, payload), (first, schema)]
+            if first == "schema" && second == "payload" =>
+        {
+            (*schema, *payload)
+        }
+        _ => return None,
+    };
+    (schema.is_null() || schema.is_object()).then_some((schema, payload))
 }
 
 impl<'a> Parsed<'a> {
@@ -131,32 +62,54 @@ impl<'a> Parsed<'a> {
         value: Option<&'a [u8]>,
         format: ValueFormat,
     ) -> Result<Operation, String> {
-        (self.key, self.is_event) = (key, false);
-        [&mut self.before, &mut self.after, &mut self.envelope].into_iter().for_each(Vec::clear);
+        (self.key, self.is_event, self.is_read, self.has_schema) = (key, false, false, false);
+        [&mut self.before, &mut self.after, &mut self.event].into_iter().for_each(Vec::clear);
         if let Some(key) = key
             && let Err(error) = json_scan::check_names(key)
-            && serde_json::from_slice::<&RawValue>(key).is_ok()
+            && str::from_utf8(key).is_ok_and(|key| Json::parse(key).is_some())
         {
             return Err(format!("the key is {error}"));
         }
         let Some(value) = value else { return Ok(Operation::Delete) };
         let value = str::from_utf8(value).map_err(|error| format!("the value is no JSON object: {error}"))?;
-        parse_object(value, &mut self.envelope)
-            .map_err(|error| format!("the value is no JSON object: {:.200}", error.to_string()))?;
+        let no_object = |error: serde_json::Error| format!("the value is no JSON object: {:.200}", error.to_string());
+        parse_row(value, &mut self.event).map_err(no_object)?;
         json_scan::check_names(value.as_bytes()).map_err(|error| error.to_string())?;
-        let field = |name| self.envelope.iter().find(|field| field.0 == name).map_or("null", |field| field.1.0);
-        let is_event = || field("op").starts_with('"') && field("source").starts_with('{');
+        if let Some((schema, payload)) = envelope(&self.event).filter(|_| format != ValueFormat::Plain) {
+            if payload.is_null() {
+                return Ok(Operation::Delete);
+            }
+            self.read_schema(schema)?;
+            parse_row(payload.raw(), &mut self.event).map_err(no_object)?;
+        }
+        let is_event = || field(&self.event, "op").is_string() && field(&self.event, "source").is_object();
         if format == ValueFormat::Plain || (format == ValueFormat::Auto && !is_event()) {
-            std::mem::swap(&mut self.after, &mut self.envelope);
+            std::mem::swap(&mut self.after, &mut self.event);
             return Ok(Operation::Create);
         }
+        self.read_event()
+    }
+
+    fn read_schema(&mut self, json: Json<'a>) -> Result<(), String> {
+        self.has_schema = !json.is_null();
+        if self.has_schema && self.schema.as_ref().is_none_or(|(_, known)| *known != json.raw()) {
+            let advice = |reason| format!("{reason}; if schema and payload are columns, set `value.format` to plain");
+            self.schema = Some((Schema::parse(json).map_err(advice)?, json.raw()));
+        }
+        Ok(())
+    }
+
+    fn read_event(&mut self) -> Result<Operation, String> {
         self.is_event = true;
         for (name, fields) in [("before", &mut self.before), ("after", &mut self.after)] {
-            if field(name) != "null" {
-                parse_object(field(name), fields).map_err(|_| format!("the field {name} is no row"))?;
+            let row = field(&self.event, name);
+            if !row.is_null() {
+                parse_row(row.raw(), fields).map_err(|_| format!("the field {name} is no row"))?;
             }
         }
-        match field("op").trim_matches('"') {
+        let code = field(&self.event, "op").raw().trim_matches('"');
+        self.is_read = code == "r";
+        match code {
             "c" | "r" => Ok(Operation::Create),
             "u" => Ok(Operation::Update),
             "d" => Ok(Operation::Delete),
@@ -166,16 +119,54 @@ impl<'a> Parsed<'a> {
         }
     }
 
+    /// Returns the schema of the row `before` or `after`.
+    pub fn schema(&self, row: &str) -> Option<&Schema> {
+        let (schema, _) = self.schema.as_ref().filter(|_| self.has_schema)?;
+        if self.is_event { schema.field(row, 0) } else { Some(schema) }
+    }
+
+    /// Returns a field of the event's `source`, or null.
+    pub fn source(&self, name: &str) -> Json<'a> {
+        field(&field(&self.event, "source").fields().unwrap_or_default(), name)
+    }
+
+    /// Returns true for an event that Debezium has written. Those of postgres-cdc have no version.
+    pub fn is_from_debezium(&self) -> bool {
+        let source = field(&self.event, "source").raw();
+        // Searching for one character is much faster than for a word.
+        let may_have_version = || source.split('v').any(|rest| rest.starts_with("ersion\""));
+        source.starts_with(r#"{"version":""#) || (may_have_version() && self.source("version").is_string())
+    }
+
+    /// Returns true for an event that names the database from which it was captured, and has no key.
+    pub fn is_from_keyless_table(&self) -> bool {
+        self.is_event && !self.has_key() && field(&self.event, "source").raw().contains("\"db\":")
+    }
+
     /// Parses the key. This is rarely needed, because values usually contain it.
-    pub fn key(&self) -> Key<'a> {
+    pub fn key(&self) -> Result<Key<'a>, String> {
         let text = self.key.and_then(|key| str::from_utf8(key).ok()).filter(|text| !text.contains('\0'));
-        let Some(text) = text else { return Key::Absent };
+        let Some(text) = text else { return Ok(Key::Absent) };
         let mut fields = Fields::new();
-        match <&RawValue>::deserialize(&mut serde_json::Deserializer::from_str(text)) {
-            _ if parse_object(text, &mut fields).is_ok() => Key::Object(fields),
-            Ok(raw) if raw.get() == text => Json(text).text(false).ok().flatten().map_or(Key::Absent, Key::Scalar),
-            _ => Key::Scalar(text.into()),
-        }
+        let (json, schema) = match parse_row(text, &mut fields).map(|()| envelope(&fields)) {
+            Ok(None) => return Ok(Key::Object(fields, None)),
+            Ok(Some((schema, payload))) => (payload, (!schema.is_null()).then(|| Schema::parse(schema)).transpose()?),
+            Err(_) => match Json::parse(text).filter(|json| json.raw() == text) {
+                Some(json) => (json, None),
+                None => return Ok(Key::Text(text)),
+            },
+        };
+        Ok(match json {
+            _ if json.is_null() => Key::Absent,
+            _ if json.is_object() => Key::Object(json.fields()?, schema),
+            _ => Key::Scalar(json, schema),
+        })
+    }
+
+    /// Returns false if the key is missing, null, or an envelope of null.
+    pub fn has_key(&self) -> bool {
+        let is_null = || matches!(self.key(), Ok(Key::Absent));
+        self.key.is_some_and(|key| !(key.ends_with(b"null}") || key == b"null") || !is_null())
     }
 }
 
@@ -199,13 +190,21 @@ mod tests {
     }
 
     #[test]
+    fn an_envelope_is_told_from_a_row_that_has_a_field_schema() {
+        let row = r#"{"payload":{"a":1},"schema":{"type":"struct"}}"#;
+        assert_eq!(parse(row, ValueFormat::Auto), Ok((Operation::Create, 0, 1)));
+        assert_eq!(parse(row, ValueFormat::Plain), Ok((Operation::Create, 0, 2)));
+        assert_eq!(parse(r#"{"schema":"public","payload":{}}"#, ValueFormat::Auto), Ok((Operation::Create, 0, 2)));
+        assert_eq!(parse(r#"{"schema":null,"payload":null}"#, ValueFormat::Auto), Ok((Operation::Delete, 0, 0)));
+    }
+
+    #[test]
     fn a_value_that_is_no_object_is_refused_and_deep_nesting_needs_no_stack() {
         for value in ["", "[]", "1", "{} {}", "{\"a\":", r#"{"op":"c","source":{},"after":"x"}"#] {
             assert!(parse(value, ValueFormat::Auto).is_err(), "{value}");
         }
         let deep = format!("{}{}", "[".repeat(100_000), "]".repeat(100_000));
         assert!(parse(&format!("{{\"a\":{deep}}}"), ValueFormat::Auto).is_ok());
-        assert!(Json(&deep).text(true).is_ok());
     }
 
     #[test]
@@ -219,23 +218,15 @@ mod tests {
     }
 
     #[test]
-    fn values_become_the_text_of_postgresql() {
-        let text = |json, is_array| Json(json).text(is_array).map(|text| text.map(Cow::into_owned));
-        assert_eq!(
-            text("123456789012345678901234567890.5", false),
-            Ok(Some("123456789012345678901234567890.5".into()))
-        );
-        assert_eq!(text(r#""a\tb""#, false), Ok(Some("a\tb".into())));
-        assert_eq!(text(r#"[["\"",null],[1,"NULL"]]"#, true), Ok(Some(r#"{{"\"",NULL},{"1","NULL"}}"#.into())));
-        assert_eq!(text("null", false), Ok(None));
-        assert!(text(r#""\u0000""#, false).is_err() && text(r#""\ud800""#, false).is_err());
-    }
-
-    #[test]
     fn a_key_that_is_no_object_is_the_text_of_one_column() {
-        for (key, expected) in [("7", "7"), ("\"a\"", "a"), ("7 up", "7 up"), ("plain", "plain")] {
-            let parsed = Parsed { key: Some(key.as_bytes()), ..Parsed::default() };
-            assert!(matches!(parsed.key(), Key::Scalar(text) if text == expected), "{key}");
+        let wrapped = r#"{"schema":{"type":"int32"},"payload":7}"#;
+        for (key, expected) in [("7", "7"), ("\"a\"", "a"), ("7 up", "7 up"), ("plain", "plain"), (wrapped, "7")] {
+            let text = match (Parsed { key: Some(key.as_bytes()), ..Parsed::default() }).key().unwrap() {
+                Key::Scalar(json, _) => json.content().unwrap(),
+                Key::Text(text) => text.into(),
+                Key::Object(..) | Key::Absent => panic!("{key}"),
+            };
+            assert_eq!(text, expected);
         }
     }
 }

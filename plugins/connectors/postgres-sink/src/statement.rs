@@ -1,155 +1,247 @@
-//! Writes the SQL for a run: consecutive changes that can be applied together. It does not talk to the server.
+//! Writes the SQL for a run, with the number of rows that each statement must affect. It does not talk to the server.
 //!
-//! Changes with keys become the rows `(place, is_deletion, c0, c1, …)` of texts, in a temporary table or, if they are few, in a
-//! `VALUES` list. Every key that has a deletion is deleted. Then the last change of each key is applied, unless it is a deletion.
+//! The outcome of each key becomes a row `(is_deleted, is_written, c0, c1, …)` of texts with the alias `s`, in a temporary table or, if
+//! they are few, in a `VALUES` list. The deletions are applied first. The table has the alias `t`.
 
-use crate::change::{Action, Cell, Change, Changes};
-use crate::table::{Column, Table};
+use crate::change::Action;
+use crate::run::{Outcome, Run, RunColumn};
+use crate::script::{Expected, Mismatch, Script};
+use crate::table::Uniqueness;
 use postgres_client::sql::{identifier, identifiers, list, literal};
 
-/// The number of changes from which the temporary table is faster than a `VALUES` list.
+/// The number of rows from which the temporary table is faster than a `VALUES` list.
 const FEWEST_STAGED: usize = 64;
 
-pub struct Run<'r> {
-    table: &'r Table,
-    all: &'r Changes<'r>,
-    pub changes: &'r [Change],
-    /// The first change that is no deletion of a key, or else the first change. It has all columns of the run.
-    model: &'r Change,
+/// How the sink convinces itself that a run has had its effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Proof {
+    /// Each statement has affected as many rows as the changes describe.
+    Count,
+    /// Like `Count`, but a row that is to be changed may be missing.
+    CountIfPresent,
+    /// The rows have the new values afterwards. This accepts a trigger that skips an update which changes nothing.
+    Content,
+    None,
 }
 
-impl<'r> Run<'r> {
-    /// Returns the longest run at the beginning of `changes`.
-    pub fn first(table: &'r Table, all: &'r Changes<'r>, changes: &'r [Change]) -> Option<Self> {
-        let mut model = changes.first()?;
-        let columns = |change| all.cells(change).iter().map(|cell| cell.column);
-        let joins = |next: &&'r Change| match (model.action, next.action) {
-            (Action::Upsert | Action::DeleteKey, Action::DeleteKey) => true,
-            (Action::DeleteKey, Action::Upsert) => {
-                model = next;
-                true
-            }
-            (Action::Insert | Action::Upsert | Action::Patch, action) => {
-                action == model.action && columns(model).eq(columns(next))
-            }
-            _ => false,
-        };
-        let length = 1 + changes.iter().skip(1).take_while(joins).count();
-        Some(Self { table, all, changes: changes.get(..length)?, model })
+pub struct Statements<'s, 'r> {
+    pub run: &'s Run<'r>,
+    pub proof: Proof,
+    pub may_round: bool,
+    pub script: &'s mut Script,
+}
+
+impl RunColumn<'_> {
+    fn name(&self) -> String {
+        identifier(&self.column.name)
     }
 
-    /// Returns the statements, and replaces `data` by that of their `COPY` if they have one, and otherwise by nothing.
-    pub fn statements(&self, data: &mut Vec<u8>) -> String {
+    fn value(&self) -> String {
+        format!("s.c{}::{}", self.place, self.column.base_type)
+    }
+
+    /// Compares texts, because some types have no equality, and that of others ignores case or trailing zeros.
+    fn is_identical_to(&self, value: &str) -> String {
+        format!("t.{}::text COLLATE \"C\" IS NOT DISTINCT FROM {value}::{}::text", self.name(), self.column.full_type)
+    }
+}
+
+fn all_of(conditions: impl Iterator<Item = String>) -> String {
+    conditions.reduce(|all, next| format!("{all} AND {next}")).unwrap_or_else(|| "true".into())
+}
+
+fn constant(text: Option<&str>) -> String {
+    text.map_or_else(|| "NULL".to_owned(), literal)
+}
+
+impl<'r> Statements<'_, 'r> {
+    /// Adds the statements, and replaces `data` by that of their `COPY` if they have one, and otherwise by nothing.
+    pub fn write(mut self, data: &mut Vec<u8>) {
         data.clear();
-        let table = &self.table.name;
-        match self.model.action {
-            Action::Truncate => format!("TRUNCATE {table}"),
+        let (run, table) = (self.run, self.run.table);
+        self.try_types();
+        match run.model.action {
+            Action::Truncate => self.script.other(format!("TRUNCATE {}", table.only()), Expected::Any),
             Action::DeleteEqual => self.delete_equal(),
-            Action::Insert => {
-                for change in self.changes {
-                    write_line(self.texts(change), data);
+            // Row security forbids `COPY`.
+            Action::Insert if !table.has_policies && run.columns().all(|it| !it.column.is_generated) => {
+                run.changes.iter().for_each(|change| write_line(run.texts(change), data));
+                let copy = format!("COPY {} ({}) FROM STDIN", table.name, list(run.columns().map(|it| it.name())));
+                self.script.change(copy, self.exactly(run.changes.len(), Mismatch::NotWritten));
+            }
+            Action::Insert | Action::Upsert | Action::Patch | Action::DeleteKey => match run.outcomes() {
+                few if few.len() < FEWEST_STAGED => self.apply(&self.values(&few), &few),
+                many => self.stage(&many, data),
+            },
+        }
+    }
+
+    fn exactly(&self, rows: usize, mismatch: Mismatch) -> Expected {
+        match (self.proof, mismatch) {
+            (Proof::None, _) => Expected::Any,
+            (Proof::CountIfPresent, Mismatch::NoRowToUpdate | Mismatch::NoEqualRow) => Expected::AtMost(rows),
+            _ => Expected::Exactly(rows, mismatch),
+        }
+    }
+
+    /// Looks for values that the declared types would cut.
+    fn try_types(&mut self) {
+        let run = self.run;
+        for it in run.columns().filter(|it| it.column.needs_trial() && (it.is_key || !self.may_round)) {
+            let values = list(
+                run.changes.iter().map(|change| format!("({})", constant(run.texts(change).nth(it.place).flatten()))),
+            );
+            let (place, value, declared) = (it.place, it.value(), &it.column.full_type);
+            let query = format!(
+                "SELECT FROM (VALUES {values}) s (c{place}) WHERE CASE WHEN c{place} IS NOT NULL THEN {value}::{declared}::text <> {value}::text END"
+            );
+            self.script.other(query, Expected::Exactly(0, Mismatch::Cut));
+        }
+    }
+
+    fn values(&self, outcomes: &[Outcome<'_>]) -> String {
+        let row = |outcome: &Outcome<'_>| {
+            format!(
+                "({}, {}, {})",
+                outcome.is_deleted,
+                outcome.is_written(),
+                list(self.run.texts(outcome.last).map(constant))
+            )
+        };
+        let aliases = list(self.run.columns().map(|it| format!("c{}", it.place)));
+        format!("(VALUES {}) s (is_deleted, is_written, {aliases})", list(outcomes.iter().map(row)))
+    }
+
+    fn stage(&mut self, outcomes: &[Outcome<'_>], data: &mut Vec<u8>) {
+        for outcome in outcomes {
+            data.extend(
+                [outcome.is_deleted, outcome.is_written()]
+                    .map(|flag| if flag { *b"t\t" } else { *b"f\t" })
+                    .as_flattened(),
+            );
+            write_line(self.run.texts(outcome.last), data);
+        }
+        let stage = format!("pg_temp.millrace_rows_{}", self.run.columns().count());
+        let definitions = list(self.run.columns().map(|it| format!("c{} text", it.place)));
+        self.script.other(
+            format!("CREATE TABLE IF NOT EXISTS {stage} (is_deleted bool, is_written bool, {definitions})"),
+            Expected::Any,
+        );
+        self.script.other(format!("COPY {stage} FROM STDIN"), Expected::Any);
+        self.apply(&format!("{stage} s"), outcomes);
+        self.script.other(format!("TRUNCATE {stage}"), Expected::Any);
+    }
+
+    fn key(&self) -> impl Iterator<Item = RunColumn<'r>> + use<'r> {
+        self.run.columns().filter(|it| it.is_key)
+    }
+
+    fn identifying(&self) -> impl Iterator<Item = RunColumn<'r>> + use<'r> {
+        let is_wanted = self.proof != Proof::None;
+        self.run.columns().filter(move |it| it.is_identifying && is_wanted)
+    }
+
+    /// Returns the condition that `t` has the key of `s`, and the same texts in some columns.
+    fn matches(&self, identical: impl Iterator<Item = RunColumn<'r>>) -> String {
+        let equal = self.key().map(|it| format!("t.{} {} {}", it.name(), it.column.equality, it.value()));
+        all_of(equal.chain(identical.map(|it| it.is_identical_to(&it.value()))))
+    }
+
+    fn apply(&mut self, source: &str, outcomes: &[Outcome<'_>]) {
+        let deleted = outcomes.iter().filter(|outcome| outcome.is_deleted).count();
+        let written = outcomes.iter().filter(|outcome| outcome.is_written()).count();
+        let (table, only) = (self.run.table, self.run.table.only());
+        if deleted > 0 {
+            let matches = self.matches(self.identifying().filter(|it| it.is_key));
+            let expected = match self.proof {
+                Proof::None => Expected::Any,
+                _ if table.has_policies => Expected::Exactly(deleted, Mismatch::Hidden),
+                _ => Expected::AtMost(deleted),
+            };
+            self.script
+                .change(format!("DELETE FROM {only} t USING {source} WHERE s.is_deleted AND {matches}"), expected);
+        }
+        if written > 0 {
+            self.write_rows(source, written);
+        }
+        // A key without a row is no error, so the count of a deletion cannot tell whether a row has been spared.
+        let may_remain = table.is_intercepted || self.key().any(|it| it.is_identifying);
+        if written < outcomes.len() && may_remain && self.proof != Proof::None {
+            let query =
+                format!("SELECT FROM {only} t, {source} WHERE NOT s.is_written AND {}", self.matches([].into_iter()));
+            self.script.other(query, Expected::Exactly(0, Mismatch::NotDeleted));
+        }
+    }
+
+    fn write_rows(&mut self, source: &str, rows: usize) {
+        let (run, table, only) = (self.run, self.run.table, self.run.table.only());
+        let stored = run.columns().filter(|it| !it.column.is_generated);
+        let insert = format!(
+            "INSERT INTO {} AS t ({}) OVERRIDING SYSTEM VALUE SELECT {} FROM {source} WHERE s.is_written",
+            table.name,
+            list(stored.clone().map(|it| it.name())),
+            list(stored.clone().map(|it| it.value()))
+        );
+        let settable = stored.filter(|it| !it.is_key && !it.column.is_always_identity);
+        let set = |value: fn(&RunColumn<'_>) -> String| {
+            list(settable.clone().map(|it| format!("{} = {}", it.name(), value(&it))))
+        };
+        let matches = self.matches(self.identifying());
+        let update =
+            format!("UPDATE {only} t SET {} FROM {source} WHERE s.is_written AND {matches}", set(|it| it.value()));
+        let expected = match run.model.action {
+            Action::Patch => self.exactly(rows, Mismatch::NoRowToUpdate),
+            Action::Upsert if self.identifying().next().is_some() => self.exactly(rows, Mismatch::OtherRow),
+            _ => self.exactly(rows, Mismatch::NotWritten),
+        };
+        let can_set = settable.clone().next().is_some();
+        // Where nothing is set, the rows that exist are not counted, so a query looks for them.
+        let is_counted = run.model.action == Action::Insert || (can_set && self.proof != Proof::Content);
+        let counted = if is_counted { expected } else { Expected::Any };
+        match (run.model.action, table.uniqueness) {
+            (Action::Insert, _) => self.script.change(insert, counted),
+            (Action::Patch, _) if can_set => self.script.change(update, counted),
+            (Action::Patch, _) => {}
+            (_, Uniqueness::Constraint) => {
+                if can_set {
+                    self.script.change(update, Expected::AddedToNext);
                 }
-                format!("COPY {table} ({}) FROM STDIN", identifiers(self.columns().map(|(_, column, _)| &column.name)))
+                let is_new = format!("NOT EXISTS (SELECT FROM {only} t WHERE {})", self.matches([].into_iter()));
+                self.script.change(format!("{insert} AND {is_new}"), counted);
             }
-            Action::Upsert | Action::Patch | Action::DeleteKey if self.changes.len() < FEWEST_STAGED => {
-                self.apply(&self.values())
+            (_, Uniqueness::Immediate | Uniqueness::Unknown) => {
+                let excluded = |it: &RunColumn<'_>| format!("excluded.{}", it.name());
+                let is_same = all_of(self.identifying().map(|it| it.is_identical_to(&excluded(&it))));
+                let action =
+                    if can_set { format!("UPDATE SET {} WHERE {is_same}", set(excluded)) } else { "NOTHING".into() };
+                let key = identifiers(self.key().map(|it| &it.column.name));
+                self.script.change(format!("{insert} ON CONFLICT ({key}) DO {action}"), counted);
             }
-            Action::Upsert | Action::Patch | Action::DeleteKey => self.stage(data),
+        }
+        if !is_counted && expected != Expected::Any {
+            let matches = if self.proof == Proof::Content { self.matches(run.columns()) } else { matches };
+            self.script.other(format!("SELECT FROM {only} t, {source} WHERE s.is_written AND {matches}"), expected);
         }
     }
 
-    /// Returns the position in the run, the column, and whether it belongs to the key.
-    fn columns(&self) -> impl Iterator<Item = (usize, &'r Column, bool)> + Clone {
-        let column = |(place, cell): (usize, &Cell<'_>)| {
-            Some((place, self.table.columns.get(cell.column)?, self.table.key.contains(&cell.column)))
-        };
-        self.all.cells(self.model).iter().enumerate().filter_map(column)
+    fn delete_equal(&mut self) {
+        let (run, only) = (self.run, self.run.table.only());
+        let equal =
+            all_of(run.columns().zip(run.texts(run.model)).map(|(it, text)| it.is_identical_to(&constant(text))));
+        let statement = format!(
+            "DELETE FROM {only} WHERE (tableoid, ctid) = (SELECT tableoid, ctid FROM {only} t WHERE {equal} LIMIT 1)"
+        );
+        self.script.change(statement, self.exactly(1, Mismatch::NoEqualRow));
     }
+}
 
-    /// Returns a text for each column of the run.
-    fn texts(&self, change: &Change) -> impl Iterator<Item = Option<&'r str>> {
-        let mut cells = self.all.cells(change).iter().peekable();
-        self.all
-            .cells(self.model)
-            .iter()
-            .map(move |wanted| cells.next_if(|cell| cell.column == wanted.column)?.text.as_deref())
-    }
-
-    fn aliases(&self) -> String {
-        list(self.columns().map(|(place, ..)| format!("c{place}")))
-    }
-
-    fn values(&self) -> String {
-        let row = |(place, change): (usize, &Change)| {
-            let texts = list(self.texts(change).map(|text| text.map_or_else(|| "NULL".to_owned(), literal)));
-            format!("({place}, {}, {texts})", change.action == Action::DeleteKey)
-        };
-        format!(
-            "(VALUES {}) s (place, is_deletion, {})",
-            list(self.changes.iter().enumerate().map(row)),
-            self.aliases()
-        )
-    }
-
-    fn stage(&self, data: &mut Vec<u8>) -> String {
-        let mut number = itoa::Buffer::new();
-        for (place, change) in self.changes.iter().enumerate() {
-            data.extend_from_slice(number.format(place).as_bytes());
-            data.extend_from_slice(if change.action == Action::DeleteKey { b"\tt\t" } else { b"\tf\t" });
-            write_line(self.texts(change), data);
-        }
-        let stage = format!("pg_temp.millrace_stage_{}", self.columns().count());
-        let definitions = list(self.columns().map(|(place, ..)| format!("c{place} text")));
-        format!(
-            "CREATE TABLE IF NOT EXISTS {stage} (place int, is_deletion bool, {definitions}); COPY {stage} FROM STDIN; {}; TRUNCATE {stage}",
-            self.apply(&format!("{stage} s"))
-        )
-    }
-
-    /// Returns the statements that apply the rows of `source`, whose alias is `s`.
-    fn apply(&self, source: &str) -> String {
-        let table = &self.table.name;
-        let typed = |(place, column, _): (usize, &Column, bool)| format!("s.c{place}::{}", column.base_type);
-        let key = self.columns().filter(|(_, _, is_key)| *is_key);
-        let (key_names, key_values) = (key.clone().map(|(_, column, _)| &column.name), list(key.map(typed)));
-        let has_key =
-            format!("({}) = ({key_values})", list(key_names.clone().map(|name| format!("t.{}", identifier(name)))));
-        let latest = format!("(SELECT DISTINCT ON ({key_values}) * FROM {source} ORDER BY {key_values}, place DESC) s");
-        let settable = self.columns().filter(|(_, column, is_key)| !is_key && !column.is_always_identity);
-        let mut statements = Vec::new();
-        if self.changes.iter().any(|change| change.action == Action::DeleteKey) {
-            statements.push(format!("DELETE FROM {table} t USING {source} WHERE s.is_deletion AND {has_key}"));
-        }
-        if self.model.action == Action::Upsert {
-            let set = list(settable.map(|(_, column, _)| format!("{0} = excluded.{0}", identifier(&column.name))));
-            statements.push(format!(
-                "INSERT INTO {table} AS t ({}) OVERRIDING SYSTEM VALUE SELECT {} FROM {latest} WHERE NOT s.is_deletion ON CONFLICT ({}) DO {}",
-                identifiers(self.columns().map(|(_, column, _)| &column.name)),
-                list(self.columns().map(typed)),
-                identifiers(key_names),
-                if set.is_empty() { "NOTHING".to_owned() } else { format!("UPDATE SET {set}") }
-            ));
-        } else if self.model.action == Action::Patch {
-            let set = list(settable.map(|it| format!("{} = {}", identifier(&it.1.name), typed(it))));
-            statements
-                .extend((!set.is_empty()).then(|| format!("UPDATE {table} t SET {set} FROM {latest} WHERE {has_key}")));
-        }
-        statements.join("; ")
-    }
-
-    /// The values are compared as texts, because some types have no equality.
-    fn delete_equal(&self) -> String {
-        let equal = |((_, column, _), text): ((usize, &Column, bool), Option<&str>)| {
-            let value =
-                text.map_or_else(|| "NULL".to_owned(), |text| format!("{}::{}::text", literal(text), column.full_type));
-            format!("{}::text IS NOT DISTINCT FROM {value}", identifier(&column.name))
-        };
-        let condition = self.columns().zip(self.texts(self.model)).map(equal).collect::<Vec<_>>().join(" AND ");
-        format!(
-            "DELETE FROM {0} WHERE (tableoid, ctid) = (SELECT tableoid, ctid FROM {0} WHERE {condition} LIMIT 1)",
-            self.table.name
-        )
-    }
+/// Returns the position of the first byte that `COPY` needs escaped. It skips eight ordinary bytes at a time.
+fn find_special(text: &[u8]) -> Option<usize> {
+    const ONES: u64 = u64::MAX / 255;
+    let has_byte_below = |word: u64, limit: u8| word.wrapping_sub(ONES * u64::from(limit)) & !word & (ONES << 7) != 0;
+    let is_ordinary = |word| !has_byte_below(word, b'\r' + 1) && !has_byte_below(word ^ (ONES * u64::from(b'\\')), 1);
+    let start = 8 * text.as_chunks().0.iter().take_while(|word| is_ordinary(u64::from_le_bytes(**word))).count();
+    text.iter().skip(start).position(|byte| matches!(byte, b'\\' | b'\t' | b'\n' | b'\r')).map(|at| start + at)
 }
 
 /// Appends a line in the text format of `COPY`.
@@ -162,7 +254,7 @@ fn write_line<'a>(texts: impl Iterator<Item = Option<&'a str>>, data: &mut Vec<u
             data.extend_from_slice(b"\\N");
             continue;
         };
-        while let Some(special) = rest.iter().position(|byte| matches!(byte, b'\\' | b'\t' | b'\n' | b'\r'))
+        while let Some(special) = find_special(rest)
             && let (plain, [byte, later @ ..]) = rest.split_at(special)
         {
             data.extend_from_slice(plain);
@@ -182,39 +274,20 @@ fn write_line<'a>(texts: impl Iterator<Item = Option<&'a str>>, data: &mut Vec<u
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{InsertMode, ValueFormat};
-    use crate::record::Parsed;
+
+    #[test]
+    fn a_special_byte_is_found_at_every_position() {
+        for (at, byte) in (0..20).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
+            let mut text = [b'a'; 20];
+            text[at] = byte;
+            assert_eq!(find_special(&text), b"\\\t\n\r".contains(&byte).then_some(at));
+        }
+    }
 
     #[test]
     fn a_text_cannot_end_its_field_its_line_or_the_data() {
         let mut data = Vec::new();
         write_line([Some("a\tb\r\n\\.\n"), None, Some("\\N"), Some("")].into_iter(), &mut data);
         assert_eq!(data, b"a\\tb\\r\\n\\\\.\\n\t\\N\t\\\\N\t\n");
-    }
-
-    #[test]
-    fn a_run_ends_where_the_columns_or_the_kind_of_statement_change() {
-        let column = |name: &str| Column {
-            name: name.into(),
-            base_type: "text".into(),
-            full_type: "text".into(),
-            is_array: false,
-            is_generated: false,
-            is_always_identity: false,
-        };
-        let table = Table { columns: vec![column("id"), column("a")], key: vec![0], ..Table::new("t".into()) };
-        let patch = r#"{"id":1,"a":"__debezium_unavailable_value"}"#;
-        let values = [None, Some(r#"{"id":1,"a":1}"#), None, Some(r#"{"a":2}"#), Some("{}"), Some(patch), None];
-        let (mut all, mut parsed) = (Changes::default(), Parsed::default());
-        for (index, value) in values.into_iter().enumerate() {
-            let operation = parsed.parse(Some(b"1"), value.map(str::as_bytes), ValueFormat::Auto).unwrap();
-            all.add(index, (operation, InsertMode::Upsert), &parsed, &table).unwrap();
-        }
-        let (mut rest, mut runs) = (all.list.as_slice(), Vec::new());
-        while let Some(run) = Run::first(&table, &all, rest) {
-            runs.push((run.model.action, run.changes.len()));
-            rest = &rest[run.changes.len()..];
-        }
-        assert_eq!(runs, [(Action::Upsert, 4), (Action::Upsert, 1), (Action::Patch, 1), (Action::DeleteKey, 1)]);
     }
 }

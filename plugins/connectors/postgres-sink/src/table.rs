@@ -1,25 +1,26 @@
-//! A table of the target: its columns, and their creation.
+//! A table of the target, as the catalog describes it.
 
+use crate::column::{COLUMNS, Column};
 use crate::config::Config;
-use crate::record::{Fields, Key, Parsed};
-use crate::transaction::{Transaction, WriteError};
+use crate::transaction::Transaction;
+use crate::value::Dialect;
 use millrace::connector::Error;
-use postgres_client::{Row, sql};
+use postgres_client::sql;
 
-#[derive(Debug)]
-pub struct Column {
-    pub name: String,
-    /// The type to which a text is cast. It is no domain and has no length, because a cast would cut a text that is too long.
-    pub base_type: String,
-    /// The type as it is declared.
-    pub full_type: String,
-    pub is_array: bool,
-    pub is_generated: bool,
-    /// True if an `UPDATE` may not set it.
-    pub is_always_identity: bool,
+/// What keeps two rows from having the same key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Uniqueness {
+    /// An index that `ON CONFLICT` can use.
+    #[default]
+    Immediate,
+    /// A deferrable constraint, or one with `WITHOUT OVERLAPS`.
+    Constraint,
+    /// Nothing that the catalog shows for the table, which may be a view.
+    Unknown,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts of the catalog")]
 pub struct Table {
     /// The quoted name.
     pub name: String,
@@ -27,22 +28,45 @@ pub struct Table {
     pub columns: Vec<Column>,
     /// The indexes of the columns of the key.
     pub key: Vec<usize>,
+    /// The columns of the original table's key that are not in `key`. They tell whether a row with the same key is the same row.
+    pub original_key: Vec<usize>,
+    pub uniqueness: Uniqueness,
     pub exists: bool,
+    pub is_partitioned: bool,
+    /// True if triggers, rules or a foreign server can make a statement do something else than it says.
+    pub is_intercepted: bool,
+    /// For such a table, a query for the number of rows that the transaction has changed in it, if the server counts them.
+    pub counter: Option<String>,
+    /// True if row security applies to the role.
+    pub has_policies: bool,
+    /// True if a foreign key changes other rows when a row is deleted.
+    pub has_cascade: bool,
+    /// The dialect of the last record with a value. A tombstone has no sign of its own.
+    pub dialect: Dialect,
 }
 
-const COLUMNS: &str = "
-    SELECT attname, format_type(base.oid, -1), format_type(atttypid, atttypmod), base.typcategory = 'A', attgenerated <> '',
-        attidentity = 'a', attnum = ANY (SELECT unnest(conkey) FROM pg_constraint WHERE conrelid = attrelid AND contype = 'p')
-    FROM pg_attribute, LATERAL (
-        WITH RECURSIVE chain AS (
-            SELECT oid, typbasetype, typcategory FROM pg_type WHERE oid = atttypid
-            UNION ALL SELECT t.oid, t.typbasetype, t.typcategory FROM pg_type t JOIN chain ON t.oid = chain.typbasetype)
-        SELECT * FROM chain WHERE typbasetype = 0) base
-    WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
+/// The facts about the table `$1`, whose key has the columns `$2`.
+const RELATION: &str = "
+    SELECT oid, relkind = 'p', relkind IN ('r', 'p') AND current_setting('track_counts')::bool,
+        relkind NOT IN ('r', 'p') OR relhasrules OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = ANY (tree) AND NOT tgisinternal),
+        row_security_active(oid),
+        relhastriggers AND EXISTS (SELECT FROM pg_constraint WHERE confrelid = c.oid AND confdeltype IN ('c', 'n', 'd')),
+        (SELECT bool_and(indimmediate AND NOT indisexclusion) FROM pg_index, LATERAL (
+                SELECT array_agg(attname::text) AS names FROM pg_attribute
+                WHERE attrelid = indrelid AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1])) a
+            WHERE indrelid = c.oid AND indisunique AND indisvalid AND indpred IS NULL AND indexprs IS NULL
+                AND names <@ $2::text[] AND names @> $2::text[])
+    FROM pg_class c, LATERAL (SELECT ARRAY(SELECT relid::oid FROM pg_partition_tree(c.oid)) || c.oid AS tree) t
+    WHERE oid = to_regclass($1)";
 
 impl Table {
-    pub const fn new(name: String) -> Self {
-        Self { name, columns: Vec::new(), key: Vec::new(), exists: false }
+    pub fn new(name: String) -> Self {
+        Self { name, ..Self::default() }
+    }
+
+    /// Returns the name for a statement that must not reach the tables that inherit from this one.
+    pub fn only(&self) -> String {
+        if self.is_partitioned { self.name.clone() } else { format!("ONLY {}", self.name) }
     }
 
     /// Returns the index of a column. The search begins at `hint`, because fields usually have the order of the columns.
@@ -55,104 +79,40 @@ impl Table {
     pub fn load(&mut self, config: &Config, transaction: &mut Transaction) -> Result<(), Error> {
         let rows = transaction.connection.query(COLUMNS, &[&self.name])?.rows;
         self.exists = !rows.is_empty();
+        let mut names = Vec::new();
         for row in &rows {
-            let name: String = row.get(0)?;
-            let (is_array, is_generated, is_always_identity) = (row.is_true(3), row.is_true(4), row.is_true(5));
-            let (base_type, full_type) = (row.get(1)?, row.get(2)?);
-            let column = Column { name, base_type, full_type, is_array, is_generated, is_always_identity };
+            let column = Column::read(row)?;
+            names.extend(column.is_primary.then(|| column.name.clone()));
             match self.columns.iter_mut().find(|known| known.name == column.name) {
                 Some(known) => *known = column,
                 None => self.columns.push(column),
             }
         }
-        let primary = rows.iter().filter(|row| row.is_true(6)).filter_map(|row: &Row| row.text(0));
-        let names: Vec<_> = match config.pk_fields.is_empty() || !self.exists {
-            true => primary.collect(),
-            false => config.pk_fields.iter().map(String::as_str).collect(),
-        };
+        if self.exists && !config.pk_fields.is_empty() {
+            names.clone_from(&config.pk_fields);
+        }
         let missing = |name| Error::fatal(format!("there is no column {name}; correct `pk.fields`"));
         self.key =
-            names.into_iter().map(|name| self.find(name, 0).ok_or_else(|| missing(name))).collect::<Result<_, _>>()?;
+            names.iter().map(|name| self.find(name, 0).ok_or_else(|| missing(name))).collect::<Result<_, _>>()?;
+        self.load_relation(&names, transaction)
+    }
+
+    fn load_relation(&mut self, key: &[String], transaction: &mut Transaction) -> Result<(), Error> {
+        let key = format!("{{{}}}", sql::list(key.iter().map(|name| crate::encoding::quoted(name))));
+        let row = transaction.connection.query(RELATION, &[&self.name, &key])?.first();
+        (self.is_partitioned, self.is_intercepted) = (row.is_true(1), row.is_true(3));
+        (self.has_policies, self.has_cascade) = (row.is_true(4), row.is_true(5));
+        self.uniqueness = match row.text(6) {
+            Some("t") => Uniqueness::Immediate,
+            Some(_) => Uniqueness::Constraint,
+            None => Uniqueness::Unknown,
+        };
+        self.counter = row.text(0).filter(|_| self.is_intercepted && row.is_true(2)).map(|oid| {
+            format!(
+                "SELECT sum(pg_stat_get_xact_tuples_inserted(id) + pg_stat_get_xact_tuples_updated(id) + pg_stat_get_xact_tuples_deleted(id))
+                FROM (SELECT {oid}::oid UNION SELECT relid::oid FROM pg_partition_tree({oid}::oid)) tree (id)"
+            )
+        });
         Ok(())
     }
-
-    /// Returns the fields that have a value and no column.
-    fn unknown<'f, 'a>(&self, fields: &'f Fields<'a>) -> impl Iterator<Item = (&'f str, &'static str)> {
-        let unknown = fields
-            .iter()
-            .enumerate()
-            .filter(|(index, (name, value))| self.find(name, *index).is_none() && !value.is_null());
-        unknown.map(|(_, (name, value))| (name.as_ref(), value.column_type()))
-    }
-
-    /// Makes the table have the columns of a new row, if the config allows that.
-    pub fn fit(
-        &mut self,
-        record: &Parsed<'_>,
-        config: &Config,
-        transaction: &mut Transaction,
-    ) -> Result<(), WriteError> {
-        let fits = |table: &Self| table.exists && table.unknown(&record.after).next().is_none();
-        if fits(self) {
-            return Ok(());
-        }
-        if config.auto_create || config.auto_evolve {
-            transaction.lock_name(&self.name)?;
-            self.load(config, transaction)?;
-        }
-        if fits(self) {
-            return Ok(());
-        }
-        let statement = if self.exists { self.alteration(record, config)? } else { self.creation(record, config)? };
-        transaction.attempt(&statement, None)?;
-        Ok(self.load(config, transaction)?)
-    }
-
-    fn alteration(&self, record: &Parsed<'_>, config: &Config) -> Result<String, WriteError> {
-        let mut additions = Vec::new();
-        for (name, column_type) in self.unknown(&record.after) {
-            if !config.auto_evolve {
-                return Err(WriteError::Rejected(format!(
-                    "there is no column {name:.100}; add it, or set `auto.evolve`"
-                )));
-            }
-            additions.push(format!("ADD COLUMN {}", definition(name, column_type)?));
-        }
-        Ok(format!("ALTER TABLE {} {}", self.name, sql::list(additions)))
-    }
-
-    fn creation(&self, record: &Parsed<'_>, config: &Config) -> Result<String, WriteError> {
-        if !config.auto_create {
-            return Err(Error::fatal("the table does not exist; create it, or set `auto.create`").into());
-        }
-        let key_fields = if let Key::Object(fields) = record.key() { fields } else { Fields::new() };
-        let key: Vec<&str> = match config.pk_fields.is_empty() {
-            true => key_fields.iter().map(|(name, _)| name.as_ref()).collect(),
-            false => config.pk_fields.iter().map(String::as_str).collect(),
-        };
-        let mut columns: Vec<_> = self.unknown(&record.after).collect();
-        for name in &key {
-            if !columns.iter().any(|column| column.0 == *name) {
-                let field = key_fields.iter().find(|field| field.0 == *name);
-                columns.push((name, field.map_or("text", |field| field.1.column_type())));
-            }
-        }
-        let definitions = columns.into_iter().map(|(name, column_type)| definition(name, column_type));
-        let mut definitions = definitions.collect::<Result<Vec<_>, _>>()?;
-        if definitions.is_empty() {
-            return Err(WriteError::Rejected("the record has no value from which a table can be created".into()));
-        }
-        definitions.extend((!key.is_empty()).then(|| format!("PRIMARY KEY ({})", sql::identifiers(key))));
-        Ok(format!("CREATE TABLE {} ({})", self.name, sql::list(definitions)))
-    }
-}
-
-fn definition(name: &str, column_type: &str) -> Result<String, WriteError> {
-    if !sql::is_valid_name(name) {
-        return Err(WriteError::Rejected(format!(
-            "the field `{:.100}` cannot be a column, whose name has 1 to 63 bytes",
-            name.escape_debug().to_string()
-        )));
-    }
-    Ok(format!("{} {column_type}", sql::identifier(name)))
 }

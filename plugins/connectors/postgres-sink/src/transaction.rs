@@ -2,9 +2,12 @@
 //!
 //! Each partition has a row with its position and an epoch. Opening a task raises the epoch, and a commit requires the task's own.
 //! A commit that is under way holds the lock of the row, so the next task either sees its position or makes it fail.
+//!
+//! Every statement runs in a transaction and relies on nothing that an earlier one has left in the session, so a pooler may change
+//! the server's process between transactions.
 
 use millrace::connector::{Error, Position};
-use postgres_client::{Connection, PostgresError, sql};
+use postgres_client::{Connection, PostgresError, Response, sql};
 use std::collections::BTreeMap;
 
 /// The reason why records were not written.
@@ -63,8 +66,6 @@ impl Transaction {
     ) -> Result<Self, PostgresError> {
         let mut this =
             Self { connection, connector: connector.to_owned(), offsets, claims: BTreeMap::new(), is_open: false };
-        // The timeout frees the locks of a task whose node has vanished.
-        this.connection.execute("SET idle_in_transaction_session_timeout = '60s'")?;
         this.create_table()?;
         let statement = format!(
             "INSERT INTO {} AS o (connector, topic, partition, epoch) VALUES ($1, $2, $3, 1)
@@ -86,10 +87,10 @@ impl Transaction {
 
     fn create_table(&mut self) -> Result<(), PostgresError> {
         let offsets = self.offsets.clone();
+        self.begin()?;
         if self.connection.query("SELECT to_regclass($1) IS NOT NULL", &[&offsets])?.first().is_true(0) {
             return Ok(());
         }
-        self.begin()?;
         self.lock_name(&offsets)?;
         self.connection.execute(&format!(
             "CREATE TABLE IF NOT EXISTS {offsets} (connector text, topic text, partition int, next_offset bigint,
@@ -116,10 +117,11 @@ impl Transaction {
     pub fn begin(&mut self) -> Result<(), PostgresError> {
         if !std::mem::replace(&mut self.is_open, true) {
             // A deferred constraint would fail in the commit, where no record can be blamed. The broker must not save a position
-            // that a crash of the server can undo.
-            self.connection.execute(
-                "BEGIN ISOLATION LEVEL READ COMMITTED; SET CONSTRAINTS ALL IMMEDIATE;
-                SELECT set_config('synchronous_commit', 'local', true) WHERE current_setting('synchronous_commit') = 'off'",
+            // that a crash of the server can undo. The timeout frees the locks of a task whose node has vanished.
+            self.connection.begin(
+                "SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL idle_in_transaction_session_timeout = '60s';
+                SELECT set_config('synchronous_commit', 'local', true) WHERE current_setting('synchronous_commit') = 'off';
+                SAVEPOINT attempt",
             )?;
         }
         Ok(())
@@ -135,22 +137,33 @@ impl Transaction {
         self.connection.query("SELECT pg_advisory_xact_lock(hashtext('millrace'), hashtext($1))", &[name]).map(drop)
     }
 
-    /// Runs statements under a savepoint. One of them is a `COPY` if there is data.
-    pub fn attempt(&mut self, statements: &str, data: Option<&[u8]>) -> Result<(), WriteError> {
-        let statements = format!("SAVEPOINT attempt; {statements}; RELEASE attempt");
+    /// Runs statements, and undoes them if their data is at fault or `verify` fails. One of them is a `COPY` if there is data.
+    ///
+    /// The savepoint stays until the next attempt, which saves a round trip.
+    pub fn attempt(
+        &mut self,
+        statements: &str,
+        data: Option<&[u8]>,
+        verify: impl FnOnce(&Response) -> Result<(), WriteError>,
+    ) -> Result<(), WriteError> {
+        let statements = format!("RELEASE attempt; SAVEPOINT attempt; {statements}");
         let result = match data {
             Some(data) => self.connection.copy_in(&statements, data),
             None => self.connection.execute(&statements),
         };
-        match result {
-            Ok(_) => Ok(()),
-            Err(error) if error.has_code(DATA_ERRORS) => {
-                self.connection.execute("ROLLBACK TO attempt; RELEASE attempt")?;
-                let kind = if error.has_code(&["23505"]) { WriteError::Duplicate } else { WriteError::Rejected };
-                Err(kind(error.to_string()))
+        let result = match result {
+            Ok(mut response) => {
+                response.counts.drain(..response.counts.len().min(2));
+                verify(&response)
             }
-            Err(error) => Err(error.into()),
+            Err(error) if error.has_code(&["23505"]) => Err(WriteError::Duplicate(error.to_string())),
+            Err(error) if error.has_code(DATA_ERRORS) => Err(WriteError::Rejected(error.to_string())),
+            Err(error) => return Err(error.into()),
+        };
+        if result.is_err() {
+            self.connection.execute("ROLLBACK TO attempt")?;
         }
+        result
     }
 
     /// Notes that the transaction has the records of a partition before `next`.

@@ -3,21 +3,28 @@
 //! A run that fails is halved until single records are left. This also helps a run that fails only because its changes are applied
 //! together, such as two rows that exchange the values of a unique column by way of a third value.
 
-use crate::change::{Change, Changes};
-use crate::statement::Run;
+use crate::change::{Action, Change, Changes};
+use crate::config::Config;
+use crate::run::Run;
+use crate::script::Script;
+use crate::statement::{Proof, Statements};
 use crate::table::Table;
 use crate::transaction::{Transaction, WriteError};
-use millrace::connector::Error;
+use millrace::connector::{Error, SinkRecords};
+
+/// The header with which postgres-cdc says that a later event gives or deletes the row if the copy lacks it.
+const PROVISIONAL: &str = "__millrace.provisional";
 
 pub struct Writer<'w> {
     pub transaction: &'w mut Transaction,
+    pub config: &'w Config,
     pub table: &'w Table,
     pub all: &'w Changes<'w>,
     /// The buffer for the data of `COPY`.
     pub data: &'w mut Vec<u8>,
     /// The index of each rejected record with the reason.
     pub rejected: &'w mut Vec<(usize, String)>,
-    pub topic: &'w str,
+    pub records: SinkRecords<'w>,
     /// The indexes of the records that are change events, in ascending order.
     pub events: &'w [usize],
     /// The record that waits for another partition, with the reason. No later one is written.
@@ -33,7 +40,7 @@ impl<'w> Writer<'w> {
 
     /// The original table has accepted a change event. So the change that frees its unique value may be in a partition that is behind.
     fn may_wait(&mut self, record: usize) -> Result<bool, Error> {
-        Ok(self.events.binary_search(&record).is_ok() && self.transaction.has_several_partitions(self.topic)?)
+        Ok(self.is_event(record) && self.transaction.has_several_partitions(self.records.topic)?)
     }
 
     fn write(&mut self, mut changes: &'w [Change]) -> Result<(), Error> {
@@ -43,7 +50,7 @@ impl<'w> Writer<'w> {
             let length = if whole > 0 { whole } else { first_record(changes) };
             let (head, rest) = changes.split_at(length);
             let single = head.first().filter(|_| first_record(head) == head.len()).map(|change| change.record);
-            match (self.attempt(head), single) {
+            match (self.prove(head, single), single) {
                 (Ok(()), _) => {}
                 (Err(WriteError::Failed(error)), _) => return Err(error),
                 (Err(WriteError::Duplicate(reason)), Some(record)) if self.may_wait(record)? => {
@@ -63,14 +70,63 @@ impl<'w> Writer<'w> {
         Ok(())
     }
 
+    /// Applies changes. If they are those of a single record, and there can be a harmless reason for a wrong count, tries again.
+    fn prove(&mut self, changes: &'w [Change], single: Option<usize>) -> Result<(), WriteError> {
+        if !self.config.verify_row_counts {
+            return self.attempt(changes, Proof::None);
+        }
+        let (error, record) = match (self.attempt(changes, Proof::Count), single) {
+            (Err(error @ (WriteError::Rejected(_) | WriteError::Duplicate(_))), Some(record)) => (error, record),
+            (result, _) => return result,
+        };
+        let has = |action| changes.iter().any(|change| change.action == action);
+        let needs_row = changes.iter().find(|change| matches!(change.action, Action::Patch | Action::DeleteEqual));
+        let proof = match needs_row {
+            Some(change) if self.is_superseded(change) => Some(Proof::CountIfPresent),
+            _ => (self.table.is_intercepted && (has(Action::Upsert) || has(Action::Patch))).then_some(Proof::Content),
+        };
+        match (proof.map(|proof| self.attempt(changes, proof)), error) {
+            (Some(result @ (Ok(()) | Err(WriteError::Failed(_)))), _) => result,
+            (_, WriteError::Duplicate(reason))
+                if has(Action::Insert) && self.config.upserts() && self.is_event(record) =>
+            {
+                Err(WriteError::Duplicate(format!(
+                    "{reason}; if the original table can have two such rows, even for a moment as with a deferrable key, drop that \
+                     constraint from the copy"
+                )))
+            }
+            (_, error) => Err(error),
+        }
+    }
+
+    fn is_event(&self, record: usize) -> bool {
+        self.events.binary_search(&record).is_ok()
+    }
+
+    /// Returns true if a later record gives or deletes the row of a change, as happens in a snapshot or a replay.
+    fn is_superseded(&self, change: &Change) -> bool {
+        let (all, key) = (self.all, &self.table.key);
+        let supersedes = |later: &Change| match later.action {
+            Action::Truncate => true,
+            Action::DeleteKey | Action::Upsert => all.texts(later, key).eq(all.texts(change, key)),
+            Action::Insert | Action::Patch | Action::DeleteEqual => false,
+        };
+        self.records.batch.records().nth(change.record).is_some_and(|record| record.header(PROVISIONAL).is_some())
+            || all.list.iter().skip_while(|other| other.record <= change.record).any(supersedes)
+    }
+
     /// Applies one run, or the two runs of one record. Of these, only the second can have a `COPY`.
-    fn attempt(&mut self, mut changes: &'w [Change]) -> Result<(), WriteError> {
-        let mut statements = Vec::new();
+    fn attempt(&mut self, mut changes: &'w [Change], proof: Proof) -> Result<(), WriteError> {
+        // A truncation resets the counter.
+        let is_counted = proof != Proof::None && changes.first().is_some_and(|first| first.action != Action::Truncate);
+        let (mut script, counter) = (Script::default(), self.table.counter.as_deref().filter(|_| is_counted));
         while let Some(run) = Run::first(self.table, self.all, changes) {
-            statements.push(run.statements(self.data));
+            Statements { run: &run, proof, may_round: self.config.rounding_enabled, script: &mut script }
+                .write(self.data);
             changes = changes.split_at(run.changes.len()).1;
         }
-        self.transaction.attempt(&statements.join("; "), Some(self.data.as_slice()).filter(|data| !data.is_empty()))
+        let data = Some(self.data.as_slice()).filter(|data| !data.is_empty());
+        self.transaction.attempt(&script.sql(counter), data, |response| script.verify(response, counter.is_some()))
     }
 }
 

@@ -1,0 +1,129 @@
+//! Collects the changes of a batch, and adapts the table to them.
+
+use crate::change::{Builder, CASCADE, Changes};
+use crate::config::{Config, ValueEncoding};
+use crate::evolution::Evolution;
+use crate::overlap::{self, NEW_KEY};
+use crate::record::{Key, Operation, Parsed};
+use crate::table::Table;
+use crate::transaction::{Transaction, WriteError};
+use crate::value::{Dialect, Reading};
+use millrace::Record;
+use millrace::connector::{Error, SinkRecords};
+
+#[derive(Default)]
+pub struct Decoded<'a> {
+    pub changes: Changes<'a>,
+    /// The indexes of the records that are change events, in ascending order.
+    pub events: Vec<usize>,
+    /// The key of the last record if that is the event of a deletion.
+    pub deleted: Option<&'a [u8]>,
+}
+
+pub struct Decoder<'d, 'a> {
+    config: &'d Config,
+    transaction: &'d mut Transaction,
+    table: &'d mut Table,
+    records: SinkRecords<'a>,
+    parsed: Parsed<'a>,
+    decoded: Decoded<'a>,
+    /// The indexes of the deletions that a table with a deferrable key could have given, in ascending order.
+    departures: Vec<usize>,
+}
+
+impl<'d, 'a> Decoder<'d, 'a> {
+    /// `deleted` is [`Decoded::deleted`] of the partition's last batch.
+    pub fn new(
+        config: &'d Config,
+        transaction: &'d mut Transaction,
+        table: &'d mut Table,
+        records: SinkRecords<'a>,
+        deleted: Option<&'a [u8]>,
+    ) -> Self {
+        let decoded = Decoded { deleted, ..Decoded::default() };
+        Self { config, transaction, table, records, parsed: Parsed::default(), decoded, departures: Vec::new() }
+    }
+
+    /// Adds the index of each rejected record with the reason to `rejected`.
+    pub fn decode(mut self, rejected: &mut Vec<(usize, String)>) -> Result<Decoded<'a>, Error> {
+        self.table.original_key.clear();
+        for (index, record) in self.records.batch.records().enumerate() {
+            match self.add(index, record) {
+                Ok(()) => self.decoded.events.extend(self.parsed.is_event.then_some(index)),
+                Err(WriteError::Rejected(reason) | WriteError::Duplicate(reason)) => rejected.push((index, reason)),
+                Err(WriteError::Failed(error)) => return Err(error),
+            }
+        }
+        overlap::forbid(&mut self.decoded.changes, &self.departures, &self.table.key, self.records.batch);
+        Ok(self.decoded)
+    }
+
+    fn add(&mut self, index: usize, record: Record<'a>) -> Result<(), WriteError> {
+        let (config, earlier) = (self.config, self.decoded.deleted.take());
+        let operation =
+            self.parsed.parse(record.key(), record.value(), config.value_format).map_err(WriteError::Rejected)?;
+        let is_deletion = operation == Operation::Delete;
+        self.decoded.deleted = record.key().filter(|_| is_deletion && self.parsed.is_event);
+        let reading = self.reading(is_deletion && !self.parsed.is_event);
+        let Self { transaction, table, parsed, .. } = self;
+        match operation {
+            Operation::Message => return Ok(()),
+            Operation::Delete if !config.delete_enabled => return Ok(()),
+            // The tombstone after a deletion is there for compaction.
+            Operation::Delete if !parsed.is_event && earlier.is_some() && earlier == record.key() => return Ok(()),
+            Operation::Truncate if !config.truncate_enabled => return Ok(()),
+            Operation::Delete | Operation::Truncate if !table.exists && config.auto_create => return Ok(()),
+            // All records without a key are in one partition.
+            Operation::Truncate
+                if !table.key.is_empty() && transaction.has_several_partitions(self.records.topic)? =>
+            {
+                let reason = "a truncation has no order with other partitions; use a topic with one, or unset `truncate.enabled`";
+                return Err(WriteError::Rejected(reason.into()));
+            }
+            _ => Evolution { record: parsed, dialect: reading.dialect, config }.apply(table, transaction)?,
+        }
+        if self.parsed.is_event && config.verify_row_counts && !self.table.key.is_empty() {
+            self.note_event(index, record, is_deletion)?;
+        }
+        let (changes, parsed, table) = (&mut self.decoded.changes, &self.parsed, &*self.table);
+        Builder { changes, record: index, parsed, table, config, reading }.add(operation).map_err(WriteError::Rejected)
+    }
+
+    fn reading(&mut self, is_tombstone: bool) -> Reading {
+        let Self { config, table, parsed, .. } = self;
+        table.dialect = match config.value_encoding {
+            ValueEncoding::Text => Dialect::Text,
+            ValueEncoding::Debezium => Dialect::DebeziumDefaults,
+            ValueEncoding::Auto if is_tombstone => table.dialect,
+            ValueEncoding::Auto if parsed.is_event && parsed.is_from_debezium() => Dialect::Debezium,
+            ValueEncoding::Auto => Dialect::Unknown,
+        };
+        Reading {
+            dialect: table.dialect,
+            may_round: config.rounding_enabled,
+            // Earlier releases have not marked the columns whose types they inferred.
+            may_unpad: config.rounding_enabled || !(config.auto_create || config.auto_evolve),
+            has_empty_nulls: !parsed.is_event,
+        }
+    }
+
+    /// Notes what an event tells about the key of the original table.
+    fn note_event(&mut self, index: usize, record: Record<'a>, is_deletion: bool) -> Result<(), WriteError> {
+        let Self { config, table, parsed, decoded, departures, .. } = self;
+        // With `pk.fields`, the user has chosen which rows are the same.
+        if decoded.changes.list.is_empty()
+            && config.pk_fields.is_empty()
+            && let Ok(Key::Object(fields, _)) = parsed.key()
+        {
+            let columns = fields.iter().filter_map(|(name, _)| table.find(name, 0));
+            table.original_key = columns.filter(|column| !table.key.contains(column)).collect();
+        }
+        let has_moved = is_deletion && record.header(NEW_KEY).is_some();
+        if has_moved && table.has_cascade {
+            return Err(WriteError::Rejected(CASCADE.into()));
+        }
+        // A deferrable key cannot be the replica identity, so `before` is the whole row.
+        departures.extend((has_moved || (is_deletion && parsed.before.len() > table.key.len())).then_some(index));
+        Ok(())
+    }
+}

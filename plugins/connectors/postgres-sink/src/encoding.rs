@@ -1,0 +1,252 @@
+//! Turns the encodings of Debezium and of Connect's `JsonConverter` into PostgreSQL's text.
+
+use crate::json::{Json, field};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use chrono::{Datelike as _, NaiveDate};
+use num_bigint::BigInt;
+use std::fmt::Write as _;
+
+/// A fraction of a second.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unit {
+    Milli,
+    Micro,
+    Nano,
+}
+
+impl Unit {
+    const fn digits(self) -> u32 {
+        match self {
+            Self::Milli => 3,
+            Self::Micro => 6,
+            Self::Nano => 9,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Encoding {
+    /// The days since 1970.
+    Days,
+    /// An interval, or the time since midnight.
+    Duration(Unit),
+    /// The time since 1970.
+    Timestamp(Unit),
+    /// A text of ISO 8601, which has a year 0 and signs for years.
+    Iso,
+    /// A big-endian integer in Base64, and the number of its digits that are decimals.
+    Decimal(Option<i32>),
+    /// An object with `scale` and `value`.
+    VariableDecimal,
+    /// Little-endian bytes in Base64, and the number of bits.
+    Bits(Option<usize>),
+    /// Base64.
+    Bytes,
+    /// An object with `x` and `y`.
+    Point,
+    /// An object with `wkb` and `srid`.
+    Geometry,
+    /// An object of strings, or a string that contains one.
+    Hstore,
+}
+
+impl Encoding {
+    /// Returns true if the value has the JSON type of this encoding. Otherwise a converter or a transform has decoded it.
+    pub fn fits(self, json: Json<'_>) -> bool {
+        match self {
+            Self::Days | Self::Duration(_) | Self::Timestamp(_) => json.is_number(),
+            Self::Iso | Self::Decimal(_) | Self::Bits(_) | Self::Bytes => json.is_string(),
+            Self::VariableDecimal | Self::Point | Self::Geometry => json.is_object(),
+            Self::Hstore => json.is_object() || json.raw().starts_with("\"{"),
+        }
+    }
+
+    pub fn decode(self, json: Json<'_>) -> Result<String, String> {
+        let integer = || json.raw().parse::<i64>().map_err(|_| "a date or a time must be a whole number".to_owned());
+        match self {
+            Self::Days => Ok(date(integer()?)),
+            Self::Duration(unit) => Ok(clock(integer()?, unit)),
+            Self::Timestamp(unit) => Ok(timestamp(integer()?, unit)),
+            Self::Iso => Ok(iso(&json.content()?)),
+            Self::Decimal(scale) => decimal(json, scale),
+            Self::VariableDecimal => {
+                let fields = json.fields()?;
+                decimal(field(&fields, "value"), field(&fields, "scale").raw().parse().ok())
+            }
+            Self::Bits(length) => bits(&bytes(json)?, length),
+            Self::Bytes => Ok(hex("\\x".into(), &bytes(json)?)),
+            Self::Point => {
+                let fields = json.fields()?;
+                Ok(format!("({},{})", field(&fields, "x").content()?, field(&fields, "y").content()?))
+            }
+            Self::Geometry => {
+                let fields = json.fields()?;
+                let srid = field(&fields, "srid");
+                let prefix = if srid.is_null() { String::new() } else { format!("SRID={};", srid.raw()) };
+                Ok(hex(prefix, &bytes(field(&fields, "wkb"))?))
+            }
+            Self::Hstore => hstore(&json.content()?),
+        }
+    }
+}
+
+pub fn bytes(json: Json<'_>) -> Result<Vec<u8>, String> {
+    let decoded = BASE64_STANDARD.decode(json.content()?.as_bytes()).ok().filter(|_| json.is_string());
+    decoded.ok_or_else(|| "it is not Base64".into())
+}
+
+fn hex(mut text: String, bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    text.extend(digits.filter_map(|digit| char::from_digit(digit.into(), 16)));
+    text
+}
+
+/// Returns a date, and what follows it, with the era in PostgreSQL's place.
+fn with_era(year: i64, rest: &str) -> String {
+    if year > 0 { format!("{year:04}{rest}") } else { format!("{:04}{rest} BC", 1 - year) }
+}
+
+fn day_and(days: i64, time: &str) -> String {
+    // The calendar repeats itself after 400 years, and chrono has fewer years than PostgreSQL.
+    const CYCLE: i64 = 146_097;
+    let day = i32::try_from(days.rem_euclid(CYCLE)).ok().and_then(NaiveDate::from_epoch_days).unwrap_or_default();
+    let year = i64::from(day.year()) + days.div_euclid(CYCLE) * 400;
+    with_era(year, &format!("-{:02}-{:02}{time}", day.month(), day.day()))
+}
+
+fn date(days: i64) -> String {
+    // Debezium writes the days of -5877611-06-21 and of the day after it for the infinite dates.
+    match days {
+        -2_147_472_692 => "infinity".into(),
+        -2_147_472_691 => "-infinity".into(),
+        _ => day_and(days, ""),
+    }
+}
+
+fn clock(count: i64, unit: Unit) -> String {
+    let (sign, per_second) = (if count < 0 { "-" } else { "" }, 10_u64.pow(unit.digits()));
+    let (seconds, fraction) = (count.unsigned_abs() / per_second, count.unsigned_abs() % per_second);
+    let mut text = format!("{sign}{:02}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60);
+    if fraction > 0 {
+        _ = write!(text, ".{fraction:0width$}", width = unit.digits() as usize);
+    }
+    text
+}
+
+fn timestamp(count: i64, unit: Unit) -> String {
+    let per_day = 86_400 * 10_i64.pow(unit.digits());
+    // These are the numbers of the JDBC driver for the infinite times, and the same as milliseconds.
+    match (count, unit) {
+        (9_223_372_036_825_200_000, _) | (9_223_372_036_825_200, Unit::Milli) => "infinity".into(),
+        (-9_223_372_036_832_400_000, _) | (-9_223_372_036_832_400, Unit::Milli) => "-infinity".into(),
+        _ => day_and(count.div_euclid(per_day), &format!(" {}", clock(count.rem_euclid(per_day), unit))),
+    }
+}
+
+fn iso(text: &str) -> String {
+    let end = text.get(1..).and_then(|rest| rest.find('-')).map_or(0, |at| at + 1);
+    match text.split_at(end) {
+        (year, rest) if year.len() >= 4 => {
+            year.parse::<i32>().map_or_else(|_| text.into(), |year| with_era(year.into(), rest))
+        }
+        _ => text.into(),
+    }
+}
+
+fn decimal(json: Json<'_>, scale: Option<i32>) -> Result<String, String> {
+    // A `numeric` has at most 131,072 digits before the point and 16,383 after it.
+    const MOST_BYTES: usize = 62_000;
+    let scale = scale.filter(|scale| (-131_072..=16_383).contains(scale)).ok_or("a decimal needs a valid scale")?;
+    let bytes = bytes(json)?;
+    if bytes.is_empty() || bytes.len() > MOST_BYTES {
+        return Err(format!("a decimal has 1 to {MOST_BYTES} bytes"));
+    }
+    let (number, places) = (BigInt::from_signed_bytes_be(&bytes).to_string(), scale.unsigned_abs() as usize);
+    if scale <= 0 {
+        return Ok(if number == "0" { number } else { number + &"0".repeat(places) });
+    }
+    let (sign, digits) = number.split_at(usize::from(number.starts_with('-')));
+    let digits = "0".repeat((places + 1).saturating_sub(digits.len())) + digits;
+    let (whole, fraction) = digits.split_at(digits.len() - places);
+    Ok(format!("{sign}{whole}.{fraction}"))
+}
+
+/// Without a length, the bits begin with the highest one that is set.
+fn bits(bytes: &[u8], length: Option<usize>) -> Result<String, String> {
+    let all = bytes.iter().rev().fold(String::new(), |mut all, byte| {
+        _ = write!(all, "{byte:08b}");
+        all
+    });
+    let bits = all.trim_start_matches('0');
+    let zeros = length.unwrap_or(bits.len()).checked_sub(bits.len()).ok_or("it has more bits than its type")?;
+    Ok("0".repeat(zeros) + bits)
+}
+
+/// Returns a text as an element of an array or an `hstore`.
+pub fn quoted(text: &str) -> String {
+    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+}
+
+fn hstore(object: &str) -> Result<String, String> {
+    let pair = |(name, value): (std::borrow::Cow<'_, str>, Json<'_>)| match value.is_null() {
+        _ if name.contains('\0') => Err("it has the character U+0000, which PostgreSQL cannot store".to_owned()),
+        true => Ok(format!("{}=>NULL", quoted(&name))),
+        false => Ok(format!("{}=>{}", quoted(&name), quoted(&value.content()?))),
+    };
+    let fields = Json::parse(object).ok_or("it is no JSON object")?.fields()?;
+    Ok(fields.into_iter().map(pair).collect::<Result<Vec<_>, _>>()?.join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_edges_of_each_encoding_are_exact() {
+        let cases = [
+            (Encoding::Days, "-1", "1969-12-31"),
+            (Encoding::Days, "-719163", "0001-12-31 BC"),
+            (Encoding::Days, "2145042905", "5874897-12-31"),
+            (Encoding::Duration(Unit::Micro), "86400000000", "24:00:00"),
+            (Encoding::Duration(Unit::Milli), "-1001", "-00:00:01.001"),
+            (Encoding::Duration(Unit::Nano), "-9223372036854775808", "-2562047:47:16.854775808"),
+            (Encoding::Timestamp(Unit::Micro), "1529507596945104", "2018-06-20 15:13:16.945104"),
+            (Encoding::Timestamp(Unit::Milli), "-1", "1969-12-31 23:59:59.999"),
+            (Encoding::Timestamp(Unit::Micro), "-9223372036832400000", "-infinity"),
+            (Encoding::Iso, r#""-0043-03-15T00:00:00Z""#, "0044-03-15T00:00:00Z BC"),
+            (Encoding::Iso, r#""+10000-01-01T00:00:00Z""#, "10000-01-01T00:00:00Z"),
+            (Encoding::Iso, r#""-infinity""#, "-infinity"),
+            (Encoding::Decimal(Some(3)), r#""/w==""#, "-0.001"),
+            (Encoding::Decimal(Some(-2)), r#""AIA=""#, "12800"),
+            (
+                Encoding::VariableDecimal,
+                r#"{"scale":1,"value":"AQAAAAAAAAAAAAAAAAAAAAA="}"#,
+                "34028236692093846346337460743176821145.6",
+            ),
+            (Encoding::Bits(Some(10)), r#""AQE=""#, "0100000001"),
+            (Encoding::Geometry, r#"{"wkb":"AQI=","srid":4326}"#, "SRID=4326;0102"),
+            (Encoding::Hstore, r#""{\"a\\\"\":null,\"b\":\"NULL\"}""#, r#""a\""=>NULL,"b"=>"NULL""#),
+        ];
+        for (encoding, json, expected) in cases {
+            assert_eq!(encoding.decode(Json::parse(json).unwrap()).as_deref(), Ok(expected), "{json}");
+        }
+        assert_eq!(day_and(-2_147_472_692, ""), "5877612-06-21 BC");
+    }
+
+    #[test]
+    fn a_value_that_does_not_have_its_encoding_is_refused() {
+        let cases = [
+            (Encoding::Days, "1.5"),
+            (Encoding::Decimal(None), r#""AQ==""#),
+            (Encoding::Decimal(Some(2)), r#""""#),
+            (Encoding::Decimal(Some(i32::MIN)), r#""AQ==""#),
+            (Encoding::VariableDecimal, r#"{"scale":0}"#),
+            (Encoding::Bits(Some(2)), r#""BA==""#),
+            (Encoding::Bytes, r#""AQ=""#),
+        ];
+        for (encoding, json) in cases {
+            assert!(encoding.decode(Json::parse(json).unwrap()).is_err(), "{json}");
+        }
+    }
+}

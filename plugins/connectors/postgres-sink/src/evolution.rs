@@ -1,0 +1,217 @@
+//! Creates tables and columns, and widens the columns whose types were inferred from values.
+//!
+//! An inferred type only moves along `bigint` → `numeric` → `text` or `boolean` → `text`, so the values that were accepted for it
+//! earlier in a batch stay valid.
+
+use crate::column::{Kind, inference_mark};
+use crate::config::Config;
+use crate::json::{Fields, Json};
+use crate::record::{Key, Parsed};
+use crate::rounding::is_padded;
+use crate::schema::Schema;
+use crate::table::Table;
+use crate::transaction::{Transaction, WriteError};
+use crate::value::Dialect;
+use millrace::connector::Error;
+use postgres_client::sql;
+
+/// The reason why a row that is meant to replace another cannot be written.
+pub const NO_KEY: &str = "a row cannot replace an earlier one in a table without a key; name the column of the key in `pk.fields`, \
+                          or set `insert.mode` to insert to append all rows";
+
+/// A field that needs a new column or a wider one.
+struct Need<'f> {
+    name: &'f str,
+    value: Json<'f>,
+    schema: Option<&'f Schema>,
+    /// The wider type if the column exists.
+    wider: Option<&'static str>,
+}
+
+/// Returns the type for a column that is created for a value without a schema.
+fn inferred_type(value: Json<'_>) -> &'static str {
+    match value {
+        _ if value.is_boolean() => "boolean",
+        _ if value.is_object() || value.is_array() => "jsonb",
+        _ if value.is_number() && value.raw().parse::<i64>().is_ok() => "bigint",
+        _ if value.is_number() => "numeric",
+        _ => "text",
+    }
+}
+
+/// Returns the type that an inferred column needs to keep a value as it is, unless it has that type.
+fn wider_type(kind: Kind, value: Json<'_>) -> Option<&'static str> {
+    let text = value.raw().trim_matches('"');
+    let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    let is_decimal = || {
+        let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
+        is_digits(whole.strip_prefix('-').unwrap_or(whole)) && is_digits(fraction) && !is_padded(text)
+    };
+    let is_numeric = || value.is_number() || is_decimal() || matches!(text, "NaN" | "Infinity" | "-Infinity");
+    match kind {
+        Kind::Integer if text.parse::<i64>().is_ok() && is_numeric() => None,
+        Kind::Integer if is_numeric() => Some("numeric"),
+        Kind::Decimal if is_numeric() => None,
+        Kind::Boolean if value.is_boolean() => None,
+        Kind::Integer | Kind::Decimal | Kind::Boolean => Some("text"),
+        _ => None,
+    }
+}
+
+/// Makes a table fit the new row of a record.
+pub struct Evolution<'e, 'a> {
+    pub record: &'e Parsed<'a>,
+    pub dialect: Dialect,
+    pub config: &'e Config,
+}
+
+impl<'e> Evolution<'e, '_> {
+    pub fn apply(&self, table: &mut Table, transaction: &mut Transaction) -> Result<(), WriteError> {
+        let fits = |table: &Table| table.exists && self.needs(table).next().is_none();
+        if fits(table) {
+            return Ok(());
+        }
+        if self.config.auto_create || self.config.auto_evolve {
+            transaction.lock_name(&table.name)?;
+            table.load(self.config, transaction)?;
+        }
+        if fits(table) {
+            return Ok(());
+        }
+        let statements = if table.exists { self.alteration(table)? } else { self.creation(table)? };
+        transaction.attempt(&statements, None, |_| Ok(()))?;
+        Ok(table.load(self.config, transaction)?)
+    }
+
+    fn needs(&self, table: &Table) -> impl Iterator<Item = Need<'e>> {
+        let row = self.record.schema("after");
+        self.record.after.iter().enumerate().filter_map(move |(hint, (name, value))| {
+            let schema = || row.and_then(|row| row.field(name, hint));
+            let wider = match table.find(name, hint).and_then(|index| table.columns.get(index)) {
+                Some(column) if !column.is_inferred || value.is_null() => return None,
+                Some(column) => {
+                    let wider = wider_type(column.kind, *value).filter(|_| !value.is_unavailable())?;
+                    // What is not known to be the value itself is decoded or refused later.
+                    schema().map_or(!self.dialect.is_debezium(), |schema| schema.encoding().is_none()).then_some(())?;
+                    Some(wider)
+                }
+                // Only a schema tells the type of a null.
+                None if value.is_null() && (schema().is_none() || (table.exists && !self.config.auto_evolve)) => {
+                    return None;
+                }
+                None => None,
+            };
+            Some(Need { name, value: *value, schema: schema(), wider })
+        })
+    }
+
+    /// Returns the quoted name and the type of a column. Appends the statement that marks it to `marks` if the type is inferred.
+    fn definition(
+        &self,
+        need: &Need<'_>,
+        table: &Table,
+        marks: &mut Vec<String>,
+    ) -> Result<(String, String), WriteError> {
+        if !sql::is_valid_name(need.name) {
+            return Err(WriteError::Rejected(format!(
+                "the field `{:.100}` cannot be a column, whose name has 1 to 63 bytes",
+                need.name.escape_debug().to_string()
+            )));
+        }
+        let name = sql::identifier(need.name);
+        let column_type = match (need.wider, need.schema) {
+            (Some(wider), _) => wider,
+            (None, Some(schema)) => return Ok((name, schema.column_type())),
+            (None, None) if self.dialect.is_debezium() => {
+                return Err(WriteError::Rejected(format!(
+                    "without a schema, the field {name} of Debezium may be a date, a decimal or bytes, so no column is created for it; \
+                     create it, set `value.converter.schemas.enable` to true at the source, or set `value.encoding` to text to \
+                     store the values as they are written"
+                )));
+            }
+            (None, None) => inferred_type(need.value),
+        };
+        let mark = if column_type == "text" { "NULL".into() } else { sql::literal(&inference_mark(column_type)) };
+        marks.push(format!("; COMMENT ON COLUMN {}.{name} IS {mark}", table.name));
+        Ok((name, column_type.into()))
+    }
+
+    fn alteration(&self, table: &Table) -> Result<String, WriteError> {
+        let (mut clauses, mut marks) = (Vec::new(), Vec::new());
+        for need in self.needs(table) {
+            if !(self.config.auto_evolve || (self.config.auto_create && need.wider.is_some())) {
+                let lack = match need.wider {
+                    Some(wider) => format!("the column {} needs the type {wider} for this value; change it", need.name),
+                    None => format!("there is no column {:.100}; add it", need.name),
+                };
+                return Err(WriteError::Rejected(format!("{lack}, or set `auto.evolve`")));
+            }
+            let (name, column_type) = self.definition(&need, table, &mut marks)?;
+            clauses.push(match need.wider {
+                Some(_) => format!("ALTER COLUMN {name} TYPE {column_type}"),
+                None => format!("ADD COLUMN {name} {column_type}"),
+            });
+        }
+        Ok(format!("ALTER TABLE {} {}{}", table.name, sql::list(clauses), marks.concat()))
+    }
+
+    fn creation(&self, table: &Table) -> Result<String, WriteError> {
+        let config = self.config;
+        if !config.auto_create {
+            return Err(Error::fatal("the table does not exist; create it, or set `auto.create`").into());
+        }
+        let record_key = self.record.key().map_err(WriteError::Rejected)?;
+        let no_fields = Fields::new();
+        let key_fields = if let Key::Object(fields, _) = &record_key { fields } else { &no_fields };
+        let key: Vec<&str> = match config.pk_fields.is_empty() {
+            true => key_fields.iter().map(|(name, _)| name.as_ref()).collect(),
+            false => config.pk_fields.iter().map(String::as_str).collect(),
+        };
+        if key.is_empty() && (config.demands_key(self.record) || (config.upserts() && self.record.has_key())) {
+            return Err(WriteError::Rejected(NO_KEY.into()));
+        }
+        let mut needs: Vec<Need<'_>> = self.needs(table).collect();
+        for &name in &key {
+            if !needs.iter().any(|need| need.name == name) {
+                let schema = match &record_key {
+                    Key::Object(_, schema) => schema.as_ref().and_then(|schema| schema.field(name, 0)),
+                    Key::Scalar(_, schema) => schema.as_ref(),
+                    Key::Text(_) | Key::Absent => None,
+                };
+                needs.push(Need { name, value: crate::json::field(key_fields, name), schema, wider: None });
+            }
+        }
+        let (mut definitions, mut marks) = (Vec::new(), Vec::new());
+        for need in &needs {
+            let (name, column_type) = self.definition(need, table, &mut marks)?;
+            definitions.push(format!("{name} {column_type}"));
+        }
+        if definitions.is_empty() {
+            return Err(WriteError::Rejected("the record has no value from which a table can be created".into()));
+        }
+        definitions.extend((!key.is_empty()).then(|| format!("PRIMARY KEY ({})", sql::identifiers(key))));
+        Ok(format!("CREATE TABLE {} ({}){}", table.name, sql::list(definitions), marks.concat()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_inferred_type_is_kept_only_if_it_prints_the_value_as_it_came() {
+        let cases: [(Kind, Option<&str>, &[&str]); 6] = [
+            (Kind::Integer, None, &["-7", r#""0""#, r#""9223372036854775807""#]),
+            (Kind::Integer, Some("numeric"), &["10.0", "1e3", "9223372036854775808", r#""1.50""#, r#""NaN""#]),
+            (Kind::Integer, Some("text"), &[r#""01234""#, r#""+1""#, r#"" 1""#, r#""-0""#, r#""""#, "true", "[1]"]),
+            (Kind::Decimal, Some("text"), &[r#""1e3""#, r#""1.""#, r#"".5""#, r#""00.5""#, r#""1_000""#, r#""nan""#]),
+            (Kind::Boolean, Some("text"), &["1", r#""yes""#]),
+            (Kind::Json, None, &["1", r#""a""#]),
+        ];
+        for (kind, expected, values) in cases {
+            for value in values {
+                assert_eq!(wider_type(kind, Json::parse(value).unwrap()), expected, "{value}");
+            }
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Divides changes into runs: consecutive changes that can be applied together. It does not talk to the server.
+
+use crate::change::{Action, Change, Changes};
+use crate::column::Column;
+use crate::table::{Table, Uniqueness};
+
+pub struct Run<'r> {
+    pub table: &'r Table,
+    all: &'r Changes<'r>,
+    pub changes: &'r [Change],
+    /// The first change that is no deletion of a key, or else the first change. It has all columns of the run.
+    pub model: &'r Change,
+}
+
+/// What the changes of one key amount to.
+pub struct Outcome<'r> {
+    /// The last of them. Its row is written unless it is a deletion.
+    pub last: &'r Change,
+    /// Whether the row that had the key before the run is deleted.
+    pub is_deleted: bool,
+}
+
+impl Outcome<'_> {
+    pub fn is_written(&self) -> bool {
+        self.last.action != Action::DeleteKey
+    }
+}
+
+/// A column of a run.
+#[derive(Clone, Copy)]
+pub struct RunColumn<'r> {
+    /// Its position in the run.
+    pub place: usize,
+    pub column: &'r Column,
+    pub is_key: bool,
+    /// Whether a row with the same key is a different row if this column differs.
+    pub is_identifying: bool,
+}
+
+impl<'r> Run<'r> {
+    /// Returns the longest run at the beginning of `changes`.
+    pub fn first(table: &'r Table, all: &'r Changes<'r>, changes: &'r [Change]) -> Option<Self> {
+        let mut model = changes.first()?;
+        let columns = |change| all.cells(change).iter().map(|cell| cell.column);
+        let joins = |next: &&'r Change| match (model.action, next.action) {
+            // One key with two rows could make up for another with none.
+            (_, Action::DeleteKey | Action::Patch) | (Action::DeleteKey, _)
+                if table.uniqueness == Uniqueness::Unknown =>
+            {
+                false
+            }
+            (Action::Upsert | Action::DeleteKey, Action::DeleteKey) => true,
+            (Action::DeleteKey, Action::Upsert) => {
+                model = next;
+                true
+            }
+            (Action::Insert | Action::Upsert | Action::Patch, action) => {
+                action == model.action && columns(model).eq(columns(next))
+            }
+            _ => false,
+        };
+        let length = 1 + changes.iter().skip(1).take_while(joins).count();
+        Some(Self { table, all, changes: changes.get(..length)?, model })
+    }
+
+    pub fn columns(&self) -> impl Iterator<Item = RunColumn<'r>> + Clone + use<'r> {
+        let table = self.table;
+        self.all.cells(self.model).iter().enumerate().filter_map(move |(place, cell)| {
+            let (column, is_key) = (table.columns.get(cell.column)?, table.key.contains(&cell.column));
+            let is_identifying = match is_key {
+                true => !column.is_literal,
+                false => column.is_always_identity || table.original_key.contains(&cell.column),
+            };
+            Some(RunColumn { place, column, is_key, is_identifying })
+        })
+    }
+
+    /// Returns a text for each column of the run.
+    pub fn texts(&self, change: &Change) -> impl Iterator<Item = Option<&'r str>> + use<'r> {
+        let mut cells = self.all.cells(change).iter().peekable();
+        let wanted = self.all.cells(self.model).iter();
+        wanted.map(move |wanted| cells.next_if(|cell| cell.column == wanted.column)?.text.as_deref())
+    }
+
+    /// Returns one outcome for each key as it is written. Keys that are equal only for the server make the run fail there.
+    pub fn outcomes(&self) -> Vec<Outcome<'r>> {
+        if self.model.action == Action::Insert {
+            return self.changes.iter().map(|last| Outcome { last, is_deleted: false }).collect();
+        }
+        let (all, table) = (self.all, self.table);
+        // By their lengths first, numbers are in their order, which is often that of the records and of the index.
+        let key = |change: &Change| all.texts(change, &table.key).map(|text| (text.map_or(0, str::len), text));
+        let mut sorted: Vec<_> = self.changes.iter().map(|change| (key(change).next(), change)).collect();
+        sorted.sort_by(|first, second| first.0.cmp(&second.0).then_with(|| key(first.1).cmp(key(second.1))));
+        let is_same_row = |first: &Change, second: &Change| {
+            let original = |change| all.texts(change, &table.original_key);
+            key(first).eq(key(second))
+                && ([first.action, second.action].contains(&Action::DeleteKey) || original(first).eq(original(second)))
+        };
+        let groups = sorted.chunk_by(|first, second| first.0 == second.0 && is_same_row(first.1, second.1));
+        let outcome = |group: &[(_, &'r Change)]| {
+            let is_deleted = group.iter().any(|(_, change)| change.action == Action::DeleteKey);
+            Some(Outcome { last: group.last()?.1, is_deleted })
+        };
+        groups.filter_map(outcome).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::change::Builder;
+    use crate::config::{Config, FIELDS};
+    use crate::record::Parsed;
+    use crate::value::Reading;
+
+    #[test]
+    fn a_run_ends_where_the_columns_or_the_kind_of_statement_change() {
+        let settings = [("connection.url", "postgres://h/d"), ("connection.user", "u")];
+        let config: Config = millrace::connector::read_config(FIELDS, &settings).unwrap();
+        let column = |name: &str| Column { name: name.into(), ..Column::default() };
+        let table = Table { columns: vec![column("id"), column("a")], key: vec![0], ..Table::new("t".into()) };
+        let patch = r#"{"id":1,"a":"__debezium_unavailable_value"}"#;
+        let values = [None, Some(r#"{"id":1,"a":1}"#), None, Some(r#"{"a":2}"#), Some("{}"), Some(patch), None];
+        let (mut all, mut parsed) = (Changes::default(), Parsed::default());
+        for (record, value) in values.into_iter().enumerate() {
+            let operation = parsed.parse(Some(b"1"), value.map(str::as_bytes), config.value_format).unwrap();
+            let (changes, reading) = (&mut all, Reading::default());
+            Builder { changes, record, parsed: &parsed, table: &table, config: &config, reading }
+                .add(operation)
+                .unwrap();
+        }
+        let (mut rest, mut runs) = (all.list.as_slice(), Vec::new());
+        while let Some(run) = Run::first(&table, &all, rest) {
+            assert_eq!(run.outcomes().len(), 1);
+            runs.push((run.model.action, run.changes.len()));
+            rest = &rest[run.changes.len()..];
+        }
+        assert_eq!(runs, [(Action::Upsert, 4), (Action::Upsert, 1), (Action::Patch, 1), (Action::DeleteKey, 1)]);
+    }
+}

@@ -1,0 +1,124 @@
+//! The schemas that Connect's `JsonConverter` writes beside a payload, with the logical types of Connect and of Debezium.
+
+use crate::encoding::{Encoding, Unit};
+use crate::json::Json;
+use serde::Deserialize;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Parameters {
+    scale: Option<serde_json::Value>,
+    length: Option<serde_json::Value>,
+}
+
+#[derive(Debug, Deserialize)]
+pub struct Schema {
+    #[serde(rename = "type")]
+    kind: String,
+    /// The name of the logical type.
+    name: Option<String>,
+    /// Its name in the struct that contains it.
+    field: Option<String>,
+    parameters: Option<Parameters>,
+    #[serde(default)]
+    fields: Vec<Self>,
+    /// The schema of the elements of an array, or of the values of a map.
+    #[serde(alias = "values")]
+    items: Option<Box<Self>>,
+}
+
+/// Connect writes the numbers in parameters as strings.
+fn number(parameter: Option<&serde_json::Value>) -> Option<i32> {
+    let parameter = parameter?;
+    parameter.as_str().map_or_else(|| parameter.as_i64()?.try_into().ok(), |text| text.parse().ok())
+}
+
+impl Schema {
+    pub fn parse(json: Json<'_>) -> Result<Self, String> {
+        serde_json::from_str(json.raw())
+            .map_err(|error| format!("the schema is not valid ({:.200})", error.to_string()))
+    }
+
+    /// Returns the schema of a field of a struct or a map. The search begins at `hint`.
+    pub fn field(&self, name: &str, hint: usize) -> Option<&Self> {
+        let mut fields = self.fields.get(hint).into_iter().chain(&self.fields);
+        fields.find(|field| field.field.as_deref() == Some(name)).or(self.items.as_deref())
+    }
+
+    /// Returns the schema of the elements of an array.
+    pub fn items(&self) -> Option<&Self> {
+        self.items.as_deref()
+    }
+
+    fn logical_name(&self) -> &str {
+        let name = self.name.as_deref().unwrap_or_default();
+        let prefixes = ["org.apache.kafka.connect.data.", "io.debezium.time.", "io.debezium.data."];
+        prefixes.iter().find_map(|prefix| name.strip_prefix(prefix)).unwrap_or_default()
+    }
+
+    /// Returns `None` if the JSON is the value itself.
+    pub fn encoding(&self) -> Option<Encoding> {
+        let parameters = self.parameters.as_ref();
+        Some(match self.logical_name() {
+            "Date" => Encoding::Days,
+            "Time" => Encoding::Duration(Unit::Milli),
+            "MicroTime" | "MicroDuration" => Encoding::Duration(Unit::Micro),
+            "NanoTime" | "NanoDuration" => Encoding::Duration(Unit::Nano),
+            "Timestamp" => Encoding::Timestamp(Unit::Milli),
+            "MicroTimestamp" => Encoding::Timestamp(Unit::Micro),
+            "NanoTimestamp" => Encoding::Timestamp(Unit::Nano),
+            "ZonedTimestamp" | "IsoTimestamp" | "IsoDate" => Encoding::Iso,
+            "Decimal" => Encoding::Decimal(parameters.and_then(|it| number(it.scale.as_ref()))),
+            "VariableScaleDecimal" => Encoding::VariableDecimal,
+            "Bits" => Encoding::Bits(self.bits()),
+            "geometry.Point" => Encoding::Point,
+            "geometry.Geometry" | "geometry.Geography" => Encoding::Geometry,
+            _ if self.kind == "bytes" => Encoding::Bytes,
+            _ => return None,
+        })
+    }
+
+    /// Returns the length of a string of bits, unless it has no limit.
+    fn bits(&self) -> Option<usize> {
+        const MOST_BITS: usize = 83_886_080;
+        number(self.parameters.as_ref()?.length.as_ref())?.try_into().ok().filter(|bits| *bits <= MOST_BITS)
+    }
+
+    /// Returns true if it or one of its parts has an encoding.
+    pub fn has_encodings(&self) -> bool {
+        self.encoding().is_some() || self.fields.iter().chain(self.items()).any(Self::has_encodings)
+    }
+
+    /// Returns the type for a column that is created for it.
+    pub fn column_type(&self) -> String {
+        match (self.logical_name(), self.kind.as_str()) {
+            ("Date" | "IsoDate", _) => "date",
+            ("Time" | "MicroTime" | "NanoTime" | "IsoTime", _) => "time",
+            ("ZonedTime", _) => "timetz",
+            ("Timestamp" | "MicroTimestamp" | "NanoTimestamp" | "IsoTimestamp", _) => "timestamp",
+            ("ZonedTimestamp", _) => "timestamptz",
+            ("MicroDuration" | "NanoDuration" | "Interval", _) => "interval",
+            ("Decimal" | "VariableScaleDecimal", _) => "numeric",
+            ("Bits", _) => return self.bits().map_or_else(|| "varbit".into(), |bits| format!("bit({bits})")),
+            ("Uuid", _) => "uuid",
+            ("Json", _) => "json",
+            ("geometry.Point", _) => "point",
+            ("geometry.Geometry", _) => "geometry",
+            ("geometry.Geography", _) => "geography",
+            (_, "boolean") => "boolean",
+            (_, "int8" | "int16") => "smallint",
+            (_, "int32") => "integer",
+            (_, "int64") => "bigint",
+            (_, "float") => "real",
+            (_, "double") => "double precision",
+            (_, "string") => "text",
+            (_, "bytes") => "bytea",
+            (_, "array") => match self.items().map(Self::column_type) {
+                Some(element) if element != "jsonb" && !element.ends_with("[]") => return element + "[]",
+                _ => "jsonb",
+            },
+            _ => "jsonb",
+        }
+        .into()
+    }
+}

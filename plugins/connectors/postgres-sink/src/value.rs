@@ -1,0 +1,261 @@
+//! Turns a field into the text for its column, or tells why its meaning is unknown or would be lost.
+
+use crate::column::{Column, Kind};
+use crate::encoding::{self, Encoding, Unit};
+use crate::json::Json;
+use crate::rounding;
+use crate::schema::Schema;
+use std::borrow::Cow;
+
+/// What is known about the values for which there is no schema.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Dialect {
+    /// Nothing is known. A value is PostgreSQL's text, unless that is likely to be a misreading.
+    #[default]
+    Unknown,
+    /// They are PostgreSQL's text.
+    Text,
+    /// Debezium has written them, with unknown settings and from columns of unknown precision.
+    Debezium,
+    /// Debezium has written them with its default settings, from columns like those of the target.
+    DebeziumDefaults,
+}
+
+impl Dialect {
+    pub const fn is_debezium(self) -> bool {
+        matches!(self, Self::Debezium | Self::DebeziumDefaults)
+    }
+}
+
+/// The rules for the fields of a record.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Reading {
+    pub dialect: Dialect,
+    /// Whether a column may round or cut a value.
+    pub may_round: bool,
+    /// Whether a string such as `007` may become a number.
+    pub may_unpad: bool,
+    /// Whether an empty string is null for a type that has no empty value, as in a cell of CSV.
+    pub has_empty_nulls: bool,
+}
+
+fn ambiguous(what: &str) -> String {
+    format!(
+        "without a schema, {what}; set `value.converter.schemas.enable` to true at the source, or set `value.encoding` to debezium \
+         (its default encodings, from columns of the same types) or to text (PostgreSQL's format)"
+    )
+}
+
+impl Reading {
+    /// Returns the rules for a column of the key, where a changed value could be the key of another row.
+    pub const fn for_key(self) -> Self {
+        Self { may_round: false, may_unpad: false, ..self }
+    }
+
+    /// Returns the value in PostgreSQL's text format, or `None` for null.
+    #[inline]
+    pub fn text<'a>(
+        self,
+        json: Json<'a>,
+        schema: Option<&Schema>,
+        column: &Column,
+    ) -> Result<Option<Cow<'a, str>>, String> {
+        // The most frequent values need no rule.
+        match column.kind {
+            Kind::Integer if json.is_number() => Ok(Some(json.raw().into())),
+            Kind::Text if json.is_string() && schema.is_none() && column.limit.is_none() && !column.is_array => {
+                json.content().map(Some)
+            }
+            _ => self.convert(json, schema, column),
+        }
+    }
+
+    fn convert<'a>(
+        self,
+        json: Json<'a>,
+        schema: Option<&Schema>,
+        column: &Column,
+    ) -> Result<Option<Cow<'a, str>>, String> {
+        if json.is_null() {
+            return Ok(None);
+        }
+        if column.is_array && json.is_array() {
+            return Ok(Some(self.array(json, schema, column, 1)?.into()));
+        }
+        if self.has_empty_nulls && !column.has_empty && !column.is_inferred && is_blank(json) {
+            let reason = || format!("it is empty, and the column needs a value of the type {}", column.full_type);
+            return if column.is_required { Err(reason()) } else { Ok(None) };
+        }
+        if column.is_array {
+            let text = if has_bytes(schema) { utf8(json)?.into() } else { json.content()? };
+            return self.unless_lost(rounding::array_loss(&text, column), column).map(|()| Some(text));
+        }
+        self.element(json, schema, column).map(Some)
+    }
+
+    /// Fails if the column would not keep a text as it is.
+    pub fn check(self, text: &str, is_string: bool, column: &Column) -> Result<(), String> {
+        let is_for_numbers = column.kind == Kind::Integer || column.base_type == "numeric";
+        if is_string && !self.may_unpad && is_for_numbers && rounding::is_padded(text) {
+            return Err(format!(
+                "it is a string with leading zeros, a sign or spaces, which the type {} would lose; change the column to text, \
+                 or make the field a number with cast-fields",
+                column.full_type
+            ));
+        }
+        self.unless_lost(rounding::loss(text, column), column)
+    }
+
+    fn unless_lost(self, loss: Option<&str>, column: &Column) -> Result<(), String> {
+        let Some(part) = loss.filter(|_| !self.may_round) else { return Ok(()) };
+        Err(format!(
+            "the type {} would lose {part} of the value; change the type, or set `rounding.enabled` if the column is no key",
+            column.full_type
+        ))
+    }
+
+    /// Returns a JSON array as an array of PostgreSQL.
+    fn array(self, json: Json<'_>, schema: Option<&Schema>, column: &Column, depth: usize) -> Result<String, String> {
+        const MOST_DIMENSIONS: usize = 6;
+        let schema = schema.and_then(Schema::items);
+        let element = |element: Json<'_>| match element {
+            _ if element.is_null() => Ok("NULL".to_owned()),
+            _ if element.is_array() && depth < MOST_DIMENSIONS => self.array(element, schema, column, depth + 1),
+            _ => Ok(encoding::quoted(&self.element(element, schema, column)?)),
+        };
+        Ok(format!("{{{}}}", json.elements()?.map(element).collect::<Result<Vec<_>, _>>()?.join(",")))
+    }
+
+    fn element<'a>(self, json: Json<'a>, schema: Option<&Schema>, column: &Column) -> Result<Cow<'a, str>, String> {
+        let declared = schema.and_then(Schema::encoding).filter(|encoding| encoding.fits(json));
+        let encoding = match declared {
+            // A column for numbers asks for the count itself.
+            Some(_) if json.is_number() && matches!(column.kind, Kind::Integer | Kind::Decimal) => None,
+            Some(_) => declared,
+            None => self.guess(json, schema.is_some(), column)?,
+        };
+        let text = match (column.kind, encoding) {
+            (Kind::Json, _) if schema.is_some_and(Schema::has_encodings) => decoded_json(json, schema)?.into(),
+            (Kind::Json, _) if column.is_inferred => json.raw().into(),
+            (Kind::Bits | Kind::VaryingBits, None) if json.is_boolean() => {
+                if json.raw() == "true" { "1" } else { "0" }.into()
+            }
+            (Kind::VaryingBits, Some(Encoding::Bits(length))) => self.varying_bits(json, length)?.into(),
+            (Kind::Bytes | Kind::Text, Some(Encoding::Bytes)) => Encoding::Bytes.decode(json)?.into(),
+            // Debezium writes the text of a type that it does not know as bytes.
+            (_, Some(Encoding::Bytes)) => utf8(json)?.into(),
+            (Kind::Geometry, Some(Encoding::Point)) => Encoding::Geometry.decode(json)?.into(),
+            (_, Some(encoding)) => encoding.decode(json)?.into(),
+            (_, None) => json.content()?,
+        };
+        self.check(&text, json.is_string(), column).map(|()| text)
+    }
+
+    /// Returns the encoding of a value whose schema names none, by the type of its column.
+    fn guess(self, json: Json<'_>, has_schema: bool, column: &Column) -> Result<Option<Encoding>, String> {
+        let (is_debezium, is_certain) = (self.dialect.is_debezium(), self.dialect == Dialect::DebeziumDefaults);
+        let unit = if column.limit.is_some_and(|decimals| decimals <= 3) { Unit::Milli } else { Unit::Micro };
+        let is_base64 = || encoding::bytes(json).is_ok_and(|bytes| !bytes.is_empty());
+        let is_hex = || json.raw().trim_matches('"').bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+        Ok(Some(match column.kind {
+            Kind::Decimal | Kind::Integer | Kind::Real | Kind::Double if json.is_object() => Encoding::VariableDecimal,
+            Kind::Point if json.is_object() => Encoding::Point,
+            Kind::Geometry if json.is_object() && json.raw().contains("\"wkb\"") => Encoding::Geometry,
+            Kind::Hstore if Encoding::Hstore.fits(json) => Encoding::Hstore,
+            _ if self.dialect == Dialect::Text => return Ok(None),
+            Kind::Date if json.is_number() && is_debezium => Encoding::Days,
+            Kind::Interval if json.is_number() && is_debezium => Encoding::Duration(Unit::Micro),
+            Kind::Time if json.is_number() && is_certain => Encoding::Duration(unit),
+            Kind::Timestamp if json.is_number() && is_certain => Encoding::Timestamp(unit),
+            Kind::Date | Kind::Interval | Kind::Time | Kind::ZonedTime | Kind::Timestamp | Kind::ZonedTimestamp
+                if json.is_number() =>
+            {
+                return Err(ambiguous("the unit of a number for a date or a time is unknown"));
+            }
+            _ if !json.is_string() => return Ok(None),
+            Kind::Date | Kind::Timestamp | Kind::ZonedTimestamp if is_debezium => Encoding::Iso,
+            Kind::Bytes if is_certain || (is_debezium && !is_hex()) => Encoding::Bytes,
+            Kind::Bytes if (is_debezium && json.raw() != "\"\"") || is_base64() => {
+                return Err(ambiguous("a string for bytes may be Base64, hexadecimal digits or the bytes themselves"));
+            }
+            _ if has_schema || !is_debezium => return Ok(None),
+            Kind::Bits | Kind::VaryingBits => Encoding::Bits(column.limit.and_then(|bits| bits.try_into().ok())),
+            Kind::Decimal if is_certain && column.limit.is_some() && is_base64() => Encoding::Decimal(column.limit),
+            Kind::Decimal | Kind::Integer | Kind::Real | Kind::Double if is_base64() && !is_infinite(json) => {
+                return Err(ambiguous("a string for a number may be Base64, and its scale is unknown"));
+            }
+            _ => return Ok(None),
+        }))
+    }
+
+    /// Debezium writes the number that the bits form, so their count is known only if they fill the type.
+    fn varying_bits(self, json: Json<'_>, length: Option<usize>) -> Result<String, String> {
+        let bits = Encoding::Bits(None).decode(json)?;
+        if Some(bits.len()) == length || self.may_round {
+            return Ok(bits);
+        }
+        Err("Debezium does not tell how many zeros a `bit varying` begins with; use `bit(n)`, or set `rounding.enabled` to \
+             store it without them"
+            .into())
+    }
+}
+
+fn is_blank(json: Json<'_>) -> bool {
+    json.is_string() && json.raw().bytes().skip(1).find(|byte| *byte != b' ') == Some(b'"')
+}
+
+fn is_infinite(json: Json<'_>) -> bool {
+    json.raw() == "\"Infinity\""
+}
+
+fn has_bytes(schema: Option<&Schema>) -> bool {
+    schema.and_then(Schema::encoding) == Some(Encoding::Bytes)
+}
+
+fn utf8(json: Json<'_>) -> Result<String, String> {
+    let text = String::from_utf8(encoding::bytes(json)?).ok().filter(|text| !text.contains('\0'));
+    text.ok_or_else(|| "it has bytes that are no text, so it needs a column of the type bytea".into())
+}
+
+/// Returns JSON in which each encoded part is decoded. Bytes stay Base64, as is usual in JSON. The depth of the schema bounds the recursion.
+fn decoded_json(json: Json<'_>, schema: Option<&Schema>) -> Result<String, String> {
+    let Some(schema) = schema.filter(|schema| schema.has_encodings()) else { return Ok(json.raw().into()) };
+    let string = |text: &str| serde_json::Value::from(text).to_string();
+    match schema.encoding().filter(|encoding| encoding.fits(json)) {
+        Some(Encoding::Bytes | Encoding::Iso | Encoding::Point | Encoding::Geometry) => Ok(json.raw().into()),
+        Some(encoding @ (Encoding::Decimal(_) | Encoding::VariableDecimal)) => encoding.decode(json),
+        Some(encoding) => Ok(string(&encoding.decode(json)?)),
+        None if json.is_array() => {
+            let elements = json.elements()?.map(|element| decoded_json(element, schema.items()));
+            Ok(format!("[{}]", elements.collect::<Result<Vec<_>, _>>()?.join(",")))
+        }
+        None if json.is_object() => {
+            let fields = json.fields()?.into_iter().enumerate().map(|(hint, (name, value))| {
+                Ok(format!("{}:{}", string(&name), decoded_json(value, schema.field(&name, hint))?))
+            });
+            Ok(format!("{{{}}}", fields.collect::<Result<Vec<_>, String>>()?.join(",")))
+        }
+        None => Ok(json.raw().into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_become_the_text_of_postgresql() {
+        let text = |json, is_array| {
+            let column = Column { is_array, ..Column::default() };
+            Reading::default().text(Json::parse(json).unwrap(), None, &column).map(|text| text.map(Cow::into_owned))
+        };
+        let long = "123456789012345678901234567890.5";
+        assert_eq!(text(long, false), Ok(Some(long.into())));
+        assert_eq!(text(r#""a\tb""#, false), Ok(Some("a\tb".into())));
+        assert_eq!(text(r#"[["\"",null],[1,"NULL"]]"#, true), Ok(Some(r#"{{"\"",NULL},{"1","NULL"}}"#.into())));
+        assert_eq!(text("null", false), Ok(None));
+        assert!(text(r#""\u0000""#, false).is_err() && text(r#""\ud800""#, false).is_err());
+        let deep = format!("{}{}", "[".repeat(100_000), "]".repeat(100_000));
+        assert!(text(&deep, true).is_ok());
+    }
+}
