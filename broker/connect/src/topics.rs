@@ -15,6 +15,7 @@ use millrace_plugin_host::RoutePartition;
 use millrace_plugin_host::connector::Failure;
 use millrace_writers::output::{Batches, NewRecord, Output, OutputBatch};
 use millrace_writers::{TopicError, TopicIo};
+use serde_json::Value;
 
 /// A dead letter that is too large has this header with the size of the value, and only the first bytes of key and value.
 const TRUNCATED: &str = "__connect.errors.truncated";
@@ -124,14 +125,12 @@ pub(crate) async fn tolerate(
     settings: &ConnectorSettings,
     letters: &[DeadLetter<'_>],
 ) -> Result<Vec<OutputBatch>, Failure> {
-    let Some(DeadLetter { refused: Refused { reason, .. }, topic, place, .. }) = letters.first() else {
-        return Ok(Vec::new());
-    };
+    let Some(first @ DeadLetter { topic, place, .. }) = letters.first() else { return Ok(Vec::new()) };
     let record = match place {
         Some((partition, offset)) => format!("the record at offset {offset} of {topic}-{partition}"),
         None => format!("a record for {topic}"),
     };
-    skip(worker, settings, &record, reason)?;
+    skip(worker, settings, &record, &first.explanation())?;
     let Some(name) = &settings.dead_letter_topic else { return Ok(Vec::new()) };
     let output = permitted_output(worker, name, &TopicCreation { is_set: true, ..settings.creation.clone() }).await?;
     let mut batches = Batches::new(settings.codec);
@@ -161,6 +160,22 @@ pub(crate) fn letter_refused(reason: &str) -> Failure {
 }
 
 impl DeadLetter<'_> {
+    /// Returns the reason. If a compacted topic has refused a change event, it adds why that has no key.
+    fn explanation(&self) -> String {
+        let reason = &self.refused.reason;
+        let value = self.record.value.filter(|_| self.record.key.is_none() && reason.contains("Compacted topic"));
+        let event: Value = value.and_then(|value| serde_json::from_slice(value).ok()).unwrap_or_default();
+        let cause = match event.get("payload").unwrap_or(&event).get("op").and_then(Value::as_str) {
+            Some("t") => {
+                "it says that the table was truncated or is read anew, which compaction cannot apply; give the topic \
+                 cleanup.policy=delete, or leave out a TRUNCATE with t in skipped.operations"
+            }
+            Some(_) => "its table has no key, or a deferrable one; give the topic cleanup.policy=delete",
+            None => return reason.clone(),
+        };
+        format!("{reason}: {cause}")
+    }
+
     /// Appends the record with the headers that Kafka Connect adds (KIP-298).
     fn append_to(&self, batches: &mut Batches, output: &Output, worker: &Worker) -> Result<(), TopicError> {
         let context = [
