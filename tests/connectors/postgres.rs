@@ -2,6 +2,9 @@
 
 mod capture;
 mod cost;
+mod ddl;
+mod identity;
+mod keys;
 mod pgbench;
 mod publication;
 mod redrive;

@@ -101,8 +101,7 @@ fn a_table_that_is_new_in_the_publication_or_replaced_is_read() {
         source_config(&server, &json!({"publication.name": "own", "publication.autocreate.mode": "disabled"})),
     );
     wait_until_read(http, "early");
-    server.sql("a", "ALTER PUBLICATION own ADD TABLE late (id) WHERE (id > 1)");
-    server.sql("a", "INSERT INTO late VALUES (3)");
+    server.sql("a", "ALTER PUBLICATION own ADD TABLE late (id) WHERE (id > 1); INSERT INTO late VALUES (3)");
     wait_until_read(http, "late");
     server.wait_for("a", "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'", "1");
     server.shut_down();
@@ -180,14 +179,14 @@ fn a_promoted_server_is_followed_and_a_row_that_cannot_be_completed_is_not_lost(
     assert_eq!(source_offset(http, None)["timeline"], 2);
 
     server.sql("a", "UPDATE toasted SET id = 2; ALTER TABLE toasted RENAME large TO huge");
-    let trace = task_in_state(http, "source", "FAILED")["trace"].to_string();
-    assert!(trace.contains("set the `oid`"), "{trace}");
+    until(|| (toasted(), troubles(http)), |(operations, _)| operations == "rud-cr");
+    assert_eq!(events(&broker.bootstrap(), "a.public.toasted")[5].1["after"]["huge"], "x".repeat(9000));
     stop(http, &server);
     let partition = json!({"server": "a", "schema": "public", "table": "toasted"});
     let offsets = json!({"offsets": [{"partition": partition, "offset": {"oid": 0}}]});
     assert_eq!(rest(http, "PATCH", "/connectors/source/offsets", Some(offsets)).0, 200);
     rest(http, "PUT", "/connectors/source/resume", None);
-    until(|| (toasted(), troubles(http)), |(operations, _)| operations == "rutr");
+    until(|| (toasted(), troubles(http)), |(operations, _)| operations == "rud-crtr");
 }
 
 #[test]

@@ -128,8 +128,8 @@ fn the_tables_of_pgbench_are_identical_after_kills_of_brokers_and_servers() {
     for kill in 0..kills {
         if kill == kills / 2 {
             wait_until_read(http, "pgbench_tellers");
-            // PostgreSQL sends nothing for the default of a new column, so the rows are updated.
-            original.sql("a", "ALTER TABLE orders ADD added int DEFAULT 1; UPDATE orders SET added = 2");
+            // A default would have the table read again.
+            original.sql("a", "ALTER TABLE orders ADD added int; UPDATE orders SET added = 2");
         }
         // The kills after the snapshot are spread over the hour.
         if kill >= kills / 2 {

@@ -1,13 +1,21 @@
 //! Turns the changes of one table into events.
 
-use crate::config::SnapshotMode;
+use crate::definition::Drift;
 use crate::event::{Cell, Event, NoRow, Operation, TableFormat};
+use crate::order::KeyOrder;
+use crate::progress::{Lsn, TableOffset};
 use crate::table::{Column, Oid, TableName};
-use crate::{Capture, catalog};
+use crate::{Capture, drift};
 use millrace::connector::{Error, Polled};
 use pg_walstream::{ColumnData, ColumnInfo, TupleData};
 use postgres_client::{Connection, PostgresError, Row, sql};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
+
+/// The header of an event with a placeholder for which a consumer may have no row. A later event brings or deletes the row.
+const PROVISIONAL: Header<'static> = ("__millrace.provisional", Some(b"true"));
+
+type Header<'a> = (&'a str, Option<&'a [u8]>);
 
 /// The row before a change.
 #[derive(Clone, Copy)]
@@ -19,9 +27,18 @@ pub struct OldRow<'a> {
 
 /// A table as the last message `Relation` describes it.
 pub struct StreamedTable {
-    name: TableName,
+    pub name: TableName,
+    oid: Oid,
     columns: Vec<Column>,
     format: TableFormat,
+    has_key: bool,
+    /// Whether old rows are whole, if the messages are wrong about it. They state the identity of a partitioned table, but have the
+    /// columns of the partition's identity.
+    are_old_rows_whole: Option<bool>,
+    /// The position before which a consumer may lack a row that is updated.
+    provisional_until: Lsn,
+    /// The way to find a row, once that was needed.
+    order: Option<KeyOrder>,
 }
 
 fn cell(data: &ColumnData) -> Cell<'_> {
@@ -33,32 +50,56 @@ fn cell(data: &ColumnData) -> Cell<'_> {
 }
 
 impl StreamedTable {
-    pub fn new(
-        name: TableName,
-        oid: Oid,
-        identity: u8,
-        columns: &[ColumnInfo],
-        capture: &mut Capture,
-    ) -> Result<Self, Error> {
-        // With the identity FULL the server marks all columns, and with NOTHING none.
-        let key = match identity {
-            b'f' | b'n' if catalog::exists(capture.session()?, oid)? => catalog::key(capture.session()?, oid)?,
-            b'f' | b'n' => capture.progress.table(&name).map(|offset| offset.key.clone()).unwrap_or_default(),
-            _ => columns.iter().filter(|it| it.is_key()).map(|it| (it.name.to_string(), it.type_id)).collect(),
-        };
-        let has_key = key.iter().all(|(name, _)| columns.iter().any(|column| *column.name == *name));
+    pub fn new(name: TableName, oid: Oid, columns: &[ColumnInfo], key: &[String], capture: &Capture) -> Self {
         let column = |column: &ColumnInfo| Column {
             name: column.name.to_string(),
             type_id: column.type_id,
-            is_key: has_key && key.iter().any(|(name, _)| *column.name == *name),
+            is_key: key.iter().any(|name| *column.name == *name),
         };
         let columns: Vec<_> = columns.iter().map(column).collect();
-        Ok(Self { format: TableFormat::new(&capture.config, &name, &columns), name, columns })
+        let partitioned = capture.watch.catalog.tables.get(&oid).filter(|table| table.is_partitioned);
+        let provisional_until = capture.progress.table(&name).and_then(|offset| match offset.ranges.is_empty() {
+            true => offset.incomplete_until,
+            false => Some(Lsn::new(u64::MAX)),
+        });
+        Self {
+            format: TableFormat::new(&capture.config, &name, &columns),
+            has_key: !key.is_empty(),
+            are_old_rows_whole: partitioned.map(|it| it.has_full_identity).filter(|is_full| key.is_empty() || !is_full),
+            provisional_until: provisional_until.unwrap_or_default(),
+            order: None,
+            name,
+            oid,
+            columns,
+        }
     }
 
-    pub fn insert(&self, new: &TupleData, capture: &mut Capture, polled: &mut Polled) -> Result<(), Error> {
+    pub fn old_row<'a>(&self, tuple: &'a TupleData, kind: char) -> OldRow<'a> {
+        OldRow { tuple, is_whole: self.are_old_rows_whole.unwrap_or(kind == 'O') }
+    }
+
+    /// Returns true if an update or a deletion tells which row it means.
+    pub fn identifies(&self, old: Option<OldRow<'_>>) -> bool {
+        let has_no_null = |old: OldRow<'_>| {
+            self.columns.iter().zip(&old.tuple.columns).all(|(column, data)| !column.is_key || cell(data) != Cell::Null)
+        };
+        if self.has_key { old.is_none_or(has_no_null) } else { old.is_some_and(|old| old.is_whole) }
+    }
+
+    pub fn insert(
+        &mut self,
+        new: &TupleData,
+        xid: u32,
+        capture: &mut Capture,
+        polled: &mut Polled,
+    ) -> Result<(), Error> {
         self.check_width(new)?;
-        capture.writer.push(&self.format, Event::new_row(Operation::Create, new.columns.iter().map(cell)), polled);
+        let row = new.columns.iter().map(cell);
+        // The server makes an insert of an update that moves a row into the row filter.
+        if row.clone().any(|value| value == Cell::Unchanged) {
+            return self.push_creation(row.collect(), None, xid, capture, polled);
+        }
+        capture.writer.push(&self.format, Event::new_row(Operation::Create, row), polled);
         Ok(())
     }
 
@@ -73,7 +114,7 @@ impl StreamedTable {
     }
 
     pub fn update(
-        &self,
+        &mut self,
         (old, new): (Option<OldRow<'_>>, &TupleData),
         xid: u32,
         capture: &mut Capture,
@@ -91,72 +132,99 @@ impl StreamedTable {
             pairs.any(|(column, (before, after))| column.is_key && before != after)
         };
         if let Some(old) = old.filter(has_other_key) {
-            return self.change_key(old, after.collect(), xid, capture, polled);
+            let (old_key, new_key) = (self.format.key(self.before(old)), self.format.key(after.clone()));
+            self.push_deletion(old, &[("__debezium.newkey", Some(&new_key))], capture, polled);
+            return self.push_creation(
+                after.collect(),
+                Some(("__debezium.oldkey", Some(&old_key))),
+                xid,
+                capture,
+                polled,
+            );
         }
-        let before = old.map(|old| self.before(old));
-        let event = Event { operation: Operation::Update, before, after: Some(after), headers: &[] };
+        let is_provisional = capture.progress.stream.position.lsn < self.provisional_until
+            && after.clone().any(|value| value == Cell::Unchanged);
+        let (before, headers) = (old.map(|old| self.before(old)), is_provisional.then_some(PROVISIONAL));
+        let event = Event { operation: Operation::Update, before, after: Some(after), headers: headers.as_slice() };
         capture.writer.push(&self.format, event, polled);
         Ok(())
     }
 
-    fn change_key(
-        &self,
-        old: OldRow<'_>,
-        after: Vec<Cell<'_>>,
+    /// Adds the event for a row that an update has made new to the topic. A consumer has no unchanged values for it.
+    fn push_creation(
+        &mut self,
+        row: Vec<Cell<'_>>,
+        header: Option<Header<'_>>,
         xid: u32,
         capture: &mut Capture,
         polled: &mut Polled,
     ) -> Result<(), Error> {
-        // A consumer cannot take an unchanged value from the old key, which may be in another partition.
-        let current = match after.contains(&Cell::Unchanged) {
-            true => self.read_unchanged(&after, xid, capture).map_err(|error| error.about(&self.name))?,
-            false => Row::default(),
-        };
-        let after = after.iter().enumerate().map(|(index, value)| match (value, current.0.get(index)) {
+        let (mut current, mut headers) = (Row::default(), Vec::from_iter(header));
+        if row.contains(&Cell::Unchanged) {
+            current = self.read_unchanged(&row, xid, capture).map_err(|error| error.about(&self.name))?;
+            if current.0.is_empty() {
+                self.note_incomplete_row(capture)?;
+                headers.push(PROVISIONAL);
+            }
+        }
+        let row = row.iter().enumerate().map(|(index, value)| match (value, current.0.get(index)) {
             (Cell::Unchanged, Some(text)) => text.as_ref().map_or(Cell::Null, |text| Cell::Text(text.as_bytes())),
             _ => *value,
         });
-        let (old_key, new_key) = (self.format.key(self.before(old)), self.format.key(after.clone()));
-        self.push_deletion(old, &[("__debezium.newkey", Some(&new_key))], capture, polled);
-        let headers = &[("__debezium.oldkey", Some(old_key.as_slice()))];
-        capture.writer.push(&self.format, Event { headers, ..Event::new_row(Operation::Create, after) }, polled);
+        capture.writer.push(
+            &self.format,
+            Event { headers: &headers, ..Event::new_row(Operation::Create, row) },
+            polled,
+        );
         Ok(())
     }
 
     /// Returns the present values of the unchanged columns of a row, or no columns if the row is gone.
-    fn read_unchanged(&self, row: &[Cell<'_>], xid: u32, capture: &mut Capture) -> Result<Row, Error> {
-        let (mut selected, mut conditions) = (Vec::new(), Vec::new());
-        for (column, value) in self.columns.iter().zip(row) {
-            let name = sql::identifier(&column.name);
-            if let (true, Cell::Text(text)) = (column.is_key, value) {
-                conditions.push(format!("{name} = {}", sql::literal(&String::from_utf8_lossy(text))));
-            }
-            selected.push(if *value == Cell::Unchanged { name } else { "NULL".to_owned() });
-        }
-        let query =
-            format!("SELECT {} FROM {} WHERE {}", sql::list(selected), self.name.quoted(), conditions.join(" AND "));
-        let is_complete = capture.config.snapshot_mode == SnapshotMode::Initial;
+    fn read_unchanged(&mut self, row: &[Cell<'_>], xid: u32, capture: &mut Capture) -> Result<Row, Error> {
+        let catalog = Rc::clone(&capture.watch.catalog);
+        let Some(table) = catalog.tables.get(&self.oid) else { return Ok(Row::default()) };
         let session = capture.session()?;
         wait_until_visible(session, xid)?;
-        // A row that a policy hides must not count as gone.
-        session.execute("SET row_security = off")?;
-        match session.execute(&query) {
-            Err(error) if is_complete && error.has_code(&["42703"]) => Err(Error::fatal(
-                "a row has changed its key, and its large values cannot be read, because a column was dropped or renamed since; \
-                 to read the table again, stop the connector, set the `oid` in the table's offset to 0, and resume it",
-            )),
-            Err(error) if error.has_code(&["42P01", "42703"]) => Ok(Row::default()),
-            response => Ok(response?.first()),
+        if self.order.is_none() {
+            self.order = table.index.map(|index| KeyOrder::read(session, index)).transpose()?;
         }
+        let value = |name: &str| match self.columns.iter().zip(row).find(|(column, _)| column.name == name)? {
+            (_, Cell::Text(text)) => Some(String::from_utf8_lossy(text).into_owned()),
+            _ => None,
+        };
+        if let Some(condition) = self.order.as_ref().and_then(|order| order.equal(value)) {
+            let selected = self.columns.iter().zip(row).map(|(column, value)| match value {
+                Cell::Unchanged => sql::identifier(&column.name),
+                _ => "NULL".to_owned(),
+            });
+            let only = if table.is_partitioned { "" } else { "ONLY " };
+            match session.execute(&format!(
+                "SELECT {} FROM {only}{} WHERE {condition}",
+                sql::list(selected),
+                table.name.quoted()
+            )) {
+                // The table, a column, a type or an operator is missing, or the key no longer fits its type.
+                Err(error) if error.has_code(&["42P01", "42703", "42704", "42846", "42883", "22"]) => {}
+                response => return Ok(response?.first()),
+            }
+        }
+        let cause = "it was altered before the large values of a row could be read";
+        drift::mend(capture, &self.name, Drift::Values(cause.into())).map(|()| Row::default())
     }
 
-    fn push_deletion(
-        &self,
-        old: OldRow<'_>,
-        headers: &[(&str, Option<&[u8]>)],
-        capture: &mut Capture,
-        polled: &mut Polled,
-    ) {
+    /// The updates of a row that has gone still arrive, up to its deletion.
+    fn note_incomplete_row(&mut self, capture: &mut Capture) -> Result<(), Error> {
+        let query =
+            "SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_insert_lsn() END";
+        let end: Lsn = capture.session()?.execute(query)?.first().get(0)?;
+        self.provisional_until = self.provisional_until.max(end);
+        if let Some(offset) = capture.progress.table(&self.name) {
+            capture.progress.set_table(&self.name, TableOffset { incomplete_until: Some(end), ..offset.clone() });
+        }
+        Ok(())
+    }
+
+    fn push_deletion(&self, old: OldRow<'_>, headers: &[Header<'_>], capture: &mut Capture, polled: &mut Polled) {
         let event =
             Event { operation: Operation::Delete, before: Some(self.before(old)), after: None::<NoRow>, headers };
         capture.writer.push(&self.format, event, polled);

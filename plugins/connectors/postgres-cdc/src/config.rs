@@ -202,6 +202,11 @@ impl Config {
             && passes(&table.to_string(), &self.table_include_list, &self.table_exclude_list)
     }
 
+    /// Returns true if the config says which tables or schemas it wants.
+    pub fn names_tables(&self) -> bool {
+        !self.table_include_list.0.is_empty() || !self.schema_include_list.0.is_empty()
+    }
+
     pub fn skips(&self, operation: Operation) -> bool {
         self.skipped_operations.iter().any(|skipped| skipped == operation.code())
     }

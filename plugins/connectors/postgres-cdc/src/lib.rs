@@ -3,40 +3,53 @@
 //! ```text
 //!            a table is unread                 the snapshot is at L           the stream is at L
 //! Planning ────────────────────▶ Exporting ─────────────────────▶ CatchingUp ───────────────────▶ Reading ──▶ Planning
-//!    └─────▶ Streaming ──▶ Planning, when a change of an unread table arrives
+//!    └─────▶ Streaming ──▶ Planning, when a table is new or its topic no longer agrees with it
 //! ```
 //!
 //! Invariants:
 //! - A poll that returns events also returns the offsets after them.
 //! - The server learns a position only after the broker has stored it.
 //! - A table returns to the publication only after the broker has stored that its topic has a gap.
+//! - The definitions in the offsets only move forward in time: during a round, they are compared with its snapshot alone.
 
 mod catalog;
 mod change;
 mod config;
+mod definition;
+mod description;
+mod drift;
 mod event;
+mod membership;
+mod omission;
+mod order;
 mod progress;
 mod publication;
+mod relation;
 mod replication;
 mod scan;
+mod session;
 mod setup;
 mod snapshot;
 mod stream;
 mod table;
+mod watch;
 
+use catalog::Catalog;
 use config::{Config, SnapshotMode};
+use description::Table;
 use event::EventWriter;
 use millrace::connector::{Error, Field, Offsets, Polled, Problem, Source, Task};
-use postgres_client::{Connection, Protocol};
+use postgres_client::Connection;
 use progress::{Lsn, Progress, StreamOffset};
+use session::Session;
 use snapshot::{Export, Snapshot};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 use stream::Stream;
+use watch::Watch;
 
 /// The longest wait of a poll. The stream must report to the server in between.
 const LONGEST_WAIT: Duration = Duration::from_secs(1);
-/// The time after which an unused session is replaced, because the server or a firewall may have ended it.
-const SESSION_LIFE: Duration = Duration::from_secs(10);
 
 /// The state that all phases share.
 struct Capture {
@@ -47,18 +60,27 @@ struct Capture {
     stored: Lsn,
     /// The time of the last offset. `None` makes the next poll return one.
     last_save: Option<Instant>,
-    /// An ordinary session, and the time of its last use.
-    session: Option<(Connection, Instant)>,
+    session: Session,
+    watch: Watch,
+    /// Counts the changes of the tables' offsets after which the stream must decide anew what it leaves out.
+    revision: u64,
 }
 
 impl Capture {
     /// Returns a session for queries beside the stream.
     fn session(&mut self) -> Result<&mut Connection, Error> {
-        let connection = match self.session.take() {
-            Some((connection, used)) if used.elapsed() < SESSION_LIFE => connection,
-            _ => Connection::open(&self.config.connection(), Protocol::Sql)?,
-        };
-        Ok(&mut self.session.insert((connection, Instant::now())).0)
+        self.session.get(&self.config)
+    }
+
+    /// Returns true if a published table needs a round.
+    fn is_unread(&self, table: &Table) -> bool {
+        let is_new = || self.progress.table(&table.name).is_some_and(|offset| offset.is_new);
+        !self.progress.is_read(&table.name, table.oid)
+            && (self.config.snapshot_mode != SnapshotMode::NoData || is_new())
+    }
+
+    fn needs_round(&self) -> bool {
+        self.watch.catalog.published().any(|table| self.is_unread(table))
     }
 
     /// Adds the offsets to a poll. Without events, the position is saved only as a heartbeat.
@@ -87,13 +109,20 @@ enum Phase {
 impl Phase {
     /// Does the work of one poll, and returns the phase for the next.
     fn poll(self, capture: &mut Capture, deadline: Instant, polled: &mut Polled) -> Result<Self, Error> {
+        if capture.watch.is_due() {
+            match self {
+                Self::Invalidating | Self::Planning => {}
+                Self::Streaming(_) => watch::check(capture)?,
+                Self::Exporting(_) | Self::CatchingUp(..) | Self::Reading(_) => watch::look(capture)?,
+            }
+        }
         Ok(match self {
             Self::Invalidating => Self::Invalidating,
             Self::Planning => {
-                let wants_rows = capture.config.snapshot_mode == SnapshotMode::Initial;
-                match if wants_rows { Export::begin(capture)? } else { None } {
-                    Some(export) => Self::Exporting(export),
-                    None => Self::Streaming(Stream::start(capture, None)?),
+                watch::check(capture)?;
+                match capture.needs_round() {
+                    true => Self::Exporting(Export::begin(capture)?),
+                    false => Self::Streaming(Stream::start(capture, None)?),
                 }
             }
             Self::Exporting(mut export) => match export.poll(capture, deadline)? {
@@ -130,19 +159,20 @@ impl Source for PostgresCdc {
     }
 
     fn open(config: Config, _: &Task, saved: &Offsets) -> Result<Self, Error> {
-        let mut session = Connection::open(&config.connection(), Protocol::Sql)?;
-        let offset = setup::prepare(&config, &mut session, StreamOffset::load(&config.topic_prefix, saved)?)?;
+        let mut session = Session::default();
+        let offset = setup::prepare(&config, session.get(&config)?, StreamOffset::load(&config.topic_prefix, saved)?)?;
         let stored = offset.position.lsn;
+        let catalog = Catalog::read_present(&config, session.get(&config)?, offset.has_inserts)?;
         let mut progress = Progress::load(&config.topic_prefix, offset, saved)?;
         progress.invalidate(|name, _| !config.includes(name));
-        let phase = if publication::invalidate_missing(&config, &mut session, &mut progress)? {
-            Phase::Invalidating
-        } else {
-            publication::align(&config, &mut session)?;
-            Phase::Planning
-        };
-        let (writer, session) = (EventWriter::default(), Some((session, Instant::now())));
-        Ok(Self { capture: Capture { config, progress, writer, stored, last_save: None, session }, phase })
+        let (writer, watch) = (EventWriter::default(), Watch::new(catalog));
+        let mut capture = Capture { config, progress, writer, stored, last_save: None, session, watch, revision: 0 };
+        let catalog = Rc::clone(&capture.watch.catalog);
+        if drift::invalidate_departed(&mut capture, &catalog)? {
+            return Ok(Self { capture, phase: Phase::Invalidating });
+        }
+        watch::check(&mut capture)?;
+        Ok(Self { capture, phase: Phase::Planning })
     }
 
     fn poll(&mut self, wait: Duration, polled: &mut Polled) -> Result<(), Error> {
@@ -150,6 +180,7 @@ impl Source for PostgresCdc {
         let phase = std::mem::replace(&mut self.phase, Phase::Planning);
         self.phase = phase.poll(&mut self.capture, Instant::now() + wait.min(LONGEST_WAIT), polled)?;
         self.capture.save(polled);
+        self.capture.watch.report(polled);
         Ok(())
     }
 
@@ -157,8 +188,6 @@ impl Source for PostgresCdc {
         let Some(position) = self.capture.progress.returned() else { return Ok(()) };
         self.capture.stored = position.lsn;
         if matches!(self.phase, Phase::Invalidating) {
-            let config = &self.capture.config;
-            publication::align(config, &mut Connection::open(&config.connection(), Protocol::Sql)?)?;
             self.phase = Phase::Planning;
         }
         if let Phase::Streaming(stream) | Phase::CatchingUp(stream, _) = &mut self.phase {

@@ -1,5 +1,7 @@
 //! The offsets: the position in the log, and how far each table has been read.
 
+use crate::definition::Definition;
+use crate::description::Table;
 use crate::table::{Oid, TableName};
 use millrace::connector::{Error, Offsets, Polled};
 use serde::{Deserialize, Serialize};
@@ -58,6 +60,12 @@ pub struct StreamOffset {
     pub slot: String,
     #[serde(flatten)]
     pub position: LogPosition,
+    /// Whether the stream has the publication for inserts. The count of changes depends on it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_inserts: bool,
+    /// In the mode `no_data`, the highest number of a table. It tells new tables from newly included ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub newest_table: Option<Oid>,
 }
 
 impl StreamOffset {
@@ -80,8 +88,8 @@ pub struct KeyRange {
     pub last: Option<Vec<String>>,
 }
 
-/// The offset of the source partition `{"server": PREFIX, "schema": …, "table": …}`. It exists as soon as the topic has an event.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The offset of the source partition `{"server": PREFIX, "schema": …, "table": …}`. It exists once the table is being captured.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableOffset {
     /// The table whose changes the topic has without a gap, or [`Oid::INVALID`].
     pub oid: Oid,
@@ -91,6 +99,29 @@ pub struct TableOffset {
     /// The ranges that are not read yet.
     #[serde(default)]
     pub ranges: Vec<KeyRange>,
+    /// The order of the keys to which the ranges refer, unless it is the usual one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub order: Option<String>,
+    /// Whether the ranges are read even in the mode `no_data`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_new: bool,
+    /// A position before which the topic may have a row without its large values, because the row had gone when they were read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incomplete_until: Option<Lsn>,
+    /// If it is missing, the table is taken as it is found.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub definition: Option<Definition>,
+}
+
+impl TableOffset {
+    pub fn new(table: &Table) -> Self {
+        Self {
+            oid: table.oid,
+            key: table.key.clone(),
+            definition: Some(Definition::new(table, None)),
+            ..Self::default()
+        }
+    }
 }
 
 /// All offsets, and which of them the broker has not got yet.
@@ -125,8 +156,10 @@ impl Progress {
     }
 
     pub fn set_table(&mut self, name: &TableName, offset: TableOffset) {
-        self.tables.insert(name.clone(), offset);
-        self.changed.insert(name.clone());
+        if self.table(name) != Some(&offset) {
+            self.tables.insert(name.clone(), offset);
+            self.changed.insert(name.clone());
+        }
     }
 
     /// Fails if the topic of a table belongs to another one.
@@ -153,7 +186,7 @@ impl Progress {
     pub fn invalidate(&mut self, has_gap: impl Fn(&TableName, Oid) -> bool) {
         for (name, offset) in &mut self.tables {
             if offset.oid != Oid::INVALID && has_gap(name, offset.oid) {
-                *offset = TableOffset { oid: Oid::INVALID, key: Vec::new(), ranges: Vec::new() };
+                *offset = TableOffset::default();
                 self.changed.insert(name.clone());
             }
         }
@@ -206,7 +239,7 @@ mod tests {
         let (mut progress, mut polled, mut stored) = (progress(), Polled::default(), Offsets::default());
         assert_eq!(progress.stream.position, LogPosition { lsn: "1/A".parse().unwrap(), changes: 3 });
         let name = TableName::new("s", "keyed");
-        progress.set_table(&name, progress.table(&name).unwrap().clone());
+        progress.changed.insert(name);
         progress.save(&mut polled);
         polled.save_to(&mut stored);
         assert_eq!(stored.0, [saved().0[2].clone(), saved().0[0].clone()]);

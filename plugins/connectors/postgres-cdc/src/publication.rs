@@ -1,136 +1,123 @@
-//! Creates the publication, keeps its tables in line with the config, and finds the changes that it leaves out.
+//! Creates the publications, and keeps their tables in line with the config.
+//!
+//! PostgreSQL refuses the application's `UPDATE` and `DELETE` on a table without a replica identity if a publication has these operations.
+//! So such a table is in a second publication, which has only inserts and truncations. For the same reason the connector never creates a
+//! publication `FOR ALL TABLES`, from which no table can be left out.
 
-use crate::catalog;
-use crate::config::{Config, PublicationMode, SnapshotMode};
-use crate::event::Operation;
-use crate::progress::Progress;
-use crate::setup::gap;
-use crate::table::TableName;
+use crate::catalog::{Catalog, Relations};
+use crate::config::{Config, PublicationMode};
+use crate::description::Table;
+use crate::membership::{Publication, inserts_name};
+use crate::omission;
+use crate::table::{Oid, TableName};
 use millrace::connector::Error;
-use postgres_client::{Connection, PostgresError, Row, sql};
-use std::collections::BTreeSet;
+use postgres_client::{Connection, PostgresError, sql};
 
-/// The columns of [`find`] that say whether an operation is published.
-const OPERATIONS: [(usize, Operation, &str); 4] = [
-    (2, Operation::Create, "insert"),
-    (3, Operation::Update, "update"),
-    (4, Operation::Delete, "delete"),
-    (5, Operation::Truncate, "truncate"),
-];
-
-fn find(config: &Config, session: &mut Connection) -> Result<Option<Row>, PostgresError> {
-    let query = "SELECT puballtables, pubviaroot, pubinsert, pubupdate, pubdelete, pubtruncate FROM pg_publication WHERE pubname = $1";
-    Ok(session.query(query, &[&config.publication()])?.rows.pop())
+/// Creates what is missing at the first start, all or nothing. The server looks a publication up as of each change, so it must be
+/// older than the slot. Returns true if there is a publication for inserts.
+pub fn create(config: &Config, session: &mut Connection, has_slot: bool) -> Result<bool, Error> {
+    session.execute("BEGIN")?;
+    let (name, mode) = (config.publication(), config.publication_autocreate_mode);
+    let found = Publication::read(session, &name)?;
+    let default = (config.publish_via_partition_root, session.server_version() >= 18_00_00);
+    let (via_root, has_generated) = found.as_ref().map_or(default, |found| (found.via_root, found.has_generated));
+    let generated = if has_generated { ", publish_generated_columns = stored" } else { "" };
+    let statement = |name: &str, operations: &str| {
+        let options = format!("publish = '{operations}', publish_via_partition_root = {via_root}{generated}");
+        format!("CREATE PUBLICATION {} WITH ({options})", sql::identifier(name))
+    };
+    if found.is_none() {
+        check_creation(config, session)?;
+        session
+            .execute(&statement(&name, "insert, update, delete, truncate"))
+            .map_err(|error| refusal(config, error))?;
+    }
+    let mut has_inserts = Publication::read(session, &inserts_name(config))?.is_some();
+    let may_add = mode == PublicationMode::Filtered && !has_slot;
+    if !has_inserts && found.is_none_or(|found| may_add && !found.is_for_all_tables) {
+        match session.execute(&format!("SAVEPOINT s; {}", statement(&inserts_name(config), "insert, truncate"))) {
+            Err(error) if error.has_code(&["42501", "25006"]) => drop(session.execute("ROLLBACK TO s")?),
+            response => has_inserts = response.map(|_| true).map_err(|error| refusal(config, error))?,
+        }
+    }
+    for (_, statements) in alterations(config, &Catalog::read(config, session, has_inserts)?, true) {
+        session.execute(&statements).map_err(|error| refusal(config, error))?;
+    }
+    omission::refuse(&Catalog::read(config, session, has_inserts)?)?;
+    session.execute("COMMIT")?;
+    Ok(has_inserts)
 }
 
-fn about(config: &Config, error: Error) -> Error {
+fn check_creation(config: &Config, session: &mut Connection) -> Result<(), Error> {
+    let via_root = config.publish_via_partition_root;
+    let reason = match config.publication_autocreate_mode {
+        PublicationMode::Disabled => "it does not exist; create it, or set `publication.autocreate.mode` to filtered",
+        PublicationMode::Filtered if !Relations::read(session)?.0.values().any(|it| it.is_wanted(config, via_root)) => {
+            "no table matches `table.include.list`; write names such as public.orders"
+        }
+        _ => return Ok(()),
+    };
+    Err(Error::fatal(format!("the publication {}: {reason}", config.publication())))
+}
+
+/// Returns the error for a statement that has failed to create or alter a publication.
+pub fn refusal(config: &Config, error: PostgresError) -> Error {
+    let error = match error.has_code(&["42501", "25006"]) {
+        true => Error {
+            reason: format!("{error}; let an owner manage it, and set `publication.autocreate.mode` to disabled"),
+            retriable: error.is_retriable(),
+        },
+        // Another connector with the same publication has been faster.
+        false if error.has_code(&["42710", "42704", "23505"]) => Error::retriable(error),
+        false => error.into(),
+    };
     error.about(format!("the publication {}", config.publication()))
 }
 
-/// Creates the publication if it is missing, and otherwise checks that it has all operations.
-pub fn prepare(config: &Config, session: &mut Connection, has_offset: bool) -> Result<(), Error> {
-    let prepared = match find(config, session)? {
-        Some(row) => check_operations(config, &row),
-        None if has_offset => Err(gap("it does not exist any more")),
-        None => create(config, session),
-    };
-    prepared.map_err(|error| about(config, error))
-}
-
-fn check_operations(config: &Config, row: &Row) -> Result<(), Error> {
-    let missing = OPERATIONS.into_iter().find(|(at, operation, _)| !row.is_true(*at) && !config.skips(*operation));
-    missing.map_or(Ok(()), |(_, operation, word)| {
-        let advice = format!("add that to its option `publish`, or {} to `skipped.operations`", operation.code());
-        Err(Error::fatal(format!("it does not publish {word}; {advice}")))
-    })
-}
-
-fn create(config: &Config, session: &mut Connection) -> Result<(), Error> {
-    let (name, via_root) = (sql::identifier(&config.publication()), config.publish_via_partition_root);
-    let tables = match config.publication_autocreate_mode {
-        PublicationMode::Disabled => {
-            return Err(Error::fatal("it does not exist; create it, or set `publication.autocreate.mode` to filtered"));
-        }
-        PublicationMode::AllTables => "ALL TABLES".to_owned(),
-        PublicationMode::Filtered => match included(config, session, via_root)? {
-            tables if tables.is_empty() => {
-                return Err(Error::fatal("no table matches `table.include.list`; write names such as public.orders"));
+/// Returns the statements for each table that is not in the publication to which it belongs. Tables that the config does not include
+/// are dropped only at the start of a task, so that two connectors cannot undo each other's work for ever.
+///
+/// A column list or a row filter is never removed, not even with its table: the table would be without it when it is included again.
+pub fn alterations(config: &Config, catalog: &Catalog, is_start: bool) -> Vec<(Oid, String)> {
+    if !catalog.publications.are_managed {
+        return Vec::new();
+    }
+    let mut all: Vec<_> = catalog.tables.values().filter_map(|it| Some((it.oid, placement(it, catalog)?))).collect();
+    let may_exclude =
+        is_start && config.publication_autocreate_mode == PublicationMode::Filtered && !catalog.tables.is_empty();
+    for publication in catalog.publications.all() {
+        let listed = publication.entries.keys().filter(|oid| is_plain(publication, **oid));
+        for (oid, relation) in listed.filter_map(|oid| catalog.relations.get(*oid)) {
+            // An entry for a partitioned table may stand for partitions that are wanted.
+            let is_excluded = !config.includes(&relation.name) && (publication.via_root || !relation.is_partitioned);
+            let is_in_root = publication.via_root && relation.parent.is_some_and(|parent| catalog.captures(parent));
+            if (may_exclude && is_excluded) || is_in_root {
+                all.push((oid, alter(publication, "DROP", &relation.name)));
             }
-            tables => format!("TABLE {}", table_list(&tables)),
-        },
+        }
+    }
+    all
+}
+
+fn placement(table: &Table, catalog: &Catalog) -> Option<String> {
+    let publications = &catalog.publications;
+    let wanted = match table.identity_flaw.is_some() && publications.main.needs_identity() {
+        true => publications.inserts.as_ref()?,
+        false => &publications.main,
     };
-    execute(session, &format!("CREATE PUBLICATION {name} FOR {tables} WITH (publish_via_partition_root = {via_root})"))
-}
-
-/// Invalidates the captured tables that are out of the publication, because their changes are lost. Returns true if there are any.
-pub fn invalidate_missing(config: &Config, session: &mut Connection, progress: &mut Progress) -> Result<bool, Error> {
-    let published: BTreeSet<_> = catalog::published(session, &config.publication())?.into_values().collect();
-    let mut missing = BTreeSet::new();
-    for (name, oid) in progress.captured().filter(|(_, oid)| !published.contains(oid)) {
-        // The stream still has all changes of a table that was dropped.
-        if !catalog::exists(session, oid)? {
-            continue;
-        }
-        if config.snapshot_mode == SnapshotMode::NoData {
-            let reason = format!(
-                "the table {name} has left it, so changes may be missing; to go on without them, stop the connector, set the `oid` in \
-                 the table's offset to 0, and resume it"
-            );
-            return Err(about(config, Error::fatal(reason)));
-        }
-        missing.insert(oid);
+    match publications.of(table.oid, &catalog.relations) {
+        None => Some(alter(wanted, "ADD", &table.name)),
+        Some(found) if found.name == wanted.name || !is_plain(found, table.oid) => None,
+        Some(found) if wanted.entries.contains_key(&table.oid) => Some(alter(found, "DROP", &table.name)),
+        Some(found) => Some(alter(found, "DROP", &table.name) + &alter(wanted, "ADD", &table.name)),
     }
-    progress.invalidate(|_, oid| missing.contains(&oid));
-    Ok(!missing.is_empty())
 }
 
-/// In the mode `filtered`, adds the included tables and drops the others. A column list or a row filter is never removed, not even with its
-/// table: the table would be without it when it is included again.
-pub fn align(config: &Config, session: &mut Connection) -> Result<(), Error> {
-    let is_filtered = config.publication_autocreate_mode == PublicationMode::Filtered;
-    let Some(row) = find(config, session)?.filter(|row| is_filtered && !row.is_true(0)) else { return Ok(()) };
-    let (wanted, publication) = (included(config, session, row.is_true(1))?, config.publication());
-    let published = catalog::published(session, &publication)?;
-    let added: BTreeSet<_> = wanted.iter().filter(|name| !published.contains_key(*name)).cloned().collect();
-    // Servers before version 15 have neither column lists nor row filters.
-    let query = "SELECT nspname, relname FROM pg_publication p JOIN pg_publication_rel r ON prpubid = p.oid
-        JOIN pg_class c ON c.oid = prrelid JOIN pg_namespace n ON n.oid = relnamespace
-        WHERE pubname = $1 AND to_jsonb(r) ->> 'prattrs' IS NULL AND to_jsonb(r) ->> 'prqual' IS NULL";
-    let mut dropped = names(&session.query(query, &[&publication])?.rows);
-    // An entry for a partitioned table may stand for partitions that are wanted.
-    dropped.retain(|name| !wanted.is_empty() && !wanted.contains(name) && published.contains_key(name));
-    for (action, tables) in [("ADD", added), ("DROP", dropped)].iter().filter(|(_, tables)| !tables.is_empty()) {
-        let statement =
-            format!("ALTER PUBLICATION {} {action} TABLE {}", sql::identifier(&publication), table_list(tables));
-        execute(session, &statement).map_err(|error| about(config, error))?;
-    }
-    Ok(())
+/// Returns true if the publication names the table without a column list or a row filter.
+fn is_plain(publication: &Publication, oid: Oid) -> bool {
+    publication.entries.get(&oid).is_some_and(|entry| entry.columns.is_none() && !entry.has_filter)
 }
 
-fn execute(session: &mut Connection, statement: &str) -> Result<(), Error> {
-    session.execute(statement).map(drop).map_err(|error| match error.has_code(&["42501"]) {
-        true => {
-            Error::fatal(format!("{error}; let an owner create it, and set `publication.autocreate.mode` to disabled"))
-        }
-        false => error.into(),
-    })
-}
-
-/// Returns the tables that the config includes and that can be published.
-fn included(config: &Config, session: &mut Connection, via_root: bool) -> Result<BTreeSet<TableName>, PostgresError> {
-    let kinds = if via_root { "relkind IN ('r', 'p') AND NOT relispartition" } else { "relkind = 'r'" };
-    // The tables of the system have numbers below 16384.
-    let query = format!(
-        "SELECT nspname, relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
-        WHERE {kinds} AND relpersistence = 'p' AND c.oid >= 16384 AND nspname <> 'information_schema'"
-    );
-    Ok(names(&session.execute(&query)?.rows).into_iter().filter(|name| config.includes(name)).collect())
-}
-
-fn names(rows: &[Row]) -> BTreeSet<TableName> {
-    rows.iter().filter_map(|row| Some(TableName::new(row.text(0)?, row.text(1)?))).collect()
-}
-
-fn table_list(tables: &BTreeSet<TableName>) -> String {
-    sql::list(tables.iter().map(|table| format!("ONLY {}", table.quoted())))
+fn alter(publication: &Publication, action: &str, table: &TableName) -> String {
+    format!("ALTER PUBLICATION {} {action} TABLE ONLY {};", sql::identifier(&publication.name), table.quoted())
 }

@@ -1,7 +1,8 @@
 //! The streaming replication protocol: the server sends messages of pgoutput and keepalives, and the client reports its position.
 
 use crate::config::Config;
-use crate::progress::Lsn;
+use crate::progress::{Lsn, StreamOffset};
+use crate::{membership, session};
 use bytes::{Buf as _, Bytes};
 use millrace::connector::Error;
 use pg_walstream::{LogicalReplicationMessage, LogicalReplicationParser};
@@ -36,11 +37,13 @@ pub struct Replication {
 }
 
 impl Replication {
-    /// Asks for the transactions that commit at `from` or later.
-    pub fn start(config: &Config, from: Lsn, confirmed: Lsn) -> Result<Self, Error> {
-        let mut connection = Connection::open(&config.connection(), Protocol::Replication)?;
+    /// Asks for the transactions that commit at the offset or later.
+    pub fn start(config: &Config, offset: &StreamOffset, confirmed: Lsn) -> Result<Self, Error> {
+        let (mut connection, from) = (session::connect(config, Protocol::Replication)?, offset.position.lsn);
+        let names =
+            [config.publication()].into_iter().chain(offset.has_inserts.then(|| membership::inserts_name(config)));
         // The grammar of replication commands has no escapes with backslashes.
-        let publication = sql::identifier(&config.publication()).replace('\'', "''");
+        let publication = sql::identifiers(names).replace('\'', "''");
         let slot = sql::identifier(&config.slot());
         let command = format!(
             "START_REPLICATION SLOT {slot} LOGICAL {from} (proto_version '1', publication_names '{publication}')"

@@ -1,10 +1,11 @@
 //! Reads one table from a snapshot. Each reader runs one query for one range, and TCP holds its rows back until they are wanted.
 
 use crate::Capture;
-use crate::catalog::{self, PublishedTable};
+use crate::description::Table;
 use crate::event::{Cell, Event, Operation, TableFormat};
+use crate::order::KeyOrder;
 use crate::progress::{KeyRange, TableOffset};
-use crate::table::{Oid, TableName};
+use crate::table::TableName;
 use millrace::connector::{Error, Polled};
 use postgres_client::{Cells, Connection, Message, PostgresError, sql};
 use std::time::Instant;
@@ -23,10 +24,43 @@ struct Cursor {
     last_heard: Instant,
 }
 
+/// What the queries of a table need.
+struct Selection {
+    table: Table,
+    /// The table as a query names it: with its partitions, but without tables that inherit from it.
+    relation: String,
+    order: KeyOrder,
+    /// The row filter as SQL.
+    filter: Option<String>,
+    pages: u64,
+}
+
+impl Selection {
+    /// Locks a table. Fails if a query cannot read it as of the snapshot, because it was replaced, rewritten or truncated since.
+    fn lock(session: &mut Connection, table: Table) -> Result<Self, Error> {
+        let relation = format!("{}{}", if table.is_partitioned { "" } else { "ONLY " }, table.name.quoted());
+        session.execute(&format!("SELECT FROM {relation} LIMIT 0"))?;
+        // The rows of pg_class are those of the snapshot, whereas the functions and the cast see the present.
+        let query =
+            "SELECT $2::regclass::oid = $1::oid AND bool_and(relfilenode = coalesce(pg_relation_filenode(oid), 0)),
+                sum(pg_relation_size(oid))::int8 / current_setting('block_size')::int8
+            FROM pg_class WHERE oid = $1 OR oid IN (SELECT relid FROM pg_partition_tree($1::oid))";
+        let storage = session.query(query, &[&table.oid.to_string(), &table.name.quoted()])?.first();
+        if !storage.is_true(0) {
+            return Err(Error::retriable("the table was altered meanwhile, so it needs a newer snapshot"));
+        }
+        let query = "SELECT pg_get_expr(prqual, prrelid) FROM pg_publication_rel WHERE oid = $1";
+        let filter =
+            table.filter.map(|entry| session.query(query, &[&entry.to_string()])?.first().get(0)).transpose()?;
+        let order = table.index.filter(|_| !table.key.is_empty()).map(|index| KeyOrder::read(session, index));
+        Ok(Self { table, relation, order: order.transpose()?.unwrap_or_default(), filter, pages: storage.get(1)? })
+    }
+}
+
 pub struct Scan {
-    pub name: TableName,
-    oid: Oid,
-    table: PublishedTable,
+    selection: Selection,
+    /// The offset of the table, apart from its ranges.
+    offset: TableOffset,
     format: TableFormat,
     /// One entry for each reader.
     cursors: Vec<Option<Cursor>>,
@@ -36,32 +70,36 @@ pub struct Scan {
 impl Scan {
     /// Continues the saved ranges of a table if that is possible, and otherwise begins it.
     pub fn begin(
-        name: &TableName,
-        oid: Oid,
+        table: Table,
         readers: &mut [Connection],
         capture: &mut Capture,
         polled: &mut Polled,
     ) -> Result<Self, Error> {
         let cursors: Vec<_> = readers.iter().map(|_| None).collect();
         let session = readers.first_mut().ok_or_else(|| Error::fatal("`snapshot.max.threads` must be at least 1"))?;
-        // The query takes a lock that keeps the table and its partitions from being rewritten.
-        session.execute(&format!("SELECT FROM {} LIMIT 0", name.quoted()))?;
-        let table = catalog::describe(session, &capture.config.publication(), name, oid)?;
-        let table =
-            table.ok_or_else(|| Error::retriable("the table was altered meanwhile, so it needs a newer snapshot"))?;
-        let format = TableFormat::new(&capture.config, name, &table.columns);
-        capture.progress.invalidate(|other, other_oid| other_oid == oid && other != name);
-        capture.progress.check_topic(name)?;
-        let waiting = match capture.progress.table(name) {
-            Some(saved) if saved.oid == oid && saved.key == table.key && !saved.key.is_empty() => saved.ranges.clone(),
+        let selection = Selection::lock(session, table)?;
+        let (table, order) = (&selection.table, selection.order.signature());
+        let format = TableFormat::new(&capture.config, &table.name, &table.columns());
+        capture.progress.invalidate(|other, oid| oid == table.oid && *other != table.name);
+        capture.progress.check_topic(&table.name)?;
+        let mut offset = match capture.progress.table(&table.name) {
+            Some(saved) if saved.oid == table.oid && !saved.key.is_empty() => saved.clone(),
             saved => {
                 if saved.is_some() {
                     capture.writer.push(&format, Event::TRUNCATE, polled);
                 }
-                divide(session, &table, cursors.len())?
+                TableOffset { is_new: saved.is_some_and(|saved| saved.is_new), ..TableOffset::new(table) }
             }
         };
-        Ok(Self { name: name.clone(), oid, table, format, cursors, waiting })
+        let mut waiting = std::mem::take(&mut offset.ranges);
+        if waiting.is_empty() || waiting == [KeyRange::default()] || offset.order != order {
+            waiting = divide(session, &selection, cursors.len())?;
+        }
+        Ok(Self { selection, offset: TableOffset { order, ..offset }, format, cursors, waiting })
+    }
+
+    pub const fn name(&self) -> &TableName {
+        &self.selection.table.name
     }
 
     /// Adds rows, and notes the ranges that are left. Returns true if there are none.
@@ -87,9 +125,8 @@ impl Scan {
         }
         let is_read = self.ranges().next().is_none();
         if is_read || !polled.is_empty() {
-            let offset =
-                TableOffset { oid: self.oid, key: self.table.key.clone(), ranges: self.ranges().cloned().collect() };
-            capture.progress.set_table(&self.name, offset);
+            let (ranges, is_new) = (self.ranges().cloned().collect(), self.offset.is_new && !is_read);
+            capture.progress.set_table(self.name(), TableOffset { ranges, is_new, ..self.offset.clone() });
         }
         Ok(is_read)
     }
@@ -110,7 +147,7 @@ impl Scan {
         if slot.is_none()
             && let Some(range) = self.waiting.pop()
         {
-            reader.send(&select(&self.table, &range))?;
+            reader.send(&select(&self.selection, &range))?;
             *slot = Some(Cursor { range, last_heard: Instant::now() });
         }
         let Some(cursor) = slot else { return Ok(false) };
@@ -134,37 +171,37 @@ impl Scan {
             }
         }
         if let Some(row) = last_row {
-            (cursor.range.after, cursor.last_heard) = (key_of(&self.table, Cells::new(&row)?), Instant::now());
+            (cursor.range.after, cursor.last_heard) =
+                (key_of(&self.selection.table, Cells::new(&row)?), Instant::now());
         }
         Ok(messages > 0)
     }
 }
 
 /// Returns the key of a row, if the table has one.
-fn key_of(table: &PublishedTable, row: Cells<'_>) -> Option<Vec<String>> {
+fn key_of(table: &Table, row: Cells<'_>) -> Option<Vec<String>> {
     let value = |(name, _): &(String, u32)| {
-        let (_, text) = table.columns.iter().zip(row.clone()).find(|(column, _)| column.name == *name)?;
+        let (_, text) = table.attributes.iter().zip(row.clone()).find(|(column, _)| column.name == *name)?;
         Some(String::from_utf8_lossy(text?).into_owned())
     };
     table.key.iter().map(value).collect::<Option<Vec<_>>>().filter(|key| !key.is_empty())
 }
 
-fn key_list(table: &PublishedTable) -> String {
-    sql::identifiers(table.key.iter().map(|(name, _)| name))
-}
-
 /// Divides a table into ranges of about equal size, by a sample of its keys.
-fn divide(session: &mut Connection, table: &PublishedTable, readers: usize) -> Result<Vec<KeyRange>, PostgresError> {
-    let count = (table.pages / PAGES_PER_RANGE).min(readers as u64);
+fn divide(session: &mut Connection, selection: &Selection, readers: usize) -> Result<Vec<KeyRange>, PostgresError> {
+    let Selection { table, relation, order, pages, .. } = selection;
+    let count = (pages / PAGES_PER_RANGE).min(readers as u64);
     let (mut ranges, mut after) = (Vec::new(), None);
     if count > 1 && !table.key.is_empty() {
-        let (key, percent) = (key_list(table), (100.0 * SAMPLED_PAGES / table.pages as f64).min(100.0));
+        let key = sql::identifiers(table.key.iter().map(|(name, _)| name));
+        let percent = (100.0 * SAMPLED_PAGES / *pages as f64).min(100.0);
         let aliases = sql::list((0..table.key.len()).map(|index| format!("k{index}")));
         let query = format!(
             "SELECT DISTINCT ON (part) {aliases}
-            FROM (SELECT ntile({count}) OVER (ORDER BY {key}), {key} FROM {} TABLESAMPLE SYSTEM ({percent})) s (part, {aliases})
-            WHERE part > 1 ORDER BY part, {aliases}",
-            table.relation
+            FROM (SELECT ntile({count}) OVER w, row_number() OVER w, {key} FROM {relation} TABLESAMPLE SYSTEM ({percent})
+                WINDOW w AS (ORDER BY {})) s (part, place, {aliases})
+            WHERE part > 1 ORDER BY part, place",
+            order.list()
         );
         for row in session.execute(&query)?.rows {
             let last = Some(row.0.into_iter().flatten().collect::<Vec<_>>());
@@ -175,22 +212,14 @@ fn divide(session: &mut Connection, table: &PublishedTable, readers: usize) -> R
     Ok(ranges)
 }
 
-/// Returns the query for a range. The server compares the keys, so any type and any collation work.
-fn select(table: &PublishedTable, range: &KeyRange) -> String {
-    let key = key_list(table);
-    let bound = |operator: &str, values: &Option<Vec<String>>| {
-        Some(format!(
-            " AND ({key}) {operator} ({})",
-            sql::list(values.as_ref()?.iter().map(|value| sql::literal(value)))
-        ))
-    };
+/// Returns the query for a range.
+fn select(Selection { table, relation, order, filter, .. }: &Selection, range: &KeyRange) -> String {
     format!(
-        "SELECT {} FROM {} WHERE ({}){}{}{}",
-        sql::identifiers(table.columns.iter().map(|column| &column.name)),
-        table.relation,
-        table.filter.as_deref().unwrap_or("true"),
-        bound(">", &range.after).unwrap_or_default(),
-        bound("<=", &range.last).unwrap_or_default(),
-        if key.is_empty() { String::new() } else { format!(" ORDER BY {key}") },
+        "SELECT {} FROM {relation} WHERE ({}) AND {} AND {}{}",
+        sql::identifiers(table.attributes.iter().map(|column| &column.name)),
+        filter.as_deref().unwrap_or("true"),
+        order.after(range.after.as_deref().unwrap_or_default()),
+        order.up_to(range.last.as_deref().unwrap_or_default()),
+        if table.key.is_empty() { String::new() } else { format!(" ORDER BY {}", order.list()) },
     )
 }

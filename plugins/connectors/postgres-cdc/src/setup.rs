@@ -2,7 +2,7 @@
 
 use crate::config::Config;
 use crate::progress::{LogPosition, Lsn, StreamOffset};
-use crate::publication;
+use crate::{publication, session};
 use millrace::connector::Error;
 use postgres_client::{Connection, Protocol, sql};
 
@@ -23,7 +23,7 @@ pub fn prepare(config: &Config, session: &mut Connection, saved: Option<StreamOf
             "the server must be PostgreSQL 13 or later with wal_level = logical; set it and restart",
         ));
     }
-    let mut replication = Connection::open(&config.connection(), Protocol::Replication)?;
+    let mut replication = session::connect(config, Protocol::Replication)?;
     let identity = replication.execute("IDENTIFY_SYSTEM")?.first();
     let (system, slot) = (identity.get::<String>(0)?, config.slot());
     let timeline = identity.get(1)?;
@@ -41,17 +41,20 @@ pub fn prepare(config: &Config, session: &mut Connection, saved: Option<StreamOf
             "another client uses the replication slot {slot}; choose another `slot.name`"
         )));
     }
-    // The server looks the publication up as of each change, so it must be older than the slot.
-    publication::prepare(config, session, saved.is_some())?;
     if let Some(saved) = saved {
         return Ok(StreamOffset { timeline, ..saved });
     }
-    publication::align(config, session)?;
-    let lsn = match slot_position(session, &slot)? {
-        Some(lsn) => lsn,
-        None => create_slot(&mut replication, &slot)?,
-    };
-    Ok(StreamOffset { system, timeline, slot, position: LogPosition { lsn, changes: 0 } })
+    let found = slot_position(session, &slot)?;
+    let has_inserts = publication::create(config, session, found.is_some())?;
+    let lsn = found.map_or_else(|| create_slot(&mut replication, &slot), Ok)?;
+    Ok(StreamOffset {
+        system,
+        timeline,
+        slot,
+        position: LogPosition { lsn, changes: 0 },
+        has_inserts,
+        newest_table: None,
+    })
 }
 
 fn create_slot(replication: &mut Connection, slot: &str) -> Result<Lsn, Error> {
@@ -104,7 +107,8 @@ pub fn check_slot(session: &mut Connection, slot: &str, lsn: Lsn) -> Result<(), 
 fn slot_position(session: &mut Connection, slot: &str) -> Result<Option<Lsn>, Error> {
     // Older servers do not have the column `conflicting`.
     let query = "SELECT confirmed_flush_lsn, plugin = 'pgoutput' AND database = current_database(),
-            wal_status = 'lost' OR to_jsonb(s) ->> 'conflicting' = 'true' OR to_jsonb(s) ->> 'invalidation_reason' IS NOT NULL
+            wal_status = 'lost' OR to_jsonb(s) ->> 'conflicting' = 'true' OR to_jsonb(s) ->> 'invalidation_reason' IS NOT NULL,
+            to_jsonb(s) ->> 'invalidation_reason'
         FROM pg_replication_slots s WHERE slot_name = $1";
     let Some(row) = session.query(query, &[slot])?.rows.pop() else { return Ok(None) };
     if !row.is_true(1) {
@@ -113,9 +117,13 @@ fn slot_position(session: &mut Connection, slot: &str) -> Result<Option<Lsn>, Er
         return Err(Error::fatal(reason));
     }
     if row.is_true(2) {
-        return Err(gap(format!(
-            "the server has invalidated the replication slot {slot} (see max_slot_wal_keep_size)"
-        )));
+        let cause = match row.text(3) {
+            Some("idle_timeout") => "see idle_replication_slot_timeout",
+            Some("wal_level_insufficient") => "see wal_level of the primary",
+            Some("rows_removed") => "see hot_standby_feedback",
+            _ => "see max_slot_wal_keep_size",
+        };
+        return Err(gap(format!("the server has invalidated the replication slot {slot} ({cause})")));
     }
     if row.text(0).is_none() {
         return Err(Error::retriable(format!(
@@ -132,7 +140,14 @@ mod tests {
     #[test]
     fn another_server_another_slot_an_older_log_and_an_early_promotion_are_fatal() {
         let position = LogPosition { lsn: Lsn::new(100), changes: 0 };
-        let saved = StreamOffset { system: "1".into(), timeline: 1, slot: "a".into(), position };
+        let saved = StreamOffset {
+            system: "1".into(),
+            timeline: 1,
+            slot: "a".into(),
+            position,
+            has_inserts: false,
+            newest_table: None,
+        };
         assert_eq!(check_history(&saved, "1\t0/64\tno recovery target specified\n\n2\t0/70\tthe same\n"), Ok(()));
         assert!(["1\t0/63\tpromoted\n", "2\t0/70\tpromoted\n"].iter().all(|it| check_history(&saved, it).is_err()));
         assert_eq!(check_server(&saved, "1", "a", Lsn::new(100)), Ok(()));

@@ -1,13 +1,15 @@
 //! One round of a snapshot: a view of the database at an exact position of the log, and the tables that are read from it.
 
+use crate::catalog::Catalog;
+use crate::description::Table;
 use crate::event::Origin;
 use crate::progress::Lsn;
 use crate::scan::Scan;
-use crate::table::{Oid, TableName};
-use crate::{Capture, catalog};
+use crate::{Capture, drift, session};
 use millrace::Level;
 use millrace::connector::{Error, Polled};
 use postgres_client::{Connection, Protocol, sql};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -18,26 +20,36 @@ pub struct Export {
     /// The name of the temporary slot.
     slot: String,
     checked: Instant,
-    tables: Vec<(TableName, Oid)>,
+    began: Instant,
+    /// The catalog from before the snapshot.
+    earlier: Rc<Catalog>,
 }
 
 impl Export {
-    /// Begins a round if a table of the publication is not read completely.
-    ///
-    /// The tables are listed before the snapshot is taken, so the stream has all changes to them that the snapshot does not have.
-    pub fn begin(capture: &mut Capture) -> Result<Option<Self>, Error> {
-        let publication = capture.config.publication().to_owned();
-        let published = catalog::published(capture.session()?, &publication)?.into_iter().rev();
-        let is_unread =
-            |(name, oid): &(TableName, Oid)| capture.config.includes(name) && !capture.progress.is_read(name, *oid);
-        let tables: Vec<_> = published.filter(is_unread).collect();
-        if tables.is_empty() {
-            return Ok(None);
-        }
-        let mut connection = Connection::open(&capture.config.connection(), Protocol::Replication)?;
+    pub fn begin(capture: &Capture) -> Result<Self, Error> {
+        let mut connection = session::connect(&capture.config, Protocol::Replication)?;
         let slot = format!("millrace_snapshot_{:016x}", millrace::random());
         connection.send(&format!("CREATE_REPLICATION_SLOT {slot} TEMPORARY LOGICAL pgoutput EXPORT_SNAPSHOT"))?;
-        Ok(Some(Self { connection, slot, checked: Instant::now(), tables }))
+        let (now, earlier) = (Instant::now(), Rc::clone(&capture.watch.catalog));
+        Ok(Self { connection, slot, checked: now, began: now, earlier })
+    }
+
+    /// Compares the offsets with the catalog of the snapshot. Returns the tables to read, of which the last one is first.
+    ///
+    /// A table must have been published before the snapshot was taken. Only then has the stream all its changes that the snapshot lacks.
+    fn plan(&self, capture: &mut Capture, reader: &mut Connection) -> Result<Vec<Table>, Error> {
+        let mut catalog = Catalog::read(&capture.config, reader, capture.progress.stream.has_inserts)?;
+        let earlier =
+            |table: &Table| self.earlier.tables.get(&table.oid).filter(|it| it.membership == table.membership);
+        // The statistics have no snapshot, and must not count an update that the rows lack.
+        for table in catalog.tables.values_mut() {
+            table.edits = earlier(table).map_or(table.edits, |earlier| earlier.edits);
+        }
+        drift::compare(capture, &catalog)?;
+        let is_due = |table: &Table| table.membership.is_some() && earlier(table).is_some() && capture.is_unread(table);
+        let mut tables: Vec<_> = catalog.tables.into_values().filter(is_due).collect();
+        tables.sort_by(|first, second| second.name.cmp(&first.name));
+        Ok(tables)
     }
 
     /// Checks from time to time that the server still creates the slot. The wait has no limit, so silence means nothing.
@@ -62,21 +74,21 @@ impl Export {
             return self.check(capture).map(|()| None);
         }
         let slot = self.connection.finish().map_err(about)?.first();
-        // Without `row_security`, a policy that hides rows causes an error. The timeout ends the deadlock with a statement that
-        // waits for the lock of one reader and blocks the next.
+        // The timeout ends the deadlock with a statement that waits for the lock of one reader and blocks the next.
         let begin = format!(
-            "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET TRANSACTION SNAPSHOT {}; SET row_security = off;
-            SET lock_timeout = '30s'; SET statement_timeout = 0; SET idle_in_transaction_session_timeout = 0; SET enable_sort = off",
+            "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET TRANSACTION SNAPSHOT {}; SET lock_timeout = '30s'",
             sql::literal(&slot.get::<String>(2)?)
         );
         let mut readers = Vec::new();
         for _ in 0..capture.config.snapshot_max_threads {
-            let mut reader = Connection::open(&capture.config.connection(), Protocol::Sql)?;
+            let mut reader = session::connect(&capture.config, Protocol::Sql)?;
             reader.execute(&begin)?;
             readers.push(reader);
         }
+        let tables = readers.first_mut().map_or(Ok(Vec::new()), |reader| self.plan(capture, reader))?;
+        readers.iter_mut().try_for_each(|reader| reader.execute("SET enable_sort = off").map(drop))?;
         let origin = Origin { lsn: slot.get(1)?, xid: None, time: millrace::now() };
-        Ok(Some(Snapshot { origin, readers, tables: std::mem::take(&mut self.tables), scan: None }))
+        Ok(Some(Snapshot { origin, readers, tables, scan: None, began: self.began }))
     }
 }
 
@@ -85,8 +97,9 @@ pub struct Snapshot {
     origin: Origin,
     readers: Vec<Connection>,
     /// The tables that are left. The last one is next.
-    tables: Vec<(TableName, Oid)>,
+    tables: Vec<Table>,
     scan: Option<Scan>,
+    began: Instant,
 }
 
 impl Snapshot {
@@ -98,13 +111,17 @@ impl Snapshot {
     pub fn poll(&mut self, capture: &mut Capture, deadline: Instant, polled: &mut Polled) -> Result<bool, Error> {
         capture.writer.set_origin(self.origin);
         if self.scan.is_none() {
-            let Some((name, oid)) = self.tables.pop() else { return Ok(true) };
-            let scan = Scan::begin(&name, oid, &mut self.readers, capture, polled);
+            let Some(table) = self.tables.pop() else {
+                capture.watch.end_round(self.began.elapsed());
+                return Ok(true);
+            };
+            let name = table.name.clone();
+            let scan = Scan::begin(table, &mut self.readers, capture, polled);
             self.scan = Some(scan.map_err(|error| error.about(format!("the snapshot of {name}")))?);
         }
         if let Some(scan) = &mut self.scan {
             let is_read = scan.poll(&mut self.readers, capture, deadline, polled);
-            if is_read.map_err(|error| error.about(format!("the snapshot of {}", scan.name)))? {
+            if is_read.map_err(|error| error.about(format!("the snapshot of {}", scan.name())))? {
                 self.scan = None;
             }
         }

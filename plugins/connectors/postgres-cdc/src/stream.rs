@@ -1,32 +1,20 @@
 //! Follows the log: keeps the position, leaves out what is stored already, and decides which changes become events.
 
-use crate::change::{OldRow, StreamedTable, wait_until_visible};
-use crate::config::SnapshotMode;
+use crate::definition::Drift;
 use crate::event::{Operation, Origin};
-use crate::progress::{LogPosition, Lsn, TableOffset};
+use crate::progress::{LogPosition, Lsn};
+use crate::relation::Relation;
 use crate::replication::{POSTGRES_EPOCH, Received, Replication};
 use crate::table::{Oid, TableName};
-use crate::{Capture, catalog, setup};
+use crate::{Capture, drift, setup};
 use millrace::connector::{Error, Polled};
-use pg_walstream::{ColumnInfo, LogicalReplicationMessage as Output};
+use pg_walstream::LogicalReplicationMessage as Output;
 use postgres_client::PostgresError;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
 /// The most messages of a poll. It ends a poll in which few changes become events.
 const MOST_MESSAGES: usize = 20_000;
-
-/// What happens to the changes of a table.
-enum Relation {
-    /// The first change that is not stored yet decides.
-    Announced {
-        name: TableName,
-        identity: u8,
-        columns: Vec<ColumnInfo>,
-    },
-    Streamed(StreamedTable),
-    LeftOut,
-}
 
 #[derive(Clone, Copy)]
 struct Transaction {
@@ -41,14 +29,17 @@ pub struct Stream {
     end: Option<Lsn>,
     relations: BTreeMap<Oid, Relation>,
     transaction: Option<Transaction>,
-    /// True if a change was left out because its table needs a snapshot.
-    has_unread_table: bool,
+    /// The table of the last message `Relation` since the last change.
+    described: Option<Oid>,
+    /// The [`Capture::revision`] for which the relations have decided.
+    revision: u64,
+    needs_round: bool,
 }
 
 impl Stream {
     pub fn start(capture: &mut Capture, end: Option<Lsn>) -> Result<Self, Error> {
         let (slot, from) = (capture.config.slot(), capture.progress.stream.position.lsn);
-        let replication = Replication::start(&capture.config, from, capture.stored);
+        let replication = Replication::start(&capture.config, &capture.progress.stream, capture.stored);
         // The server would skip to the position of a slot that is ahead. Nobody else can move the slot from now on.
         setup::check_slot(capture.session()?, &slot, from)?;
         Ok(Self {
@@ -56,11 +47,13 @@ impl Stream {
             end,
             relations: BTreeMap::new(),
             transaction: None,
-            has_unread_table: false,
+            described: None,
+            revision: capture.revision,
+            needs_round: false,
         })
     }
 
-    /// Adds events. Returns true if the stream has reached its end, or has none and has met a table that needs a snapshot.
+    /// Adds events. Returns true if the stream has reached its end, or has none and a table needs a round.
     pub fn poll(&mut self, capture: &mut Capture, deadline: Instant, polled: &mut Polled) -> Result<bool, Error> {
         self.replication.keep_alive()?;
         let now = Instant::now();
@@ -87,8 +80,12 @@ impl Stream {
         Ok(self.is_over(capture))
     }
 
-    fn is_over(&self, capture: &Capture) -> bool {
-        self.end.map_or(self.has_unread_table, |end| capture.progress.stream.position.lsn >= end)
+    fn is_over(&mut self, capture: &Capture) -> bool {
+        if std::mem::replace(&mut self.revision, capture.revision) != capture.revision {
+            self.relations.values_mut().for_each(Relation::reconsider);
+            self.needs_round = capture.needs_round();
+        }
+        self.end.map_or(self.needs_round, |end| capture.progress.stream.position.lsn >= end)
     }
 
     /// Notes that all transactions that commit before `lsn` have been handled.
@@ -111,7 +108,8 @@ impl Stream {
             }
             Output::Relation { relation_id, namespace, relation_name, replica_identity: identity, columns } => {
                 let name = TableName::new(&namespace, &relation_name);
-                self.relations.insert(Oid::new(relation_id), Relation::Announced { name, identity, columns });
+                self.relations.insert(Oid::new(relation_id), Relation::new(name, identity, columns));
+                self.described = Some(Oid::new(relation_id));
             }
             Output::Insert { .. } | Output::Update { .. } | Output::Delete { .. } | Output::Truncate { .. } => {
                 let outside = || PostgresError::malformed("a change outside of a transaction");
@@ -122,6 +120,7 @@ impl Stream {
                     capture.progress.stream.position = position;
                     self.change(&output, xid, capture, polled)?;
                 }
+                self.described = None;
             }
             Output::Type { .. } | Output::Origin { .. } | Output::Message { .. } => {}
             _ => return Err(PostgresError::malformed("a message of a later version of pgoutput").into()),
@@ -137,51 +136,36 @@ impl Stream {
             Output::Truncate { relation_ids, .. } => (Operation::Truncate, relation_ids.as_slice()),
             _ => return Ok(()),
         };
-        for id in ids {
-            let Some(table) = self.table(Oid::new(*id), xid, capture)? else { continue };
-            match output {
-                _ if capture.config.skips(operation) => {}
-                Output::Insert { tuple, .. } => table.insert(tuple, capture, polled)?,
-                Output::Update { old_tuple, new_tuple, key_type, .. } => {
-                    let old = old_tuple.as_ref().map(|tuple| OldRow { tuple, is_whole: *key_type == Some('O') });
-                    table.update((old, new_tuple), xid, capture, polled)?;
+        for oid in ids.iter().map(|id| Oid::new(*id)) {
+            let unknown = || PostgresError::malformed("a change of a table that it has not described");
+            let relation = self.relations.get_mut(&oid).ok_or_else(unknown)?;
+            if !relation.has_decided() {
+                // Before the first change of a partition, the server describes the partitioned table and then the partition.
+                let partition = self.described.filter(|other| *other != oid && operation != Operation::Truncate);
+                relation.decide(oid, partition, self.end.is_none().then_some(xid), capture)?;
+            }
+            let Some(table) = relation.streamed().filter(|_| !capture.config.skips(operation)) else { continue };
+            let old = match output {
+                Output::Update { old_tuple: Some(tuple), key_type, .. } => {
+                    Some(table.old_row(tuple, key_type.unwrap_or('K')))
                 }
-                Output::Delete { old_tuple: tuple, key_type, .. } => {
-                    table.delete(OldRow { tuple, is_whole: *key_type == 'O' }, capture, polled)?;
+                Output::Delete { old_tuple: tuple, key_type, .. } => Some(table.old_row(tuple, *key_type)),
+                _ => None,
+            };
+            match (output, old) {
+                (Output::Insert { tuple, .. }, _) => table.insert(tuple, xid, capture, polled)?,
+                (Output::Truncate { .. }, _) => table.truncate(capture, polled),
+                (Output::Update { new_tuple, .. }, _) if table.identifies(old) => {
+                    table.update((old, new_tuple), xid, capture, polled)?
                 }
-                _ => table.truncate(capture, polled),
+                (Output::Delete { .. }, Some(row)) if table.identifies(old) => table.delete(row, capture, polled)?,
+                _ => drift::mend(
+                    capture,
+                    &table.name,
+                    Drift::Gap("its replica identity does not tell which row has changed".into()),
+                )?,
             }
         }
         Ok(())
-    }
-
-    /// Returns the table if its changes become events.
-    fn table(&mut self, oid: Oid, xid: u32, capture: &mut Capture) -> Result<Option<&StreamedTable>, Error> {
-        let unknown = || PostgresError::malformed("a change of a table that it has not described");
-        let relation = self.relations.get_mut(&oid).ok_or_else(unknown)?;
-        if let Relation::Announced { name, identity, columns } = relation {
-            let is_included = capture.config.includes(name);
-            if is_included && (!capture.progress.is_streamed(name, oid) || *identity != b'd') {
-                // The catalog is about to be asked for the table, which this transaction may have created.
-                wait_until_visible(capture.session()?, xid)?;
-            }
-            // If the table was renamed, the topic of its former name misses this change.
-            capture.progress.invalidate(|other, other_oid| other_oid == oid && other != name);
-            if is_included
-                && capture.config.snapshot_mode == SnapshotMode::NoData
-                && !capture.progress.is_streamed(name, oid)
-            {
-                capture.progress.check_topic(name)?;
-                let key = catalog::key(capture.session()?, oid)?;
-                capture.progress.set_table(name, TableOffset { oid, key, ranges: Vec::new() });
-            }
-            *relation = if is_included && capture.progress.is_streamed(name, oid) {
-                Relation::Streamed(StreamedTable::new(name.clone(), oid, *identity, columns, capture)?)
-            } else {
-                self.has_unread_table |= is_included;
-                Relation::LeftOut
-            };
-        }
-        Ok(if let Relation::Streamed(table) = relation { Some(table) } else { None })
     }
 }

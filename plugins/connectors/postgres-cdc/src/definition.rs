@@ -1,0 +1,154 @@
+//! What the offset of a table remembers of the catalog, and what a difference means for its topic.
+//!
+//! PostgreSQL sends no event for rows that DDL changes. Where the catalog cannot tell whether rows have changed, they count as changed.
+
+use crate::description::{Attribute, Partition, Table};
+use crate::membership::Membership;
+use crate::table::Oid;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The types varchar and text, between which a conversion changes no value.
+const TEXTS: [u32; 2] = [1043, 25];
+
+/// The way in which a topic no longer agrees with its table, and the cause. The later ones are worse.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Drift {
+    /// Rows have other values, or there are more.
+    Values(String),
+    /// Rows may also have gone, or have other keys.
+    Rows(String),
+    /// The stream lacks changes.
+    Gap(String),
+}
+
+/// FNV-1a. Its results are stored.
+pub fn hash(bytes: &[u8]) -> u32 {
+    bytes.iter().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193))
+}
+
+/// The number, the name, the type and the version of a column.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct StoredColumn(i16, String, u32, u32);
+
+/// A table as it was when its topic last agreed with it. The fields are those of [`Table`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Definition {
+    membership: Option<Membership>,
+    file: Oid,
+    width: i16,
+    columns: Vec<StoredColumn>,
+    /// The length and the hash of the spelling of columns.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    spellings: BTreeMap<String, (usize, u32)>,
+    /// The names of former columns. A copy may still have their values.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub former: BTreeSet<String>,
+    /// The number, the link and the file of each partition, in ascending order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    partitions: Vec<(Oid, u32, Oid)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub edits: Option<u64>,
+}
+
+impl Definition {
+    pub fn new(table: &Table, earlier: Option<&Self>) -> Self {
+        let column = |it: &Attribute| StoredColumn(it.number, it.name.clone(), it.type_id, it.version);
+        let spelling =
+            |it: &Attribute| it.spelling.as_ref().map(|text| (it.name.clone(), (text.len(), hash(text.as_bytes()))));
+        let names = earlier.into_iter().flat_map(|it| it.columns.iter().map(|column| &column.1).chain(&it.former));
+        Self {
+            membership: table.membership.clone(),
+            file: table.file,
+            width: table.width,
+            columns: table.attributes.iter().map(column).collect(),
+            spellings: table.attributes.iter().filter_map(spelling).collect(),
+            former: names.filter(|name| table.attributes.iter().all(|it| it.name != **name)).cloned().collect(),
+            partitions: table.partitions.iter().map(|(oid, it)| (*oid, it.link, it.file)).collect(),
+            edits: table.edits,
+        }
+    }
+
+    /// Returns true if the table has or had a column of this name.
+    pub fn knows_column(&self, name: &str) -> bool {
+        self.columns.iter().any(|column| column.1 == name) || self.former.contains(name)
+    }
+
+    pub fn knows_partition(&self, oid: Oid) -> bool {
+        self.partitions.binary_search_by_key(&oid, |it| it.0).is_ok()
+    }
+
+    pub fn new_partitions<'a>(&'a self, table: &'a Table) -> impl Iterator<Item = (Oid, &'a Partition)> {
+        table.partitions.iter().map(|(oid, it)| (*oid, it)).filter(|(oid, _)| !self.knows_partition(*oid))
+    }
+
+    /// Returns true if a partition has got another file, or has gone or was away.
+    pub fn may_have_lost_partition(&self, table: &Table) -> bool {
+        let is_same = |(oid, link, file): &(Oid, u32, Oid)| {
+            table.partitions.get(oid).is_some_and(|it| (it.link, it.file) == (*link, *file))
+        };
+        // The first file of a table has its number.
+        !self.partitions.iter().all(is_same)
+            || self.new_partitions(table).any(|(oid, it)| ![oid, Oid::INVALID].contains(&it.file))
+    }
+
+    pub fn has_reattached_partition(&self, table: &Table) -> bool {
+        self.partitions.iter().any(|(oid, link, _)| table.partitions.get(oid).is_some_and(|it| it.link != *link))
+    }
+
+    /// Returns the worst drift that the publication and the columns show.
+    pub fn drift(&self, table: &Table) -> Option<Drift> {
+        let is_rewritten = self.file != table.file || self.may_have_lost_partition(table);
+        let column = |it: &Attribute| {
+            let cause = format!("its column {} {}", it.name, self.column_change(it, table, is_rewritten)?);
+            Some(if table.is_key(&it.name) { Drift::Rows(cause) } else { Drift::Values(cause) })
+        };
+        table.attributes.iter().filter_map(column).chain(self.membership_drift(table)).max()
+    }
+
+    fn membership_drift(&self, table: &Table) -> Option<Drift> {
+        let (old, new) = self.membership.as_ref().zip(table.membership.as_ref())?;
+        if self.edits.is_some() != table.edits.is_some() {
+            Some(Drift::Rows("it has got or lost its replica identity".into()))
+        } else if old.entries != new.entries {
+            Some(Drift::Gap("it was out of the publication, or has another row filter or column list".into()))
+        } else {
+            (old.version != new.version && old.owner == new.owner)
+                .then(|| Drift::Gap("the publication had other options".into()))
+        }
+    }
+
+    fn column_change(&self, new: &Attribute, table: &Table, is_rewritten: bool) -> Option<&'static str> {
+        let Some(StoredColumn(_, name, type_id, version)) = self.columns.iter().find(|old| old.0 == new.number) else {
+            let added = table.attributes.iter().filter(|it| it.number > self.width).count();
+            // A column that came and went unseen may have had the same name.
+            let is_reused = self.knows_column(&new.name) || usize::from(table.width.abs_diff(self.width)) > added;
+            let is_filled = new.has_default_in_old_rows || (is_rewritten && !new.is_latest_change);
+            return (new.number <= self.width || is_reused || is_filled).then_some("was added");
+        };
+        let is_spelled_alike = |(length, old): &(usize, u32)| {
+            new.spelling.as_ref().and_then(|text| text.as_bytes().get(..*length)).is_some_and(|text| hash(text) == *old)
+        };
+        let has_other_type = *type_id != new.type_id && !(TEXTS.contains(type_id) && TEXTS.contains(&new.type_id));
+        if *name != new.name {
+            Some("had another name")
+        } else if has_other_type || (is_rewritten && *version != new.version) {
+            Some("was converted")
+        } else {
+            (!self.spellings.get(name).is_none_or(is_spelled_alike)).then_some("has a type that was altered")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_form_is_frozen() {
+        let stored = r#"{"membership":{"entries":"7 8","version":9,"owner":10},"file":11,"width":2,"columns":[[2,"mood",16400,12]],"spellings":{"mood":[1,3826002220]},"former":["old"],"partitions":[[13,14,15]],"edits":0}"#;
+        let definition: Definition = serde_json::from_str(stored).unwrap();
+        assert_eq!(serde_json::to_string(&definition).unwrap(), stored);
+        assert_eq!(definition.spellings["mood"], (1, hash(b"a")));
+    }
+}

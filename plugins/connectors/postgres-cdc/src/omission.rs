@@ -1,0 +1,122 @@
+//! Names what the config includes and the topics do not get.
+
+use crate::catalog::{Catalog, Relation};
+use crate::config::{Config, SnapshotMode};
+use crate::description::Table;
+use crate::event::Operation;
+use crate::progress::Progress;
+use crate::table::Oid;
+use millrace::connector::Error;
+use std::collections::BTreeMap;
+
+const EXCLUDE: &str = "add it to `table.exclude.list`";
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Omission {
+    pub cause: String,
+    pub next_step: String,
+}
+
+/// Fails if the events of a published table would be wrong.
+pub fn refuse(catalog: &Catalog) -> Result<(), Error> {
+    for table in catalog.published() {
+        let name = &table.name;
+        if let Some(column) =
+            table.hidden_key.as_ref().filter(|it| table.unsent.contains(it) && !table.has_full_identity)
+        {
+            return Err(Error::fatal(format!(
+                "the key of the table {name} has the generated column {column}, which the server does not send; give the table \
+                 REPLICA IDENTITY FULL (before PostgreSQL 18) or the publication the option publish_generated_columns, or {EXCLUDE}"
+            )));
+        }
+        if let Some((_, partition)) =
+            catalog.relations.tree(table.oid).find(|(_, it)| !it.is_logged && !it.is_partitioned)
+        {
+            return Err(Error::fatal(format!(
+                "the table {name} has the unlogged or foreign partition {}, whose changes are not in the log; make that an ordinary \
+                 table, or set `publish.via.partition.root` to false for a new publication, or exclude the table",
+                partition.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the tables that are left out or only partly published. `refusals` has the errors of adding tables to the publication.
+pub fn tables(
+    config: &Config,
+    catalog: &Catalog,
+    progress: &Progress,
+    refusals: &BTreeMap<Oid, Error>,
+) -> Vec<Omission> {
+    let (publications, mut all) = (&catalog.publications, Vec::new());
+    all.extend(catalog.published().filter_map(|table| without_identity(config, catalog, table)));
+    for (oid, relation) in &catalog.relations.0 {
+        let has_rows = !relation.is_partitioned || publications.main.via_root;
+        if !has_rows || catalog.captures(*oid) || !config.includes(&relation.name) {
+            continue;
+        }
+        // Without a list of tables, a publication that somebody else manages says what is wanted.
+        let is_expected = publications.are_managed && (relation.parent.is_none() || !publications.main.via_root);
+        if is_expected || config.names_tables() || progress.table(&relation.name).is_some() {
+            let (reason, step) = absence(catalog, (*oid, relation), refusals.get(oid));
+            let cause = format!("the table {} is not captured: {reason}", relation.name);
+            all.push(Omission { cause, next_step: format!("{step}, or {EXCLUDE}") });
+        }
+    }
+    all
+}
+
+const IDENTITY: &str = "give it a primary key as its replica identity, or REPLICA IDENTITY FULL (also its partitions)";
+
+fn without_identity(config: &Config, catalog: &Catalog, table: &Table) -> Option<Omission> {
+    let (name, flaw, main) = (&table.name, table.identity_flaw.as_ref()?, &catalog.publications.main);
+    let (consequence, other_step) = match (table.edits, config.snapshot_mode) {
+        (None, _) if !main.needs_identity() => return None,
+        (None, _) => {
+            (format!("its UPDATE and DELETE can fail while it is in the publication {}", main.name), "take it out")
+        }
+        _ if config.skips(Operation::Update) && config.skips(Operation::Delete) => return None,
+        (_, SnapshotMode::NoData) => {
+            ("only its inserts are published, and an update or a deletion stops the task".into(), EXCLUDE)
+        }
+        _ => ("only its inserts are published, and it is read again after updates and deletions".into(), EXCLUDE),
+    };
+    Some(Omission {
+        cause: format!("the table {name}: {flaw}, so {consequence}"),
+        next_step: format!("{IDENTITY}, or {other_step}"),
+    })
+}
+
+/// Returns why a table is not published, and the remedy.
+fn absence(catalog: &Catalog, (oid, relation): (Oid, &Relation), refusal: Option<&Error>) -> (String, &'static str) {
+    let publications = &catalog.publications;
+    match (refusal, catalog.tables.get(&oid).and_then(|table| table.identity_flaw.as_ref())) {
+        _ if !relation.is_logged => ("it is unlogged or foreign".into(), "make it an ordinary table"),
+        (Some(error), _) => (error.reason.clone(), "add it to the publication"),
+        (_, Some(flaw)) => (format!("{flaw}, so its UPDATE and DELETE would fail in the publication"), IDENTITY),
+        _ if relation.parent.is_some() && publications.main.via_root && publications.are_managed => {
+            ("it is a partition".into(), "include its partitioned table")
+        }
+        _ => (format!("it is not in the publication {}", publications.main.name), "add it there"),
+    }
+}
+
+/// Returns what a query of a captured table shows and its events lack by design.
+pub fn remarks(catalog: &Catalog) -> Vec<String> {
+    let generated = catalog.published().filter(|table| !table.unsent.is_empty()).map(|table| {
+        format!(
+            "the events of the table {} lack the generated columns {}, which the server does not send; let the copies compute them",
+            table.name,
+            table.unsent.join(", ")
+        )
+    });
+    let heirs = catalog.relations.0.iter().filter_map(|(oid, relation)| {
+        let parent = catalog.tables.get(&relation.inherits?).filter(|_| !catalog.captures(*oid))?;
+        Some(format!(
+            "the table {} inherits from {}, but is not captured; include it if its rows are wanted",
+            relation.name, parent.name
+        ))
+    });
+    generated.chain(heirs).collect()
+}

@@ -1,0 +1,192 @@
+//! Watches the catalog, because the stream does not report DDL: keeps the publications in line, and names what is left out.
+
+use crate::catalog::{self, Catalog, FIRST_USER_OID};
+use crate::change::wait_until_visible;
+use crate::omission::{self, Omission};
+use crate::table::Oid;
+use crate::{Capture, drift, publication};
+use millrace::Level;
+use millrace::connector::{Error, Polled};
+use postgres_client::Connection;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+/// The bounds of the time between two looks.
+const INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+/// A pause is this many times as long as the work before it.
+const PAUSE_FACTOR: u32 = 10;
+/// The time for which a commit that the stream has may stay invisible. It may wait for the connector as a synchronous standby.
+const VISIBILITY_PATIENCE: Duration = Duration::from_secs(1);
+
+/// The transactions that had ended at some moment, from the text of `pg_current_snapshot`.
+#[derive(Debug, Default)]
+struct Ended {
+    before: Option<u32>,
+    running: Vec<u32>,
+}
+
+impl Ended {
+    fn parse(snapshot: &str) -> Self {
+        // The stream has only the low 32 bits of an id.
+        let mut ids = snapshot.split([':', ',']).skip(1).filter_map(|id| id.parse::<u64>().ok()).map(|id| id as u32);
+        Self { before: ids.next(), running: ids.collect() }
+    }
+
+    fn contains(&self, xid: u32) -> bool {
+        self.before.is_some_and(|before| xid.wrapping_sub(before).cast_signed() < 0) && !self.running.contains(&xid)
+    }
+}
+
+pub struct Watch {
+    pub catalog: Rc<Catalog>,
+    /// The result of [`fingerprint`] from before the catalog was read. `None` makes the next look read it.
+    fingerprint: Option<String>,
+    /// The transactions whose DDL the catalog contains.
+    ended: Ended,
+    due: Instant,
+    /// Whether the offsets have been compared with this catalog.
+    is_compared: bool,
+    /// True until the first comparison of the task.
+    pub is_start: bool,
+    /// The time before which updates of tables without a replica identity cause no further round.
+    pub calm_until: Instant,
+    omissions: Vec<Omission>,
+    /// The warnings that still apply and are in the log already.
+    logged: BTreeSet<String>,
+}
+
+impl Watch {
+    pub fn new(catalog: Catalog) -> Self {
+        Self {
+            catalog: Rc::new(catalog),
+            fingerprint: None,
+            ended: Ended::default(),
+            due: Instant::now(),
+            is_compared: false,
+            is_start: true,
+            calm_until: Instant::now(),
+            omissions: Vec::new(),
+            logged: BTreeSet::new(),
+        }
+    }
+
+    pub fn is_due(&self) -> bool {
+        Instant::now() >= self.due
+    }
+
+    /// Notes that a round has stored the definitions of its own moment.
+    pub fn end_round(&mut self, duration: Duration) {
+        (self.is_compared, self.calm_until) = (false, Instant::now() + duration * PAUSE_FACTOR);
+    }
+
+    /// Keeps the omissions in the broker's list of problems.
+    pub fn report(&self, polled: &mut Polled) {
+        match self.omissions.as_slice() {
+            [] => {}
+            [only] => polled.report_waiting(&only.cause, &only.next_step),
+            [first, others @ ..] => {
+                let cause = format!("{}; the connector's log names {} more", first.cause, others.len());
+                polled.report_waiting(&cause, &first.next_step);
+            }
+        }
+    }
+
+    fn adopt(&mut self, catalog: Catalog, omissions: Vec<Omission>) {
+        let names: BTreeSet<_> = catalog.relations.0.values().map(|relation| &relation.name).collect();
+        let gone = self.catalog.published().filter(|table| !names.contains(&table.name));
+        let gone =
+            gone.map(|it| format!("the table {} was dropped or renamed; its topic keeps its last rows", it.name));
+        let listed = omissions.iter().map(|it| format!("{}; {}", it.cause, it.next_step));
+        let warnings: BTreeSet<_> = listed.chain(gone).chain(omission::remarks(&catalog)).collect();
+        warnings.difference(&self.logged).for_each(|warning| millrace::log(Level::Warn, warning));
+        (self.catalog, self.omissions, self.logged, self.is_compared) = (Rc::new(catalog), omissions, warnings, false);
+    }
+}
+
+/// Returns a text that changes with everything that [`Catalog`] has, and the transactions that it reflects.
+fn fingerprint(session: &mut Connection, catalog: &Catalog) -> Result<(String, Ended), Error> {
+    let of_users = |table: &str, column: &str| format!("{table} WHERE {column} >= {FIRST_USER_OID}");
+    let mut tables =
+        vec![of_users("pg_class", "oid"), of_users("pg_attribute", "attrelid"), of_users("pg_index", "indrelid")];
+    tables.extend(["pg_namespace", "pg_inherits", "pg_enum", "pg_publication", "pg_publication_rel"].map(String::from));
+    tables.extend((session.server_version() >= 15_00_00).then(|| "pg_publication_namespace".to_owned()));
+    let sums: String =
+        tables.iter().map(|it| format!("(SELECT (count(*), sum(xmin::text::int8)) FROM {it}), ")).collect();
+    let edits = "SELECT sum(pg_stat_get_tuples_updated(o) + pg_stat_get_tuples_deleted(o)) FROM unnest($1::oid[]) o";
+    let partial = catalog.published().filter(|table| table.edits.is_some());
+    let partial = catalog::array(partial.flat_map(|table| table.partitions.keys().copied().chain([table.oid])));
+    let row = session.query(&format!("SELECT ({sums}({edits})), pg_current_snapshot()"), &[&partial])?.first();
+    Ok((row.get(0)?, Ended::parse(row.text(1).unwrap_or_default())))
+}
+
+/// Reads the catalog if it has changed, and moves tables to the publications to which they belong.
+pub fn look(capture: &mut Capture) -> Result<(), Error> {
+    let (began, Capture { config, watch, session, progress, .. }) = (Instant::now(), capture);
+    let (session, has_inserts) = (session.get(config)?, progress.stream.has_inserts);
+    let (fingerprint, ended) = fingerprint(session, &watch.catalog)?;
+    if watch.fingerprint.as_ref() != Some(&fingerprint) {
+        let mut catalog = Catalog::read_present(config, session, has_inserts)?;
+        let (alterations, mut refusals) = (publication::alterations(config, &catalog, watch.is_start), BTreeMap::new());
+        for (oid, statements) in &alterations {
+            // Within this time, autovacuum gives its lock up.
+            let limit = if watch.is_start { "" } else { "SET LOCAL lock_timeout = '1500ms';" };
+            match session.execute(&format!("{limit}{statements}")).map_err(|error| publication::refusal(config, error))
+            {
+                Err(error) if watch.is_start => return Err(error),
+                response => refusals.extend(response.err().map(|error| (*oid, error))),
+            }
+        }
+        if !alterations.is_empty() {
+            catalog = Catalog::read_present(config, session, has_inserts)?;
+        }
+        watch.fingerprint = Some(fingerprint).filter(|_| refusals.values().all(|error| !error.retriable));
+        let omissions = omission::tables(config, &catalog, progress, &refusals);
+        watch.adopt(catalog, omissions);
+    }
+    watch.ended = ended;
+    watch.due = Instant::now() + (began.elapsed() * PAUSE_FACTOR).clamp(INTERVALS.0, INTERVALS.1);
+    Ok(())
+}
+
+/// Looks at the catalog, and compares the offsets with it. No round may be under way.
+pub fn check(capture: &mut Capture) -> Result<(), Error> {
+    look(capture)?;
+    if !capture.watch.is_compared {
+        let catalog = Rc::clone(&capture.watch.catalog);
+        (capture.watch.is_compared, capture.watch.is_start) = (drift::compare(capture, &catalog)?, false);
+    }
+    Ok(())
+}
+
+/// Like [`check`], unless the catalog already contains a transaction that has changed this table.
+pub fn check_after(capture: &mut Capture, xid: u32, oid: Oid) -> Result<(), Error> {
+    let began = Instant::now();
+    while !capture.watch.ended.contains(xid) {
+        check(capture)?;
+        if capture.watch.ended.contains(xid) {
+            break;
+        }
+        if began.elapsed() >= VISIBILITY_PATIENCE {
+            if capture.watch.catalog.relations.get(oid).is_none() {
+                wait_until_visible(capture.session()?, xid)?;
+            }
+            return check(capture);
+        }
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ended_transactions_are_recognised_across_the_wraparound() {
+        let ended = Ended::parse("4294967290:4294967300:4294967290,4294967299");
+        let xids = [4_294_967_289, 4_294_967_290, 4_294_967_291, 3, 4, 5];
+        assert_eq!(xids.map(|xid| ended.contains(xid)), [true, false, true, false, false, false]);
+        assert!(Ended::parse("7:7:").contains(6) && !Ended::default().contains(6));
+    }
+}
