@@ -37,3 +37,4 @@ mod runtime;
 mod secrets;
 mod slow_topic;
 mod syslog;
+mod tls;

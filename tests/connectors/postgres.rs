@@ -12,6 +12,7 @@ mod server;
 mod session;
 mod sink;
 mod sink_cases;
+mod tls;
 
 use millrace_tests::patience::until;
 use serde_json::{Value, json};

@@ -153,6 +153,6 @@ fn mistakes_are_named_with_their_remedy() {
     deploy(broker.http(), "denied", config.clone());
     let status = task_in_state(broker.http(), "denied", "FAILED");
     assert!(status["trace"].to_string().contains("`grants.listen`"), "{status}");
-    config["syslog.listener"] = json!("TLS");
-    assert!(refusal(broker.http(), "tls", config).contains("`UDP`"));
+    config["syslog.listener"] = json!("RELP");
+    assert!(refusal(broker.http(), "relp", config).contains("`UDP`"));
 }

@@ -1,11 +1,13 @@
 //! Key stores, and the certificates that the other side of a handshake presents.
 
+use millrace_plugin_host::connector::tls::Certificates as _;
 use millrace_tls::rustls::pki_types::CertificateDer;
 use millrace_tls::rustls::pki_types::pem::PemObject;
-use millrace_tls::{Authority, Certificate, Validity, parse_store};
+use millrace_tls::{Authority, Certificate, ConnectorCertificates, Validity, parse_store};
 
 pub(crate) fn run(data: &[u8]) {
     drop(parse_store(data, &[], "a password"));
+    drop(ConnectorCertificates.server_end_point(data));
     if let Some(certificate) = Certificate::parse(data) {
         assert_eq!(*certificate.der, *data);
     }

@@ -597,6 +597,7 @@ async fn open_plugins(
         interruption: seams.interruption,
         memory: options.plugins.memory,
         connector_memory: options.connectors.memory,
+        certificates: Some(Arc::new(millrace_tls::ConnectorCertificates)),
         ..RuntimeOptions::default()
     };
     let runtime = Runtime::new(runtime_options, Arc::clone(&seams.clock), Arc::clone(&seams.random))

@@ -4,6 +4,7 @@ use crate::budget::Budget;
 use crate::cache::Cache;
 use crate::compiler::Compiler;
 use crate::connector::host::ConnectorHost;
+use crate::connector::tls::Certificates;
 use crate::layout::Layout;
 use crate::logs::WaitingLines;
 use crate::runtime::Interruption;
@@ -33,6 +34,7 @@ pub(crate) struct Host {
     pub ticker: Option<Ticker>,
     /// The most bytes of linear memory that all connectors may use together.
     pub connector_memory: u64,
+    pub certificates: Option<Arc<dyn Certificates>>,
     /// `None` until a connector is loaded.
     pub connectors: Mutex<Option<Arc<ConnectorHost>>>,
 }
@@ -49,7 +51,7 @@ impl Host {
         let mut started = lock(&self.connectors);
         match &*started {
             Some(host) => Ok(Arc::clone(host)),
-            None => Ok(Arc::clone(started.insert(Arc::new(ConnectorHost::start(self.connector_memory, self.layout)?)))),
+            None => Ok(Arc::clone(started.insert(Arc::new(ConnectorHost::start(self)?)))),
         }
     }
 

@@ -39,7 +39,7 @@ fn define(linker: &mut Linker<State>, name: &str) -> Result<(), LoadError> {
 }
 
 /// The interfaces of `millrace:plugin` that a plugin can import.
-pub(crate) const OURS: [&str; 11] = [
+pub(crate) const OURS: [&str; 12] = [
     "types",
     "connector-types",
     "logging",
@@ -51,6 +51,8 @@ pub(crate) const OURS: [&str; 11] = [
     "event-time",
     "table",
     "waiting",
+    // Its functions trap, except in the engine of the connectors.
+    "tls",
 ];
 
 /// Defines the functions of one of [`OURS`].

@@ -7,6 +7,7 @@ use crate::cache::Cache;
 use crate::cancel::CancelToken;
 use crate::compiler::{self, Compiler, too_many_parts};
 use crate::connector::granted::Granted;
+use crate::connector::tls::Certificates;
 use crate::connector::{ConnectorInstance, ConnectorOptions, Failure, Grants};
 use crate::error::{AttachError, LoadError, RuntimeError};
 use crate::host::Host;
@@ -54,6 +55,8 @@ pub struct RuntimeOptions {
     pub memory: u64,
     /// The same for all instances of connectors.
     pub connector_memory: u64,
+    /// What reads the certificates of connectors. Without it, they have no TLS on their sockets.
+    pub certificates: Option<Arc<dyn Certificates>>,
     /// The largest component, in bytes.
     pub component_bytes: usize,
     /// The CPU time that an instance may use to start and to read its config.
@@ -74,6 +77,7 @@ impl Default for RuntimeOptions {
             instances: 1000,
             memory: 1 << 30,
             connector_memory: 1 << 30,
+            certificates: None,
             component_bytes: 64 << 20,
             start_time: Duration::from_secs(2),
         }
@@ -123,6 +127,7 @@ impl Runtime {
             logs: Arc::default(),
             ticker,
             connector_memory: options.connector_memory,
+            certificates: options.certificates,
             connectors: Mutex::default(),
         })))
     }

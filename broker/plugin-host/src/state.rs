@@ -287,19 +287,29 @@ pub(crate) fn nanoseconds(clock: ClockId) -> u64 {
     u64::try_from(time.tv_sec * 1_000_000_000 + time.tv_nsec).unwrap_or(0)
 }
 
+impl Memory {
+    /// Counts further bytes of the instance, in its linear memory or in the host. Fails if they exceed a limit.
+    pub(crate) fn take(&mut self, bytes: u64) -> Result<(), Fault> {
+        if self.used.saturating_add(bytes) > self.limit {
+            return Err(Fault::Memory(self.limit));
+        }
+        if !self.budget.take(bytes) {
+            return Err(Fault::HostMemory(self.budget.limit()));
+        }
+        self.used += bytes;
+        Ok(())
+    }
+
+    pub(crate) fn give(&mut self, bytes: u64) {
+        self.used -= bytes;
+        self.budget.give(bytes);
+    }
+}
+
 impl ResourceLimiter for Memory {
     fn memory_growing(&mut self, current: usize, desired: usize, _: Option<usize>) -> Result<bool> {
-        let more = desired.saturating_sub(current) as u64;
-        if self.used.saturating_add(more) > self.limit {
-            self.refused = Some(Fault::Memory(self.limit));
-            return Ok(false);
-        }
-        if !self.budget.take(more) {
-            self.refused = Some(Fault::HostMemory(self.budget.limit()));
-            return Ok(false);
-        }
-        self.used += more;
-        Ok(true)
+        let taken = self.take(desired.saturating_sub(current) as u64);
+        Ok(taken.map_err(|fault| self.refused = Some(fault)).is_ok())
     }
 
     fn memory_grow_failed(&mut self, error: wasmtime::Error) -> Result<()> {

@@ -1,8 +1,11 @@
 //! What messages and decisions need to know of a certificate.
 
+use crate::error::of_certificate;
 use crate::name::rfc2253;
+use crate::rustls::CertificateError;
 use crate::rustls::pki_types::{CertificateDer, UnixTime};
 use std::net::IpAddr;
+use std::time::Duration;
 use x509_parser::prelude::{ASN1Time, GeneralName, X509Version};
 
 /// The explanation for a certificate of version 1, after "the certificate".
@@ -73,13 +76,21 @@ impl Certificate {
     /// Returns why it is not valid now, as the words after "the certificate".
     pub(crate) fn invalidity(&self) -> Option<String> {
         if self.is_version_1 {
-            Some(VERSION_1.to_owned())
-        } else if self.seconds_left() < 0 {
-            Some(format!("has expired at {}; renew it", date(self.not_after)))
-        } else if now() < self.not_before {
-            Some(format!("is not valid before {}; check the clocks", date(self.not_before)))
+            return Some(VERSION_1.to_owned());
+        }
+        self.check_time().err().map(|error| of_certificate(&error, ""))
+    }
+
+    /// Fails if it has expired or is not valid yet.
+    pub(crate) fn check_time(&self) -> Result<(), CertificateError> {
+        let moment = |seconds: i64| UnixTime::since_unix_epoch(Duration::from_secs(seconds.try_into().unwrap_or(0)));
+        let (time, not_before, not_after) = (UnixTime::now(), moment(self.not_before), moment(self.not_after));
+        if not_after < time {
+            Err(CertificateError::ExpiredContext { time, not_after })
+        } else if time < not_before {
+            Err(CertificateError::NotValidYetContext { time, not_before })
         } else {
-            None
+            Ok(())
         }
     }
 }

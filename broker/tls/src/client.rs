@@ -92,7 +92,7 @@ impl Client {
     }
 }
 
-fn of_system() -> Result<Vec<Certificate>, TlsError> {
+pub(crate) fn of_system() -> Result<Vec<Certificate>, TlsError> {
     let found = rustls_native_certs::load_native_certs().certs;
     let certificates: Vec<_> = found.iter().filter_map(|der| Certificate::parse(der)).collect();
     if certificates.is_empty() {

@@ -4,6 +4,7 @@ use crate::certificate::date;
 use crate::rustls::pki_types::UnixTime;
 use crate::rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 use millrace_config::kafka_keys::Store;
+use millrace_plugin_host::connector::tls::SettingNames;
 use std::io;
 use std::time::Duration;
 
@@ -58,22 +59,31 @@ impl TlsError {
 
 /// Returns the cause and the next step for an error of a TLS stream, or `None` if it is an error of the network.
 pub fn explain(error: &io::Error) -> Option<String> {
-    Some(match error.get_ref()?.downcast_ref::<Error>()? {
-        Error::InvalidCertificate(error) => format!("its certificate {}", of_certificate(error)),
+    Some(describe(error.get_ref()?.downcast_ref()?, KAFKA_NAMES))
+}
+
+/// The settings of ports and of Kafka's clients.
+pub(crate) const KAFKA_NAMES: SettingNames<'static> =
+    SettingNames { trusted: "ssl.truststore.location", certificate: "ssl.keystore.location" };
+
+pub(crate) fn describe(error: &Error, names: SettingNames<'_>) -> String {
+    match error {
+        Error::InvalidCertificate(error) => format!("its certificate {}", of_certificate(error, names.trusted)),
         Error::NoCertificatesPresented => "it has presented no certificate, and this port requires one".to_owned(),
-        Error::AlertReceived(alert) => of_alert(*alert),
+        Error::AlertReceived(alert) => of_alert(*alert, names.certificate),
         Error::InvalidMessage(InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion) => {
             "it does not speak TLS; check the port and security.protocol".to_owned()
         }
         Error::PeerIncompatible(cause) => format!("{NOTHING_IN_COMMON} ({cause:?})"),
         other => other.to_string(),
-    })
+    }
 }
 
 const NOTHING_IN_COMMON: &str =
     "it has no protocol version or cipher in common with this side; check ssl.enabled.protocols and ssl.cipher.suites";
 
-pub(crate) fn of_certificate(error: &CertificateError) -> String {
+/// `trusted` is the setting for the trusted certificates.
+pub(crate) fn of_certificate(error: &CertificateError, trusted: &str) -> String {
     let day = |time: &UnixTime| date(i64::try_from(time.as_secs()).unwrap_or(i64::MAX));
     match error {
         CertificateError::ExpiredContext { not_after, .. } => format!("has expired at {}; renew it", day(not_after)),
@@ -82,7 +92,7 @@ pub(crate) fn of_certificate(error: &CertificateError) -> String {
         }
         // An authority with the same name and another key gives the second error.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "is not issued by a trusted authority; add that to ssl.truststore.location".to_owned()
+            format!("is not issued by a trusted authority; add that to {trusted}")
         }
         CertificateError::InvalidPurposeContext { required, .. } => {
             format!("does not permit {required}; issue it with extendedKeyUsage = serverAuth, clientAuth")
@@ -100,18 +110,18 @@ pub(crate) fn of_certificate(error: &CertificateError) -> String {
             }
             text if text.contains("CriticalExtension") || text.contains("NameConstraint") => format!(
                 "or its issuer has a critical extension or a name constraint that is not met or not supported ({other}); issue it \
-                 without, or add this certificate itself to ssl.truststore.location"
+                 without, or add this certificate itself to {trusted}"
             ),
             _ => format!("is not valid: {other}"),
         },
     }
 }
 
-fn of_alert(alert: AlertDescription) -> String {
+fn of_alert(alert: AlertDescription, certificate: &str) -> String {
     let refused = "it has refused the certificate of this side";
     match alert {
         AlertDescription::CertificateRequired => {
-            "it requires a client certificate; set ssl.keystore.location".to_owned()
+            format!("it requires a client certificate; set {certificate}")
         }
         AlertDescription::UnknownCA | AlertDescription::DecryptError => {
             format!("{refused}, because it does not trust the authority; check its trust store")

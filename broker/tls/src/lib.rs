@@ -6,14 +6,18 @@
 //! ```
 //!
 //! An [`Endpoint`] has the current [`Server`] of a port, and for the port of the nodes also the current [`Client`].
+//! [`ConnectorCertificates`] makes the configurations of connectors from the bytes that they pass.
 //!
 //! No error has a password or a part of a key. The time is that of the system, as in rustls: TLS is not part of the simulation.
 
 mod authority;
 mod certificate;
 mod client;
+mod connector;
+mod connector_trust;
 mod endpoint;
 mod error;
+mod hash;
 mod key_pair;
 mod mapping;
 mod material;
@@ -30,6 +34,7 @@ mod trust;
 pub use authority::{Authority, Issued, Validity};
 pub use certificate::{Certificate, date};
 pub use client::{Client, ClientStream, session_secret};
+pub use connector::ConnectorCertificates;
 pub use endpoint::{Endpoint, Role, ServerStream, linger};
 pub use error::{HANDSHAKE_TIME, HandshakeError, TlsError, explain};
 pub use material::Material;

@@ -81,17 +81,10 @@ impl Material {
 
     /// Returns the cryptography with the permitted ciphers, in the order of preference.
     pub(crate) fn provider(&self) -> Arc<CryptoProvider> {
-        #[expect(
-            deprecated,
-            reason = "ring has no post-quantum key exchange, but the alternative is a large C library"
-        )]
-        let mut provider = ring::default_provider();
+        let mut provider = default_provider();
         let listed = &self.settings.cipher_suites;
         let position = |suite: &SupportedCipherSuite| listed.iter().position(|it| *it == name(suite));
-        if listed.is_empty() {
-            // AES-128 has ten rounds where AES-256 has fourteen.
-            provider.cipher_suites.sort_by_key(|suite| !name(suite).contains("AES_128"));
-        } else {
+        if !listed.is_empty() {
             provider.cipher_suites.retain(|suite| position(suite).is_some());
             provider.cipher_suites.sort_by_key(position);
         }
@@ -102,6 +95,15 @@ impl Material {
         let all = [(self.settings.tls13, &version::TLS13), (self.settings.tls12, &version::TLS12)];
         all.into_iter().filter_map(|(is_enabled, version)| is_enabled.then_some(version)).collect()
     }
+}
+
+/// Returns the cryptography with all ciphers.
+pub(crate) fn default_provider() -> CryptoProvider {
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange, but the alternative is a large C library")]
+    let mut provider = ring::default_provider();
+    // AES-128 has ten rounds where AES-256 has fourteen.
+    provider.cipher_suites.sort_by_key(|suite| !name(suite).contains("AES_128"));
+    provider
 }
 
 /// Returns the error for settings that leave no cipher.

@@ -1,10 +1,11 @@
-//! Reads the certificates and private keys of a store, whose content shows its format: PEM, PKCS#12, or one certificate in DER.
+//! Reads the certificates and private keys of a store, whose content shows its format: PEM, PKCS#12, or one certificate or key in DER.
 
 use crate::certificate::Certificate;
 use crate::pem::{self, element};
 use crate::rustls::pki_types::PrivateKeyDer;
-use p12_keystore::Pkcs12Archive;
 use p12_keystore::error::Error as Pkcs12Error;
+use p12_keystore::{Pkcs12Archive, Pkcs12Limits};
+use std::cell::Cell;
 
 /// What a store has.
 #[derive(Debug, Default)]
@@ -21,7 +22,20 @@ pub struct Entries {
 /// # Errors
 /// Fails with the cause and the next step, in which FILE stands for the store.
 pub fn parse(content: &[u8], passwords: &[String], password_key: &str) -> Result<Entries, String> {
-    let open = |archive: &[u8]| decrypt(archive, passwords, password_key);
+    read(content, |archive| decrypt(archive, passwords, password_key, &Pkcs12Limits::default()))
+}
+
+/// Reads the store of a guest, whose limits cannot interrupt the host. So the work of decryption is limited to about a second, and
+/// scrypt, which may take a gigabyte, is refused.
+pub(crate) fn parse_of_guest(content: &[u8], passwords: &[String], password_key: &str) -> Result<Entries, String> {
+    let (limits, is_second) = (Pkcs12Limits::default().max_kdf_cost(3_000_000).allow_scrypt(false), Cell::new(false));
+    read(content, |archive| match is_second.replace(true) {
+        true => Err("it has several encrypted keys; keep only the one that is used".to_owned()),
+        false => decrypt(archive, passwords, password_key, &limits),
+    })
+}
+
+fn read(content: &[u8], open: impl Fn(&[u8]) -> Result<Pkcs12Archive, String>) -> Result<Entries, String> {
     let text = pem::text(content);
     match content {
         [0xfe, 0xed, 0xfe, 0xed, ..] | [0xce, 0xce, 0xce, 0xce, ..] => {
@@ -32,10 +46,22 @@ pub fn parse(content: &[u8], passwords: &[String], password_key: &str) -> Result
         _ if text.contains("-----BEGIN ") => of_pem(&text, open),
         [0x30, ..] => match Certificate::parse(content) {
             Some(certificate) => Ok(Entries { certificates: vec![certificate], ..Entries::default() }),
-            None => of_archive(&open(content)?),
+            None => of_der(content, open),
         },
         _ if text.trim().is_empty() => Err("it is empty".to_owned()),
         _ => Err("it is neither PEM (with lines like -----BEGIN CERTIFICATE-----) nor PKCS#12".to_owned()),
+    }
+}
+
+/// Reads a key or a PKCS#12 store. The first element of the sequence tells them apart.
+fn of_der(der: &[u8], open: impl Fn(&[u8]) -> Result<Pkcs12Archive, String>) -> Result<Entries, String> {
+    let length_bytes = der.get(1).map_or(0, |first| first.saturating_sub(0x80));
+    match (der.get(2 + usize::from(length_bytes)..), PrivateKeyDer::try_from(der)) {
+        // The version of a key. That of a store is 3.
+        (Some([0x02, 0x01, 0 | 1, ..]), Ok(key)) => Ok(Entries { keys: vec![key.clone_key()], ..Entries::default() }),
+        // The algorithm of an encrypted key.
+        (Some([0x30, ..]), _) => of_archive(&open(&archive_of_key(der))?),
+        _ => of_archive(&open(der)?),
     }
 }
 
@@ -75,10 +101,15 @@ fn certificate(der: &[u8]) -> Result<Certificate, String> {
     Certificate::parse(der).ok_or_else(|| "a certificate in it is damaged".to_owned())
 }
 
-fn decrypt(archive: &[u8], passwords: &[String], password_key: &str) -> Result<Pkcs12Archive, String> {
+fn decrypt(
+    archive: &[u8],
+    passwords: &[String],
+    password_key: &str,
+    limits: &Pkcs12Limits,
+) -> Result<Pkcs12Archive, String> {
     let mut first = None;
     for password in passwords.iter().map(String::as_str).chain([""]) {
-        match Pkcs12Archive::from_pkcs12(archive, password) {
+        match Pkcs12Archive::from_pkcs12_with_limits(archive, password, limits) {
             Ok(archive) => return Ok(archive),
             Err(error) => first = first.or(Some(error)),
         }
@@ -86,6 +117,10 @@ fn decrypt(archive: &[u8], passwords: &[String], password_key: &str) -> Result<P
     Err(match first {
         Some(Pkcs12Error::UnsupportedEncryptionScheme | Pkcs12Error::UnsupportedMacAlgorithm) => {
             "its encryption is not supported; export it again with AES-256, the default of OpenSSL 3".to_owned()
+        }
+        Some(Pkcs12Error::InvalidParameters) => {
+            "its encryption takes too much work; export it again with AES-256 and PBKDF2, the default of OpenSSL 3"
+                .to_owned()
         }
         // A wrong password gives any of the other errors, because it decrypts to arbitrary bytes.
         _ if passwords.is_empty() => format!("it is encrypted or damaged; set {password_key}"),

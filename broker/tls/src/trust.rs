@@ -5,6 +5,7 @@
 //! authority is never accepted as an issuer, or its owner could take any name.
 
 use crate::certificate::{Certificate, VERSION_1};
+use crate::error::{KAFKA_NAMES, of_certificate};
 use crate::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use crate::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use crate::rustls::crypto::{self, CryptoProvider};
@@ -62,17 +63,38 @@ impl Trust {
             checked = checked.and_then(|()| self.verify_client_cert(own, issuers, now).map(drop));
         }
         checked.map_err(|error| match error {
-            Error::InvalidCertificate(error) => format!("its certificate {}", crate::error::of_certificate(&error)),
+            Error::InvalidCertificate(error) => {
+                format!("its certificate {}", of_certificate(&error, KAFKA_NAMES.trusted))
+            }
             other => other.to_string(),
         })
     }
 
     /// Returns true if the certificate itself is trusted. Fails if it is, but is not valid now.
-    fn has(&self, certificate: &Certificate) -> Result<bool, Error> {
+    pub(crate) fn has(&self, certificate: &Certificate) -> Result<bool, Error> {
         if !self.certificates.iter().any(|trusted| trusted.der == certificate.der) {
             return Ok(false);
         }
-        certificate.invalidity().map_or(Ok(true), |reason| Err(refusal(reason)))
+        Ok(certificate.check_time().map(|()| true)?)
+    }
+
+    /// Checks that the certificate of a server is for the dialed name, if the rules require that.
+    pub(crate) fn check_name(
+        &self,
+        certificate: &Certificate,
+        name: &ServerName<'_>,
+    ) -> Result<ServerCertVerified, Error> {
+        if self.is_strict && !is_for(certificate, name) {
+            let (hosts, name) = (Vec::from_iter(certificate.hosts.iter().take(8)), name.to_str());
+            return Err(refusal(format!(
+                "is for {hosts:?}, not for {name:?}; use one of its names, or issue it for this one"
+            )));
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    pub(crate) fn certificates(&self) -> &[Certificate] {
+        &self.certificates
     }
 }
 
@@ -90,7 +112,7 @@ fn parse(der: &CertificateDer<'_>) -> Result<Certificate, Error> {
 }
 
 /// `reason` follows the words "its certificate".
-fn refusal(reason: String) -> Error {
+pub(crate) fn refusal(reason: String) -> Error {
     CertificateError::Other(OtherError(Arc::new(io::Error::other(reason)))).into()
 }
 
@@ -143,13 +165,7 @@ impl ServerCertVerifier for Trust {
             verify_server_cert_signed_by_trust_anchor(&parsed, &self.authorities, chain, now, algorithms)
                 .map_err(|error| unknown_if_self_signed(&certificate, error))?;
         }
-        if self.is_strict && !is_for(&certificate, name) {
-            let (hosts, name) = (Vec::from_iter(certificate.hosts.iter().take(8)), name.to_str());
-            return Err(refusal(format!(
-                "is for {hosts:?}, not for {name:?}; use one of its names, or issue it for this one"
-            )));
-        }
-        Ok(ServerCertVerified::assertion())
+        self.check_name(&certificate, name)
     }
 
     signature_checks!();

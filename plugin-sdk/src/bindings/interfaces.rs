@@ -787,6 +787,1141 @@ pub mod millrace {
                 }
             }
         }
+        /// TLS 1.2 and 1.3 for the sockets of a connector, or of a plugin with the grant `network`.
+        ///
+        /// A session does no input or output, and never waits. The guest passes it the bytes that its socket has received, and sends the bytes that
+        /// it returns. The broker reads no file for the guest, and does not use its own keys.
+        ///
+        /// Configs and sessions count against the memory limit of the instance: each takes 128 KiB, and a config also four times the size of its
+        /// stores. An instance can have 512 of them.
+        #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
+        pub mod tls {
+            #[used]
+            #[doc(hidden)]
+            static __FORCE_SECTION_REF: fn() = super::super::super::__link_custom_section_describing_imports;
+            use super::super::super::_rt;
+            pub type Failure = super::super::super::millrace::plugin::connector_types::Failure;
+            /// What the operator has configured for one purpose.
+            #[derive(Clone)]
+            pub struct Store {
+                /// The name of the setting. Errors name it, also to advise setting it.
+                pub setting: _rt::String,
+                /// The content, of at most 1 MiB. It is none if the setting is not set.
+                pub content: ::core::option::Option<_rt::Vec<u8>>,
+            }
+            impl ::core::fmt::Debug for Store {
+                fn fmt(
+                    &self,
+                    f: &mut ::core::fmt::Formatter<'_>,
+                ) -> ::core::fmt::Result {
+                    f.debug_struct("Store")
+                        .field("setting", &self.setting)
+                        .field("content", &self.content)
+                        .finish()
+                }
+            }
+            /// Certificates and keys as PEM, DER or PKCS#12. The content shows the format.
+            #[derive(Clone)]
+            pub struct Stores {
+                /// The certificates that this side trusts.
+                pub trusted: Store,
+                /// The certificate of this side, and those of its issuers. It may contain the key.
+                pub certificate: Store,
+                /// The private key of this side. It may contain the certificates.
+                pub key: Store,
+                /// The password of the stores that are encrypted, in UTF-8.
+                pub password: Store,
+            }
+            impl ::core::fmt::Debug for Stores {
+                fn fmt(
+                    &self,
+                    f: &mut ::core::fmt::Formatter<'_>,
+                ) -> ::core::fmt::Result {
+                    f.debug_struct("Stores")
+                        .field("trusted", &self.trusted)
+                        .field("certificate", &self.certificate)
+                        .field("key", &self.key)
+                        .field("password", &self.password)
+                        .finish()
+                }
+            }
+            /// What a client checks of the server's certificate. Without `trusted`, it trusts the certificates of the broker's system.
+            #[repr(u8)]
+            #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+            pub enum Verification {
+                /// Nothing. Whoever can redirect the connection can read it.
+                None,
+                /// That it is trusted or issued by a trusted authority, and valid now.
+                Authority,
+                /// Also that it is for the host.
+                Full,
+            }
+            impl ::core::fmt::Debug for Verification {
+                fn fmt(
+                    &self,
+                    f: &mut ::core::fmt::Formatter<'_>,
+                ) -> ::core::fmt::Result {
+                    match self {
+                        Verification::None => {
+                            f.debug_tuple("Verification::None").finish()
+                        }
+                        Verification::Authority => {
+                            f.debug_tuple("Verification::Authority").finish()
+                        }
+                        Verification::Full => {
+                            f.debug_tuple("Verification::Full").finish()
+                        }
+                    }
+                }
+            }
+            impl Verification {
+                #[doc(hidden)]
+                pub unsafe fn _lift(val: u8) -> Verification {
+                    if !cfg!(debug_assertions) {
+                        return unsafe { ::core::mem::transmute(val) };
+                    }
+                    match val {
+                        0 => Verification::None,
+                        1 => Verification::Authority,
+                        2 => Verification::Full,
+                        _ => panic!("invalid enum discriminant"),
+                    }
+                }
+            }
+            /// Whether a server asks for the certificate of a client. One that is presented must be trusted.
+            #[repr(u8)]
+            #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+            pub enum ClientAuth {
+                None,
+                Requested,
+                Required,
+            }
+            impl ::core::fmt::Debug for ClientAuth {
+                fn fmt(
+                    &self,
+                    f: &mut ::core::fmt::Formatter<'_>,
+                ) -> ::core::fmt::Result {
+                    match self {
+                        ClientAuth::None => f.debug_tuple("ClientAuth::None").finish(),
+                        ClientAuth::Requested => {
+                            f.debug_tuple("ClientAuth::Requested").finish()
+                        }
+                        ClientAuth::Required => {
+                            f.debug_tuple("ClientAuth::Required").finish()
+                        }
+                    }
+                }
+            }
+            impl ClientAuth {
+                #[doc(hidden)]
+                pub unsafe fn _lift(val: u8) -> ClientAuth {
+                    if !cfg!(debug_assertions) {
+                        return unsafe { ::core::mem::transmute(val) };
+                    }
+                    match val {
+                        0 => ClientAuth::None,
+                        1 => ClientAuth::Requested,
+                        2 => ClientAuth::Required,
+                        _ => panic!("invalid enum discriminant"),
+                    }
+                }
+            }
+            /// The state of a session. It only moves down this list.
+            #[derive(Clone)]
+            pub enum State {
+                /// The handshake has not ended.
+                Handshake,
+                /// Data can be sent. With TLS 1.3, a client learns only afterwards that the server refuses its certificate.
+                Open,
+                /// The other side has announced that it sends nothing more.
+                Closed,
+                /// The session cannot continue.
+                Failed(Failure),
+            }
+            impl ::core::fmt::Debug for State {
+                fn fmt(
+                    &self,
+                    f: &mut ::core::fmt::Formatter<'_>,
+                ) -> ::core::fmt::Result {
+                    match self {
+                        State::Handshake => f.debug_tuple("State::Handshake").finish(),
+                        State::Open => f.debug_tuple("State::Open").finish(),
+                        State::Closed => f.debug_tuple("State::Closed").finish(),
+                        State::Failed(e) => {
+                            f.debug_tuple("State::Failed").field(e).finish()
+                        }
+                    }
+                }
+            }
+            /// The result of `decrypt`.
+            #[derive(Clone)]
+            pub struct Received {
+                /// The data that the other side has sent.
+                pub data: _rt::Vec<u8>,
+                /// Bytes that the guest must send before those of later calls, also after a failure.
+                pub reply: _rt::Vec<u8>,
+                /// The state after these bytes.
+                pub state: State,
+            }
+            impl ::core::fmt::Debug for Received {
+                fn fmt(
+                    &self,
+                    f: &mut ::core::fmt::Formatter<'_>,
+                ) -> ::core::fmt::Result {
+                    f.debug_struct("Received")
+                        .field("data", &self.data)
+                        .field("reply", &self.reply)
+                        .field("state", &self.state)
+                        .finish()
+                }
+            }
+            /// The certificates and rules for any number of sessions.
+            #[derive(Debug)]
+            #[repr(transparent)]
+            pub struct Config {
+                handle: _rt::Resource<Config>,
+            }
+            impl Config {
+                #[doc(hidden)]
+                pub unsafe fn from_handle(handle: u32) -> Self {
+                    Self {
+                        handle: unsafe { _rt::Resource::from_handle(handle) },
+                    }
+                }
+                #[doc(hidden)]
+                pub fn take_handle(&self) -> u32 {
+                    _rt::Resource::take_handle(&self.handle)
+                }
+                #[doc(hidden)]
+                pub fn handle(&self) -> u32 {
+                    _rt::Resource::handle(&self.handle)
+                }
+            }
+            unsafe impl _rt::WasmResource for Config {
+                #[inline]
+                unsafe fn drop(_handle: u32) {
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "millrace:plugin/tls@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "[resource-drop]config"]
+                        fn drop(_: i32);
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn drop(_: i32) {
+                        unreachable!()
+                    }
+                    unsafe {
+                        drop(_handle as i32);
+                    }
+                }
+            }
+            /// One side of a connection.
+            #[derive(Debug)]
+            #[repr(transparent)]
+            pub struct Session {
+                handle: _rt::Resource<Session>,
+            }
+            impl Session {
+                #[doc(hidden)]
+                pub unsafe fn from_handle(handle: u32) -> Self {
+                    Self {
+                        handle: unsafe { _rt::Resource::from_handle(handle) },
+                    }
+                }
+                #[doc(hidden)]
+                pub fn take_handle(&self) -> u32 {
+                    _rt::Resource::take_handle(&self.handle)
+                }
+                #[doc(hidden)]
+                pub fn handle(&self) -> u32 {
+                    _rt::Resource::handle(&self.handle)
+                }
+            }
+            unsafe impl _rt::WasmResource for Session {
+                #[inline]
+                unsafe fn drop(_handle: u32) {
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "millrace:plugin/tls@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "[resource-drop]session"]
+                        fn drop(_: i32);
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn drop(_: i32) {
+                        unreachable!()
+                    }
+                    unsafe {
+                        drop(_handle as i32);
+                    }
+                }
+            }
+            impl Config {
+                #[allow(unused_unsafe, clippy::all)]
+                /// Makes the config of a client. `protocols` are the names that it offers with ALPN: at most 16, of 1 to 255 bytes each.
+                #[allow(async_fn_in_trait)]
+                pub fn client(
+                    stores: &Stores,
+                    verification: Verification,
+                    protocols: &[_rt::String],
+                ) -> ::core::result::Result<Config, Failure> {
+                    unsafe {
+                        #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                        #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                        struct RetArea(
+                            [::core::mem::MaybeUninit<
+                                u8,
+                            >; 23 * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let mut ret_area = RetArea(
+                            [::core::mem::MaybeUninit::uninit(); 23
+                                * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
+                        let Stores {
+                            trusted: trusted1,
+                            certificate: certificate1,
+                            key: key1,
+                            password: password1,
+                        } = stores;
+                        let Store { setting: setting2, content: content2 } = trusted1;
+                        let vec3 = setting2;
+                        let ptr3 = vec3.as_ptr().cast::<u8>();
+                        let len3 = vec3.len();
+                        *ptr0.add(::core::mem::size_of::<*const u8>()).cast::<usize>() = len3;
+                        *ptr0.add(0).cast::<*mut u8>() = ptr3.cast_mut();
+                        match content2 {
+                            Some(e) => {
+                                *ptr0
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (1i32) as u8;
+                                let vec4 = e;
+                                let ptr4 = vec4.as_ptr().cast::<u8>();
+                                let len4 = vec4.len();
+                                *ptr0
+                                    .add(4 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len4;
+                                *ptr0
+                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr4.cast_mut();
+                            }
+                            None => {
+                                *ptr0
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (0i32) as u8;
+                            }
+                        };
+                        let Store { setting: setting5, content: content5 } = certificate1;
+                        let vec6 = setting5;
+                        let ptr6 = vec6.as_ptr().cast::<u8>();
+                        let len6 = vec6.len();
+                        *ptr0
+                            .add(6 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>() = len6;
+                        *ptr0
+                            .add(5 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>() = ptr6.cast_mut();
+                        match content5 {
+                            Some(e) => {
+                                *ptr0
+                                    .add(7 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (1i32) as u8;
+                                let vec7 = e;
+                                let ptr7 = vec7.as_ptr().cast::<u8>();
+                                let len7 = vec7.len();
+                                *ptr0
+                                    .add(9 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len7;
+                                *ptr0
+                                    .add(8 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr7.cast_mut();
+                            }
+                            None => {
+                                *ptr0
+                                    .add(7 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (0i32) as u8;
+                            }
+                        };
+                        let Store { setting: setting8, content: content8 } = key1;
+                        let vec9 = setting8;
+                        let ptr9 = vec9.as_ptr().cast::<u8>();
+                        let len9 = vec9.len();
+                        *ptr0
+                            .add(11 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>() = len9;
+                        *ptr0
+                            .add(10 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>() = ptr9.cast_mut();
+                        match content8 {
+                            Some(e) => {
+                                *ptr0
+                                    .add(12 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (1i32) as u8;
+                                let vec10 = e;
+                                let ptr10 = vec10.as_ptr().cast::<u8>();
+                                let len10 = vec10.len();
+                                *ptr0
+                                    .add(14 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len10;
+                                *ptr0
+                                    .add(13 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr10.cast_mut();
+                            }
+                            None => {
+                                *ptr0
+                                    .add(12 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (0i32) as u8;
+                            }
+                        };
+                        let Store { setting: setting11, content: content11 } = password1;
+                        let vec12 = setting11;
+                        let ptr12 = vec12.as_ptr().cast::<u8>();
+                        let len12 = vec12.len();
+                        *ptr0
+                            .add(16 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>() = len12;
+                        *ptr0
+                            .add(15 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>() = ptr12.cast_mut();
+                        match content11 {
+                            Some(e) => {
+                                *ptr0
+                                    .add(17 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (1i32) as u8;
+                                let vec13 = e;
+                                let ptr13 = vec13.as_ptr().cast::<u8>();
+                                let len13 = vec13.len();
+                                *ptr0
+                                    .add(19 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len13;
+                                *ptr0
+                                    .add(18 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr13.cast_mut();
+                            }
+                            None => {
+                                *ptr0
+                                    .add(17 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (0i32) as u8;
+                            }
+                        };
+                        *ptr0
+                            .add(20 * ::core::mem::size_of::<*const u8>())
+                            .cast::<u8>() = (verification.clone() as i32) as u8;
+                        let vec15 = protocols;
+                        let len15 = vec15.len();
+                        let layout15 = _rt::alloc::Layout::from_size_align(
+                                vec15.len() * (2 * ::core::mem::size_of::<*const u8>()),
+                                ::core::mem::size_of::<*const u8>(),
+                            )
+                            .unwrap();
+                        let (result15, _cleanup15) = wit_bindgen::rt::Cleanup::new(
+                            layout15,
+                        );
+                        for (i, e) in vec15.into_iter().enumerate() {
+                            let base = result15
+                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let vec14 = e;
+                                let ptr14 = vec14.as_ptr().cast::<u8>();
+                                let len14 = vec14.len();
+                                *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len14;
+                                *base.add(0).cast::<*mut u8>() = ptr14.cast_mut();
+                            }
+                        }
+                        *ptr0
+                            .add(22 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>() = len15;
+                        *ptr0
+                            .add(21 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>() = result15;
+                        let ptr16 = ret_area.0.as_mut_ptr().cast::<u8>();
+                        #[cfg(target_arch = "wasm32")]
+                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.0")]
+                        unsafe extern "C" {
+                            #[link_name = "[static]config.client"]
+                            fn wit_import17(_: *mut u8, _: *mut u8);
+                        }
+                        #[cfg(not(target_arch = "wasm32"))]
+                        unsafe extern "C" fn wit_import17(_: *mut u8, _: *mut u8) {
+                            unreachable!()
+                        }
+                        wit_import17(ptr0, ptr16);
+                        let l18 = i32::from(*ptr16.add(0).cast::<u8>());
+                        let result24 = match l18 {
+                            0 => {
+                                let e = {
+                                    let l19 = *ptr16
+                                        .add(::core::mem::size_of::<*const u8>())
+                                        .cast::<i32>();
+                                    Config::from_handle(l19 as u32)
+                                };
+                                Ok(e)
+                            }
+                            1 => {
+                                let e = {
+                                    let l20 = *ptr16
+                                        .add(::core::mem::size_of::<*const u8>())
+                                        .cast::<*mut u8>();
+                                    let l21 = *ptr16
+                                        .add(2 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<usize>();
+                                    let len22 = l21;
+                                    let bytes22 = _rt::Vec::from_raw_parts(
+                                        l20.cast(),
+                                        len22,
+                                        len22,
+                                    );
+                                    let l23 = i32::from(
+                                        *ptr16
+                                            .add(3 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>(),
+                                    );
+                                    super::super::super::millrace::plugin::connector_types::Failure {
+                                        reason: _rt::string_lift(bytes22),
+                                        retriable: _rt::bool_lift(l23 as u8),
+                                    }
+                                };
+                                Err(e)
+                            }
+                            _ => _rt::invalid_enum_discriminant(),
+                        };
+                        result24
+                    }
+                }
+            }
+            impl Config {
+                #[allow(unused_unsafe, clippy::all)]
+                /// Makes the config of a server.
+                #[allow(async_fn_in_trait)]
+                pub fn server(
+                    stores: &Stores,
+                    client_auth: ClientAuth,
+                ) -> ::core::result::Result<Config, Failure> {
+                    unsafe {
+                        #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                        #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                        struct RetArea(
+                            [::core::mem::MaybeUninit<
+                                u8,
+                            >; 21 * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let mut ret_area = RetArea(
+                            [::core::mem::MaybeUninit::uninit(); 21
+                                * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
+                        let Stores {
+                            trusted: trusted1,
+                            certificate: certificate1,
+                            key: key1,
+                            password: password1,
+                        } = stores;
+                        let Store { setting: setting2, content: content2 } = trusted1;
+                        let vec3 = setting2;
+                        let ptr3 = vec3.as_ptr().cast::<u8>();
+                        let len3 = vec3.len();
+                        *ptr0.add(::core::mem::size_of::<*const u8>()).cast::<usize>() = len3;
+                        *ptr0.add(0).cast::<*mut u8>() = ptr3.cast_mut();
+                        match content2 {
+                            Some(e) => {
+                                *ptr0
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (1i32) as u8;
+                                let vec4 = e;
+                                let ptr4 = vec4.as_ptr().cast::<u8>();
+                                let len4 = vec4.len();
+                                *ptr0
+                                    .add(4 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len4;
+                                *ptr0
+                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr4.cast_mut();
+                            }
+                            None => {
+                                *ptr0
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (0i32) as u8;
+                            }
+                        };
+                        let Store { setting: setting5, content: content5 } = certificate1;
+                        let vec6 = setting5;
+                        let ptr6 = vec6.as_ptr().cast::<u8>();
+                        let len6 = vec6.len();
+                        *ptr0
+                            .add(6 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>() = len6;
+                        *ptr0
+                            .add(5 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>() = ptr6.cast_mut();
+                        match content5 {
+                            Some(e) => {
+                                *ptr0
+                                    .add(7 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (1i32) as u8;
+                                let vec7 = e;
+                                let ptr7 = vec7.as_ptr().cast::<u8>();
+                                let len7 = vec7.len();
+                                *ptr0
+                                    .add(9 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len7;
+                                *ptr0
+                                    .add(8 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr7.cast_mut();
+                            }
+                            None => {
+                                *ptr0
+                                    .add(7 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (0i32) as u8;
+                            }
+                        };
+                        let Store { setting: setting8, content: content8 } = key1;
+                        let vec9 = setting8;
+                        let ptr9 = vec9.as_ptr().cast::<u8>();
+                        let len9 = vec9.len();
+                        *ptr0
+                            .add(11 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>() = len9;
+                        *ptr0
+                            .add(10 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>() = ptr9.cast_mut();
+                        match content8 {
+                            Some(e) => {
+                                *ptr0
+                                    .add(12 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (1i32) as u8;
+                                let vec10 = e;
+                                let ptr10 = vec10.as_ptr().cast::<u8>();
+                                let len10 = vec10.len();
+                                *ptr0
+                                    .add(14 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len10;
+                                *ptr0
+                                    .add(13 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr10.cast_mut();
+                            }
+                            None => {
+                                *ptr0
+                                    .add(12 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (0i32) as u8;
+                            }
+                        };
+                        let Store { setting: setting11, content: content11 } = password1;
+                        let vec12 = setting11;
+                        let ptr12 = vec12.as_ptr().cast::<u8>();
+                        let len12 = vec12.len();
+                        *ptr0
+                            .add(16 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>() = len12;
+                        *ptr0
+                            .add(15 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>() = ptr12.cast_mut();
+                        match content11 {
+                            Some(e) => {
+                                *ptr0
+                                    .add(17 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (1i32) as u8;
+                                let vec13 = e;
+                                let ptr13 = vec13.as_ptr().cast::<u8>();
+                                let len13 = vec13.len();
+                                *ptr0
+                                    .add(19 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len13;
+                                *ptr0
+                                    .add(18 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr13.cast_mut();
+                            }
+                            None => {
+                                *ptr0
+                                    .add(17 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (0i32) as u8;
+                            }
+                        };
+                        *ptr0
+                            .add(20 * ::core::mem::size_of::<*const u8>())
+                            .cast::<u8>() = (client_auth.clone() as i32) as u8;
+                        let ptr14 = ret_area.0.as_mut_ptr().cast::<u8>();
+                        #[cfg(target_arch = "wasm32")]
+                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.0")]
+                        unsafe extern "C" {
+                            #[link_name = "[static]config.server"]
+                            fn wit_import15(_: *mut u8, _: *mut u8);
+                        }
+                        #[cfg(not(target_arch = "wasm32"))]
+                        unsafe extern "C" fn wit_import15(_: *mut u8, _: *mut u8) {
+                            unreachable!()
+                        }
+                        wit_import15(ptr0, ptr14);
+                        let l16 = i32::from(*ptr14.add(0).cast::<u8>());
+                        let result22 = match l16 {
+                            0 => {
+                                let e = {
+                                    let l17 = *ptr14
+                                        .add(::core::mem::size_of::<*const u8>())
+                                        .cast::<i32>();
+                                    Config::from_handle(l17 as u32)
+                                };
+                                Ok(e)
+                            }
+                            1 => {
+                                let e = {
+                                    let l18 = *ptr14
+                                        .add(::core::mem::size_of::<*const u8>())
+                                        .cast::<*mut u8>();
+                                    let l19 = *ptr14
+                                        .add(2 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<usize>();
+                                    let len20 = l19;
+                                    let bytes20 = _rt::Vec::from_raw_parts(
+                                        l18.cast(),
+                                        len20,
+                                        len20,
+                                    );
+                                    let l21 = i32::from(
+                                        *ptr14
+                                            .add(3 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>(),
+                                    );
+                                    super::super::super::millrace::plugin::connector_types::Failure {
+                                        reason: _rt::string_lift(bytes20),
+                                        retriable: _rt::bool_lift(l21 as u8),
+                                    }
+                                };
+                                Err(e)
+                            }
+                            _ => _rt::invalid_enum_discriminant(),
+                        };
+                        result22
+                    }
+                }
+            }
+            impl Config {
+                #[allow(unused_unsafe, clippy::all)]
+                /// Makes wasi:http use this config of a client for the connections that it opens from now on. A second call in an instance traps.
+                #[allow(async_fn_in_trait)]
+                pub fn use_for_https(&self) -> () {
+                    unsafe {
+                        #[cfg(target_arch = "wasm32")]
+                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.0")]
+                        unsafe extern "C" {
+                            #[link_name = "[method]config.use-for-https"]
+                            fn wit_import0(_: i32);
+                        }
+                        #[cfg(not(target_arch = "wasm32"))]
+                        unsafe extern "C" fn wit_import0(_: i32) {
+                            unreachable!()
+                        }
+                        wit_import0((self).handle() as i32);
+                    }
+                }
+            }
+            impl Session {
+                #[allow(unused_unsafe, clippy::all)]
+                /// Begins a session with the config of a client. `host` is a name, or an address without brackets. The first message is the reply
+                /// of `decrypt` for no bytes.
+                #[allow(async_fn_in_trait)]
+                pub fn connect(
+                    config: &Config,
+                    host: &str,
+                ) -> ::core::result::Result<Session, Failure> {
+                    unsafe {
+                        #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                        #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                        struct RetArea(
+                            [::core::mem::MaybeUninit<
+                                u8,
+                            >; 4 * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let mut ret_area = RetArea(
+                            [::core::mem::MaybeUninit::uninit(); 4
+                                * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let vec0 = host;
+                        let ptr0 = vec0.as_ptr().cast::<u8>();
+                        let len0 = vec0.len();
+                        let ptr1 = ret_area.0.as_mut_ptr().cast::<u8>();
+                        #[cfg(target_arch = "wasm32")]
+                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.0")]
+                        unsafe extern "C" {
+                            #[link_name = "[static]session.connect"]
+                            fn wit_import2(_: i32, _: *mut u8, _: usize, _: *mut u8);
+                        }
+                        #[cfg(not(target_arch = "wasm32"))]
+                        unsafe extern "C" fn wit_import2(
+                            _: i32,
+                            _: *mut u8,
+                            _: usize,
+                            _: *mut u8,
+                        ) {
+                            unreachable!()
+                        }
+                        wit_import2(
+                            (config).handle() as i32,
+                            ptr0.cast_mut(),
+                            len0,
+                            ptr1,
+                        );
+                        let l3 = i32::from(*ptr1.add(0).cast::<u8>());
+                        let result9 = match l3 {
+                            0 => {
+                                let e = {
+                                    let l4 = *ptr1
+                                        .add(::core::mem::size_of::<*const u8>())
+                                        .cast::<i32>();
+                                    Session::from_handle(l4 as u32)
+                                };
+                                Ok(e)
+                            }
+                            1 => {
+                                let e = {
+                                    let l5 = *ptr1
+                                        .add(::core::mem::size_of::<*const u8>())
+                                        .cast::<*mut u8>();
+                                    let l6 = *ptr1
+                                        .add(2 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<usize>();
+                                    let len7 = l6;
+                                    let bytes7 = _rt::Vec::from_raw_parts(
+                                        l5.cast(),
+                                        len7,
+                                        len7,
+                                    );
+                                    let l8 = i32::from(
+                                        *ptr1
+                                            .add(3 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>(),
+                                    );
+                                    super::super::super::millrace::plugin::connector_types::Failure {
+                                        reason: _rt::string_lift(bytes7),
+                                        retriable: _rt::bool_lift(l8 as u8),
+                                    }
+                                };
+                                Err(e)
+                            }
+                            _ => _rt::invalid_enum_discriminant(),
+                        };
+                        result9
+                    }
+                }
+            }
+            impl Session {
+                #[allow(unused_unsafe, clippy::all)]
+                /// Begins a session with the config of a server.
+                #[allow(async_fn_in_trait)]
+                pub fn accept(
+                    config: &Config,
+                ) -> ::core::result::Result<Session, Failure> {
+                    unsafe {
+                        #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                        #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                        struct RetArea(
+                            [::core::mem::MaybeUninit<
+                                u8,
+                            >; 4 * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let mut ret_area = RetArea(
+                            [::core::mem::MaybeUninit::uninit(); 4
+                                * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
+                        #[cfg(target_arch = "wasm32")]
+                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.0")]
+                        unsafe extern "C" {
+                            #[link_name = "[static]session.accept"]
+                            fn wit_import1(_: i32, _: *mut u8);
+                        }
+                        #[cfg(not(target_arch = "wasm32"))]
+                        unsafe extern "C" fn wit_import1(_: i32, _: *mut u8) {
+                            unreachable!()
+                        }
+                        wit_import1((config).handle() as i32, ptr0);
+                        let l2 = i32::from(*ptr0.add(0).cast::<u8>());
+                        let result8 = match l2 {
+                            0 => {
+                                let e = {
+                                    let l3 = *ptr0
+                                        .add(::core::mem::size_of::<*const u8>())
+                                        .cast::<i32>();
+                                    Session::from_handle(l3 as u32)
+                                };
+                                Ok(e)
+                            }
+                            1 => {
+                                let e = {
+                                    let l4 = *ptr0
+                                        .add(::core::mem::size_of::<*const u8>())
+                                        .cast::<*mut u8>();
+                                    let l5 = *ptr0
+                                        .add(2 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<usize>();
+                                    let len6 = l5;
+                                    let bytes6 = _rt::Vec::from_raw_parts(
+                                        l4.cast(),
+                                        len6,
+                                        len6,
+                                    );
+                                    let l7 = i32::from(
+                                        *ptr0
+                                            .add(3 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>(),
+                                    );
+                                    super::super::super::millrace::plugin::connector_types::Failure {
+                                        reason: _rt::string_lift(bytes6),
+                                        retriable: _rt::bool_lift(l7 as u8),
+                                    }
+                                };
+                                Err(e)
+                            }
+                            _ => _rt::invalid_enum_discriminant(),
+                        };
+                        result8
+                    }
+                }
+            }
+            impl Session {
+                #[allow(unused_unsafe, clippy::all)]
+                /// Takes the next bytes from the socket, in pieces of any size up to 1 MiB.
+                #[allow(async_fn_in_trait)]
+                pub fn decrypt(&self, bytes: &[u8]) -> Received {
+                    unsafe {
+                        #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                        #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                        struct RetArea(
+                            [::core::mem::MaybeUninit<
+                                u8,
+                            >; 8 * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let mut ret_area = RetArea(
+                            [::core::mem::MaybeUninit::uninit(); 8
+                                * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let vec0 = bytes;
+                        let ptr0 = vec0.as_ptr().cast::<u8>();
+                        let len0 = vec0.len();
+                        let ptr1 = ret_area.0.as_mut_ptr().cast::<u8>();
+                        #[cfg(target_arch = "wasm32")]
+                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.0")]
+                        unsafe extern "C" {
+                            #[link_name = "[method]session.decrypt"]
+                            fn wit_import2(_: i32, _: *mut u8, _: usize, _: *mut u8);
+                        }
+                        #[cfg(not(target_arch = "wasm32"))]
+                        unsafe extern "C" fn wit_import2(
+                            _: i32,
+                            _: *mut u8,
+                            _: usize,
+                            _: *mut u8,
+                        ) {
+                            unreachable!()
+                        }
+                        wit_import2((self).handle() as i32, ptr0.cast_mut(), len0, ptr1);
+                        let l3 = *ptr1.add(0).cast::<*mut u8>();
+                        let l4 = *ptr1
+                            .add(::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        let len5 = l4;
+                        let l6 = *ptr1
+                            .add(2 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>();
+                        let l7 = *ptr1
+                            .add(3 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        let len8 = l7;
+                        let l9 = i32::from(
+                            *ptr1
+                                .add(4 * ::core::mem::size_of::<*const u8>())
+                                .cast::<u8>(),
+                        );
+                        let v14 = match l9 {
+                            0 => State::Handshake,
+                            1 => State::Open,
+                            2 => State::Closed,
+                            n => {
+                                debug_assert_eq!(n, 3, "invalid enum discriminant");
+                                let e14 = {
+                                    let l10 = *ptr1
+                                        .add(5 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<*mut u8>();
+                                    let l11 = *ptr1
+                                        .add(6 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<usize>();
+                                    let len12 = l11;
+                                    let bytes12 = _rt::Vec::from_raw_parts(
+                                        l10.cast(),
+                                        len12,
+                                        len12,
+                                    );
+                                    let l13 = i32::from(
+                                        *ptr1
+                                            .add(7 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>(),
+                                    );
+                                    super::super::super::millrace::plugin::connector_types::Failure {
+                                        reason: _rt::string_lift(bytes12),
+                                        retriable: _rt::bool_lift(l13 as u8),
+                                    }
+                                };
+                                State::Failed(e14)
+                            }
+                        };
+                        let result15 = Received {
+                            data: <_ as From<
+                                _rt::Vec<_>,
+                            >>::from(_rt::Vec::from_raw_parts(l3.cast(), len5, len5)),
+                            reply: <_ as From<
+                                _rt::Vec<_>,
+                            >>::from(_rt::Vec::from_raw_parts(l6.cast(), len8, len8)),
+                            state: v14,
+                        };
+                        result15
+                    }
+                }
+            }
+            impl Session {
+                #[allow(unused_unsafe, clippy::all)]
+                /// Returns the bytes to send for at most 1 MiB of data. Traps during the handshake.
+                #[allow(async_fn_in_trait)]
+                pub fn encrypt(&self, data: &[u8]) -> _rt::Vec<u8> {
+                    unsafe {
+                        #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                        #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                        struct RetArea(
+                            [::core::mem::MaybeUninit<
+                                u8,
+                            >; 2 * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let mut ret_area = RetArea(
+                            [::core::mem::MaybeUninit::uninit(); 2
+                                * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let vec0 = data;
+                        let ptr0 = vec0.as_ptr().cast::<u8>();
+                        let len0 = vec0.len();
+                        let ptr1 = ret_area.0.as_mut_ptr().cast::<u8>();
+                        #[cfg(target_arch = "wasm32")]
+                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.0")]
+                        unsafe extern "C" {
+                            #[link_name = "[method]session.encrypt"]
+                            fn wit_import2(_: i32, _: *mut u8, _: usize, _: *mut u8);
+                        }
+                        #[cfg(not(target_arch = "wasm32"))]
+                        unsafe extern "C" fn wit_import2(
+                            _: i32,
+                            _: *mut u8,
+                            _: usize,
+                            _: *mut u8,
+                        ) {
+                            unreachable!()
+                        }
+                        wit_import2((self).handle() as i32, ptr0.cast_mut(), len0, ptr1);
+                        let l3 = *ptr1.add(0).cast::<*mut u8>();
+                        let l4 = *ptr1
+                            .add(::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        let len5 = l4;
+                        let result6 = <_ as From<
+                            _rt::Vec<_>,
+                        >>::from(_rt::Vec::from_raw_parts(l3.cast(), len5, len5));
+                        result6
+                    }
+                }
+            }
+            impl Session {
+                #[allow(unused_unsafe, clippy::all)]
+                /// Returns the bytes which tell the other side that no more data follows.
+                #[allow(async_fn_in_trait)]
+                pub fn close(&self) -> _rt::Vec<u8> {
+                    unsafe {
+                        #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                        #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                        struct RetArea(
+                            [::core::mem::MaybeUninit<
+                                u8,
+                            >; 2 * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let mut ret_area = RetArea(
+                            [::core::mem::MaybeUninit::uninit(); 2
+                                * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
+                        #[cfg(target_arch = "wasm32")]
+                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.0")]
+                        unsafe extern "C" {
+                            #[link_name = "[method]session.close"]
+                            fn wit_import1(_: i32, _: *mut u8);
+                        }
+                        #[cfg(not(target_arch = "wasm32"))]
+                        unsafe extern "C" fn wit_import1(_: i32, _: *mut u8) {
+                            unreachable!()
+                        }
+                        wit_import1((self).handle() as i32, ptr0);
+                        let l2 = *ptr0.add(0).cast::<*mut u8>();
+                        let l3 = *ptr0
+                            .add(::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        let len4 = l3;
+                        let result5 = <_ as From<
+                            _rt::Vec<_>,
+                        >>::from(_rt::Vec::from_raw_parts(l2.cast(), len4, len4));
+                        result5
+                    }
+                }
+            }
+            impl Session {
+                #[allow(unused_unsafe, clippy::all)]
+                /// Returns the channel binding `tls-server-end-point` of a client (RFC 5929). There is none before the server's certificate has
+                /// arrived, or if its signature has no single hash function, as with Ed25519.
+                #[allow(async_fn_in_trait)]
+                pub fn server_end_point(&self) -> ::core::option::Option<_rt::Vec<u8>> {
+                    unsafe {
+                        #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                        #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                        struct RetArea(
+                            [::core::mem::MaybeUninit<
+                                u8,
+                            >; 3 * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let mut ret_area = RetArea(
+                            [::core::mem::MaybeUninit::uninit(); 3
+                                * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
+                        #[cfg(target_arch = "wasm32")]
+                        #[link(wasm_import_module = "millrace:plugin/tls@0.1.0")]
+                        unsafe extern "C" {
+                            #[link_name = "[method]session.server-end-point"]
+                            fn wit_import1(_: i32, _: *mut u8);
+                        }
+                        #[cfg(not(target_arch = "wasm32"))]
+                        unsafe extern "C" fn wit_import1(_: i32, _: *mut u8) {
+                            unreachable!()
+                        }
+                        wit_import1((self).handle() as i32, ptr0);
+                        let l2 = i32::from(*ptr0.add(0).cast::<u8>());
+                        let result6 = match l2 {
+                            0 => None,
+                            1 => {
+                                let e = {
+                                    let l3 = *ptr0
+                                        .add(::core::mem::size_of::<*const u8>())
+                                        .cast::<*mut u8>();
+                                    let l4 = *ptr0
+                                        .add(2 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<usize>();
+                                    let len5 = l4;
+                                    <_ as From<
+                                        _rt::Vec<_>,
+                                    >>::from(_rt::Vec::from_raw_parts(l3.cast(), len5, len5))
+                                };
+                                Some(e)
+                            }
+                            _ => _rt::invalid_enum_discriminant(),
+                        };
+                        result6
+                    }
+                }
+            }
+        }
         /// The types that the broker and a plugin exchange.
         ///
         /// One call passes many records: the bytes as the broker holds them, and a flat index of the records. This is many times
@@ -4177,10 +5312,81 @@ mod _rt {
         }
     }
     pub use alloc_crate::string::String;
-    #[cfg(target_arch = "wasm32")]
-    pub fn run_ctors_once() {
-        wit_bindgen::rt::run_ctors_once();
+    use core::fmt;
+    use core::marker;
+    use core::sync::atomic::{AtomicU32, Ordering::Relaxed};
+    /// A type which represents a component model resource, either imported or
+    /// exported into this component.
+    ///
+    /// This is a low-level wrapper which handles the lifetime of the resource
+    /// (namely this has a destructor). The `T` provided defines the component model
+    /// intrinsics that this wrapper uses.
+    ///
+    /// One of the chief purposes of this type is to provide `Deref` implementations
+    /// to access the underlying data when it is owned.
+    ///
+    /// This type is primarily used in generated code for exported and imported
+    /// resources.
+    #[repr(transparent)]
+    pub struct Resource<T: WasmResource> {
+        handle: AtomicU32,
+        _marker: marker::PhantomData<T>,
     }
+    /// A trait which all wasm resources implement, namely providing the ability to
+    /// drop a resource.
+    ///
+    /// This generally is implemented by generated code, not user-facing code.
+    #[allow(clippy::missing_safety_doc)]
+    pub unsafe trait WasmResource {
+        /// Invokes the `[resource-drop]...` intrinsic.
+        unsafe fn drop(handle: u32);
+    }
+    impl<T: WasmResource> Resource<T> {
+        #[doc(hidden)]
+        pub unsafe fn from_handle(handle: u32) -> Self {
+            debug_assert!(handle != 0 && handle != u32::MAX);
+            Self {
+                handle: AtomicU32::new(handle),
+                _marker: marker::PhantomData,
+            }
+        }
+        /// Takes ownership of the handle owned by `resource`.
+        ///
+        /// Note that this ideally would be `into_handle` taking `Resource<T>` by
+        /// ownership. The code generator does not enable that in all situations,
+        /// unfortunately, so this is provided instead.
+        ///
+        /// Also note that `take_handle` is in theory only ever called on values
+        /// owned by a generated function. For example a generated function might
+        /// take `Resource<T>` as an argument but then call `take_handle` on a
+        /// reference to that argument. In that sense the dynamic nature of
+        /// `take_handle` should only be exposed internally to generated code, not
+        /// to user code.
+        #[doc(hidden)]
+        pub fn take_handle(resource: &Resource<T>) -> u32 {
+            resource.handle.swap(u32::MAX, Relaxed)
+        }
+        #[doc(hidden)]
+        pub fn handle(resource: &Resource<T>) -> u32 {
+            resource.handle.load(Relaxed)
+        }
+    }
+    impl<T: WasmResource> fmt::Debug for Resource<T> {
+        fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.debug_struct("Resource").field("handle", &self.handle).finish()
+        }
+    }
+    impl<T: WasmResource> Drop for Resource<T> {
+        fn drop(&mut self) {
+            unsafe {
+                match self.handle.load(Relaxed) {
+                    u32::MAX => {}
+                    other => T::drop(other),
+                }
+            }
+        }
+    }
+    pub use alloc_crate::alloc;
     pub unsafe fn string_lift(bytes: Vec<u8>) -> String {
         if cfg!(debug_assertions) {
             String::from_utf8(bytes).unwrap()
@@ -4188,7 +5394,6 @@ mod _rt {
             unsafe { String::from_utf8_unchecked(bytes) }
         }
     }
-    pub use alloc_crate::alloc;
     pub unsafe fn bool_lift(val: u8) -> bool {
         if cfg!(debug_assertions) {
             match val {
@@ -4200,6 +5405,10 @@ mod _rt {
             val != 0
         }
     }
+    #[cfg(target_arch = "wasm32")]
+    pub fn run_ctors_once() {
+        wit_bindgen::rt::run_ctors_once();
+    }
     extern crate alloc as alloc_crate;
 }
 #[rustfmt::skip]
@@ -4209,9 +5418,9 @@ mod _rt {
 )]
 #[doc(hidden)]
 #[allow(clippy::octal_escapes)]
-pub static __WIT_BINDGEN_COMPONENT_TYPE: [u8; 1399] = *b"\
-\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xdd\x09\x01A\x02\x01\
-A\x14\x01B\x11\x01@\x01\x09timestampx\0x\x04\0\x0cbegin-record\x01\0\x01@\0\x01\0\
+pub static __WIT_BINDGEN_COMPONENT_TYPE: [u8; 2199] = *b"\
+\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xfd\x0f\x01A\x02\x01\
+A\x17\x01B\x11\x01@\x01\x09timestampx\0x\x04\0\x0cbegin-record\x01\0\x01@\0\x01\0\
 \x04\0\x0bundo-record\x01\x01\x01p}\x01k\x02\x01@\x01\x03key\x02\0\x03\x04\0\x03\
 get\x01\x04\x01kx\x01@\x03\x03key\x02\x05value\x02\x07expires\x05\x01\0\x04\0\x03\
 put\x01\x06\x01@\x01\x03key\x02\x01\0\x04\0\x06delete\x01\x07\x01o\x02\x02\x02\x01\
@@ -4231,16 +5440,34 @@ integer\x05texts\x04\0\x0afield-type\x03\0\x03\x01ks\x01r\x05\x04names\x04kind\x
 e\x7f\x04\0\x07failure\x03\0\x0a\x01r\x04\x09connectors\x05indexy\x05county\x06c\
 onfig\x02\x04\0\x04task\x03\0\x0c\x03\0%millrace:plugin/connector-types@0.1.0\x05\
 \x04\x01B\x02\x01@\x02\x05causes\x09next-steps\x01\0\x04\0\x06report\x01\0\x03\0\
-\x1dmillrace:plugin/waiting@0.1.0\x05\x05\x01B\x06\x01p}\x01py\x01r\x02\x04data\0\
-\x05index\x01\x04\0\x05batch\x03\0\x02\x01r\x02\x05indexy\x06reasons\x04\0\x09re\
-jection\x03\0\x04\x03\0\x1bmillrace:plugin/types@0.1.0\x05\x06\x01B\x04\x01m\x05\
-\x05trace\x05debug\x04info\x04warn\x05error\x04\0\x05level\x03\0\0\x01@\x02\x05l\
-evel\x01\x07messages\x01\0\x04\0\x03log\x01\x02\x03\0\x1dmillrace:plugin/logging\
-@0.1.0\x05\x07\x01B\x02\x01@\0\0x\x04\0\x03now\x01\0\x03\0\x1bmillrace:plugin/cl\
-ock@0.1.0\x05\x08\x01B\x02\x01@\0\0w\x04\0\x04next\x01\0\x03\0\x1cmillrace:plugi\
-n/random@0.1.0\x05\x09\x04\00millrace:sdk/all-with-all-of-its-exports-removed\x04\
-\0\x0b)\x01\0#all-with-all-of-its-exports-removed\x03\0\0\0G\x09producers\x01\x0c\
-processed-by\x02\x0dwit-component\x070.258.3\x10wit-bindgen-rust\x060.61.1";
+\x1dmillrace:plugin/waiting@0.1.0\x05\x05\x02\x03\0\x04\x07failure\x01B+\x02\x03\
+\x02\x01\x06\x04\0\x07failure\x03\0\0\x01p}\x01k\x02\x01r\x02\x07settings\x07con\
+tent\x03\x04\0\x05store\x03\0\x04\x01r\x04\x07trusted\x05\x0bcertificate\x05\x03\
+key\x05\x08password\x05\x04\0\x06stores\x03\0\x06\x01m\x03\x04none\x09authority\x04\
+full\x04\0\x0cverification\x03\0\x08\x01m\x03\x04none\x09requested\x08required\x04\
+\0\x0bclient-auth\x03\0\x0a\x01q\x04\x09handshake\0\0\x04open\0\0\x06closed\0\0\x06\
+failed\x01\x01\0\x04\0\x05state\x03\0\x0c\x01r\x03\x04data\x02\x05reply\x02\x05s\
+tate\x0d\x04\0\x08received\x03\0\x0e\x04\0\x06config\x03\x01\x04\0\x07session\x03\
+\x01\x01ps\x01i\x10\x01j\x01\x13\x01\x01\x01@\x03\x06stores\x07\x0cverification\x09\
+\x09protocols\x12\0\x14\x04\0\x15[static]config.client\x01\x15\x01@\x02\x06store\
+s\x07\x0bclient-auth\x0b\0\x14\x04\0\x15[static]config.server\x01\x16\x01h\x10\x01\
+@\x01\x04self\x17\x01\0\x04\0\x1c[method]config.use-for-https\x01\x18\x01i\x11\x01\
+j\x01\x19\x01\x01\x01@\x02\x06config\x17\x04hosts\0\x1a\x04\0\x17[static]session\
+.connect\x01\x1b\x01@\x01\x06config\x17\0\x1a\x04\0\x16[static]session.accept\x01\
+\x1c\x01h\x11\x01@\x02\x04self\x1d\x05bytes\x02\0\x0f\x04\0\x17[method]session.d\
+ecrypt\x01\x1e\x01@\x02\x04self\x1d\x04data\x02\0\x02\x04\0\x17[method]session.e\
+ncrypt\x01\x1f\x01@\x01\x04self\x1d\0\x02\x04\0\x15[method]session.close\x01\x20\
+\x01@\x01\x04self\x1d\0\x03\x04\0\x20[method]session.server-end-point\x01!\x03\0\
+\x19millrace:plugin/tls@0.1.0\x05\x07\x01B\x06\x01p}\x01py\x01r\x02\x04data\0\x05\
+index\x01\x04\0\x05batch\x03\0\x02\x01r\x02\x05indexy\x06reasons\x04\0\x09reject\
+ion\x03\0\x04\x03\0\x1bmillrace:plugin/types@0.1.0\x05\x08\x01B\x04\x01m\x05\x05\
+trace\x05debug\x04info\x04warn\x05error\x04\0\x05level\x03\0\0\x01@\x02\x05level\
+\x01\x07messages\x01\0\x04\0\x03log\x01\x02\x03\0\x1dmillrace:plugin/logging@0.1\
+.0\x05\x09\x01B\x02\x01@\0\0x\x04\0\x03now\x01\0\x03\0\x1bmillrace:plugin/clock@\
+0.1.0\x05\x0a\x01B\x02\x01@\0\0w\x04\0\x04next\x01\0\x03\0\x1cmillrace:plugin/ra\
+ndom@0.1.0\x05\x0b\x04\00millrace:sdk/all-with-all-of-its-exports-removed\x04\0\x0b\
+)\x01\0#all-with-all-of-its-exports-removed\x03\0\0\0G\x09producers\x01\x0cproce\
+ssed-by\x02\x0dwit-component\x070.258.3\x10wit-bindgen-rust\x060.61.1";
 #[inline(never)]
 #[doc(hidden)]
 pub fn __link_custom_section_describing_imports() {

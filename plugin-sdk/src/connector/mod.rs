@@ -47,15 +47,18 @@
 //!
 //! A connector uses `std::net`, `std::fs`, `std::env` and `std::thread::sleep` as usual, within the grants of its config. It has one
 //! thread, and it may block. The feature `http` adds a client for HTTP and HTTPS, and the feature `socket` adds
-//! `Socket`, a TCP connection with timeouts.
+//! `Socket`, a TCP connection with timeouts and [`tls`].
 
 mod config;
+#[cfg(feature = "socket")]
+mod encryption;
 #[cfg(feature = "http")]
 pub mod http;
 mod sink;
 #[cfg(feature = "socket")]
 mod socket;
 mod source;
+pub mod tls;
 
 pub use config::{Field, Problem, Settings, read_config};
 pub use sink::{Position, Sink, SinkRecords, Unconfirmed};
@@ -114,10 +117,16 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// Errors of files and sockets are retriable.
+/// Errors of files and sockets are retriable. One that contains an [`Error`], as those of TLS do, becomes that error.
 impl From<std::io::Error> for Error {
     fn from(error: std::io::Error) -> Self {
-        Self::retriable(error)
+        error.downcast().unwrap_or_else(Self::retriable)
+    }
+}
+
+impl From<wit::Failure> for Error {
+    fn from(wit::Failure { reason, retriable }: wit::Failure) -> Self {
+        Self { reason, retriable }
     }
 }
 

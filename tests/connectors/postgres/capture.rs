@@ -224,6 +224,6 @@ fn an_idle_table_holds_no_wal_back_and_a_slot_with_a_gap_is_fatal() {
     rest(http, "PUT", "/connectors/source/resume", None);
     assert_eq!(operations(&until(|| events(&broker.bootstrap(), "a.public.idle"), |events| !events.is_empty())), "r");
 
-    let reason = refusal(http, "refused", source_config(&server, &json!({"database.sslmode": "require"})));
-    assert!(reason.contains("has no TLS"), "{reason}");
+    let reason = refusal(http, "refused", source_config(&server, &json!({"database.sslmode": "always"})));
+    assert!(reason.contains("verify-full"), "{reason}");
 }

@@ -1,7 +1,8 @@
 //! The engine, the memory budget and the threads of the connectors.
 
+use super::tls::Certificates;
 use crate::budget::Budget;
-use crate::layout::Layout;
+use crate::host::Host;
 use crate::priority::{self, Priority};
 use crate::ticker::Ticker;
 use millrace_model::lock;
@@ -25,12 +26,14 @@ pub(crate) struct ConnectorHost {
     shares: Mutex<BTreeMap<Arc<str>, Weak<Budget>>>,
     pub ticker: Ticker,
     pub(super) threads: Handle,
+    pub(super) certificates: Option<Arc<dyn Certificates>>,
     runtime: Option<Runtime>,
 }
 
 impl ConnectorHost {
-    /// Starts the engine and the threads. `memory` is the limit for all instances, in bytes.
-    pub(crate) fn start(memory: u64, layout: Layout) -> Result<Self, String> {
+    /// Starts the engine and the threads.
+    pub(crate) fn start(host: &Host) -> Result<Self, String> {
+        let (memory, layout, certificates) = (host.connector_memory, host.layout, host.certificates.clone());
         // Instances live long, so a pool would save nothing and only limit their number.
         let engine = Engine::new(layout.config().epoch_interruption(true)).map_err(|error| format!("{error:#}"))?;
         let ticker = Ticker::start(&engine, [TICK; 2]).map_err(|error| error.to_string())?;
@@ -45,7 +48,7 @@ impl ConnectorHost {
             .build()
             .map_err(|error| error.to_string())?;
         let (budget, threads) = (Arc::new(Budget::new(memory)), runtime.handle().clone());
-        Ok(Self { engine, budget, shares: Mutex::default(), ticker, threads, runtime: Some(runtime) })
+        Ok(Self { engine, budget, shares: Mutex::default(), ticker, threads, certificates, runtime: Some(runtime) })
     }
 
     /// Returns the share of the budget for all instances of a connector.

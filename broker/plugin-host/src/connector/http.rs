@@ -45,6 +45,8 @@ type Idle = (SendRequest<WasiBody>, Instant);
 pub(super) struct Client {
     gate: Arc<Gate>,
     idle: Arc<Mutex<BTreeMap<Origin, Idle>>>,
+    /// What the guest has chosen instead of [`TLS`].
+    pub(super) tls: Option<TlsConnector>,
 }
 
 impl WasiHttpHooks for Client {
@@ -69,7 +71,7 @@ impl WasiHttpHooks for Client {
 
 impl Client {
     pub(super) fn new(gate: Arc<Gate>) -> Self {
-        Self { gate, idle: Arc::default() }
+        Self { gate, idle: Arc::default(), tls: None }
     }
 
     async fn send(&self, mut request: Request<WasiBody>, options: RequestOptions) -> Result<Response<WasiBody>, Error> {
@@ -116,7 +118,8 @@ impl Client {
             return start(stream).await;
         }
         let name = ServerName::try_from(address.host.clone()).map_err(|_| Error::HttpRequestUriInvalid)?;
-        match TLS.as_ref().map_err(|_| Error::TlsProtocolError)?.connect(name, stream).await {
+        let tls = self.tls.as_ref().or_else(|| TLS.as_ref().ok()).ok_or(Error::TlsProtocolError)?;
+        match tls.connect(name, stream).await {
             Ok(stream) => start(stream).await,
             Err(error) => match error.get_ref().and_then(|cause| cause.downcast_ref()) {
                 Some(rustls::Error::InvalidCertificate(_)) => Err(Error::TlsCertificateError),

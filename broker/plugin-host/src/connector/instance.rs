@@ -300,7 +300,7 @@ async fn within<T>(
 }
 
 /// Describes a fault with the setting that an operator can change.
-fn advice(fault: Fault) -> String {
+pub(super) fn advice(fault: Fault) -> String {
     match fault {
         Fault::Memory(limit) => format!("the connector needs more than limits.memory ({} MiB)", limit >> 20),
         Fault::HostMemory(limit) => {

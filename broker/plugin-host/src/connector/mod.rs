@@ -17,7 +17,9 @@ mod http;
 mod instance;
 pub(crate) mod linker;
 mod polled;
+mod sessions;
 pub(crate) mod store;
+pub mod tls;
 mod types;
 
 pub use grants::{Address, Grants};

@@ -4,6 +4,7 @@ use super::descriptors::open_without_links;
 use super::grants::{Gate, Grants};
 use super::host::ConnectorHost;
 use super::http::Client;
+use super::sessions::Sessions;
 use crate::state::{Output, State};
 use millrace_model::lock;
 use std::collections::BTreeMap;
@@ -34,7 +35,8 @@ pub(crate) struct ConnectorState {
     pub(super) threads: Handle,
     wasi: WasiCtx,
     http: WasiHttpCtx,
-    client: Client,
+    pub(super) client: Client,
+    pub(super) tls: Sessions,
     table: ResourceTable,
     printed: [(Output, Printed); 2],
 }
@@ -71,6 +73,7 @@ impl ConnectorState {
             wasi: wasi.build(),
             http: WasiHttpCtx::new(),
             client,
+            tls: Sessions::new(host.certificates.clone()),
             table,
             printed,
         })

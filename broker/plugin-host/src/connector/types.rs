@@ -59,7 +59,7 @@ pub struct FieldProblem {
 }
 
 /// The reason why a task of a connector cannot continue.
-#[derive(Clone, Debug, PartialEq, Eq, Error, ComponentType, Lift)]
+#[derive(Clone, Debug, PartialEq, Eq, Error, ComponentType, Lift, Lower)]
 #[component(record)]
 #[error("{reason}")]
 pub struct Failure {

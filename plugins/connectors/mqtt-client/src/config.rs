@@ -1,13 +1,15 @@
 //! The settings that both connectors have.
 
 use crate::packet::Qos;
+use crate::tls::TlsSettings;
 use millrace::connector::{Field, Problem};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// The definition of `mqtt.server.uri`.
 pub const URI: Field =
-    Field::text("mqtt.server.uri", "The MQTT server, such as `tcp://mqtt.example.com:1883`.").required();
+    Field::text("mqtt.server.uri", "The MQTT server, such as `tcp://mqtt.example.com:1883`, or `ssl://` for TLS.")
+        .required();
 /// The definition of `mqtt.username`.
 pub const USER: Field = Field::text("mqtt.username", "The user.");
 /// The definition of `mqtt.password`.
@@ -30,6 +32,7 @@ pub const MAX_BYTES: Field =
         .default("1000000");
 
 const DEFAULT_PORT: u16 = 1883;
+const DEFAULT_TLS_PORT: u16 = 8883;
 
 /// The settings as the operator has written them.
 #[derive(serde::Deserialize)]
@@ -42,6 +45,8 @@ pub struct ClientConfig {
     mqtt_keepalive_interval_seconds: i64,
     mqtt_connect_timeout_seconds: i64,
     mqtt_max_message_bytes: i64,
+    #[serde(flatten)]
+    tls: TlsSettings,
 }
 
 /// The checked settings.
@@ -60,6 +65,7 @@ pub struct Options {
     pub(crate) user: Option<String>,
     pub(crate) password: Option<String>,
     pub(crate) keep_alive_seconds: u16,
+    pub(crate) tls: Option<TlsSettings>,
 }
 
 impl ClientConfig {
@@ -81,8 +87,11 @@ impl ClientConfig {
                 return Err(Problem::new(field, "write at most 65535 bytes"));
             }
         }
+        let (address, is_tls) =
+            address(self.mqtt_server_uri.trim()).map_err(|why| Problem::new("mqtt.server.uri", why))?;
         Ok(Options {
-            address: address(self.mqtt_server_uri.trim()).map_err(|why| Problem::new("mqtt.server.uri", why))?,
+            address,
+            tls: self.tls.checked(is_tls)?,
             client_id,
             qos: if within::<u8>("mqtt.qos", self.mqtt_qos, 0..=1)? == 0 { Qos::AtMostOnce } else { Qos::AtLeastOnce },
             timeout: Duration::from_secs(within(
@@ -111,22 +120,22 @@ pub fn within<T: TryFrom<i64>>(field: &str, value: i64, range: RangeInclusive<i6
     value.ok_or_else(|| Problem::new(field, format!("write a number from {} to {}", range.start(), range.end())))
 }
 
-fn address(uri: &str) -> Result<String, &'static str> {
-    const FORM: &str = "write one server as tcp://HOST:PORT, and credentials in `mqtt.username` and `mqtt.password`";
-    let address = match uri.split_once("://") {
-        Some(("tcp" | "mqtt", address)) => address.trim_end_matches('/'),
-        Some(("ssl" | "tls" | "mqtts" | "ws" | "wss", _)) => {
-            return Err("TLS and WebSocket are not supported; write tcp://HOST:PORT");
-        }
+/// Returns `HOST:PORT`, and whether the server has TLS.
+fn address(uri: &str) -> Result<(String, bool), &'static str> {
+    const FORM: &str = "write one server as tcp://HOST:PORT or ssl://HOST:PORT, and credentials in `mqtt.username` and `mqtt.password`";
+    let (address, is_tls) = match uri.split_once("://") {
+        Some(("tcp" | "mqtt", address)) => (address.trim_end_matches('/'), false),
+        Some(("ssl" | "tls" | "mqtts", address)) => (address.trim_end_matches('/'), true),
+        Some(("ws" | "wss", _)) => return Err("WebSocket is not supported; write tcp://HOST:PORT or ssl://HOST:PORT"),
         _ => return Err(FORM),
     };
     let (host, port) = match address.rsplit_once(':').filter(|_| !address.ends_with(']')) {
         Some((host, port)) => (host, port.parse().map_err(|_| FORM)?),
-        None => (address, DEFAULT_PORT),
+        None => (address, if is_tls { DEFAULT_TLS_PORT } else { DEFAULT_PORT }),
     };
     let is_name = !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
     let address = format!("{host}:{port}");
-    if is_name || address.parse::<std::net::SocketAddr>().is_ok() { Ok(address) } else { Err(FORM) }
+    if is_name || address.parse::<std::net::SocketAddr>().is_ok() { Ok((address, is_tls)) } else { Err(FORM) }
 }
 
 #[cfg(test)]
@@ -134,12 +143,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_uri_names_one_server_without_tls() {
-        assert_eq!(address("tcp://mqtt.example/").as_deref(), Ok("mqtt.example:1883"));
-        assert_eq!(address("mqtt://[::1]").as_deref(), Ok("[::1]:1883"));
-        assert_eq!(address("tcp://[::1]:7").as_deref(), Ok("[::1]:7"));
+    fn a_uri_names_one_server() {
+        assert_eq!(address("tcp://mqtt.example/"), Ok(("mqtt.example:1883".into(), false)));
+        assert_eq!(address("mqtt://[::1]"), Ok(("[::1]:1883".into(), false)));
+        assert_eq!(address("tcp://[::1]:7"), Ok(("[::1]:7".into(), false)));
+        assert_eq!(address("mqtts://host"), Ok(("host:8883".into(), true)));
         for uri in
-            ["host:1883", "ssl://host", "tcp://", "tcp://a:99999", "tcp://u:p@a:1", "tcp://a:1,tcp://b:1", "tcp://a/x"]
+            ["host:1883", "wss://host", "tcp://", "tcp://a:99999", "tcp://u:p@a:1", "tcp://a:1,tcp://b:1", "tcp://a/x"]
         {
             assert!(address(uri).is_err(), "{uri}");
         }

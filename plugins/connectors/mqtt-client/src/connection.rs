@@ -42,9 +42,14 @@ impl Connection {
     /// Connects and waits until the server has accepted the client.
     ///
     /// # Errors
-    /// The error is fatal if the server refuses the credentials, the client identifier or the protocol.
+    /// The error is fatal if the server refuses the credentials, the client identifier or the protocol, or if a certificate must be replaced.
     pub fn open(options: &Options, session: Session) -> Result<Self, Error> {
-        let socket = connect(options).map_err(|reason| failure(options, reason))?;
+        let mut socket = connect(options).map_err(|reason| failure(options, reason))?;
+        if let Some(tls) = &options.tls {
+            let host = options.address.rsplit_once(':').map_or("", |(host, _)| host.trim_matches(['[', ']']));
+            let started = tls.config().and_then(|config| socket.set_timeout(options.timeout).start_tls(&config, host));
+            started.map_err(|error| about(options, error))?;
+        }
         let now = Instant::now();
         let mut connection = Self {
             outgoing: Outgoing::default(),
@@ -118,7 +123,7 @@ impl Connection {
             let timeout = self.options.timeout;
             self.socket.set_timeout(timeout).write_all(&self.outgoing.0).map_err(|error| match error.kind() {
                 ErrorKind::WouldBlock => self.error(format!("the server has taken no data for {timeout:?}")),
-                _ => self.error(error),
+                _ => about(&self.options, error.into()),
             })?;
             self.outgoing.0.clear();
             self.last_sent = Instant::now();
@@ -166,7 +171,7 @@ impl Connection {
             Ok(0) => return Err(self.error("the server has closed the connection")),
             Ok(length) => self.received.extend_from_slice(self.chunk.split_at(length).0),
             Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
-            Err(error) => return Err(self.error(error)),
+            Err(error) => return Err(about(&self.options, error.into())),
         }
         self.last_received = Instant::now();
         Ok(true)
@@ -211,5 +216,9 @@ fn connect(options: &Options) -> Result<Socket, String> {
 }
 
 fn failure(options: &Options, reason: impl Display) -> Error {
-    Error::retriable(reason).about(format!("MQTT server {}", options.address))
+    about(options, Error::retriable(reason))
+}
+
+fn about(options: &Options, error: Error) -> Error {
+    error.about(format!("MQTT server {}", options.address))
 }

@@ -1,4 +1,4 @@
-//! The MQTT 3.1.1 client of `mqtt-source` and `mqtt-sink`, for QoS 0 and 1 over TCP.
+//! The MQTT 3.1.1 client of `mqtt-source` and `mqtt-sink`, for QoS 0 and 1 over TCP or TLS.
 //!
 //! It has no thread and no timer: the connection makes progress only while a connector calls it. It acknowledges and
 //! repeats nothing by itself, because the connectors derive their guarantees from when they do that.
@@ -6,6 +6,7 @@
 mod config;
 mod connection;
 pub mod packet;
+pub mod tls;
 
 pub use config::{CLIENT_ID, ClientConfig, KEEP_ALIVE, MAX_BYTES, Options, PASSWORD, QOS, TIMEOUT, URI, USER, within};
 pub use connection::{Connection, Session};

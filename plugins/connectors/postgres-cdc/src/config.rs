@@ -3,7 +3,7 @@
 use crate::event::Operation;
 use crate::table::TableName;
 use millrace::connector::{Field, Problem};
-use postgres_client::{Options, sql};
+use postgres_client::{Options, TlsSettings, sql, tls};
 use regex_lite::{Regex, RegexBuilder};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -15,7 +15,12 @@ pub const FIELDS: &[Field] = &[
     Field::text("database.user", "The role. It needs REPLICATION, and SELECT on the tables.").required(),
     Field::password("database.password", "The password of the role."),
     Field::text("database.dbname", "The database.").required(),
-    Field::text("database.sslmode", "disable, allow or prefer. The connection has no TLS.").default("disable"),
+    Field::text("database.sslmode", tls::MODE),
+    Field::text("database.sslrootcert", tls::ROOT),
+    Field::text("database.sslcert", tls::CERTIFICATE),
+    Field::password("database.sslkey", tls::KEY),
+    Field::password("database.sslpassword", tls::PASSWORD),
+    Field::text("database.channelBinding", tls::BINDING),
     Field::integer("database.query.timeout.ms", "The time after which a silent server is lost.").default("120000"),
     Field::text("topic.prefix", "The beginning of the topics, which are PREFIX.SCHEMA.TABLE.").required(),
     Field::texts("schema.include.list", "Regular expressions for the schemas. The default is all.").default(""),
@@ -88,7 +93,8 @@ pub struct Config {
     database_user: String,
     database_password: Option<String>,
     pub database_dbname: String,
-    database_sslmode: String,
+    #[serde(flatten)]
+    tls: TlsSettings,
     database_query_timeout_ms: u64,
     pub topic_prefix: String,
     schema_include_list: Patterns,
@@ -125,7 +131,6 @@ impl Config {
         let is_prefix =
             (1..=120).contains(&prefix.len()) && prefix.chars().all(|it| it == '.' || is_topic_character(it));
         let is_slot = sql::is_valid_name(slot) && slot.chars().all(|it| matches!(it, 'a'..='z' | '0'..='9' | '_'));
-        let is_plain = ["disable", "allow", "prefer"].contains(&self.database_sslmode.as_str());
         let are_operations =
             self.skipped_operations.iter().all(|it| ["c", "u", "d", "t", "none"].contains(&it.as_str()));
         let is_timeout = (1000..=280_000).contains(&self.database_query_timeout_ms);
@@ -133,18 +138,13 @@ impl Config {
             ("topic.prefix", is_prefix, "write 1 to 120 letters, digits, dots, hyphens or underscores"),
             ("slot.name", is_slot, "write 1 to 63 lower-case letters, digits or underscores"),
             ("publication.name", sql::is_valid_name(&self.publication()), "write a name of 1 to 63 bytes"),
-            (
-                "database.sslmode",
-                is_plain,
-                "this connector has no TLS; write disable, and use a trusted network or a tunnel",
-            ),
             ("database.query.timeout.ms", is_timeout, "write a number from 1000 to 280000"),
             ("snapshot.max.threads", (1..=16).contains(&self.snapshot_max_threads), "write a number from 1 to 16"),
             ("heartbeat.interval.ms", self.heartbeat_interval_ms > 0, "write at least 1, or an idle slot retains WAL"),
             ("skipped.operations", are_operations, "write some of c, u, d and t, or none"),
         ];
         let invalid = checks.into_iter().filter(|check| !check.1).map(|(field, _, reason)| Problem::new(field, reason));
-        invalid.chain(self.unsupported()).collect()
+        invalid.chain(self.connection().tls.problem()).chain(self.unsupported()).collect()
     }
 
     fn unsupported(&self) -> Vec<Problem> {
@@ -190,6 +190,7 @@ impl Config {
             database: self.database_dbname.clone(),
             application: format!("millrace postgres-cdc {}", self.slot()),
             timeout: Duration::from_millis(self.database_query_timeout_ms),
+            tls: self.tls.named("database."),
         }
     }
 
@@ -261,12 +262,8 @@ pub mod tests {
     #[test]
     fn bad_settings_are_refused_by_name() {
         assert!(config(&[]).unwrap().problems().is_empty());
-        let bad = [
-            ("slot.name", "a b"),
-            ("database.sslmode", "require"),
-            ("table.include.list", "("),
-            ("snapshot.mode", "x"),
-        ];
+        let bad =
+            [("slot.name", "a b"), ("database.sslmode", "always"), ("table.include.list", "("), ("snapshot.mode", "x")];
         for setting in bad {
             let problem = config(&[setting]).map_or_else(|problem| problem, |config| config.problems().remove(0));
             assert_eq!(problem.field, setting.0);

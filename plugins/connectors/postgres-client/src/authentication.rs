@@ -1,9 +1,11 @@
-//! The methods `trust`, `password`, `md5` and `scram-sha-256`.
+//! The methods `trust`, `password`, `md5`, `cert` and `scram-sha-256`.
 
+use crate::scram::{ChannelBinding, Scram};
+use crate::tls::Binding;
 use crate::{Connection, Message, Options, PostgresError};
 use bytes::{Buf as _, Bytes};
 use postgres_protocol::authentication::md5_hash;
-use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
+use postgres_protocol::authentication::sasl::{SCRAM_SHA_256, SCRAM_SHA_256_PLUS};
 use postgres_protocol::message::frontend;
 
 const OK: u32 = 0;
@@ -14,21 +16,40 @@ const SASL_CONTINUE: u32 = 11;
 const SASL_FINAL: u32 = 12;
 
 /// Answers the requests that follow the startup message.
-pub(crate) fn authenticate(connection: &mut Connection, options: &Options) -> Result<(), PostgresError> {
+pub(crate) fn authenticate(
+    connection: &mut Connection,
+    options: &Options,
+    binding: Binding,
+) -> Result<(), PostgresError> {
     let (method, data) = request(connection)?;
+    let offers =
+        |mechanism: &str| method == SASL && data.split(|byte| *byte == 0).any(|name| name == mechanism.as_bytes());
+    let channel = match connection.socket.server_end_point() {
+        _ if binding == Binding::Disable || !connection.socket.is_tls() => ChannelBinding::Unused,
+        _ if !offers(SCRAM_SHA_256_PLUS) => ChannelBinding::NotOffered,
+        hash => hash.map_or(ChannelBinding::Unused, ChannelBinding::ServerEndPoint),
+    };
+    let is_bound = matches!(channel, ChannelBinding::ServerEndPoint(_));
+    if binding == Binding::Require && !is_bound {
+        let cause = match offers(SCRAM_SHA_256_PLUS) {
+            true => "the server's certificate has no hash for it; issue that with RSA or ECDSA",
+            false => "the server does not offer it; use scram-sha-256 in pg_hba.conf, and no proxy that ends TLS",
+        };
+        let setting = options.tls.name("channelBinding");
+        return Err(PostgresError::Unusable(format!("{setting} requires channel binding, but {cause}")));
+    }
     let missing = || PostgresError::Unusable("the server asks for a password, and the config has none".into());
-    let password = options.password.as_deref().map(str::as_bytes).ok_or_else(missing);
+    let password = options.password.as_deref().ok_or_else(missing);
     match method {
         OK => return Ok(()),
-        CLEARTEXT => frontend::password_message(password?, &mut connection.output)?,
+        CLEARTEXT => frontend::password_message(password?.as_bytes(), &mut connection.output)?,
         MD5 => {
             let salt = data.first_chunk().ok_or_else(|| PostgresError::malformed("no salt"))?;
-            let hash = md5_hash(options.user.as_bytes(), password?, *salt);
+            let hash = md5_hash(options.user.as_bytes(), password?.as_bytes(), *salt);
             frontend::password_message(hash.as_bytes(), &mut connection.output)?;
         }
-        SASL if data.split(|byte| *byte == 0).any(|name| name == SCRAM_SHA_256.as_bytes()) => {
-            scram(connection, password?)?;
-        }
+        SASL if is_bound => scram(connection, SCRAM_SHA_256_PLUS, channel, password?)?,
+        SASL if offers(SCRAM_SHA_256) => scram(connection, SCRAM_SHA_256, channel, password?)?,
         _ => {
             let reason =
                 format!("the authentication method {method} is not supported; use scram-sha-256 in pg_hba.conf");
@@ -38,13 +59,19 @@ pub(crate) fn authenticate(connection: &mut Connection, options: &Options) -> Re
     expect(connection, OK).map(drop)
 }
 
-fn scram(connection: &mut Connection, password: &[u8]) -> Result<(), PostgresError> {
+fn scram(
+    connection: &mut Connection,
+    mechanism: &str,
+    channel: ChannelBinding,
+    password: &str,
+) -> Result<(), PostgresError> {
     let failed = |error| PostgresError::Unusable(format!("the server has failed in the SCRAM exchange: {error}"));
-    let mut scram = ScramSha256::new(password, ChannelBinding::unsupported());
-    frontend::sasl_initial_response(SCRAM_SHA_256, scram.message(), &mut connection.output)?;
-    scram.update(&expect(connection, SASL_CONTINUE)?).map_err(failed)?;
-    frontend::sasl_response(scram.message(), &mut connection.output)?;
-    scram.finish(&expect(connection, SASL_FINAL)?).map_err(failed)
+    let scram = Scram::new(channel).map_err(failed)?;
+    frontend::sasl_initial_response(mechanism, scram.first_message().as_bytes(), &mut connection.output)?;
+    let (answer, verifier) = scram.answer(&expect(connection, SASL_CONTINUE)?, password).map_err(failed)?;
+    frontend::sasl_response(answer.as_bytes(), &mut connection.output)?;
+    let is_proven = expect(connection, SASL_FINAL)?.split(|byte| *byte == b',').next() == Some(verifier.as_bytes());
+    if is_proven { Ok(()) } else { Err(failed("it has not proven that it knows the password")) }
 }
 
 /// Sends the output, and returns the code and the data of the next request of the server.

@@ -1,18 +1,18 @@
 //! A session with the server. It has at most one request under way.
 
 use crate::authentication::authenticate;
+use crate::negotiation::{address, negotiate};
 use crate::session::{Session, startup_settings};
-use crate::{Cells, Message, PostgresError};
+use crate::tls::Binding;
+use crate::{Cells, Message, PostgresError, TlsSettings};
 use bytes::BytesMut;
 use millrace::connector::{Error, Socket};
 use postgres_protocol::IsNull;
 use postgres_protocol::message::frontend;
 use std::io::{ErrorKind, Read as _, Write as _};
-use std::net::ToSocketAddrs as _;
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The most bytes of one read.
 const READ_BYTES: usize = 64 << 10;
 
@@ -36,6 +36,8 @@ pub struct Options {
     pub application: String,
     /// The longest time for which the server may be silent when it owes an answer.
     pub timeout: Duration,
+    /// Whether and how the connection is encrypted.
+    pub tls: TlsSettings,
 }
 
 /// The kind of a session.
@@ -95,7 +97,7 @@ impl Response {
 /// error of the server, the session can be used for the next request.
 #[derive(Debug)]
 pub struct Connection {
-    socket: Socket,
+    pub(crate) socket: Socket,
     /// The target of reads.
     chunk: Vec<u8>,
     input: BytesMut,
@@ -111,11 +113,18 @@ impl Connection {
     pub fn open(options: &Options, protocol: Protocol) -> Result<Self, Error> {
         let Options { user, database, .. } = options;
         let subject = format!("PostgreSQL at {user}@{}/{database}", address(options));
-        Self::log_in(options, protocol).map_err(|error| Error::from(error).about(subject))
+        let (mode, binding) = options.tls.rules()?;
+        let opened =
+            negotiate(options, mode, |socket| Self::log_in(socket, options, protocol, binding)).and_then(|mut it| {
+                it.finish()?;
+                it.settle(protocol)?;
+                Ok(it)
+            });
+        opened.map_err(|error| Error::from(error).about(subject))
     }
 
-    fn log_in(options: &Options, protocol: Protocol) -> Result<Self, PostgresError> {
-        let (socket, chunk, timeout) = (connect(options)?, vec![0; READ_BYTES], options.timeout);
+    fn log_in(socket: Socket, options: &Options, protocol: Protocol, binding: Binding) -> Result<Self, PostgresError> {
+        let (chunk, timeout) = (vec![0; READ_BYTES], options.timeout);
         let mut connection = Self {
             socket,
             chunk,
@@ -133,9 +142,7 @@ impl Connection {
             parameters.chain(replication).chain(startup_settings(protocol)),
             &mut connection.output,
         )?;
-        authenticate(&mut connection, options)?;
-        connection.finish()?;
-        connection.settle(protocol)?;
+        authenticate(&mut connection, options, binding)?;
         Ok(connection)
     }
 
@@ -313,21 +320,6 @@ impl Drop for Connection {
     }
 }
 
-/// Returns the address in the form that `grants.network` has.
-fn address(Options { host, port, .. }: &Options) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-}
-
-fn connect(options: &Options) -> Result<Socket, PostgresError> {
-    let grant = format!("`grants.network` must contain {}", address(options));
-    let unresolved = |error| PostgresError::Network(format!("the name cannot be resolved ({error}); {grant}"));
-    let addresses = (options.host.as_str(), options.port).to_socket_addrs().map_err(unresolved)?;
-    Socket::connect(addresses.as_slice(), CONNECT_TIMEOUT).map_err(|error| match error.kind() {
-        ErrorKind::PermissionDenied => PostgresError::Unusable(format!("the connection is not allowed; {grant}")),
-        _ => PostgresError::Network(format!("cannot connect: {error}")),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -352,6 +344,7 @@ mod tests {
             database,
             application,
             timeout,
+            tls: TlsSettings::default(),
         };
         Connection::open(&options, Protocol::Sql).unwrap_err()
     }

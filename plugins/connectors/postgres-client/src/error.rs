@@ -1,5 +1,6 @@
 //! The errors of the server, of the network and of the protocol.
 
+use millrace::connector::Error;
 use std::fmt;
 use std::io::{self, ErrorKind};
 
@@ -20,6 +21,8 @@ pub enum PostgresError {
     Network(String),
     /// The client cannot work with what the server has sent, or may not connect.
     Unusable(String),
+    /// One side does not accept the other, or the encrypted bytes are damaged.
+    Tls(Error),
 }
 
 impl PostgresError {
@@ -31,6 +34,10 @@ impl PostgresError {
         };
         let parts: Vec<_> = [b'M', b'D', b'H'].into_iter().filter_map(field).collect();
         Self::Server { code: field(b'C').unwrap_or_default(), message: parts.join("; ") }
+    }
+
+    pub(crate) fn of_task(Error { reason, retriable }: Error) -> Self {
+        if retriable { Self::Network(reason) } else { Self::Unusable(reason) }
     }
 
     /// Returns the error for a message that breaks the protocol.
@@ -48,7 +55,7 @@ impl PostgresError {
         // The classes are: connection, transaction state (a standby is read-only), rollback, resources, and shutdown.
         // The single codes mean that an object is in use or locked, or that a table or a column has just disappeared.
         let passing = ["08", "25", "40", "53", "57", "55006", "55P03", "42P01", "42703"];
-        matches!(self, Self::Network(_)) || self.has_code(&passing)
+        matches!(self, Self::Network(_) | Self::Tls(Error { retriable: true, .. })) || self.has_code(&passing)
     }
 }
 
@@ -56,7 +63,7 @@ impl fmt::Display for PostgresError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Server { code, message } => write!(f, "{message} (SQLSTATE {code})"),
-            Self::Network(reason) | Self::Unusable(reason) => f.write_str(reason),
+            Self::Network(reason) | Self::Unusable(reason) | Self::Tls(Error { reason, .. }) => f.write_str(reason),
         }
     }
 }
@@ -65,6 +72,10 @@ impl std::error::Error for PostgresError {}
 
 impl From<io::Error> for PostgresError {
     fn from(error: io::Error) -> Self {
+        let error = match error.downcast() {
+            Ok(of_tls) => return Self::Tls(of_tls),
+            Err(other) => other,
+        };
         match error.kind() {
             // The encoder of requests reports this for a text with the character U+0000.
             ErrorKind::InvalidInput => Self::Unusable(format!("the request cannot be sent to PostgreSQL: {error}")),
@@ -73,7 +84,7 @@ impl From<io::Error> for PostgresError {
     }
 }
 
-impl From<PostgresError> for millrace::connector::Error {
+impl From<PostgresError> for Error {
     fn from(error: PostgresError) -> Self {
         Self { reason: error.to_string(), retriable: error.is_retriable() }
     }

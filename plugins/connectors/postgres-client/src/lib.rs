@@ -1,16 +1,20 @@
 //! A blocking client for PostgreSQL's protocol 3.0, for connectors: simple and extended queries, `COPY FROM STDIN`, and the
-//! transport of logical replication. All values have PostgreSQL's text format. There is no TLS.
+//! transport of logical replication. All values have PostgreSQL's text format.
 
 mod authentication;
 mod connection;
 mod error;
 mod message;
+mod negotiation;
+mod scram;
 mod session;
 pub mod sql;
+pub mod tls;
 
 pub use connection::{Connection, Options, Protocol, Response, Row};
 pub use error::PostgresError;
 pub use message::{Cells, Message};
+pub use tls::TlsSettings;
 
 /// The text that stands for a large value that an update has not changed, as in Debezium.
 pub const UNAVAILABLE_VALUE: &str = "__debezium_unavailable_value";

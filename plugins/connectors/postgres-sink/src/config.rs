@@ -2,7 +2,7 @@
 
 use crate::record::Parsed;
 use millrace::connector::{Field, Problem};
-use postgres_client::{Options, sql};
+use postgres_client::{Options, TlsSettings, sql, tls};
 use serde::Deserialize;
 use std::time::Duration;
 
@@ -10,6 +10,12 @@ pub const FIELDS: &[Field] = &[
     Field::text("connection.url", "The server and the database: postgresql://HOST:PORT/DATABASE.").required(),
     Field::text("connection.user", "The role.").required(),
     Field::password("connection.password", "The password of the role."),
+    Field::text("connection.sslmode", tls::MODE),
+    Field::text("connection.sslrootcert", tls::ROOT),
+    Field::text("connection.sslcert", tls::CERTIFICATE),
+    Field::password("connection.sslkey", tls::KEY),
+    Field::password("connection.sslpassword", tls::PASSWORD),
+    Field::text("connection.channelBinding", tls::BINDING),
     Field::integer("connection.timeout.ms", "The time after which a silent server is lost.").default("120000"),
     Field::text("table.name.format", "TABLE or SCHEMA.TABLE, with ${topic}, ${topic.schema} or ${topic.table}.")
         .default("${topic}"),
@@ -97,6 +103,8 @@ pub struct Config {
     connection_url: Url,
     connection_user: String,
     connection_password: Option<String>,
+    #[serde(flatten)]
+    tls: TlsSettings,
     connection_timeout_ms: u64,
     table_name_format: String,
     pub value_format: ValueFormat,
@@ -136,7 +144,7 @@ impl Config {
         let are_names = self.pk_fields.iter().all(|name| sql::is_valid_name(name));
         let key = (!are_names).then(|| Problem::new("pk.fields", "write names of 1 to 63 bytes"));
         let invalid = [timeout, key, self.table("s.t").err(), self.offsets_table().err()];
-        invalid.into_iter().flatten().chain(self.unsupported()).collect()
+        invalid.into_iter().flatten().chain(self.connection("").tls.problem()).chain(self.unsupported()).collect()
     }
 
     fn unsupported(&self) -> impl Iterator<Item = Problem> {
@@ -179,6 +187,7 @@ impl Config {
             database: self.connection_url.database.clone(),
             application: format!("millrace postgres-sink {connector}"),
             timeout: Duration::from_millis(self.connection_timeout_ms),
+            tls: self.tls.named("connection."),
         }
     }
 

@@ -1,15 +1,27 @@
 //! The settings.
 
 use crate::commands::Commands;
+use crate::uri::Uri;
+use millrace::connector::tls::{Store, Stores};
 use millrace::connector::{Field, Problem};
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 
 pub const FIELDS: &[Field] = &[
+    Field::password(
+        "redis.uri",
+        "The server as redis://USER:PASSWORD@HOST:PORT/DATABASE, or rediss:// for TLS. Its parts replace other settings.",
+    ),
     Field::text("redis.host", "The name or IP address of the server.").default("localhost"),
     Field::integer("redis.port", "The port of the server.").default("6379"),
     Field::text("redis.username", "The user, if it is not the default user."),
     Field::password("redis.password", "The password."),
     Field::integer("redis.database", "The number of the database.").default("0"),
+    Field::boolean("redis.tls", "Whether the connection is encrypted.").default("false"),
+    Field::boolean("redis.insecure", "Whether any certificate of the server is accepted.").default("false"),
+    Field::text("redis.cacert", "The trusted certificates: a file, or PEM text. The default is those of the system."),
+    Field::text("redis.key.cert", "The certificate of the client: a file, or PEM text."),
+    Field::password("redis.key.file", "The private key of the client: a file, or PEM text."),
+    Field::password("redis.key.password", "The password of an encrypted key."),
     Field::integer("redis.timeout", "The seconds for which the task waits for the server.").default("30"),
     Field::text("redis.type", "What a record is written to: `STRING`, `HASH`, `STREAM` or `LIST`.").required(),
     Field::text(
@@ -56,12 +68,20 @@ impl DataType {
 }
 
 #[derive(Deserialize)]
+#[serde(remote = "Self")]
 pub struct Config {
+    redis_uri: Option<Uri>,
     pub redis_host: String,
     pub redis_port: u16,
     pub redis_username: Option<String>,
     pub redis_password: Option<String>,
     pub redis_database: u32,
+    pub redis_tls: bool,
+    pub redis_insecure: bool,
+    redis_cacert: Option<String>,
+    redis_key_cert: Option<String>,
+    redis_key_file: Option<String>,
+    redis_key_password: Option<String>,
     pub redis_timeout: u64,
     pub redis_type: DataType,
     pub redis_keyspace: String,
@@ -71,7 +91,33 @@ pub struct Config {
     pub exactly_once: bool,
 }
 
+/// The parts of `redis.uri` replace the settings for them.
+impl<'de> Deserialize<'de> for Config {
+    fn deserialize<D: Deserializer<'de>>(settings: D) -> Result<Self, D::Error> {
+        let mut config = Self::deserialize(settings)?;
+        let Some(uri) = config.redis_uri.take() else { return Ok(config) };
+        Ok(Self {
+            redis_host: uri.host,
+            redis_port: uri.port.unwrap_or(config.redis_port),
+            redis_username: uri.user.or(config.redis_username),
+            redis_password: uri.password.or(config.redis_password),
+            redis_database: uri.database.unwrap_or(config.redis_database),
+            redis_tls: uri.is_tls || config.redis_tls,
+            ..config
+        })
+    }
+}
+
 impl Config {
+    pub fn stores(&self) -> Stores<'_> {
+        Stores {
+            trusted: Store::new("redis.cacert", self.redis_cacert.as_deref()),
+            certificate: Store::new("redis.key.cert", self.redis_key_cert.as_deref()),
+            key: Store::new("redis.key.file", self.redis_key_file.as_deref()),
+            password: Store::new("redis.key.password", self.redis_key_password.as_deref()),
+        }
+    }
+
     pub fn problems(&self) -> Vec<Problem> {
         let is_host = !self.redis_host.is_empty() && !self.redis_host.contains(['/', '@', ' ']);
         let is_maxlen = self.redis_stream_maxlen.is_none_or(|most| most > 0 && self.redis_type == DataType::Stream);
@@ -82,6 +128,11 @@ impl Config {
                 "redis.password",
                 self.redis_username.is_none() || self.redis_password.is_some(),
                 "set the user's password",
+            ),
+            (
+                "redis.tls",
+                self.redis_tls || self.stores().first_set().is_none(),
+                "write true, or remove the certificates and the key",
             ),
             ("redis.timeout", (1..=120).contains(&self.redis_timeout), "write a number of seconds from 1 to 120"),
             ("redis.key.ttl", self.redis_key_ttl == -1 || self.redis_key_ttl > 0, "write a number of seconds, or -1"),

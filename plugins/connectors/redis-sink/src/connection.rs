@@ -2,6 +2,7 @@
 
 use crate::config::Config;
 use crate::resp::{self, Pipeline, Reply};
+use millrace::connector::tls::{self, Verification};
 use millrace::connector::{Error, Socket};
 use std::io::{self, BufReader, ErrorKind, Read as _, Write as _};
 use std::net::ToSocketAddrs as _;
@@ -36,6 +37,11 @@ impl Failure {
         }
     }
 
+    /// Returns the failure of a connection over which no record was sent.
+    fn before_records(error: Error) -> Self {
+        if error.retriable { Self::NotWritten(error.reason) } else { Self::Task(error) }
+    }
+
     pub fn into_error(self, config: &Config) -> Error {
         let error = match self {
             Self::NotWritten(reason) | Self::Uncertain(reason) => Error::retriable(reason),
@@ -45,11 +51,20 @@ impl Failure {
     }
 }
 
-fn reason(error: io::Error) -> String {
+fn explained(error: io::Error) -> Error {
     match error.kind() {
-        ErrorKind::WouldBlock | ErrorKind::TimedOut => "there was no answer within `redis.timeout`".to_owned(),
-        _ => error.to_string(),
+        ErrorKind::WouldBlock | ErrorKind::TimedOut => Error::retriable("there was no answer within `redis.timeout`"),
+        _ => error.into(),
     }
+}
+
+fn reason(error: io::Error) -> String {
+    explained(error).reason
+}
+
+fn start_tls(socket: &mut Socket, config: &Config) -> Result<(), Error> {
+    let verification = if config.redis_insecure { Verification::None } else { Verification::Full };
+    socket.start_tls(&tls::Config::client(&config.stores(), verification, &[])?, &config.redis_host)
 }
 
 fn connect(config: &Config, timeout: Duration) -> Result<Socket, Failure> {
@@ -73,7 +88,11 @@ pub struct Connection {
 impl Connection {
     pub fn open(config: &Config) -> Result<Self, Failure> {
         let timeout = Duration::from_secs(config.redis_timeout);
-        let stream = BufReader::with_capacity(32 << 10, connect(config, timeout)?);
+        let mut socket = connect(config, timeout)?;
+        if config.redis_tls {
+            start_tls(&mut socket, config).map_err(Failure::before_records)?;
+        }
+        let stream = BufReader::with_capacity(32 << 10, socket);
         let mut connection = Self { stream, timeout, reply: Vec::new() };
         if let Some(password) = &config.redis_password {
             let words = ["AUTH"].into_iter().chain(config.redis_username.as_deref()).chain([password.as_str()]);
@@ -107,7 +126,7 @@ impl Connection {
 
     /// Reads the reply to a command that writes nothing, and fails if it is an error.
     pub fn success(&mut self) -> Result<Reply<'_>, Failure> {
-        match self.reply().map_err(Failure::NotWritten)? {
+        match resp::read(&mut self.stream, &mut self.reply).map_err(explained).map_err(Failure::before_records)? {
             Reply::Error(error) => Err(Failure::refused(&error)),
             reply => Ok(reply),
         }
@@ -117,7 +136,7 @@ impl Connection {
     pub fn call(&mut self, arguments: &[&[u8]]) -> Result<Reply<'_>, Failure> {
         let mut pipeline = Pipeline::default();
         pipeline.command(arguments);
-        self.send(&pipeline).map_err(Failure::NotWritten)?;
+        self.stream.get_mut().write_all(&pipeline.bytes).map_err(explained).map_err(Failure::before_records)?;
         self.success()
     }
 }

@@ -14,6 +14,7 @@ mod connection;
 mod position;
 mod resp;
 mod transaction;
+mod uri;
 
 use commands::Commands;
 use config::{Config, DataType};

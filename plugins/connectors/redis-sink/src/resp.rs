@@ -49,7 +49,7 @@ pub enum Reply<'a> {
 }
 
 fn invalid() -> io::Error {
-    io::Error::other("the reply is not valid; check that this is the port of Redis, without TLS")
+    io::Error::other("the reply is not valid; check that this is the port of Redis, and `redis.tls`")
 }
 
 fn closed() -> io::Error {

@@ -1,4 +1,4 @@
-//! A source that receives syslog messages over UDP and TCP. README.md describes it.
+//! A source that receives syslog messages over UDP, TCP and TLS. README.md describes it.
 //!
 //! Anybody who reaches the port can send anything. So no message is rejected, because that could stop the task.
 
@@ -6,6 +6,7 @@ mod config;
 mod framing;
 mod message;
 mod sockets;
+mod tls;
 
 use config::{Config, Protocol};
 use framing::{Frame, Framer};
@@ -15,12 +16,16 @@ use millrace::{Level, log};
 use sockets::{Datagrams, Listener, Stream};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
+use tls::{Acceptor, Decrypter};
 
 /// The most reads from one socket before the others have their turn.
 const READS: usize = 16;
+/// The time after which an incomplete handshake gives its place to a connection that waits.
+const HANDSHAKE: Duration = Duration::from_secs(2);
 
 struct Connection {
     stream: Stream,
+    tls: Option<Decrypter>,
     sender: String,
     framer: Framer,
     last_message: Instant,
@@ -49,7 +54,11 @@ impl Connection {
     fn read(&mut self, output: &mut Output, polled: &mut Polled) -> bool {
         let before = polled.len();
         for _ in 0..READS {
-            let Some(bytes) = self.stream.read() else {
+            let bytes = match &mut self.tls {
+                Some(tls) => tls.read(&mut self.stream, &self.sender),
+                None => self.stream.read(),
+            };
+            let Some(bytes) = bytes else {
                 self.framer.finish(|frame| output.add(frame, &self.sender, polled));
                 return false;
             };
@@ -69,6 +78,7 @@ struct SyslogSource {
     config: Config,
     datagrams: Option<Datagrams>,
     listener: Option<Listener>,
+    tls: Option<Acceptor>,
     /// A connection moves to the back when it has been read.
     connections: VecDeque<Connection>,
     output: Output,
@@ -83,11 +93,12 @@ impl Source for SyslogSource {
     }
 
     fn open(config: Config, _: &Task, _: &Offsets) -> Result<Self, Error> {
-        let (address, has) = (config.address(), |protocol| config.syslog_listener.contains(&protocol));
+        let (address, has) = (config.address(), |protocol| config.has(protocol));
+        let tls = has(Protocol::Tls).then(|| Acceptor::new(&config)).transpose()?;
         let datagrams = has(Protocol::Udp).then(|| Datagrams::bind(address)).transpose()?;
-        let listener = has(Protocol::Tcp).then(|| Listener::bind(address)).transpose()?;
+        let listener = (has(Protocol::Tcp) || tls.is_some()).then(|| Listener::bind(address)).transpose()?;
         let output = Output { topic: config.topic.clone(), json: Vec::new() };
-        Ok(Self { config, datagrams, listener, connections: VecDeque::new(), output })
+        Ok(Self { config, datagrams, listener, tls, connections: VecDeque::new(), output })
     }
 
     fn poll(&mut self, wait: Duration, polled: &mut Polled) -> Result<(), Error> {
@@ -132,10 +143,16 @@ impl SyslogSource {
         Ok(())
     }
 
-    /// Returns the index of the connection that has been without a message for the longest time, if it may be closed.
+    /// Returns the index of the connection that has been without a message for the longest time, if it may be closed. Incomplete
+    /// handshakes go first.
     fn idlest(&self) -> Option<usize> {
-        let (index, idlest) = self.connections.iter().enumerate().min_by_key(|(_, other)| other.last_message)?;
-        (idlest.last_message.elapsed() >= Duration::from_millis(self.config.syslog_idle_timeout_ms)).then_some(index)
+        let (now, timeout) = (Instant::now(), Duration::from_millis(self.config.syslog_idle_timeout_ms));
+        let closable = self.connections.iter().enumerate().filter_map(|(index, other)| {
+            let is_open = !other.tls.as_ref().is_some_and(Decrypter::is_in_handshake);
+            let is_idle = now - other.last_message >= if is_open { timeout } else { HANDSHAKE };
+            is_idle.then_some((is_open, other.last_message, index))
+        });
+        closable.min().map(|(_, _, index)| index)
     }
 
     fn accept(&mut self, polled: &mut Polled) {
@@ -155,8 +172,12 @@ impl SyslogSource {
                 old.read(&mut self.output, polled);
                 old.framer.finish(|frame| self.output.add(frame, &old.sender, polled));
             }
+            let tls = match self.tls.as_mut().map(|acceptor| acceptor.accept(&self.config)).transpose() {
+                Ok(tls) => tls,
+                Err(error) => return log(Level::Warn, &format!("the connection of {sender} is closed: {error}")),
+            };
             let (sender, framer) = (sender.to_string(), Framer::new(self.config.syslog_max_message_bytes));
-            self.connections.push_back(Connection { stream, sender, framer, last_message: Instant::now() });
+            self.connections.push_back(Connection { stream, tls, sender, framer, last_message: Instant::now() });
         }
     }
 }

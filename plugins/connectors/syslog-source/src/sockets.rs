@@ -128,21 +128,46 @@ impl Listener {
             Err(code) => return Err(code.name()),
         };
         let sender = socket.remote_address().map_or(IpAddr::from([0; 4]), ip);
-        Ok(Some((Stream { ready: input.subscribe(), input, _output: output, _socket: socket }, sender)))
+        Ok(Some((Stream { ready: input.subscribe(), input, output, _socket: socket, unsent: Vec::new() }, sender)))
     }
 }
 
 pub struct Stream {
+    /// Belongs to the output while there are unsent bytes, and otherwise to the input.
     ready: Pollable,
     input: InputStream,
-    _output: OutputStream,
+    output: OutputStream,
     _socket: TcpSocket,
+    unsent: Vec<u8>,
 }
 
 impl Stream {
-    /// Returns some bytes that have arrived, or `None` if the connection has ended.
-    pub fn read(&self) -> Option<Vec<u8>> {
-        self.input.read(READ_BYTES).ok()
+    /// Returns some bytes that have arrived, or `None` if the connection has ended. It reads nothing while there are unsent bytes.
+    pub fn read(&mut self) -> Option<Vec<u8>> {
+        self.send(&[]);
+        if self.unsent.is_empty() { self.input.read(READ_BYTES).ok() } else { Some(Vec::new()) }
+    }
+
+    /// Sends bytes now or with a later read. They are dropped if the connection is broken, which a read then finds out.
+    pub fn send(&mut self, bytes: &[u8]) {
+        let was_blocked = !self.unsent.is_empty();
+        self.unsent.extend_from_slice(bytes);
+        while !self.unsent.is_empty() {
+            let written = self.output.check_write().and_then(|room| {
+                let length = self.unsent.len().min(room.try_into().unwrap_or(usize::MAX));
+                if length > 0 { self.output.write(self.unsent.split_at(length).0).map(|()| length) } else { Ok(0) }
+            });
+            match written {
+                Ok(0) => break,
+                Ok(length) => drop(self.unsent.drain(..length)),
+                Err(_) => self.unsent.clear(),
+            }
+        }
+        match (was_blocked, !self.unsent.is_empty()) {
+            (false, true) => self.ready = self.output.subscribe(),
+            (true, false) => self.ready = self.input.subscribe(),
+            _ => {}
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 //! these values in turn instead.
 
 use millrace::connector::http::Request;
+use millrace::connector::tls::{self, Session, Store, Stores, Verification};
 use millrace::connector::{Error, Field, Offsets, Polled, Problem, Settings, Source, SourceRecord, Task};
 use millrace::serde_json::json;
 use std::hint::black_box;
@@ -108,6 +109,21 @@ impl Numbers {
                 let request = Request { method: "GET", url: subject, headers: &[], body: &[], timeout, most_bytes: 99 };
                 request.send().map_err(|error| Error::fatal(error).about(act))?;
             }
+            "get-trusting" => {
+                trusting(self.config.password.as_deref(), Verification::Full)?.use_for_https();
+                let timeout = Duration::from_secs(60);
+                let request = Request { method: "GET", url: subject, headers: &[], body: &[], timeout, most_bytes: 99 };
+                request.send().map_err(|error| Error::fatal(error).about(act))?;
+            }
+            "sessions" => {
+                // Each session outlives its config. The rounds are alike only if all is given back.
+                let session = || Session::connect(&trusting(None, Verification::None)?, "host");
+                let round = || {
+                    let all = Vec::from_iter(std::iter::from_fn(|| session().ok()));
+                    (all.len(), session().err().map(|error| error.reason))
+                };
+                return Err(Error::fatal(format!("{:?}", [round(), round()])));
+            }
             "large" => polled.push(&self.config.topic, SourceRecord::value(&vec![b'x'; subject.parse().unwrap_or(0)])),
             "link" => {
                 #[expect(deprecated, reason = "the function for WASI is not stable")]
@@ -124,6 +140,11 @@ impl Numbers {
         }
         Ok(())
     }
+}
+
+fn trusting(certificates: Option<&str>, verification: Verification) -> Result<tls::Config, Error> {
+    let (trusted, none) = (Store::new("password", certificates), Store::new("none", None));
+    tls::Config::client(&Stores { trusted, certificate: none, key: none, password: none }, verification, &[])
 }
 
 millrace::source!(Numbers);
