@@ -66,7 +66,8 @@ impl Control {
         let sees_records = self.may(caller, Operation::Alter, Resource::CLUSTER);
         problems.retain_mut(|problem| {
             let (is_visible, is_readable) = self.sight_of(caller, &image, &problem.subject).unwrap_or_default();
-            let quoting = [Code::PluginHalted, Code::TaskFailed, Code::BytesWaiting].map(Code::name);
+            let quoting =
+                [Code::PluginHalted, Code::TaskFailed, Code::BytesWaiting, Code::FieldNotFound].map(Code::name);
             if quoting.contains(&problem.code.as_str()) && !is_readable && !sees_records {
                 WITHHELD.clone_into(&mut problem.cause);
             }

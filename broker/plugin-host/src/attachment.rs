@@ -11,9 +11,10 @@ use crate::idle::{IdleInstance, IdleInstances};
 use crate::instance::Instance;
 use crate::keyed::Stores;
 use crate::limits::{AttachmentOptions, LimitError};
-use crate::logs::LogRate;
+use crate::logs::SharedLog;
 use crate::plugin::{Kind, Plugin};
 use crate::records::{NULL, Records, WORDS};
+use crate::sightings::Sightings;
 use crate::threads::let_others_run;
 use crate::ticker::RunningGuard;
 use std::ops::Range;
@@ -30,7 +31,7 @@ pub struct Attachment {
     granted: Option<Granted>,
     options: AttachmentOptions,
     idle: Arc<IdleInstances>,
-    log_rate: Arc<LogRate>,
+    shared_log: Arc<SharedLog>,
     can_wake: bool,
     uses_caller: bool,
 }
@@ -74,7 +75,7 @@ impl Attachment {
             granted,
             options,
             idle,
-            log_rate: Arc::default(),
+            shared_log: Arc::default(),
             can_wake: false,
             uses_caller: false,
         };
@@ -116,9 +117,14 @@ impl Attachment {
         self.uses_caller
     }
 
+    /// Returns which of the fields that it hides the plugin has found in records.
+    pub fn sightings(&self) -> &Sightings {
+        &self.shared_log.sightings
+    }
+
     /// Discards all lines that the plugin logs or prints from now on.
     pub fn mute(&self) {
-        self.log_rate.mute();
+        self.shared_log.mute();
     }
 
     /// Returns the most bytes of records and index that one call should have. This is a quarter of the instance's memory, so that there
@@ -235,7 +241,7 @@ impl Attachment {
                 &self.runtime,
                 (&self.plugin, self.granted.as_ref()),
                 &self.options,
-                &self.log_rate,
+                &self.shared_log,
                 caller,
                 cancel,
             ) {

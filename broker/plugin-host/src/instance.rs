@@ -9,7 +9,7 @@ use crate::error::AttachError;
 use crate::host::Host;
 use crate::keyed::Stores;
 use crate::limits::AttachmentOptions;
-use crate::logs::LogRate;
+use crate::logs::SharedLog;
 use crate::plugin::{Kind, Linked, Plugin};
 use crate::runtime::Interruption;
 use crate::state::{Mode, State};
@@ -72,7 +72,7 @@ impl Instance {
         runtime: &Host,
         (plugin, granted): (&Plugin, Option<&Granted>),
         options: &AttachmentOptions,
-        log_rate: &Arc<LogRate>,
+        shared_log: &Arc<SharedLog>,
         caller: Option<&Arc<CallerIdentity>>,
         cancel: &CancelToken,
     ) -> Result<Self, AttachError> {
@@ -81,7 +81,7 @@ impl Instance {
         };
         let (mut state, interrupt, exports) =
             (State::new(runtime, options), runtime.interrupt, (*kind, &**lifecycle, &**interface));
-        (state.cancel, state.log_rate) = (cancel.clone(), Arc::clone(log_rate));
+        (state.cancel, state.shared_log) = (cancel.clone(), Arc::clone(shared_log));
         state.can_close_windows = plugin.0.can_close_windows;
         let client = caller.map(Arc::as_ref);
         let (store, func, uses_caller) = match granted {

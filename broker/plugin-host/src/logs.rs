@@ -1,5 +1,6 @@
 //! The lines that plugins have logged, until the broker stores them.
 
+use crate::sightings::Sightings;
 use millrace_model::{Timestamp, lock};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,15 +12,16 @@ const MOST: usize = 200;
 /// The most lines of an attachment in a second.
 const LINES: u32 = 50;
 
-/// Limits the lines of an attachment. Its instances share this, because a plugin gets a new instance with each trap.
+/// Limits the lines of an attachment, and keeps its reports. Its instances share this, because a plugin gets a new instance with each trap.
 #[derive(Debug, Default)]
-pub(crate) struct LogRate {
+pub(crate) struct SharedLog {
     /// The current second, and the lines in it.
     lines: Mutex<(i64, u32)>,
     is_muted: AtomicBool,
+    pub(crate) sightings: Sightings,
 }
 
-impl LogRate {
+impl SharedLog {
     /// Counts a line, and returns true if it may be logged.
     pub(crate) fn admit(&self, now: Timestamp) -> bool {
         let (second, mut lines) = (now.get().div_euclid(1000), lock(&self.lines));

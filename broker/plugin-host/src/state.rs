@@ -7,7 +7,7 @@ use crate::host::Host;
 use crate::keyed::Stores;
 use crate::layout::is_out_of_address_space;
 use crate::limits::{AttachmentOptions, MOST_CORE_INSTANCES, MOST_MEMORIES, MOST_TABLES};
-use crate::logs::{LogLine, LogRate, WaitingLines};
+use crate::logs::{LogLine, SharedLog, WaitingLines};
 use crate::threads::{ThreadTime, computing};
 use millrace_model::{Clock, Random};
 use rustix::time::{ClockId, clock_gettime};
@@ -57,7 +57,7 @@ pub(crate) struct State {
     /// Texts that must not be shown.
     pub(crate) secrets: Vec<String>,
     logs: Arc<WaitingLines>,
-    pub(crate) log_rate: Arc<LogRate>,
+    pub(crate) shared_log: Arc<SharedLog>,
     /// The incomplete last lines that the guest wrote to its standard output and standard error.
     written: [Vec<u8>; 2],
     /// The limit on the CPU time of the current call.
@@ -164,7 +164,7 @@ impl State {
             can_wake: false,
             can_close_windows: false,
             logs: Arc::clone(&host.logs),
-            log_rate: Arc::default(),
+            shared_log: Arc::default(),
             written: Default::default(),
             time: host.start_time,
             cancel: CancelToken::default(),
@@ -191,7 +191,10 @@ impl State {
         let mut line = self.without_secrets(line);
         cut(&mut line, LINE);
         let line = line.replace(char::is_control, " ");
-        if self.log_rate.admit(self.log_clock.now()) {
+        if level == Level::Trace && self.shared_log.sightings.note(&line) {
+            return;
+        }
+        if self.shared_log.admit(self.log_clock.now()) {
             let (plugin, topic) = (&*self.plugin, &*self.topic);
             match level {
                 Level::Trace => tracing::trace!(plugin, topic, line, "message of a plugin"),

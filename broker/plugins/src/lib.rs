@@ -16,6 +16,7 @@
 //!
 //! This module does not know logs or requests.
 
+mod absent_fields;
 mod caller;
 mod components;
 mod dead_letters;
@@ -68,6 +69,8 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 
+/// What precedes the name of a connector where its transforms need that of a topic.
+pub const CONNECTOR_SUBJECT: &str = "connector/";
 /// The time between two searches for unused components.
 const CHECK_UNUSED: Duration = Duration::from_secs(60);
 /// The time after which a component that no node could send is looked for again.

@@ -3,6 +3,7 @@
 
 mod windows;
 
+use super::absent_fields::AbsentFields;
 use super::dead_letters::{DeadLetterError, DeadLetters};
 use super::error::AttachmentError;
 use super::owners::Owners;
@@ -50,6 +51,7 @@ pub struct TopicStage {
     /// Limits the log lines about batches for which the plugins could not run.
     unavailable: LogLimiter,
     standstill: Option<Arc<Standstill>>,
+    absent_fields: Arc<AbsentFields>,
     owners: Option<Arc<Owners>>,
     /// The last start and its time.
     started: Mutex<Option<(u64, Started)>>,
@@ -84,6 +86,7 @@ impl TopicStage {
             metrics: plugins.metrics.pipeline(topic),
             states: AttachmentState::all(&plugins.metrics, topic, &attachments, earlier),
             standstill: Standstill::new(&plugins.options.problems, topic, &attachments),
+            absent_fields: AbsentFields::new(&plugins.options.problems, topic, &attachments),
             owners: Owners::new(&plugins.authority, &plugins.options.problems, topic, &attachments),
             plugins,
             topic: topic.into(),
@@ -195,10 +198,12 @@ impl TopicStage {
         stores: Stores,
     ) -> impl Future<Output = Result<Processed, StageOutcome>> + Send + use<> {
         let (metrics, clock) = (Arc::clone(&self.metrics), Arc::clone(&self.plugins.clock));
-        let submitted = clock.monotonic_ns();
+        let (submitted, absent_fields) = (clock.monotonic_ns(), Arc::downgrade(&self.absent_fields));
         let outcome = job::run_within(self.attached.token(), &*self.plugins.threads, &self.lane, move |cancel| {
             metrics.waited.inc_by(clock.monotonic_ns().saturating_sub(submitted));
-            pipeline.run(&batch, &context, &stores, cancel)
+            let outcome = pipeline.run(&batch, &context, &stores, cancel);
+            absent_fields.upgrade().inspect(|it| it.update(&pipeline));
+            outcome
         });
         outcome
             .map(|outcome| outcome.unwrap_or_else(|| Err(unavailable("the broker panicked while it ran the plugins"))))

@@ -69,6 +69,8 @@ codes! {
     TaskFailed = "task-failed",
     /// A source has read bytes that it cannot turn into records yet.
     BytesWaiting = "bytes-waiting",
+    /// A plugin is to hide a field that none of its records has.
+    FieldNotFound = "field-not-found",
     /// The event time of a plugin does not advance, because that of an upstream partition does not.
     TimeHeld = "time-held",
     /// Records have arrived after their windows had closed.

@@ -10,12 +10,11 @@ use millrace_model::PartitionId;
 use millrace_model::builder::BatchBuilder;
 use millrace_model::record::encode::HeaderSource;
 use millrace_plugin_host::LogLine;
-use millrace_plugins::Plugins;
+use millrace_plugins::{CONNECTOR_SUBJECT, Plugins};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-const CONNECTOR_SUBJECT: &str = "connector/";
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Lines are tried again this often, because the topic may be new or get another leader.
 const ATTEMPTS: usize = 4;

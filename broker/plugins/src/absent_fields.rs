@@ -1,0 +1,55 @@
+//! The problem of a plugin that is to hide a field which none of its records has. The data is then probably in another field, in clear text.
+
+use super::CONNECTOR_SUBJECT;
+use super::pipeline::Pipeline;
+use millrace_metadata::Attachment;
+use millrace_problems::{Code, Problems, Slot};
+use std::sync::Arc;
+
+/// The most fields that a cause names.
+const NAMED: usize = 10;
+
+/// The problems of the attachments of one pipeline, in their order. They end with it.
+#[derive(Debug)]
+pub(super) struct AbsentFields(Vec<Slot>);
+
+impl AbsentFields {
+    pub fn new(problems: &Problems, topic: &str, attachments: &[Attachment]) -> Arc<Self> {
+        let slot = |attachment: &Attachment| {
+            let name = attachment.follow.as_ref().map_or(&attachment.plugin.name, |follow| &follow.name);
+            let subject = match topic.strip_prefix(CONNECTOR_SUBJECT) {
+                Some(connector) => format!("connector {connector}"),
+                None => format!("topic {topic}, plugin {name}"),
+            };
+            problems.slot(Code::FieldNotFound, subject)
+        };
+        Arc::new(Self(attachments.iter().map(slot).collect()))
+    }
+
+    /// Lists or removes the problems after a batch.
+    pub fn update(&self, pipeline: &Pipeline) {
+        for ((attached, _), slot) in pipeline.attachments.iter().zip(&self.0) {
+            attached.sightings().if_changed(|fields| match fields {
+                [] => slot.clear(),
+                fields => slot.report(
+                    format!(
+                        "{} has found {} in none of its records, so that data may pass in clear text under another name",
+                        attached.options().name,
+                        named(fields)
+                    ),
+                    "compare a record with `fields` in the config of the plugin, and correct the path, with its upper and lower \
+                     case; if the field is only rare, this ends with the first record that has it",
+                ),
+            });
+        }
+    }
+}
+
+fn named(fields: &[&str]) -> String {
+    let first = Vec::from_iter(fields.iter().take(NAMED).map(|field| format!("{field:.200}"))).join(", ");
+    match fields.len() {
+        1 => format!("the field {first}"),
+        ..=NAMED => format!("the fields {first}"),
+        all => format!("the fields {first} and {} more", all - NAMED),
+    }
+}
