@@ -94,9 +94,8 @@ pub fn check_topics(dir: &Path) -> Result<(), String> {
 /// Fails if the file cannot be read or its first line is empty.
 pub fn read_token(path: &Path) -> Result<String, String> {
     let shown = path.display();
-    let text = std::fs::read_to_string(path).map_err(|error| format!("{shown}: {error}"))?;
-    match text.lines().next().map(str::trim) {
-        Some(token) if !token.is_empty() => Ok(token.to_owned()),
+    match crate::secret_file::first_line(path).map_err(|reason| format!("{shown}: {reason}"))? {
+        token if !token.is_empty() => Ok(token),
         _ => Err(format!("{shown} contains no token; write a long random text into its first line")),
     }
 }

@@ -16,6 +16,8 @@ pub struct Properties {
     pub values: BTreeMap<String, String>,
     file: String,
     lines: BTreeMap<String, usize>,
+    /// For each value, the number of blanks at its end that have no backslash.
+    padding: BTreeMap<String, usize>,
 }
 
 /// Shows only the keys, because some values are passwords.
@@ -31,7 +33,11 @@ impl Properties {
     /// # Errors
     /// Fails for binary content, and for a malformed `\u` escape.
     pub fn parse(file: &str, bytes: &[u8]) -> Result<Self, Problem> {
-        let text = decode(bytes).replace("\r\n", "\n").replace('\r', "\n");
+        let bytes =
+            text_lines::to_utf8(bytes).map_err(|error| Place::file(file).problem(format!("the file {error}")))?;
+        let text =
+            str::from_utf8(&bytes).map_or_else(|_| bytes.iter().copied().map(char::from).collect(), str::to_owned);
+        let text = text.replace("\r\n", "\n").replace('\r', "\n");
         if text.contains('\0') {
             return Err(Place::file(file).problem("this is not a text file with lines of the form key=value"));
         }
@@ -42,20 +48,29 @@ impl Properties {
                 continue;
             }
             let mut entry = String::from(line);
-            while (line.len() - line.trim_end_matches('\\').len()) % 2 == 1 {
+            while ends_with_escape(line) {
                 entry.pop();
                 line = lines.next().map_or("", |(_, next)| next);
                 entry.push_str(line);
             }
             let (key, value) = split(&entry);
+            let trimmed = value.trim_end_matches(BLANKS);
+            let padding = (value.len() - trimmed.len()).saturating_sub(usize::from(ends_with_escape(trimmed)));
             let (key, value) = unescape(key).zip(unescape(value)).ok_or_else(|| {
                 Place { line: number, ..Place::file(file) }
                     .problem("\\u must be followed by the four hex digits of a character; write a backslash as \\\\")
             })?;
             read.lines.insert(key.clone(), number);
+            read.padding.insert(key.clone(), padding);
             read.values.insert(key, value);
         }
         Ok(read)
+    }
+
+    /// Returns a value without the blanks at the end of its line.
+    pub fn trimmed(&self, key: &str) -> Option<&str> {
+        let value = self.values.get(key)?;
+        value.get(..value.len().saturating_sub(self.padding.get(key).copied().unwrap_or(0)))
     }
 
     /// Returns the place of a key. Its line is 0 if the file lacks it.
@@ -69,17 +84,8 @@ impl Properties {
     }
 }
 
-fn decode(bytes: &[u8]) -> String {
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        String::from_utf16_lossy(&Vec::from_iter(rest.as_chunks().0.iter().copied().map(unit)))
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => {
-            str::from_utf8(rest).map_or_else(|_| rest.iter().copied().map(char::from).collect(), str::to_owned)
-        }
-    }
+fn ends_with_escape(text: &str) -> bool {
+    (text.len() - text.trim_end_matches('\\').len()) % 2 == 1
 }
 
 /// Splits an entry at the first `=`, `:` or blank that is not escaped.
@@ -160,6 +166,12 @@ mod tests {
             assert!(read.text().is_ascii());
             assert_eq!(Properties::parse("f", read.text().as_bytes()).unwrap().values, read.values);
         }
+    }
+
+    #[test]
+    fn only_blanks_without_a_backslash_are_trimmed() {
+        let read = Properties::parse("f", b"a=1 \t\nb=\\ 2\\  \nc=3\\\\ \nd=\\u0020 ").unwrap();
+        assert_eq!(["a", "b", "c", "d"].map(|key| read.trimmed(key).unwrap()), ["1", " 2 ", "3\\", " "]);
     }
 
     #[test]

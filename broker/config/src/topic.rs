@@ -171,13 +171,8 @@ pub fn read_files(from: &[impl AsRef<Path>]) -> Result<Vec<SourceFile>, Problem>
             paths.insert(from.to_owned());
             continue;
         }
-        for entry in std::fs::read_dir(from).map_err(|error| fail(from, &error))? {
-            let path = entry.map_err(|error| fail(from, &error))?.path();
-            let hidden = path.file_name().is_none_or(|name| name.to_string_lossy().starts_with('.'));
-            if !hidden && path.extension().is_some_and(|extension| extension == "toml") {
-                paths.insert(path);
-            }
-        }
+        let entries = crate::directory::visible(from).map_err(|error| fail(from, &error))?;
+        paths.extend(entries.into_iter().filter(|path| crate::directory::is_toml(path)));
     }
     let read = |path: &PathBuf| {
         let text = std::fs::read_to_string(path).map_err(|error| match error.kind() {

@@ -14,7 +14,8 @@ const POSTING_CLIENT: &str = "millrace-http";
 const LONGEST_THROTTLE: Duration = Duration::from_secs(10);
 
 impl Control {
-    /// Appends values with a common key to one partition, all or none. Returns when all in-sync replicas have them.
+    /// Appends as many of the values as fit into one batch to one partition, with a common key: all of these, or none. Returns when all
+    /// in-sync replicas have them.
     ///
     /// # Errors
     /// With [`IngestError::Unavailable`](crate::IngestError::Unavailable), the records may be stored. With any other
@@ -28,6 +29,7 @@ impl Control {
     ) -> Result<IngestAnswer, ControlError> {
         self.authorize(caller, Operation::Write, Resource::topic(topic))?;
         let key = to.key.as_deref().map(str::as_bytes);
+        let values = self.services()?.io.first_batch(topic, key, values)?;
         self.await_quota(caller, values.iter().map(|value| value.len() + key.map_or(0, <[u8]>::len)).sum()).await?;
         let (partition, offset) = self.services()?.io.ingest(caller, topic, to.partition, key, values).await?;
         Ok(IngestAnswer {

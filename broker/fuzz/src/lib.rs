@@ -20,6 +20,7 @@
 //! connector-files          likewise, with the settings that the broker reads from them
 //! access-files             users, roles, ACLs and quotas
 //! client-files             a client.properties
+//! text                     the encodings and line ends of posted records and of secrets
 //! scram-challenges         the first SCRAM message of another cluster's broker
 //! apply-requests           the bodies of plan and apply requests
 //! sasl bearer-tokens       the messages of logins; tokens and key sets of identity providers
@@ -59,6 +60,7 @@ mod meter;
 mod model;
 mod requests;
 mod responses;
+mod text;
 
 pub use meter::Counting;
 
@@ -117,6 +119,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "node-files", run: files::nodes, seeds: files::node_seeds },
     Target { name: "connector-files", run: files::connectors, seeds: files::connector_seeds },
     Target { name: "client-files", run: clients::files, seeds: clients::file_seeds },
+    Target { name: "text", run: text::lines, seeds: text::seeds },
     Target { name: "scram-challenges", run: clients::challenges, seeds: clients::challenge_seeds },
     Target { name: "access-files", run: files::access, seeds: files::access_seeds },
     Target { name: "apply-requests", run: files::applies, seeds: files::apply_seeds },

@@ -5,8 +5,9 @@
 use crate::HttpContext;
 use crate::error::ApiError;
 use crate::rule::Rule;
+use crate::uploads::Counted;
 use axum::Json;
-use axum::body::{Body, Bytes};
+use axum::body::{Body, BodyDataStream, Bytes};
 use axum::extract::rejection::{BytesRejection, JsonRejection, PathRejection, QueryRejection};
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
 use axum::handler::Handler;
@@ -45,10 +46,9 @@ impl Call {
         Ok(Self { context, caller, segments, head, body: Mutex::new(body) })
     }
 
-    /// Reads the body and drops it, because a client that is still sending would miss the response.
-    async fn discard_body(&self) {
-        self.head.extensions.get().into_iter().for_each(crate::uploads::Counted::discard);
-        let mut chunks = self.take_request().into_body().into_data_stream();
+    /// Reads the rest of the body and drops it, because a client that is still sending would miss the response.
+    pub(crate) async fn discard(&self, mut chunks: BodyDataStream) {
+        self.counted().into_iter().for_each(Counted::discard);
         drop(tokio::time::timeout(DISCARDING, async { while let Some(Ok(_)) = chunks.next().await {} }).await);
     }
 
@@ -83,6 +83,16 @@ impl Call {
     /// Reads the body, within the limit of the route.
     pub(crate) async fn bytes(&self) -> Result<Bytes, BytesRejection> {
         Bytes::from_request(self.take_request(), &()).await
+    }
+
+    /// Returns the body, without a limit.
+    pub(crate) fn chunks(&self) -> BodyDataStream {
+        self.take_request().into_body().into_data_stream()
+    }
+
+    /// Returns the share of the body in the memory of all uploads.
+    pub(crate) fn counted(&self) -> Option<&Counted> {
+        self.head.extensions.get()
     }
 
     /// Reads a body that is declared as JSON.
@@ -141,7 +151,7 @@ impl Handler<(), Arc<HttpContext>> for Endpoint {
                 Err(rejection) => return (self.invalid_path)(rejection),
             };
             if let Err(refusal) = self.rule.check(&call).map_err(self.refuse) {
-                call.discard_body().await;
+                call.discard(call.chunks()).await;
                 return refusal;
             }
             (self.handler)(call).await

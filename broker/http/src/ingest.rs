@@ -1,69 +1,50 @@
 //! `POST /v1/topics/NAME/records`: stores one record, or one for each line of JSON. Status 200 means that all in-sync replicas have them.
 //!
-//! After a status from 400 to 499 nothing is stored, and the same request would fail again. Status 503 says whether the records may be stored.
+//! Records that fit into one batch are stored together or not at all. More become several batches of one partition, one after the other. Every
+//! error says what is stored, which is always the lines up to a certain one.
 
 use crate::MAX_REQUEST;
 use crate::call::{Call, json, json_with};
-use crate::error::ApiError;
+use crate::error::{ApiError, status};
+use crate::json_lines::{self, JsonLines, Part, invalid};
 use crate::routes::Answer;
-use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, PathRejection};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use millrace_api::ErrorKind;
+use millrace_api::{Destination, ErrorKind, IngestAnswer};
 use millrace_control::{ControlError, IngestError};
-use serde::de::IgnoredAny;
-use serde_json::json;
+use serde_json::{Value, json};
 
-/// The most records of one request.
-const MOST: usize = 100_000;
+/// The ends of the errors about one batch.
+const UNSTORED: &str = "; nothing is stored";
+const UNKNOWN: &str = "; the records may be stored";
 
-/// Returns the numbers of the lines that are records, and their values.
-fn values(headers: &HeaderMap, body: Bytes) -> Result<(Vec<usize>, Vec<Bytes>), ApiError> {
-    let kind = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
-    let invalid = |reason: String| ApiError::new(ErrorKind::InvalidRequest, reason);
-    if headers.get(header::CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
-        return Err(ApiError::new(
-            ErrorKind::NotJson,
-            "a compressed body is not supported; send it without Content-Encoding",
-        ));
-    }
-    let records: Vec<_> = match kind.unwrap_or_default().trim().to_ascii_lowercase().as_str() {
-        "application/octet-stream" => return Ok((vec![1], vec![body])),
-        "application/json" => vec![(1, body)],
-        "application/x-ndjson" | "application/jsonl" => {
-            let lines = (1..).zip(body.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii));
-            lines
-                .filter(|(_, line)| !line.is_empty())
-                .take(MOST + 1)
-                .map(|(at, line)| (at, body.slice_ref(line)))
-                .collect()
-        }
-        // A web page can post other types to this port.
-        _ => {
-            let reason = "the Content-Type is application/json or application/octet-stream for one record, or application/x-ndjson for one in each line";
-            return Err(ApiError::new(ErrorKind::NotJson, reason));
-        }
-    };
-    if !(1..=MOST).contains(&records.len()) {
-        return Err(invalid(format!(
-            "a request has 1 to {MOST} records; send at least one, and divide more among several requests"
-        )));
-    }
-    for (line, value) in &records {
-        let checked = serde_json::from_slice::<IgnoredAny>(value);
-        checked.map_err(|error| {
-            invalid(format!(
-                "the record in line {line} is not JSON ({error}); correct it, or post it as application/octet-stream"
-            ))
-        })?;
-    }
-    Ok(records.into_iter().unzip())
+enum Format {
+    Bytes,
+    Json,
+    JsonLines,
 }
 
-/// Adds to the error of a request that has not reached a log.
+fn format(headers: &HeaderMap) -> Result<Format, ApiError> {
+    let kind = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
+    let reason = match kind.unwrap_or_default().trim().to_ascii_lowercase().as_str() {
+        _ if headers.get(header::CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") => {
+            "a compressed body is not supported; send it without Content-Encoding"
+        }
+        "application/octet-stream" => return Ok(Format::Bytes),
+        "application/json" => return Ok(Format::Json),
+        "application/x-ndjson" | "application/jsonl" => return Ok(Format::JsonLines),
+        // A web page can post other types to this port.
+        _ => {
+            "the Content-Type is application/json or application/octet-stream for one record, or application/x-ndjson for one in each line"
+        }
+    };
+    Err(ApiError::new(ErrorKind::NotJson, reason))
+}
+
+/// Adds to the error about records that have not reached a log.
 fn unstored(ApiError(answer): ApiError) -> ApiError {
-    ApiError::new(answer.kind, format!("{}; nothing is stored", answer.error))
+    ApiError::new(answer.kind, answer.error + UNSTORED)
 }
 
 fn unread(rejection: BytesRejection) -> ApiError {
@@ -76,24 +57,120 @@ fn unread(rejection: BytesRejection) -> ApiError {
 
 /// Unlike that of other routes, it says that no records are stored.
 pub(super) fn invalid_path(rejection: PathRejection) -> Response {
-    unstored(ApiError::new(ErrorKind::InvalidRequest, rejection.body_text())).into_response()
+    unstored(invalid(rejection.body_text())).into_response()
+}
+
+/// The reason why a request ends before its last record is stored.
+enum Failure {
+    /// The topic refuses a batch: the error, and the lines at fault with their reasons.
+    Refused(String, Vec<Value>),
+    Other(ApiError),
+}
+
+impl From<ApiError> for Failure {
+    fn from(error: ApiError) -> Self {
+        Self::Other(unstored(error))
+    }
+}
+
+/// The progress of a request.
+struct Upload<'a> {
+    call: &'a Call,
+    to: Destination,
+    /// The stored records, and the line of the last one.
+    stored: Option<(IngestAnswer, usize)>,
+}
+
+impl Upload<'_> {
+    async fn store_one(&mut self, is_json: bool) -> Result<(), Failure> {
+        let body = self.call.bytes().await.map_err(unread)?;
+        let value = if is_json { json_lines::whole(&body)? } else { body };
+        self.store(Part { lines: vec![1], values: vec![value] }).await
+    }
+
+    async fn store_lines(&mut self, body: &mut JsonLines<'_>) -> Result<(), Failure> {
+        while let Some(part) = body.next().await? {
+            self.store(part).await?;
+        }
+        Ok(())
+    }
+
+    async fn store(&mut self, Part { lines, values }: Part) -> Result<(), Failure> {
+        let (call, mut done) = (self.call, 0);
+        while let Some(rest @ [_, ..]) = values.get(done..) {
+            let line = |index: usize| lines.get(done + index).copied();
+            let batch = match call.control().ingest(&call.caller, call.name(), &self.to, rest).await {
+                Ok(batch) => batch,
+                Err(ControlError::Ingest(IngestError::Refused(reason, records))) => {
+                    let line = |index: i32| line(usize::try_from(index).ok()?);
+                    let records = records.iter().map(|it| json!({"line": line(it.index), "reason": it.reason}));
+                    return Err(Failure::Refused(reason, records.collect()));
+                }
+                Err(error) => return Err(Failure::Other(error.into())),
+            };
+            let (count, last) = (batch.records, line(batch.records - 1).unwrap_or_default());
+            self.to.partition = Some(batch.partition);
+            let all = self.stored.take().map_or(batch, |(it, _)| IngestAnswer { records: it.records + count, ..it });
+            self.stored = Some((all, last));
+            done += count;
+        }
+        Ok(())
+    }
+
+    fn failed(self, failure: Failure) -> Response {
+        let (status, mut answer) = match failure {
+            Failure::Other(ApiError(error)) => (status(error.kind), json!(error)),
+            Failure::Refused(reason, records) => {
+                let advice = match (records.is_empty(), &self.stored) {
+                    (true, _) => "",
+                    (false, None) => "; correct or remove the refused lines, and post all again",
+                    (false, Some(_)) => "; correct or remove the refused lines",
+                };
+                let error = format!("{reason}{advice}{UNSTORED}");
+                (StatusCode::UNPROCESSABLE_ENTITY, json!({"kind": "refused", "error": error, "refused": records}))
+            }
+        };
+        if let (Some((stored, line)), Some(answer)) = (self.stored, answer.as_object_mut()) {
+            let error = answer.get("error").and_then(Value::as_str).unwrap_or_default();
+            let (error, others) = match error.strip_suffix(UNKNOWN) {
+                Some(error) => (error, "the next batch may be stored, too"),
+                None => (error.trim_end_matches(UNSTORED), "no others"),
+            };
+            let next = line + 1;
+            let error = format!("{error}; the lines up to {line} are stored, and {others}; continue at line {next}");
+            answer.extend([
+                ("error".into(), error.into()),
+                ("stored".into(), json!(stored)),
+                ("next_line".into(), next.into()),
+            ]);
+        }
+        json_with(status, &answer)
+    }
 }
 
 pub(super) async fn store(call: Call) -> Answer {
-    let body = call.bytes().await;
-    let to = call.query().map_err(|error| unstored(error.into()))?;
-    let (lines, values) = body.map_err(unread).and_then(|body| values(call.headers(), body)).map_err(unstored)?;
-    match call.control().ingest(&call.caller, call.name(), &to, &values).await {
-        Err(ControlError::Ingest(IngestError::Refused(reason, records))) => {
-            let line = |index: i32| lines.get(usize::try_from(index).ok()?);
-            let records: Vec<_> =
-                records.iter().map(|it| json!({"line": line(it.index), "reason": it.reason})).collect();
-            let advice =
-                if records.is_empty() { "" } else { "; correct or remove the refused lines, and post all again" };
-            let answer =
-                json!({"kind": "refused", "error": format!("{reason}{advice}; nothing is stored"), "refused": records});
-            Ok(json_with(StatusCode::UNPROCESSABLE_ENTITY, &answer))
+    let (to, format) = match call.query().map_err(ApiError::from).and_then(|to| Ok((to, format(call.headers())?))) {
+        Ok(request) => request,
+        Err(error) => {
+            call.discard(call.chunks()).await;
+            return Err(unstored(error));
         }
-        stored => Ok(json(&stored?)),
+    };
+    let mut upload = Upload { call: &call, to, stored: None };
+    let outcome = match format {
+        Format::Bytes | Format::Json => upload.store_one(matches!(format, Format::Json)).await,
+        Format::JsonLines => {
+            let mut body = JsonLines::new(call.chunks(), call.counted());
+            let outcome = upload.store_lines(&mut body).await;
+            if outcome.is_err() {
+                call.discard(body.into_unread()).await;
+            }
+            outcome
+        }
+    };
+    match (outcome, &upload.stored) {
+        (Ok(()), Some((stored, _))) => Ok(json(stored)),
+        (Ok(()), None) => Err(unstored(invalid("the body has no record; send at least one".to_owned()))),
+        (Err(failure), _) => Ok(upload.failed(failure)),
     }
 }

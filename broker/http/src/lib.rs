@@ -7,7 +7,7 @@
 //!   name of its own that resolves to 127.0.0.1.
 //! - Wrong credentials never fall back to a certificate or to the anonymous user.
 //! - Every route has a rule, which is checked before its body is read.
-//! - The size of bodies is limited, and silent connections are closed.
+//! - The memory for bodies is limited, and silent connections are closed.
 //!
 //! This crate only translates: a handler passes the caller to an operation of [`Control`], and turns the result into a
 //! response. `millrace_api` has the types of the bodies.
@@ -20,6 +20,7 @@ mod credentials;
 mod error;
 mod guard;
 mod ingest;
+mod json_lines;
 mod log_targets;
 mod peer;
 mod probes;

@@ -40,6 +40,19 @@ impl Counted {
     pub(super) fn discard(&self) {
         lock(&self.0).is_discarded = true;
     }
+
+    /// Returns all but so many bytes to the budget, because the handler has dropped the others.
+    pub(super) fn keep_only(&self, bytes: usize) {
+        if let Some(permit) = &mut lock(&self.0).permit {
+            drop(permit.split(permit.num_permits().saturating_sub(bytes)));
+        }
+    }
+
+    /// Returns the error if the budget has ended the body. The handler must then report it.
+    pub(super) fn take_refusal(&self) -> Option<ApiError> {
+        let error = "the broker is receiving too many uploads at the same time; try again later";
+        std::mem::take(&mut lock(&self.0).is_refused).then(|| ApiError::new(ErrorKind::Unavailable, error))
+    }
 }
 
 impl Taken {
@@ -69,11 +82,7 @@ pub(super) async fn limit(State(budget): State<Arc<Semaphore>>, request: Request
         _ => Err(axum::Error::new(io::Error::from(io::ErrorKind::OutOfMemory))),
     });
     let response = next.run(Request::from_parts(parts, Body::from_stream(chunks))).await;
-    if lock(&taken).is_refused {
-        let error = "the broker is receiving too many uploads at the same time; try again later";
-        return ApiError::new(ErrorKind::Unavailable, error).into_response();
-    }
-    response
+    Counted(taken).take_refusal().map_or(response, IntoResponse::into_response)
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ mod error;
 mod groups;
 mod https;
 mod kafka;
+mod lines;
 mod output;
 mod plugin;
 mod preview;

@@ -3,6 +3,7 @@
 use super::client::KafkaConnection;
 use super::error::CliError;
 use super::kafka::Kafka;
+use super::lines::{LineError, Lines};
 use super::output::{Output, counted, counted_are};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
@@ -15,10 +16,12 @@ use millrace_model::{Batch, Clock, SystemClock, Timestamp, partition_of_key};
 use millrace_protocol::ErrorCode;
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, StdinLock};
+use std::io::StdinLock;
 
 /// The bytes of keys and values in one batch. A single record may be larger.
 const BATCH_BYTES: usize = 256 << 10;
+/// The most bytes of a line, unless the topic accepts larger batches. A line above `max.message.bytes` can still fit when it is compressed.
+const LONGEST_LINE: usize = 64 << 20;
 
 /// `millrace produce`
 #[derive(Clone, Debug, Args)]
@@ -36,6 +39,10 @@ pub struct ProduceOptions {
     /// Split each line into key and value at the first occurrence of this text
     #[arg(long, value_name = "TEXT", conflicts_with_all = ["key", "value"], value_parser = NonEmptyStringValueParser::new())]
     pub separator: Option<String>,
+    /// Split stdin only at line feeds, and keep all other bytes [default: read it as text, without a byte order mark and
+    /// the CR at the end of a line, and decode UTF-16]
+    #[arg(long, conflicts_with_all = ["value", "tombstone"])]
+    pub raw: bool,
     /// Write a record with a null value
     #[arg(long, requires = "key", conflicts_with = "value")]
     pub tombstone: bool,
@@ -76,8 +83,10 @@ pub fn run(options: &ProduceOptions, output: &mut Output) -> Result<(), CliError
             let record = NewRecord { line: 0, key: bytes(&options.key), value: bytes(&options.value) };
             producer.send(&[record]).await?;
         } else {
-            let mut lines = Lines { input: BufReader::with_capacity(BATCH_BYTES, std::io::stdin().lock()), line: 0 };
-            while let Some(records) = lines.available(options).map_err(|error| error.next(stored(producer.sent)))? {
+            let longest = Some(producer.limit).filter(|limit| *limit < usize::MAX).unwrap_or(0).max(LONGEST_LINE);
+            let mut input =
+                Input { lines: Lines::new(std::io::stdin().lock(), options.raw, longest), longest, line: 0 };
+            while let Some(records) = input.available(options).map_err(|error| error.next(stored(producer.sent)))? {
                 producer.send(&records).await?;
             }
         }
@@ -91,27 +100,23 @@ pub fn run(options: &ProduceOptions, output: &mut Output) -> Result<(), CliError
 }
 
 /// The lines of stdin. They need not be UTF-8.
-struct Lines<'a> {
-    input: BufReader<StdinLock<'a>>,
+struct Input<'a> {
+    lines: Lines<StdinLock<'a>>,
+    longest: usize,
+    /// The number of the last line.
     line: usize,
 }
 
-impl Lines<'_> {
+impl Input<'_> {
     /// Waits for a line, and returns it with all further lines that are already buffered. So a typed line is sent at
     /// once.
     fn available(&mut self, options: &ProduceOptions) -> Result<Option<Vec<NewRecord>>, CliError> {
         let (mut records, mut bytes) = (Vec::new(), 0);
-        while records.is_empty() || (bytes < BATCH_BYTES && self.input.buffer().contains(&b'\n')) {
-            let mut line = Vec::new();
+        while bytes < BATCH_BYTES {
+            let line = if records.is_empty() { self.lines.next() } else { self.lines.buffered() };
+            let Some(line) = line.map_err(|error| self.unreadable(error))? else { break };
             self.line += 1;
-            let read = self.input.read_until(b'\n', &mut line);
-            if read.map_err(|error| CliError::new(format!("stdin:{}: {error}", self.line)))? == 0 {
-                break;
-            }
-            bytes += line.len();
-            if line.last() == Some(&b'\n') {
-                line.pop();
-            }
+            bytes += line.len() + 1;
             let (key, value) = match &options.separator {
                 None => (options.key.clone().map(String::into_bytes), line),
                 Some(separator) => {
@@ -124,6 +129,18 @@ impl Lines<'_> {
             records.push(NewRecord { line: self.line, key, value: Some(value) });
         }
         Ok(Some(records).filter(|records| !records.is_empty()))
+    }
+
+    fn unreadable(&self, error: LineError) -> CliError {
+        let reason = match error {
+            LineError::Io(error) => error.to_string(),
+            LineError::NotText(error) => format!("the input {error}, or use --raw to store its bytes"),
+            LineError::TooLong => format!(
+                "the line has more than {} bytes, which is too large for a record and for max.message.bytes; end each record with a line feed",
+                self.longest
+            ),
+        };
+        CliError::new(format!("stdin:{}: {reason}", self.line + 1))
     }
 }
 

@@ -11,6 +11,7 @@ use millrace_api::{
 };
 use millrace_config::Problems;
 use millrace_config::component::read_component;
+use millrace_config::directory::near_misses;
 use millrace_config::topic::check_plugin_version;
 use millrace_config::units::{show_age, show_bytes};
 use millrace_control::bundle::Bundle;
@@ -358,6 +359,7 @@ fn ask(
     output: &mut Output,
     send: impl FnOnce(&Client, &ApplyRequest, &ProgressBar, &mut Output) -> Result<PlanAnswer, CliError>,
 ) -> Result<PlanAnswer, CliError> {
+    near_misses(from).iter().for_each(|warning| output.note(format!("warning: {warning}")));
     let bundle = Bundle::read(from)?;
     let client = Client::new(connection)?;
     let text = "compiling plugins on the broker";

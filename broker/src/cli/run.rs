@@ -7,6 +7,7 @@ use super::remote::compiling;
 use super::runtime::{in_runtime, start_log};
 use clap::Args;
 use millrace_cluster::ClusterError;
+use millrace_config::directory::near_misses;
 use millrace_config::node::{DEFAULT_DATA_DIR, DEFAULT_HTTP, DEFAULT_LISTEN};
 use millrace_config::topic::read_files;
 use millrace_config::{NodeOptions, Overrides};
@@ -124,6 +125,9 @@ pub(super) fn serve(arguments: &NodeArguments) -> Result<ExitCode, CliError> {
     start_log(LOG);
     for key in options.keys.without_effect() {
         tracing::warn!(key, "this config has no effect in Millrace");
+    }
+    for warning in options.topics.iter().flat_map(|dir| near_misses(&[&dir.value])) {
+        tracing::warn!(warning, "a file among the topic files is skipped");
     }
     let topics = options.topics.as_ref().map(|dir| (dir.value.as_path(), Bundle::of_node(dir)));
     // A new cluster is not formed if its topic files are invalid. An existing cluster starts with the topics that it

@@ -1,13 +1,15 @@
-//! Appends records that arrive over HTTP. They are one batch with `acks=all`, so they pass the topic's plugins, and all are stored or none.
+//! Appends records that arrive over HTTP. A call appends one batch with `acks=all`, so its records pass the topic's plugins, and all are stored or none.
 
 use crate::TopicIo;
 use crate::output::{not_accepted, refusal};
 use bytes::Bytes;
 use millrace_access::Caller;
 use millrace_client::{Acks, Client, ClientError, PartitionRef};
+use millrace_config::kafka_keys::TopicSettings;
 use millrace_metadata::{Image, Topic};
+use millrace_model::batch::HEADER_LEN;
 use millrace_model::builder::BatchBuilder;
-use millrace_model::record::encode::HeaderSource;
+use millrace_model::record::encode::{HeaderSource, RecordParts, encoded_len};
 use millrace_model::{Batch, Offset, PartitionId, partition_of_key};
 use millrace_partition::RecordRejection;
 use millrace_protocol::ErrorCode;
@@ -41,6 +43,38 @@ pub enum IngestError {
 }
 
 impl TopicIo {
+    /// Returns the first values that fit into one batch of a topic, and at least one.
+    ///
+    /// # Errors
+    /// Fails if the topic accepts no records, or if the key is too long for so many.
+    pub fn first_batch<'a>(
+        &self,
+        topic: &str,
+        key: Option<&[u8]>,
+        values: &'a [Bytes],
+    ) -> Result<&'a [Bytes], IngestError> {
+        let image = self.cluster.image();
+        let topic = writable(&image, topic)?;
+        if key.map_or(0, <[u8]>::len).saturating_mul(values.len()) > KEY_BYTES {
+            return Err(IngestError::Refused(
+                format!("the keys of the records have more than {KEY_BYTES} bytes together; post fewer at a time"),
+                Vec::new(),
+            ));
+        }
+        if values.len() == 1 {
+            return Ok(values);
+        }
+        let settings = TopicSettings::resolve(&topic.config, &self.broker_keys(&image));
+        let settings = settings.map_err(|error| IngestError::NotNow(error.to_string()))?;
+        let room = usize::try_from(settings.max_message_bytes.min(settings.segment_bytes)).unwrap_or(usize::MAX);
+        let sizes = (0..).zip(values).scan(HEADER_LEN, |size, (offset_delta, value)| {
+            let (value, headers) = (Some(&**value), HeaderSource::None);
+            *size += encoded_len(&RecordParts { offset_delta, timestamp_delta: 0, key, value, headers });
+            Some(*size)
+        });
+        Ok(values.get(..sizes.take_while(|size| *size <= room).count().max(1)).unwrap_or(values))
+    }
+
     /// Appends values with a common key to one partition. Returns the partition and the offset of the first. The leader and its plugins
     /// get the batch as one of the caller.
     ///
@@ -63,12 +97,6 @@ impl TopicIo {
             let reason = format!("{} has no partition {chosen}; choose one from 0 to {}", topic.name, partitions - 1);
             return Err(IngestError::NotFound(reason));
         };
-        if key.map_or(0, <[u8]>::len).saturating_mul(values.len()) > KEY_BYTES {
-            return Err(IngestError::Refused(
-                format!("the keys of the records have more than {KEY_BYTES} bytes together; post fewer at a time"),
-                Vec::new(),
-            ));
-        }
         let (mut batch, now) = (BatchBuilder::new(), self.clock.now());
         let appended = values.iter().try_for_each(|value| batch.append(now, key, Some(value), HeaderSource::None));
         let batch = appended
@@ -128,9 +156,11 @@ async fn append(client: &Client, partition: &PartitionRef, batch: &Batch) -> Res
         Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) => {
             let size = batch.bytes().len();
             let reason = format!(
-                "the topic {topic} refuses the records with MESSAGE_TOO_LARGE: they have {size} bytes together; post fewer at a time, or raise its max.message.bytes"
+                "the topic {topic} refuses a batch of {size} bytes with MESSAGE_TOO_LARGE; raise its max.message.bytes"
             );
-            IngestError::Refused(reason, Vec::new())
+            let is_alone = batch.header().records_count == 1;
+            let record = is_alone.then(|| RecordRejection { index: 0, reason: "the record is too large".to_owned() });
+            IngestError::Refused(reason, record.into_iter().collect())
         }
         _ if response.is_of_records() => {
             let (reason, records) = refusal(topic, response);

@@ -10,7 +10,6 @@ use millrace_metadata::security::{Hidden, ScramMechanism};
 use millrace_plugin_host::connector::FieldProblem;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
@@ -19,8 +18,6 @@ const MECHANISM: &str = "sasl.mechanism";
 const ENDPOINT: &str = "sasl.oauthbearer.token.endpoint.url";
 const TOKEN: &str = "millrace.oauth.token";
 const EXTENSIONS: &str = "sasl.oauthbearer.extensions";
-/// The most bytes that are read from a file with a token.
-const LARGEST_TOKEN: u64 = 1 << 20;
 
 /// A name with its password.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,11 +122,8 @@ impl TokenSource {
     /// # Errors
     /// Fails with the path and the reason.
     pub fn read_file(path: &Path) -> Result<Hidden, String> {
-        let mut text = String::new();
-        let read = std::fs::File::open(path).and_then(|file| file.take(LARGEST_TOKEN).read_to_string(&mut text));
-        read.map_err(|error| format!("{}: {error}", path.display()))?;
-        Self::checked(text.trim_start_matches('\u{feff}').trim())
-            .ok_or_else(|| format!("{} must contain one token and nothing else", path.display()))
+        let text = crate::secret_file::whole(path).map_err(|reason| format!("{}: {reason}", path.display()))?;
+        Self::checked(&text).ok_or_else(|| format!("{} must contain one token and nothing else", path.display()))
     }
 
     /// Returns a text if it has the form of a bearer token (RFC 6750, section 2.1).

@@ -2,17 +2,16 @@
 
 use super::items;
 use crate::document::Section;
-use crate::{secrets, units};
+use crate::{secret_file, secrets, units};
 use millrace_metadata::Settings;
 use millrace_plugin_host::AttachmentOptions;
 use millrace_plugin_host::connector::{Address, FieldProblem, Grants};
 use serde_json::Value;
-use std::fs::{self, File};
-use std::io::Read as _;
+use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The most bytes of a file with secrets, and of all secrets of a config.
-const SECRETS_FILE: u64 = 1 << 20;
+/// The most bytes of all secrets of a config.
+const ALL_SECRETS: u64 = secret_file::LARGEST;
 /// Directories through which a connector could reach the memory or the disks of the broker.
 const SYSTEM: [&str; 3] = ["/proc", "/sys", "/dev"];
 
@@ -233,9 +232,9 @@ impl ConnectorPolicy {
             };
             done.extend([before, secret.as_ref().unwrap_or(&format!("${{{reference}}}"))]);
             secrets.extend(secret);
-            if secrets.iter().map(|secret| secret.len() as u64).sum::<u64>() > SECRETS_FILE {
+            if secrets.iter().map(|secret| secret.len() as u64).sum::<u64>() > ALL_SECRETS {
                 secrets.pop();
-                return Err(format!("the secrets of a config may have {SECRETS_FILE} bytes together"));
+                return Err(format!("the secrets of a config may have {ALL_SECRETS} bytes together"));
             }
             text = after;
         }
@@ -246,12 +245,8 @@ impl ConnectorPolicy {
     fn property(&self, place: &str) -> Result<String, String> {
         let (file, key) = place.split_once(':').map_or((place, None), |(file, key)| (file, Some(key)));
         let path = self.path(file, "secrets", self.secrets.as_ref().or(self.read.as_ref()), Path::is_file)?;
-        let mut text = String::new();
-        let read = File::open(path).and_then(|file| file.take(SECRETS_FILE).read_to_string(&mut text));
-        read.map_err(|error| format!("{file}: {error}"))?;
-        let Some(key) = key else { return Ok(text.trim().to_owned()) };
-        let found = text.lines().filter_map(|line| line.split_once('=')).rfind(|(name, _)| name.trim() == key);
-        found.map(|(_, value)| value.trim().to_owned()).ok_or_else(|| format!("{file} has no line {key}=…"))
+        let Some(key) = key else { return secret_file::whole(&path).map_err(|reason| format!("{file}: {reason}")) };
+        secret_file::value(&path, file, key)?.ok_or_else(|| format!("{file} has no line {key}=…"))
     }
 }
 

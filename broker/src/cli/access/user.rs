@@ -249,10 +249,9 @@ fn read_password(path: &Path) -> Result<String, CliError> {
         |reason: &dyn std::fmt::Display| CliError::of_path(if is_stdin { Path::new("stdin") } else { path }, reason);
     let source: Box<dyn Read> =
         if is_stdin { Box::new(std::io::stdin()) } else { Box::new(File::open(path).map_err(|it| fail(&it))?) };
-    let mut text = String::new();
-    source.take(2 * LONGEST_PASSWORD as u64).read_to_string(&mut text).map_err(|error| fail(&error))?;
+    let text = millrace_config::secret_file::text(source).map_err(|reason| fail(&reason))?;
     // As for a secret that a node reads. librdkafka's config files cannot have spaces at the end of a value either.
-    let password = text.trim_start_matches('\u{feff}').trim();
+    let password = text.trim();
     if password.is_empty() || password.len() > LONGEST_PASSWORD || password.contains(char::is_control) {
         return Err(fail(&format!("a password is one line of 1 to {LONGEST_PASSWORD} bytes")));
     }

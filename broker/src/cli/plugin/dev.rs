@@ -15,6 +15,7 @@ use crate::cli::remote::{ApplyOptions, apply};
 use crate::cli::runtime::start_log;
 use clap::Args;
 use millrace_api::PluginInfo;
+use millrace_config::directory::{is_toml, near_misses};
 use millrace_model::Offset;
 use millrace_plugin_host::{Attachment, Stores};
 use serde_json::{Value, json};
@@ -107,11 +108,9 @@ impl Session<'_> {
             show(&records, Some(&plugin), output)?;
         }
         let mut paths = vec![project.sources.path("topic.toml")];
-        paths.extend(
-            sources(&project.sources.path("outputs"))
-                .into_keys()
-                .filter(|file| file.extension() == Some("toml".as_ref())),
-        );
+        let outputs = project.sources.path("outputs");
+        near_misses(&[&outputs]).iter().for_each(|warning| output.note(format!("warning: {warning}")));
+        paths.extend(sources(&outputs).into_keys().filter(|file| is_toml(file)));
         apply(&ApplyOptions { paths, dry_run: false, connection: http.clone() }, output)?;
 
         let client = Client::new(http)?;
@@ -192,7 +191,7 @@ fn sources(dir: &Path) -> BTreeMap<PathBuf, Option<SystemTime>> {
         }
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             files.append(&mut sources(&path));
-        } else if name.rsplit_once('.').is_some_and(|(_, extension)| EXTENSIONS.contains(&extension)) {
+        } else if name.to_lowercase().rsplit_once('.').is_some_and(|(_, extension)| EXTENSIONS.contains(&extension)) {
             let modified = path.metadata().and_then(|file| file.modified()).ok();
             files.insert(path, modified);
         }

@@ -1,0 +1,66 @@
+//! A mask whose field is in none of the records is in the list of problems.
+
+use crate::support::{command, committed, deploy, rest};
+use millrace_tests::broker::Broker;
+use millrace_tests::patience::until;
+use serde_json::{Value, json};
+use std::fs;
+use std::io::Write as _;
+
+const FILES: [&str; 4] = [
+    "name = 'masked'\n[[plugin]]\nuse = 'mask-fields'\nstage = 'produce'\nconfig.fields = ['id', 'email']",
+    "name = 'raw'\n[[plugin]]\nuse = 'encrypt-fields'\nstage = 'follow'\noutputs = ['out']\n\
+     config = { fields = ['id', 'email'], keys = [{ id = '1', key = 'AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=' }] }",
+    "name = 'out'",
+    "name = 'view'\nkind = 'view'\nof = 'raw'\n[[plugin]]\nuse = 'hash-fields'\nstage = 'fetch'\n\
+     config = { fields = ['id', 'email'], algorithm = 'sha256' }",
+];
+
+#[test]
+fn a_field_that_no_record_has_is_a_problem_until_one_has_it() {
+    let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
+    let (http, root, rows) = (broker.http(), dir.path().to_str().unwrap(), dir.path().join("rows"));
+    for (at, file) in FILES.iter().enumerate() {
+        fs::write(dir.path().join(format!("{at}.toml")), format!("[topic]\n{file}")).unwrap();
+    }
+    let (is_applied, printed) = command(http, &["apply", root]);
+    assert!(is_applied, "{printed}");
+    let mut file = fs::File::create(&rows).unwrap();
+    let source = json!({
+        "connector.class": "file-source", "file": rows, "topic": "rows", "grants.read": root, "poll.interval.ms": "20",
+        "transforms": "m", "transforms.m.type": "mask-fields", "transforms.m.config": r#"{"fields": ["id", "email"]}"#,
+    });
+    deploy(http, "rows", source);
+    let problems = || -> Vec<Value> {
+        let all = rest(http, "GET", "/v1/problems", None).1;
+        all["problems"].as_array().unwrap().iter().filter(|it| it["code"] == "field-not-found").cloned().collect()
+    };
+    let mut send = |record: Value, count: usize| {
+        writeln!(file, "{record}").unwrap();
+        for topic in ["masked", "raw"] {
+            assert_eq!(rest(http, "POST", &format!("/v1/topics/{topic}/records"), Some(record.clone())).0, 200);
+        }
+        for topic in ["masked", "view", "out", "rows"] {
+            until(|| committed(&broker.bootstrap(), topic).len(), |stored| *stored == count);
+        }
+    };
+    assert!(problems().is_empty());
+
+    send(json!({"id": 1, "E-Mail": "ada@example.com"}), 1);
+    let listed = problems();
+    let subjects = [
+        "connector rows",
+        "topic masked, plugin mask-fields",
+        "topic raw, plugin encrypt-fields",
+        "topic view, plugin hash-fields",
+    ];
+    assert_eq!(Vec::from_iter(listed.iter().map(|it| it["subject"].as_str().unwrap())), subjects);
+    for problem in &listed {
+        let [cause, next_step] = ["cause", "next_step"].map(|field| problem[field].as_str().unwrap());
+        assert!(cause.contains("the field email ") && next_step.contains("`fields`"), "{problem}");
+    }
+
+    send(json!({"id": 2, "email": null}), 2);
+    send(json!({"id": 3}), 3);
+    assert_eq!(problems(), [] as [Value; 0]);
+}
