@@ -1,7 +1,10 @@
 //! The connector `mirror`, from and to Apache Kafka, and between clusters of Millrace. `MILLRACE_CONNECTOR_KILLS` sets how often a node is killed.
 
 mod cost;
+mod old;
+mod releases;
 mod requests;
+mod stand_in;
 
 use crate::support::{command, committed, deploy, produce, refusal, rest, status_when, task_in_state};
 use millrace_tests::broker::{Broker, Kind, Options};
@@ -82,6 +85,12 @@ fn await_records(bootstrap: &str, topic: &str, wanted: &[Seen]) {
 #[track_caller]
 fn await_problem(http: u16, name: &str, words: &str) {
     status_when(http, name, |status| status["tasks"][0]["trace"].as_str().is_some_and(|trace| trace.contains(words)));
+}
+
+/// Stops or resumes a connector, and waits until it has.
+fn turn(http: u16, name: &str, action: &str) {
+    let (is_done, printed) = command(http, &["connector", action, name]);
+    assert!(is_done, "{printed}");
 }
 
 fn config_of(bootstrap: &str, topic: &str, key: &str) -> Value {

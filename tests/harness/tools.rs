@@ -91,6 +91,13 @@ pub fn mirror_maker() -> Option<&'static Path> {
     once(&CELL, "MirrorMaker 2", || jars("java-mirror", "mirror")).map(PathBuf::as_path)
 }
 
+/// Returns Java with the jars of an earlier release of Kafka and its ZooKeeper. Only a campaign needs it.
+pub fn kafka(release: &str) -> Java {
+    let libs =
+        jars_of("java-kafka", Some(release), "").unwrap_or_else(|why| panic!("Kafka {release} is missing: {why}"));
+    Java { classes: libs.clone(), libs, log4j: PathBuf::new() }
+}
+
 /// Returns Java with the transforms of Debezium and of Connect.
 pub fn transforms() -> Option<&'static Java> {
     static CELL: OnceLock<Option<Java>> = OnceLock::new();
@@ -159,11 +166,17 @@ fn prepare_spring() -> Result<Java, String> {
 
 /// Returns a directory that has the dependencies of a `pom.xml` in `below`. They come from Maven Central.
 fn jars(folder: &str, below: &str) -> Result<PathBuf, String> {
+    jars_of(folder, None, below)
+}
+
+/// Does the same with a value for the property `release`.
+fn jars_of(folder: &str, release: Option<&str>, below: &str) -> Result<PathBuf, String> {
     found("mvn")?;
     let pom = paths::root().join("tests/clients").join(folder).join("pom.xml");
-    built(&format!("{folder}-libs"), std::slice::from_ref(&pom), |dir| {
+    built(&format!("{folder}{}-libs", release.unwrap_or_default()), std::slice::from_ref(&pom), |dir| {
         let mut mvn = Command::new("mvn");
         mvn.args(["-q", "-B", "-f"]).arg(&pom).arg("dependency:copy-dependencies");
+        mvn.args(release.map(|release| format!("-Drelease={release}")));
         run(mvn.arg(format!("-DoutputDirectory={}", dir.join(below).display())))
     })
 }

@@ -1,6 +1,7 @@
 //! Sends requests to a cluster that is known by the addresses of some brokers, and remembers its metadata.
 
 use crate::login::refusal_of;
+use crate::throttles::Throttles;
 use crate::{ClientError, Destination, LoginError, Security, TopicMetadata, TransportError};
 use millrace_model::{NodeId, TopicId, lock};
 use millrace_peer::{AnyRequest, Peer, PeerError, PeerStream, RawResponse};
@@ -31,6 +32,8 @@ pub(crate) struct OpenConnection {
     used: Instant,
     /// From when on requests take a new connection, because the SASL session of this one ends soon.
     replaced: Option<Instant>,
+    /// Until when the broker reads nothing from it, because of a quota.
+    muted: Option<Instant>,
 }
 
 /// The reason why there is no response from one address.
@@ -81,6 +84,7 @@ pub(crate) struct BootstrapTransport {
     options: BootstrapOptions,
     known: Mutex<KnownCluster>,
     idle: Mutex<Vec<OpenConnection>>,
+    pub throttles: Throttles,
     /// Whether any request has had a response.
     has_answered: AtomicBool,
 }
@@ -120,7 +124,7 @@ impl KnownCluster {
     }
 
     /// Returns the addresses to try, in their order.
-    fn addresses(&self, to: Destination) -> Result<Vec<String>, ClientError> {
+    pub fn addresses(&self, to: Destination) -> Result<Vec<String>, ClientError> {
         let address = |id| self.brokers.get(&id).ok_or(ClientError::NotRunning(id));
         Ok(match to {
             Destination::Broker(id) if !self.is_direct => vec![address(id)?.clone()],
@@ -139,7 +143,8 @@ impl KnownCluster {
 impl BootstrapTransport {
     pub fn new(servers: Vec<String>, options: BootstrapOptions) -> Self {
         let known = KnownCluster { servers, is_direct: options.reaches_single_broker_directly, ..Default::default() };
-        Self { options, known: Mutex::new(known), idle: Mutex::default(), has_answered: AtomicBool::new(false) }
+        let (known, has_answered) = (Mutex::new(known), AtomicBool::new(false));
+        Self { options, known, idle: Mutex::default(), throttles: Throttles::default(), has_answered }
     }
 
     pub fn known(&self) -> MutexGuard<'_, KnownCluster> {
@@ -185,6 +190,7 @@ impl BootstrapTransport {
     }
 
     async fn exchange_at(&self, address: &str, request: &dyn AnyRequest) -> Result<RawResponse, ConnectError> {
+        self.throttles.wait(address, request.key()).await;
         let mut open = match self.reuse(address) {
             Some(open) => open,
             None => timeout(self.options.connect_timeout, self.open(address))
@@ -197,14 +203,16 @@ impl BootstrapTransport {
             Err(error) => return Err(self.missing_login(address).await.map_or_else(|| error.into(), Into::into)),
         };
         self.has_answered.store(true, Ordering::Relaxed);
-        self.idle().push(OpenConnection { used: Instant::now(), ..open });
+        let muted = self.throttles.note(address, request.key(), &response);
+        self.idle().push(OpenConnection { used: Instant::now(), muted, ..open });
         Ok(response)
     }
 
     fn reuse(&self, address: &str) -> Option<OpenConnection> {
         let mut idle = self.idle();
         idle.retain(|it| it.used.elapsed() < KEPT && it.replaced.is_none_or(|at| Instant::now() < at));
-        let at = idle.iter().rposition(|it| it.address == address)?;
+        let at =
+            idle.iter().rposition(|it| it.address == address && it.muted.is_none_or(|end| end <= Instant::now()))?;
         Some(idle.remove(at))
     }
 
@@ -216,7 +224,7 @@ impl BootstrapTransport {
         };
         // A broker closes the connection if a request arrives after the end of the session.
         let replaced = lifetime.and_then(|lifetime| began.checked_add(lifetime / 4 * 3));
-        Ok(OpenConnection { address: address.to_owned(), connection, used: began, replaced })
+        Ok(OpenConnection { address: address.to_owned(), connection, used: began, replaced, muted: None })
     }
 
     async fn connect(&self, address: &str) -> Result<Connection, ConnectError> {

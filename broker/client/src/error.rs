@@ -43,6 +43,9 @@ pub enum ClientError {
         /// What it lacks.
         missing: String,
     },
+    /// The leader has withheld the records of a partition. The next fetch waits for as long as it has asked (KIP-219).
+    #[error("a quota of the broker throttles the fetch")]
+    Throttled,
     /// A fetched batch is invalid.
     #[error("a batch of partition {partition} cannot be read: {reason}")]
     Unreadable {
@@ -80,7 +83,9 @@ pub enum TransportError {
     #[error(transparent)]
     Connect(io::Error),
     /// The first request of a connection has failed.
-    #[error("{0}; it must be a Kafka listener with the protocol that security.protocol names")]
+    #[error(
+        "{0}; it must be a Kafka listener, of version 2.4 or later, with the protocol that security.protocol names"
+    )]
     Handshake(PeerError),
     /// The connection was not open in time.
     #[error("no connection in time")]
@@ -153,6 +158,12 @@ impl ClientError {
     /// Returns true if the settings, the credentials or the rights of the client must change before the request can succeed.
     pub fn is_of_access(&self) -> bool {
         matches!(self, Self::NotAdmitted { .. }) && !self.is_of_restart() || self.lacks_right()
+    }
+
+    /// Returns true if the broker does not have the request, as old versions of Kafka do not.
+    pub fn is_unsupported(&self) -> bool {
+        matches!(self, Self::NoResponse { source: TransportError::Peer(PeerError::Version { .. }), .. })
+            || self.code() == Some(ErrorCode::UnsupportedVersion)
     }
 
     /// Returns true if the ACLs of the cluster do not allow the request.

@@ -10,6 +10,9 @@ use millrace_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use millrace_protocol::messages::fetch_response::PartitionData;
 use std::collections::BTreeSet;
 
+/// The last version with the names of topics. It is also the first with the epoch of the last fetched batch.
+const WITH_NAMES: i16 = 12;
+
 /// The isolation level of a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
@@ -45,7 +48,8 @@ pub struct FetchPosition {
     pub partition: PartitionRef,
     /// The first offset.
     pub offset: Offset,
-    /// The leader epoch of the batch before it. With it, the leader notices if it has lost that batch (KIP-320).
+    /// The leader epoch of the batch before it. With it, a leader of Kafka 2.7 or later notices if it has lost that
+    /// batch (KIP-320).
     pub last_epoch: Option<i32>,
 }
 
@@ -78,10 +82,36 @@ impl FetchedPartition {
         })
     }
 
+    fn lacks_records_from(&self, offset: Offset) -> bool {
+        self.records.is_empty() && self.diverges_at.is_none() && self.high_watermark > offset
+    }
+
     /// Returns the complete batches, and the filter for them.
     pub fn into_batches(self) -> (Vec<Batch>, AbortedProducers) {
         (Batch::all(self.records).map_while(Result::ok).collect(), self.aborted)
     }
+}
+
+fn request(positions: &[FetchPosition], options: FetchOptions, version: i16) -> FetchRequest {
+    let partition = |it: &FetchPosition| {
+        FetchPartition::default()
+            .with_partition(it.partition.index.get())
+            .with_fetch_offset(it.offset.get())
+            .with_last_fetched_epoch(it.last_epoch.filter(|_| version >= WITH_NAMES).unwrap_or(-1))
+            .with_partition_max_bytes(options.partition_max_bytes)
+    };
+    let topics = positions.chunk_by(|a, b| a.partition.topic == b.partition.topic).filter_map(|same| {
+        let PartitionRef { topic, topic_id, .. } = &same.first()?.partition;
+        let topic = FetchTopic::default().with_topic(topic_name(topic)).with_topic_id(topic_id.get());
+        Some(topic.with_partitions(same.iter().map(partition).collect()))
+    });
+    FetchRequest::default()
+        .with_isolation_level(options.isolation as i8)
+        .with_max_wait_ms(options.max_wait_ms)
+        .with_min_bytes(i32::from(options.max_wait_ms > 0))
+        .with_max_bytes(options.max_bytes)
+        .with_session_epoch(-1)
+        .with_topics(topics.collect())
 }
 
 impl Client {
@@ -92,31 +122,21 @@ impl Client {
         positions: &[FetchPosition],
         options: FetchOptions,
     ) -> Result<Vec<Result<FetchedPartition, ClientError>>, ClientError> {
-        let partition = |it: &FetchPosition| {
-            FetchPartition::default()
-                .with_partition(it.partition.index.get())
-                .with_fetch_offset(it.offset.get())
-                .with_last_fetched_epoch(it.last_epoch.unwrap_or(-1))
-                .with_partition_max_bytes(options.partition_max_bytes)
-        };
-        let topics = positions.chunk_by(|a, b| a.partition.topic == b.partition.topic).filter_map(|same| {
-            let PartitionRef { topic, topic_id, .. } = &same.first()?.partition;
-            let topic = FetchTopic::default().with_topic(topic_name(topic)).with_topic_id(topic_id.get());
-            Some(topic.with_partitions(same.iter().map(partition).collect()))
-        });
-        let request = FetchRequest::default()
-            .with_isolation_level(options.isolation as i8)
-            .with_max_wait_ms(options.max_wait_ms)
-            .with_min_bytes(i32::from(options.max_wait_ms > 0))
-            .with_max_bytes(options.max_bytes)
-            .with_session_epoch(-1)
-            .with_topics(topics.collect());
-        let (answer, mut results) = (self.ask(leader, &request).await?, PartitionResults::new("Fetch"));
+        let have_ids = positions.iter().all(|it| it.partition.topic_id != TopicId::NIL);
+        let newest = if have_ids { i16::MAX } else { WITH_NAMES };
+        let (answer, _) = self.ask_by_version(leader, newest, |version| request(positions, options, version)).await?;
         check("Fetch", answer.error_code)?;
+        let (mut results, is_throttled) = (PartitionResults::new("Fetch"), answer.throttle_time_ms > 0);
         for topic in answer.responses {
             results.add(&topic.topic, TopicId::new(topic.topic_id), topic.partitions, |it| it.partition_index);
         }
-        Ok(positions.iter().map(|it| results.take(&it.partition).and_then(FetchedPartition::new)).collect())
+        let result = |it: &FetchPosition| match results.take(&it.partition).and_then(FetchedPartition::new) {
+            // Beyond a quota, Kafka answers without partitions, and Millrace without records.
+            Err(ClientError::Incomplete { .. }) if is_throttled => Err(ClientError::Throttled),
+            Ok(data) if is_throttled && data.lacks_records_from(it.offset) => Err(ClientError::Throttled),
+            result => result,
+        };
+        Ok(positions.iter().map(result).collect())
     }
 
     /// Returns the first stable batches of a partition from the one with an offset on, and the filter for them.

@@ -3,10 +3,17 @@
 use crate::{Client, ClientError, CoordinatorKind, Destination, check, group_id, text, topic_name};
 use millrace_model::{LeaderEpoch, Offset, PartitionId, TopicId};
 use millrace_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use millrace_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
-use millrace_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
-use millrace_protocol::messages::{OffsetCommitRequest, OffsetFetchRequest};
+use millrace_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
+};
+use millrace_protocol::messages::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
+};
+use millrace_protocol::messages::{OffsetCommitRequest, OffsetFetchRequest, OffsetFetchResponse, TopicName};
 use std::sync::Arc;
+
+/// The first version of OffsetFetch that takes several groups (KIP-709, Kafka 3.0).
+const WITH_SEVERAL_GROUPS: i16 = 8;
 
 /// The offset of a consumer group in a partition.
 #[derive(Clone, Debug)]
@@ -61,22 +68,21 @@ impl Client {
         wanted: Option<&[(Arc<str>, i32)]>,
         pending: PendingOffsets,
     ) -> Result<Vec<(String, Result<Vec<GroupOffset>, ClientError>)>, ClientError> {
-        let topic = |same: &[(Arc<str>, i32)]| {
-            let topic = OffsetFetchRequestTopics::default().with_name(topic_name(&same.first()?.0));
-            Some(topic.with_partition_indexes(same.iter().map(|(_, partition)| *partition).collect()))
-        };
-        let group = |group: &&str| {
-            OffsetFetchRequestGroup::default()
-                .with_group_id(group_id(group))
-                .with_member_id(None)
-                .with_member_epoch(-1)
-                .with_topics(wanted.map(|wanted| wanted.chunk_by(|a, b| a.0 == b.0).filter_map(topic).collect()))
-        };
-        let request = OffsetFetchRequest::default()
-            .with_groups(groups.iter().map(group).collect())
-            .with_require_stable(pending == PendingOffsets::Fail);
-        let groups = self.ask(coordinator, &request).await?.groups;
-        Ok(groups.iter().map(|group| (group.group_id.to_string(), self.committed(group))).collect())
+        let mut all = Vec::new();
+        for group in groups {
+            let request = |version| {
+                let request =
+                    if version >= WITH_SEVERAL_GROUPS { of_groups(groups, wanted) } else { of_group(group, wanted) };
+                request.with_require_stable(pending == PendingOffsets::Fail)
+            };
+            let (answer, version) = self.ask_by_version(coordinator, i16::MAX, request).await?;
+            if version >= WITH_SEVERAL_GROUPS {
+                all = answer.groups;
+                break;
+            }
+            all.push(as_one_of_several(group, answer));
+        }
+        Ok(all.iter().map(|group| (group.group_id.to_string(), self.committed(group))).collect())
     }
 
     fn committed(&self, group: &OffsetFetchResponseGroup) -> Result<Vec<GroupOffset>, ClientError> {
@@ -123,4 +129,46 @@ impl Client {
         let answer = self.ask(coordinator, &request).await?;
         answer.topics.iter().flat_map(|it| &it.partitions).try_for_each(|it| check("OffsetCommit", it.error_code))
     }
+}
+
+fn by_topic<T>(wanted: Option<&[(Arc<str>, i32)]>, topic: fn(TopicName, Vec<i32>) -> T) -> Option<Vec<T>> {
+    let topics = wanted?.chunk_by(|a, b| a.0 == b.0).filter_map(|same| {
+        Some(topic(topic_name(&same.first()?.0), same.iter().map(|(_, partition)| *partition).collect()))
+    });
+    Some(topics.collect())
+}
+
+fn of_groups(groups: &[&str], wanted: Option<&[(Arc<str>, i32)]>) -> OffsetFetchRequest {
+    let topic = |name, indexes| OffsetFetchRequestTopics::default().with_name(name).with_partition_indexes(indexes);
+    let group = |group: &&str| {
+        OffsetFetchRequestGroup::default()
+            .with_group_id(group_id(group))
+            .with_member_id(None)
+            .with_member_epoch(-1)
+            .with_topics(by_topic(wanted, topic))
+    };
+    OffsetFetchRequest::default().with_groups(groups.iter().map(group).collect())
+}
+
+fn of_group(group: &str, wanted: Option<&[(Arc<str>, i32)]>) -> OffsetFetchRequest {
+    let topic = |name, indexes| OffsetFetchRequestTopic::default().with_name(name).with_partition_indexes(indexes);
+    OffsetFetchRequest::default().with_group_id(group_id(group)).with_topics(by_topic(wanted, topic))
+}
+
+/// Converts a response for one group to the form of the newer versions.
+fn as_one_of_several(group: &str, answer: OffsetFetchResponse) -> OffsetFetchResponseGroup {
+    let partition = |it: OffsetFetchResponsePartition| {
+        OffsetFetchResponsePartitions::default()
+            .with_partition_index(it.partition_index)
+            .with_committed_offset(it.committed_offset)
+            .with_committed_leader_epoch(it.committed_leader_epoch)
+            .with_metadata(it.metadata)
+            .with_error_code(it.error_code)
+    };
+    let topics = answer.topics.into_iter().map(|it| {
+        let partitions = it.partitions.into_iter().map(partition).collect();
+        OffsetFetchResponseTopics::default().with_name(it.name).with_partitions(partitions)
+    });
+    let group = OffsetFetchResponseGroup::default().with_group_id(group_id(group));
+    group.with_topics(topics.collect()).with_error_code(answer.error_code)
 }

@@ -8,6 +8,7 @@
 //!
 //! Invariants:
 //! - Each request has a connection for itself, so none waits behind a slow produce or a waiting fetch.
+//! - A request waits while its broker throttles requests of its kind.
 //! - A request is repeated only under a [`Retry`] that its caller has chosen.
 //! - A call for several partitions of one broker has two errors: the outer one is that of the request, and the inner
 //!   ones are those of the partitions, in the order in which they were given.
@@ -23,6 +24,8 @@ mod produce;
 mod producer;
 mod retry;
 mod routing;
+mod throttles;
+mod versioned;
 
 pub use bootstrap::BootstrapOptions;
 pub use error::{ClientError, ErrorResponse, TransportError, check, check_with};

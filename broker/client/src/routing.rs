@@ -4,11 +4,15 @@ use crate::{Client, ClientError, Retry, Transport, check, check_with, text, topi
 use millrace_metadata::{NO_LEADER, Topic};
 use millrace_model::{NodeId, PartitionId, TopicId, TopicPartition};
 use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::find_coordinator_response::Coordinator;
 use millrace_protocol::messages::metadata_request::MetadataRequestTopic;
 use millrace_protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use millrace_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse, TopicName};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// The first version of FindCoordinator that takes several keys (KIP-699, Kafka 3.0).
+const WITH_SEVERAL_KEYS: i16 = 4;
 
 /// The broker that gets a request. For the client of a node, all but the first are that node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,7 +41,7 @@ pub enum CoordinatorKind {
 pub struct PartitionRef {
     /// The name of the topic.
     pub topic: Arc<str>,
-    /// The id of the topic. It may be nil if the client sends only versions with names.
+    /// The id of the topic. If it is nil, a fetch takes a version with names.
     pub topic_id: TopicId,
     /// The number of the partition.
     pub index: PartitionId,
@@ -75,7 +79,7 @@ pub struct ClusterMetadata {
 pub struct TopicMetadata {
     /// Its name.
     pub name: Arc<str>,
-    /// Its id.
+    /// Its id. It is nil before Kafka 2.8, and while `inter.broker.protocol.version` is below that.
     pub id: TopicId,
     /// The leader of each partition, or [`NO_LEADER`].
     pub leaders: Vec<NodeId>,
@@ -235,9 +239,25 @@ impl Client {
         kind: CoordinatorKind,
         keys: &[&str],
     ) -> Result<Vec<(String, Result<Destination, ClientError>)>, ClientError> {
-        let keys = keys.iter().map(|key| text(key)).collect();
-        let request = FindCoordinatorRequest::default().with_key_type(kind as i8).with_coordinator_keys(keys);
-        let each = self.ask(Destination::Any, &request).await?.coordinators.into_iter().map(|found| {
+        let mut all = Vec::new();
+        for key in keys {
+            let request = |version| {
+                let request = FindCoordinatorRequest::default().with_key_type(kind as i8);
+                match version {
+                    WITH_SEVERAL_KEYS.. => request.with_coordinator_keys(keys.iter().map(|key| text(key)).collect()),
+                    _ => request.with_key(text(key)),
+                }
+            };
+            let (answer, version) = self.ask_by_version(Destination::Any, i16::MAX, request).await?;
+            if version >= WITH_SEVERAL_KEYS {
+                all = answer.coordinators;
+                break;
+            }
+            let found = Coordinator::default().with_key(text(key)).with_node_id(answer.node_id);
+            let found = found.with_host(answer.host).with_port(answer.port);
+            all.push(found.with_error_code(answer.error_code).with_error_message(answer.error_message));
+        }
+        let each = all.into_iter().map(|found| {
             let id = NodeId::new(found.node_id.0);
             let checked = check_with("FindCoordinator", found.error_code, found.error_message.as_ref());
             if let (Ok(()), Transport::Bootstrap(cluster)) = (&checked, &self.0) {

@@ -75,7 +75,7 @@ pub use image::Image;
 pub use leadership::{FollowerFetch, Leadership, Progress};
 pub use links::Precondition;
 pub use millrace_model::{ContentHash, ContentHashError};
-pub use mirror::{MIRROR, MirrorSource};
+pub use mirror::{MIRROR, MirrorSource, THROTTLED};
 pub use names::{
     AUDIT_TOPIC, CONNECTOR_OFFSETS, CONSUMER_OFFSETS, INBOXES, MAX_TOPIC_NAME, NameFault, PLUGIN_LOGS,
     REPARTITION_PREFIX, SHARE_GROUP_STATE, TRANSACTION_STATE, check_topic_name, is_changelog, is_internal_topic,

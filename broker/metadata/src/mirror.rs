@@ -2,13 +2,15 @@
 //!
 //! Only the connector `mirror` appends to such a topic, because any other batch would take the offsets of a record that is still to come.
 
-use crate::{ApplyError, Attachment, Image, MetadataVersion, PluginReference, Response, Stage, Topic};
+use crate::{ApplyError, Attachment, Image, MetadataVersion, PluginReference, Response, Run, Stage, Topic};
 use millrace_model::{ContentHash, TopicId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// The name of the connector that copies topics between clusters. It is part of the broker, and has no component.
 pub const MIRROR: &str = "mirror";
+/// The beginning of the trace of a task that works, but only as fast as a quota of the other cluster allows.
+pub const THROTTLED: &str = "throttled: ";
 /// No component has this hash.
 const NO_COMPONENT: ContentHash = ContentHash::new([0; 32]);
 
@@ -19,7 +21,7 @@ pub struct MirrorSource {
     pub cluster: String,
     /// Its name.
     pub topic: String,
-    /// Its id.
+    /// Its id. It is nil if the original had none when the copy was created.
     pub id: TopicId,
     /// Whether the copy has become an ordinary topic.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -35,6 +37,13 @@ impl PluginReference {
     /// Returns true if this is the plugin of the connector [`MIRROR`].
     pub fn is_mirror(&self) -> bool {
         self.hash == NO_COMPONENT && self.name == MIRROR
+    }
+}
+
+impl Run {
+    /// Returns the error because of which it does not advance. A throttle is none.
+    pub fn error(&self) -> Option<&str> {
+        self.trace.as_deref().filter(|trace| !trace.starts_with(THROTTLED))
     }
 }
 

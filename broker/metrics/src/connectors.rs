@@ -154,7 +154,7 @@ pub(super) fn encode_states(
     let runs = image.connectors().flat_map(|connector| connector.runs().map(move |run| (&connector.name, run)));
     let failing = runs.filter(|(_, (_, run))| run.broker.is_some_and(|it| it.id == node)).map(|(name, (id, run))| {
         let task = [("task", id.task.map(|it| it.to_string()).unwrap_or_default())];
-        ((Label::of(name), task), gauge((run.state == RunState::Failed || run.trace.is_some()).into()))
+        ((Label::of(name), task), gauge((run.state == RunState::Failed || run.error().is_some()).into()))
     });
     let help = "1 for a connector or a task on this node that has failed, or that is tried again after an error";
     family(encoder, "millrace_connector_failing", help, failing)

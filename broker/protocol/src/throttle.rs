@@ -1,4 +1,4 @@
-//! Sets `throttle_time_ms` in an encoded response, so that no handler has to know about quotas.
+//! Sets and reads `throttle_time_ms` in an encoded response, so that no handler and no caller has to know about quotas.
 
 use crate::ApiKey;
 use crate::response_shapes::response_shape_of;
@@ -10,6 +10,12 @@ pub fn set_throttle_time(key: ApiKey, version: i16, response: &mut [u8], ms: i32
     if let Some(field) = position(key, version, body).and_then(|at| body.get_mut(at..at + 4)) {
         field.copy_from_slice(&ms.to_be_bytes());
     }
+}
+
+/// Returns the time in a response without its size field, if this version has one.
+pub fn throttle_time(key: ApiKey, version: i16, response: &[u8]) -> Option<i32> {
+    let body = response.get(4 + usize::from(key.response_header_version(version) >= 1)..)?;
+    body.get(position(key, version, body)?..)?.first_chunk().copied().map(i32::from_be_bytes)
 }
 
 fn position(key: ApiKey, version: i16, body: &[u8]) -> Option<usize> {
@@ -33,7 +39,7 @@ fn position(key: ApiKey, version: i16, body: &[u8]) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use super::set_throttle_time;
+    use super::{set_throttle_time, throttle_time};
     use crate::header::begin_response;
     use crate::messages::*;
     use crate::{ApiKey, Encodable};
@@ -52,6 +58,8 @@ mod tests {
             let mut changed = encode(without);
             set_throttle_time(key, version, &mut changed, 0x0102_0304);
             assert_eq!(changed, encode(with), "{key} version {version}");
+            let time = (changed != encode(without)).then_some(0x0102_0304);
+            assert_eq!(throttle_time(key, version, &changed[4..]), time, "{key} version {version}");
         }
     }
 

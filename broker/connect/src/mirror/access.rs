@@ -22,6 +22,8 @@ const ANY: i8 = 1;
 /// What the next step is for a user without a password.
 const IMPORT: &str = "run `millrace user import DIR` with a copy of Kafka's __cluster_metadata-0, or set new ones with \
                       `millrace user password NAME`";
+const NO_QUOTAS: &str = "quotas are not copied: Kafka gives them out only since 2.6; set them with `millrace quota set`, \
+                         and turn off sync.quotas.enabled";
 
 /// Why nothing was copied.
 #[derive(Debug, Error)]
@@ -45,21 +47,38 @@ pub(super) async fn run(task: &MirrorTask) {
     if task.share.0 != 0 || !(wanted.acls || wanted.quotas) {
         return std::future::pending().await;
     }
-    let mut logged = BTreeSet::new();
+    let (mut logged, mut lists_users) = (BTreeSet::new(), true);
     loop {
-        let failure = copy(task).await.err().map(|error| format!("ACLs and quotas are not copied: {error}"));
-        let pause_after_failure = task.note(Subject::Access, failure.as_ref()).map(|pause| 4 * pause);
-        if wanted.acls && failure.is_none() {
-            let problem = name_users(task, &mut logged).await.unwrap_or_else(|error| {
-                Some(format!("it is not known which users of the source need a password here: {error}"))
-            });
+        let copied = copy(task).await;
+        let failure = match &copied {
+            Ok(None) => None,
+            Ok(Some(error)) if error.is_unsupported() => Some(NO_QUOTAS.to_owned()),
+            Ok(Some(error)) => Some(format!("quotas are not copied: {error}")),
+            Err(error) => Some(format!("ACLs and quotas are not copied: {error}")),
+        };
+        let pause_after_failure = task.note(Subject::Access, failure).map(|pause| 4 * pause);
+        if wanted.acls && copied.is_ok() && lists_users {
+            let problem = match name_users(task, &mut logged).await {
+                Ok(problem) => problem,
+                Err(error) if error.is_unsupported() => {
+                    lists_users = false;
+                    tracing::warn!(
+                        connector = task.connector,
+                        next = IMPORT,
+                        "the source is too old to list the users that need a password here"
+                    );
+                    None
+                }
+                Err(error) => Some(format!("it is not known which users of the source need a password here: {error}")),
+            };
             task.note(Subject::Passwords, problem);
         }
         pause(pause_after_failure, wanted.interval).await;
     }
 }
 
-async fn copy(task: &MirrorTask) -> Result<(), NotCopied> {
+/// Returns the reason if the quotas cannot be read. The ACLs are copied nevertheless.
+async fn copy(task: &MirrorTask) -> Result<Option<ClientError>, NotCopied> {
     if !task.settings.is_inbound {
         return Err(NotCopied::Outbound);
     }
@@ -83,11 +102,12 @@ async fn copy(task: &MirrorTask) -> Result<(), NotCopied> {
         acls.iter().try_for_each(Acl::check)?;
         changes.extend(copied.follow_acls(acls, here));
     }
+    let mut unread = None;
     if wanted.quotas {
-        changes.extend(copied.follow_quotas(quotas(task).await?, here));
+        unread = quotas(task).await.map(|quotas| changes.extend(copied.follow_quotas(quotas, here))).err();
     }
     if copied == *before {
-        return Ok(());
+        return Ok(unread);
     }
     let subject = format!("{} from the cluster {source:.100?} by the connector {}", summary(&changes), task.connector);
     changes.insert(0, SecurityChange::ExpectRevision(here.revision));
@@ -95,7 +115,7 @@ async fn copy(task: &MirrorTask) -> Result<(), NotCopied> {
     task.io.cluster.propose(Command::All(changes.into_iter().map(Command::Security).collect())).await?;
     task.io.authorizer.audit().record(Event::Change { caller, action: "mirror", subject: &subject });
     tracing::info!(change = subject, "ACLs and quotas copied");
-    Ok(())
+    Ok(unread)
 }
 
 fn summary(changes: &[SecurityChange]) -> String {

@@ -1,14 +1,19 @@
 //! Turns what the source has returned for a partition into the records of Produce requests.
 
+use super::anchor::Anchor;
 use crate::MirrorError;
 use bytes::Bytes;
 use millrace_client::FetchedPartition;
+use millrace_model::batch::MAGIC;
 use millrace_model::builder::BatchBuilder;
+use millrace_model::legacy::{Converter, LegacyError, LegacyMessage, entry_len, entry_magic};
 use millrace_model::record::{RecordError, Records};
-use millrace_model::{Batch, BatchError, Compression, Offset, rewrite};
+use millrace_model::validate::DECOMPRESSED_LIMIT;
+use millrace_model::{Batch, Compression, Offset, rewrite};
+use millrace_writers::chunk;
 use millrace_writers::output::NewRecord;
-use millrace_writers::{TopicError, chunk};
 use std::collections::VecDeque;
+use std::error::Error;
 
 /// The largest batch for another cluster, before compression. It is below Kafka's default limit.
 const LARGEST_BATCH: usize = 1_000_000;
@@ -26,25 +31,59 @@ pub(super) struct Parcel {
     /// The offset of the source after them, and the leader epoch of the batch before that.
     pub next: i64,
     pub epoch: Option<i32>,
+    /// The last record of the source before `next`, if only that can show that the source has changed.
+    pub anchor: Option<Anchor>,
 }
 
-fn unreadable(offset: Offset, error: impl Into<TopicError>) -> MirrorError {
-    MirrorError::Unreadable { offset, source: Box::new(error.into()) }
+fn unreadable(offset: Offset, error: impl Error + Send + Sync + 'static) -> MirrorError {
+    MirrorError::Unreadable { offset, source: Box::new(error) }
+}
+
+/// The batches of a response.
+#[derive(Default)]
+pub(super) struct Intact {
+    pub batches: Vec<Batch>,
+    /// Whether some were messages of the formats v0 and v1.
+    has_converted: bool,
 }
 
 /// Returns the intact batches of a response up to the first that is not. Fails if that is the first one.
-fn intact(data: &FetchedPartition, from: Offset) -> Result<Vec<Batch>, MirrorError> {
-    let mut batches = Vec::new();
-    for batch in Batch::all(data.records.clone()) {
-        match batch.and_then(|batch| batch.check_crc().map(|()| batch)) {
-            Ok(batch) => batches.push(batch),
-            // The last batch of a response may be incomplete.
-            Err(BatchError::Short { .. }) => break,
-            Err(error) if batches.is_empty() => return Err(unreadable(from, error)),
-            Err(_) => break,
-        }
+///
+/// Messages of the formats v0 and v1 become batches, none of which has messages from both sides of `boundary`.
+pub(super) fn intact(data: &FetchedPartition, from: Offset, boundary: Offset) -> Result<Intact, MirrorError> {
+    let (mut rest, mut found) = (data.records.clone(), Intact::default());
+    let (mut converter, mut outcome) = (Converter::new(DECOMPRESSED_LIMIT), Ok(()));
+    while let (Ok(()), Some(prefix)) = (&outcome, rest.first_chunk()) {
+        let is_message = entry_magic(prefix) < MAGIC;
+        outcome = match entry_len(prefix) {
+            // The last entry of a response may be incomplete.
+            Ok(length) if length > rest.len() => break,
+            Ok(length) if is_message => {
+                found.has_converted = true;
+                convert(&rest.split_to(length), &mut converter, boundary, &mut found.batches)
+                    .map_err(|it| unreadable(from, it))
+            }
+            Ok(_) => {
+                converter.finish(&mut found.batches).map_err(|error| unreadable(from, error))?;
+                let batch = Batch::split_from(&mut rest).and_then(|batch| batch.check_crc().map(|()| batch));
+                batch.map(|batch| found.batches.push(batch)).map_err(|error| unreadable(from, error))
+            }
+            Err(error) => Err(unreadable(from, error)),
+        };
     }
-    Ok(batches)
+    converter.finish(&mut found.batches).map_err(|error| unreadable(from, error))?;
+    if found.batches.is_empty() { outcome.map(|()| found) } else { Ok(found) }
+}
+
+fn convert(
+    mut entry: &[u8],
+    converter: &mut Converter,
+    boundary: Offset,
+    batches: &mut Vec<Batch>,
+) -> Result<(), LegacyError> {
+    let message = LegacyMessage::split_from(&mut entry)?;
+    converter.push(&message, batches)?;
+    if message.offset < boundary { converter.finish(batches) } else { Ok(()) }
 }
 
 fn epoch_before(batches: &[Batch], next: Offset) -> Option<i32> {
@@ -59,8 +98,9 @@ pub(super) fn with_offsets(
     data: FetchedPartition,
     from: Offset,
     mut end: Offset,
+    lacks_id: bool,
 ) -> Result<Option<Parcel>, MirrorError> {
-    let (batches, mut aborted) = (intact(&data, from)?, data.aborted);
+    let (Intact { batches, has_converted }, mut aborted) = (intact(&data, from, end)?, data.aborted);
     let (mut records, mut count, mut next) = (Vec::with_capacity(data.records.len()), 0, from);
     for batch in &batches {
         let header = batch.header();
@@ -80,7 +120,8 @@ pub(super) fn with_offsets(
         records.extend_from_slice(rewrite::placeholder(next.plus(-1))?.bytes());
     }
     let (epoch, is_new) = (epoch_before(&batches, next), next > from || !records.is_empty());
-    Ok(is_new.then(|| Parcel { records: records.into(), count, offsets: Vec::new(), next: next.get(), epoch }))
+    let anchor = if lacks_id || has_converted { Anchor::last_of(&batches) } else { None };
+    Ok(is_new.then(|| Parcel { records: records.into(), count, offsets: Vec::new(), next: next.get(), epoch, anchor }))
 }
 
 /// Returns the first records from an offset on as a producer sends them: in batches of a limited size, without gaps.
@@ -89,7 +130,7 @@ pub(super) fn as_produced(
     from: Offset,
     most_bytes: usize,
 ) -> Result<VecDeque<Parcel>, MirrorError> {
-    let batches = intact(&data, from)?;
+    let batches = intact(&data, from, from)?.batches;
     let all = from..Offset::new(i64::MAX);
     let chunk = chunk::merge(batches.clone(), data.aborted, all, usize::MAX)?;
     if chunk.next == from {

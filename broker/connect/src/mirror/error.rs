@@ -12,6 +12,9 @@ use thiserror::Error;
 /// What to do with a mirror topic that differs from its original.
 pub(super) const REPLACE_COPY: &str = "promote the copy, or delete it so that it is made anew";
 
+/// Why a source has other records, if its topic has no id.
+const CAUSES: &str = "the topic was created anew, or it has lost records, as in an unclean election";
+
 /// The reason why something is not copied.
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the text of each variant describes it")]
@@ -30,11 +33,20 @@ pub enum MirrorError {
     )]
     OtherRecords { copy: Arc<str>, partition: PartitionId },
     #[error("offset {offset} cannot be read: {source}; set a later offset to skip it")]
-    Unreadable { offset: Offset, source: Box<TopicError> },
+    Unreadable { offset: Offset, source: Box<dyn std::error::Error + Send + Sync> },
     #[error("the source has other batches before offset {0}; {REPLACE_COPY}")]
     OtherBatches(Offset),
     #[error("the source has lost its records from offset {from} on, which were copied; {advice}")]
     Lost { from: i64, advice: &'static str },
+    #[error("the source no longer has the record that was copied at offset {0}: {CAUSES}; {REPLACE_COPY}")]
+    Replaced(i64),
+    #[error("the source no longer has the records that were copied to partition {0}: {CAUSES}; {REPLACE_COPY}")]
+    OtherTopic(PartitionId),
+    #[error(
+        "the source has throttled every fetch for a minute; raise consumer_byte_rate for the mirror there to more than \
+         a tenth of the largest batch"
+    )]
+    Starved,
     #[error("at offset {offset}, {source}")]
     NotAppended { offset: i64, source: Box<ClientError> },
     #[error("{source} for {group:.250}")]

@@ -1,6 +1,6 @@
 //! Copies the offsets of consumer groups. They only move forward in the target, and only while the group has no members there.
 
-use super::progress::PartitionName;
+use super::progress::{PartitionName, Progress};
 use super::topics::Topics;
 use super::{MirrorTask, Subject, lock, pause};
 use crate::MirrorError;
@@ -69,7 +69,10 @@ fn translate(task: &MirrorTask, topics: &Topics, offsets: Vec<GroupOffset>) -> V
     let each = offsets.into_iter().filter_map(|it| {
         let name = PartitionName { topic: Arc::clone(&it.topic), partition: PartitionId::new(it.partition) };
         let pair = topics.partitions.get(&name)?;
-        let offset = progress.get(&name).filter(|it| it.ids == Some(pair.ids()))?.translate(it.offset)?;
+        // Without an id, the offset may be one of a topic that was created anew.
+        let is_same = |it: &&Progress| it.differs_at.is_none() && (!pair.lacks_id() || it.compared.is_some());
+        let offset =
+            progress.get(&name).filter(|it| it.ids == Some(pair.ids())).filter(is_same)?.translate(it.offset)?;
         // The leader epochs of the source mean nothing in the target.
         Some(GroupOffset { topic: Arc::clone(&pair.target.name), offset, leader_epoch: LeaderEpoch::NONE, ..it })
     });

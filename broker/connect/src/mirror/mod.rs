@@ -12,13 +12,18 @@
 //! Invariants:
 //! - Only committed records are copied, in the order of their partition.
 //! - The offset that a group gets in the target is never after a record that the group has not consumed.
+//! - A copy has the records of one original. Without topic ids, `anchor` tells that from a later topic of its name.
 //! - A problem of one topic or partition does not hold up the others.
 
 mod access;
+mod anchor;
 mod batches;
+mod configs;
 mod copy;
 mod error;
 mod groups;
+mod member;
+mod pace;
 mod progress;
 mod remote;
 mod rights;
@@ -35,7 +40,9 @@ use crate::{ConnectError, Described};
 use futures::future::BoxFuture;
 use millrace_client::{Client, Producer};
 use millrace_config::connector::{ConnectorSettings, MirrorSettings, check_types, mirror_fields, mirror_security};
-use millrace_metadata::{ConnectorChange, ConnectorKind, MOST_CONNECTOR_TOPICS, PluginReference, RunState, Settings};
+use millrace_metadata::{
+    ConnectorChange, ConnectorKind, MOST_CONNECTOR_TOPICS, PluginReference, RunState, Settings, THROTTLED,
+};
 use millrace_metrics::ConnectorMetrics;
 use millrace_model::lock;
 use millrace_plugin_host::connector::{Failure, FieldProblem};
@@ -53,6 +60,8 @@ use topics::{Planner, Topics};
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The time after which operators are shown a problem. Shorter ones are usual while a leader changes.
 const REPORTED: Duration = Duration::from_secs(3);
+/// The time for which a throttle is shown after its end. It is longer than the window of Kafka's quotas.
+const THROTTLE_SHOWN: Duration = Duration::from_secs(15);
 
 /// What has a problem.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -178,7 +187,7 @@ impl MirrorTask {
                 }
                 lag.set(self.lag());
                 self.report_topics(worker).await?;
-                worker.report(RunState::Running, self.lasting_problem()).await;
+                worker.report(RunState::Running, self.lasting_problem().or_else(|| self.throttle())).await;
                 tokio::select! {
                     biased;
                     _ = copying.changed() => {}
@@ -219,6 +228,20 @@ impl MirrorTask {
             0 => format!("{first:.1000}"),
             more => format!("{first:.1000} (and {more} more)"),
         })
+    }
+
+    /// Returns the trace of a task that the other cluster throttles.
+    fn throttle(&self) -> Option<String> {
+        let (other, side, quota) = match self.settings.is_inbound {
+            true => (&self.source, "source", "consumer_byte_rate"),
+            false => (&self.target, "target", "producer_byte_rate"),
+        };
+        other.throttled_until().filter(|end| end.elapsed() < THROTTLE_SHOWN)?;
+        Some(format!(
+            "{THROTTLED}a quota of the {side} slows the copy down; for more speed, raise {quota} or request_percentage \
+             there for the mirror's user or the client id {}",
+            remote::CLIENT_ID
+        ))
     }
 
     fn lag(&self) -> i64 {

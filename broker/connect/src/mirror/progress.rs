@@ -1,5 +1,6 @@
 //! How far each partition is copied, and at which offsets of the target its records are.
 
+use super::anchor::Anchor;
 use crate::feed::is_of_task;
 use millrace_model::{Offset, PartitionId, TopicId};
 use millrace_plugin_host::connector::Failure;
@@ -7,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use tokio::time::Instant;
 
 /// The most runs of a partition that are remembered.
 const MOST_RUNS: usize = 32;
@@ -46,6 +48,13 @@ pub(super) struct Progress {
     /// The ids of the original and of the copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ids: Option<[TopicId; 2]>,
+    /// The last record that was read, if the source has no topic ids or no leader epochs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub anchor: Option<Anchor>,
+    /// An offset at which the other cluster has had another record than expected. Nothing more is copied, also when
+    /// retention removes that record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub differs_at: Option<i64>,
     /// Whether the records between the end of a mirror topic and `offset` are left out on purpose.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skips: bool,
@@ -57,6 +66,9 @@ pub(super) struct Progress {
     /// Whether `end` is still right. After an error, the outcome of an append may be unknown.
     #[serde(skip)]
     pub is_end_current: bool,
+    /// When `anchor` was last compared, unless there was an error since.
+    #[serde(skip)]
+    pub compared: Option<Instant>,
     /// Whether `ids` are not saved yet. Nothing is copied before, so that a successor recognises the copy as its own.
     #[serde(skip)]
     pub is_new: bool,
@@ -123,6 +135,11 @@ impl Runs {
     /// Returns the runs of a copy that begins at these offsets.
     pub fn new(source: i64, target: i64) -> Self {
         Self(vec![(source, target, 0)])
+    }
+
+    /// Returns the offset in the target after the last record.
+    pub fn end(&self) -> i64 {
+        self.0.last().map_or(0, |(_, target, count)| target.saturating_add((*count).into()))
     }
 
     /// Notes that records with these offsets were appended to the target, from this offset on.

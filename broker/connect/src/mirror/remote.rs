@@ -13,6 +13,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(super) const CLIENT_ID: &str = "millrace-mirror";
+
 /// Returns a client that uses only the granted addresses and files, and accepts responses of at most `limit` bytes.
 /// `stored` and `config` are the same settings, before and after the references to secrets were resolved.
 pub(super) async fn client(
@@ -33,7 +35,7 @@ pub(super) async fn client(
         // A login may have to wait for an identity provider.
         connect_timeout: Duration::from_secs(if security.credentials.is_some() { 15 } else { 5 }),
         security,
-        client_id: "millrace-mirror",
+        client_id: CLIENT_ID,
         largest_response: usize::try_from(limit).unwrap_or(usize::MAX),
         request_timeout: Duration::from_secs(30),
         newest_versions: &[],

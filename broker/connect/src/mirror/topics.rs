@@ -1,33 +1,26 @@
 //! Finds the topics to copy, and gives the target a topic with the same partitions and configs for each.
 
+use super::configs::Configs;
 use super::progress::{PartitionName, Progress, Runs};
-use super::{MirrorTask, Subject, lock, pause};
+use super::{MirrorTask, Subject, anchor, lock, pause};
 use crate::MirrorError;
 use crate::feed::is_of_task;
 use crate::topics::new_topic;
-use millrace_client::{Client, ClusterMetadata, Destination, OffsetSpec, TopicMetadata, check_with, text, topic_name};
+use millrace_client::{Client, ClusterMetadata, Destination, OffsetSpec, TopicMetadata, check_with, topic_name};
 use millrace_cluster::ProposeError;
 use millrace_config::connector::TopicCreation;
-use millrace_metadata::{ApplyError, Command, MOST_CONNECTOR_TOPICS, MirrorSource, Settings, check_topic_name};
+use millrace_metadata::{ApplyError, Command, MOST_CONNECTOR_TOPICS, MirrorSource, check_topic_name};
 use millrace_model::{NodeId, Offset, PartitionId, TopicId};
 use millrace_plugin_host::connector::Failure;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use millrace_protocol::messages::create_topics_request::CreatableTopic;
-use millrace_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use millrace_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use millrace_protocol::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest,
-};
+use millrace_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-/// The type of topics among the resources that have configs.
-const TOPIC: i8 = 2;
-/// The most topics whose configs are read with one request.
-const DESCRIBED: usize = 200;
 const TIMEOUT_MS: i32 = 8_000;
 /// The least time between two looks at the topics.
 const LEAST_PAUSE: Duration = Duration::from_millis(100);
@@ -37,13 +30,21 @@ const LEAST_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Pair {
     pub source: Arc<TopicMetadata>,
     pub target: Arc<TopicMetadata>,
+    /// The id that the original had when its copy was created.
+    id: TopicId,
     /// The `max.message.bytes` of the copy.
     pub most_bytes: usize,
 }
 
 impl Pair {
     pub fn ids(&self) -> [TopicId; 2] {
-        [self.source.id, self.target.id]
+        [self.id, self.target.id]
+    }
+
+    /// Returns true if no id shows that the original is the one from which the copy was made. An id that the original
+    /// has got since, at an upgrade, could also be that of a new topic.
+    pub fn lacks_id(&self) -> bool {
+        [self.id, self.source.id].contains(&TopicId::NIL)
     }
 }
 
@@ -59,12 +60,7 @@ pub(super) struct Topics {
 /// Keeps the [`Topics`] of a task up to date.
 pub(super) struct Planner<'a> {
     task: &'a MirrorTask,
-    /// The copies that have got their configs, each with its id and `max.message.bytes`.
-    configured: BTreeMap<Arc<str>, (TopicId, usize)>,
-    /// When the configs of all copies are compared next.
-    due: Instant,
-    /// The problem with the configs at that comparison.
-    config_problem: Option<String>,
+    configs: Configs,
     /// The pause if the last look has found a problem.
     pause: Option<Duration>,
     /// Whether the last look has failed because the other cluster does not admit the mirror.
@@ -73,14 +69,7 @@ pub(super) struct Planner<'a> {
 
 impl<'a> Planner<'a> {
     pub fn new(task: &'a MirrorTask) -> Self {
-        Self {
-            task,
-            configured: BTreeMap::new(),
-            due: Instant::now(),
-            config_problem: None,
-            pause: None,
-            is_refused: false,
-        }
+        Self { task, configs: Configs::new(), pause: None, is_refused: false }
     }
 
     /// Looks at the topics from time to time, and when a partition has an error. Returns only if the mirror cannot work.
@@ -123,9 +112,12 @@ impl<'a> Planner<'a> {
             }
         }
         for (topic, copy) in &admitted {
-            let changed = match target.topics.get(copy.as_str()).map(|copy| copy.leaders.len()) {
-                None => self.create(&source, topic, copy).await,
-                Some(partitions) if partitions < topic.leaders.len() => self.enlarge(topic, copy).await,
+            let changed = match target.topics.get(copy.as_str()) {
+                None => {
+                    self.configs.configured.remove(copy.as_str());
+                    self.create(&source, topic, copy).await
+                }
+                Some(copy) if copy.leaders.len() < topic.leaders.len() => self.enlarge(&self.pair(topic, copy)).await,
                 Some(_) => continue,
             };
             is_changed |= changed.map_err(|error| problems.push(not_copied(&topic.name, error))).is_ok();
@@ -139,16 +131,20 @@ impl<'a> Planner<'a> {
         admitted.retain(|(topic, copy)| self.admits((&source, &target), topic, copy).unwrap_or(false));
         let mut pairs = Vec::new();
         for (topic, copy) in admitted.iter().filter_map(|(it, copy)| Some((*it, target.topics.get(copy.as_str())?))) {
-            match self.begin(topic, copy).await {
-                Ok(()) => pairs.push((topic, copy)),
+            let pair = self.pair(topic, copy);
+            match self.begin(&pair).await {
+                Ok(()) => pairs.push(pair),
                 Err(error) => problems.push(not_copied(&topic.name, error)),
             }
         }
-        let configured = self.configure(&pairs).await;
-        problems.extend(configured.err().map(|error| error.to_string()).or_else(|| self.config_problem.clone()));
-        let partitions = self.partitions(&pairs);
+        let configured = self.configs.copy(task, &pairs).await;
+        problems.extend(configured.err().map(|error| error.to_string()).or_else(|| self.configs.problem.clone()));
+        let (partitions, image) = (self.partitions(pairs), task.io.cluster.image());
+        // Without an id, the progress tells a later topic of that name from the original, as long as the copy exists.
+        let is_needed =
+            |[id, copy]: [TopicId; 2]| id == TopicId::NIL && image.topic_by_id(copy).is_some_and(|it| it.is_mirror());
         for (name, progress) in lock(&task.progress).iter_mut() {
-            progress.is_deleted = !source.topics.contains_key(&name.topic);
+            progress.is_deleted = !source.topics.contains_key(&name.topic) && !progress.ids.is_some_and(is_needed);
         }
         task.topics.send_replace(Arc::new(Topics { source, partitions }));
         self.pause = task.note(Subject::Topics, problems.first());
@@ -166,14 +162,23 @@ impl<'a> Planner<'a> {
         all.filter(|partition| is_of_task(&topic.name, *partition, self.task.share))
     }
 
+    /// Returns a topic with its copy, whose configs are not known yet.
+    fn pair(&self, source: &Arc<TopicMetadata>, target: &Arc<TopicMetadata>) -> Pair {
+        let image = self.task.io.cluster.image();
+        let origin = image.topic(&target.name).and_then(|copy| copy.mirror_of.as_ref());
+        let id = origin.filter(|_| self.task.settings.is_inbound).map_or(source.id, |origin| origin.id);
+        Pair { source: Arc::clone(source), target: Arc::clone(target), id, most_bytes: 0 }
+    }
+
     /// Returns the partitions of the task whose copies exist and have their configs.
-    fn partitions(&self, pairs: &[(&Arc<TopicMetadata>, &Arc<TopicMetadata>)]) -> BTreeMap<PartitionName, Arc<Pair>> {
+    fn partitions(&self, pairs: Vec<Pair>) -> BTreeMap<PartitionName, Arc<Pair>> {
         let mut partitions = BTreeMap::new();
-        for &(source, target) in pairs {
-            let Some(&(_, most_bytes)) = self.configured.get(&target.name) else { continue };
-            let pair = Arc::new(Pair { source: Arc::clone(source), target: Arc::clone(target), most_bytes });
-            let existing = self.partitions_of(source).filter(|it| (it.get() as usize) < target.leaders.len());
-            let name = |partition| PartitionName { topic: Arc::clone(&source.name), partition };
+        for pair in pairs {
+            let Some(&(_, most_bytes)) = self.configs.configured.get(&pair.target.name) else { continue };
+            let pair = Arc::new(Pair { most_bytes, ..pair });
+            let existing =
+                self.partitions_of(&pair.source).filter(|it| (it.get() as usize) < pair.target.leaders.len());
+            let name = |partition| PartitionName { topic: Arc::clone(&pair.source.name), partition };
             partitions.extend(existing.map(|partition| (name(partition), Arc::clone(&pair))));
         }
         partitions
@@ -202,7 +207,9 @@ impl<'a> Planner<'a> {
             Some(origin) if origin.cluster != source.cluster_id || *origin.topic != *topic.name => {
                 "is the mirror of another topic; delete or promote it"
             }
-            Some(origin) if origin.id != topic.id => "mirrors an earlier topic of that name; delete or promote it",
+            Some(origin) if origin.id != topic.id && ![origin.id, topic.id].contains(&TopicId::NIL) => {
+                "mirrors an earlier topic of that name; delete or promote it"
+            }
             Some(_) => return Ok(true),
             None => "exists here and is no mirror topic; delete it, or add the topic to topics.exclude",
         };
@@ -211,28 +218,36 @@ impl<'a> Planner<'a> {
 
     /// Gives the partitions of a copy their first progress. Fails if one of another cluster has records that may not be this mirror's, because
     /// the topic would get other configs, and its groups other offsets.
-    async fn begin(&self, topic: &TopicMetadata, copy: &TopicMetadata) -> Result<(), MirrorError> {
-        let (task, ids) = (self.task, Some([topic.id, copy.id]));
+    async fn begin(&self, pair: &Pair) -> Result<(), MirrorError> {
+        let (task, ids, Pair { source: topic, target: copy, .. }) = (self.task, Some(pair.ids()), pair);
         let name = |partition| PartitionName { topic: Arc::clone(&topic.name), partition };
-        let mut leaders = BTreeMap::<NodeId, Vec<PartitionId>>::new();
-        for partition in (0..).take(copy.leaders.len()).map(PartitionId::new) {
-            if is_of_task(&topic.name, partition, task.share)
-                && lock(&task.progress).get(&name(partition)).is_none_or(|progress| progress.ids != ids)
-            {
-                leaders.entry(copy.leader(partition)).or_default().push(partition);
+        let mut leaders = BTreeMap::<NodeId, Vec<(PartitionId, Option<i64>)>>::new();
+        let all = (0..).take(copy.leaders.len()).map(PartitionId::new);
+        for partition in all.filter(|partition| is_of_task(&topic.name, *partition, task.share)) {
+            let all = lock(&task.progress);
+            let known = all.get(&name(partition)).filter(|it| it.ids.is_some_and(|[id, _]| id == pair.id));
+            // A copy without an id counts as the same while it has the offsets that were written to it.
+            let lacks_id = |it: &&Progress| it.ids.is_some_and(|[_, id]| [id, copy.id].contains(&TopicId::NIL));
+            let written = known.filter(lacks_id).filter(|it| it.differs_at.is_none()).map(|it| it.runs.end());
+            if known.is_none_or(|it| it.ids != ids || lacks_id(&it)) {
+                leaders.entry(copy.leader(partition)).or_default().push((partition, written));
             }
         }
         for (leader, partitions) in leaders {
             let ends = match task.settings.is_inbound {
                 true => vec![0; partitions.len()],
                 false => {
-                    let asked: Vec<_> = partitions.iter().map(|index| copy.partition(*index)).collect();
+                    let asked: Vec<_> = partitions.iter().map(|(index, _)| copy.partition(*index)).collect();
                     let ends = task.target.list_offsets(Destination::Broker(leader), &asked, OffsetSpec::HighWatermark);
                     ends.await?.into_iter().map(|end| end.map(Offset::get)).collect::<Result<_, _>>()?
                 }
             };
             let mut all = lock(&task.progress);
-            for (partition, end) in partitions.into_iter().zip(ends) {
+            for ((partition, written), end) in partitions.into_iter().zip(ends) {
+                if written.is_some_and(|written| written <= end) {
+                    all.entry(name(partition)).and_modify(|progress| progress.ids = ids);
+                    continue;
+                }
                 let by_operator = all.get(&name(partition)).filter(|it| it.ids.is_none()).map(|it| it.offset);
                 if end > 0 && by_operator.is_none() {
                     return Err(MirrorError::OtherRecords { copy: Arc::clone(&copy.name), partition });
@@ -271,85 +286,16 @@ impl<'a> Planner<'a> {
         Ok(new.try_for_each(|it| check_with("CreateTopics", it.error_code, it.error_message.as_ref()))?)
     }
 
-    async fn enlarge(&self, topic: &TopicMetadata, copy: &str) -> Result<(), MirrorError> {
+    async fn enlarge(&self, pair: &Pair) -> Result<(), MirrorError> {
+        let (topic, copy) = (&pair.source, &pair.target);
+        if pair.lacks_id() {
+            anchor::check_topic(self.task, topic, copy).await?;
+        }
         let count = i32::try_from(topic.leaders.len()).unwrap_or(i32::MAX);
-        let more = CreatePartitionsTopic::default().with_name(topic_name(copy)).with_count(count);
+        let more = CreatePartitionsTopic::default().with_name(topic_name(&copy.name)).with_count(count);
         let request = CreatePartitionsRequest::default().with_topics(vec![more.with_assignments(None)]);
         let response = self.task.target.ask(Destination::Controller, &request.with_timeout_ms(TIMEOUT_MS)).await?;
         let mut results = response.results.iter();
         Ok(results.try_for_each(|it| check_with("CreatePartitions", it.error_code, it.error_message.as_ref()))?)
     }
-
-    /// Gives new copies the configs of their originals, and all copies if that is due. Retention could otherwise delete their first records.
-    async fn configure(&mut self, pairs: &[(&Arc<TopicMetadata>, &Arc<TopicMetadata>)]) -> Result<(), MirrorError> {
-        let (task, is_due) = (self.task, Instant::now() >= self.due);
-        let ids: BTreeMap<_, _> = pairs.iter().map(|(_, copy)| (&copy.name, copy.id)).collect();
-        self.configured.retain(|name, (id, _)| ids.get(name) == Some(&*id));
-        let wanted = pairs.iter().filter(|(_, copy)| is_due || !self.configured.contains_key(&copy.name));
-        let (wanted, mut problem): (Vec<_>, _) = (wanted.copied().collect(), None);
-        for some in wanted.chunks(DESCRIBED) {
-            let mut originals = describe(&task.source, some.iter().map(|(topic, _)| &*topic.name).collect()).await?;
-            let mut copies = describe(&task.target, some.iter().map(|(_, copy)| &*copy.name).collect()).await?;
-            for (topic, copy) in some {
-                match self.copy_configs(originals.remove(&*topic.name), copies.remove(&*copy.name), &copy.name).await {
-                    Ok(most_bytes) => drop(self.configured.insert(Arc::clone(&copy.name), (copy.id, most_bytes))),
-                    Err(error) => {
-                        problem = Some(MirrorError::Configs { topic: Arc::clone(&topic.name), source: error.into() });
-                    }
-                }
-            }
-        }
-        if is_due {
-            (self.due, self.config_problem) = (Instant::now() + task.settings.topics_interval, None);
-            // Configs of new copies are tried again at each look.
-            if wanted.iter().all(|(_, copy)| self.configured.contains_key(&copy.name)) {
-                self.config_problem = problem.as_ref().map(ToString::to_string);
-            }
-        }
-        problem.map_or(Ok(()), Err)
-    }
-
-    /// Sets the configs whose values differ, also if they are only defaults of the source. Returns the `max.message.bytes` of the copy.
-    async fn copy_configs(
-        &self,
-        original: Option<Result<Settings, MirrorError>>,
-        present: Option<Result<Settings, MirrorError>>,
-        copy: &str,
-    ) -> Result<usize, MirrorError> {
-        let missing = || Err(MirrorError::NotDescribed);
-        let (mut wanted, present) = (original.unwrap_or_else(missing)?, present.unwrap_or_else(missing)?);
-        wanted.retain(|key, value| {
-            self.task.settings.copies_config(key) && present.get(key).is_some_and(|it| it != value)
-        });
-        if !wanted.is_empty() {
-            let set = |(key, value): (&String, &String)| {
-                AlterableConfig::default().with_name(text(key)).with_value(Some(text(value)))
-            };
-            let resource = AlterConfigsResource::default().with_resource_type(TOPIC).with_resource_name(text(copy));
-            let request = IncrementalAlterConfigsRequest::default()
-                .with_resources(vec![resource.with_configs(wanted.iter().map(set).collect())]);
-            for it in self.task.target.ask(Destination::Controller, &request).await?.responses {
-                let altered = check_with("IncrementalAlterConfigs", it.error_code, it.error_message.as_ref());
-                altered.map_err(MirrorError::NotAltered)?;
-            }
-        }
-        let most_bytes = wanted.get("max.message.bytes").or(present.get("max.message.bytes"));
-        Ok(most_bytes.and_then(|bytes| bytes.parse().ok()).unwrap_or(usize::MAX))
-    }
-}
-
-/// Returns the configs in force for each topic.
-async fn describe(
-    cluster: &Client,
-    topics: Vec<&str>,
-) -> Result<BTreeMap<String, Result<Settings, MirrorError>>, MirrorError> {
-    let all = DescribeConfigsResource::default().with_resource_type(TOPIC).with_configuration_keys(None);
-    let resources = topics.into_iter().map(|topic| all.clone().with_resource_name(text(topic))).collect();
-    let request = DescribeConfigsRequest::default().with_resources(resources);
-    let each = cluster.ask(Destination::Controller, &request).await?.results.into_iter().map(|it| {
-        let checked = check_with("DescribeConfigs", it.error_code, it.error_message.as_ref());
-        let configs = it.configs.into_iter().filter_map(|it| Some((it.name.to_string(), it.value?.to_string())));
-        (it.resource_name.to_string(), checked.map(|()| configs.collect()).map_err(Into::into))
-    });
-    Ok(each.collect())
 }

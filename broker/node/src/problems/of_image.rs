@@ -152,9 +152,9 @@ fn failed_runs(connector: &Connector) -> Vec<Finding> {
     let name = &connector.name;
     let logs = format!("`millrace connector logs {name}` has more");
     let findings = connector.runs().filter_map(|(id, run)| {
-        let (cause, next_step) = match (run.state, &run.trace) {
+        let (cause, next_step) = match (run.state, run.error()) {
             (RunState::Failed, reason) => (
-                format!("it has failed: {}", reason.as_deref().unwrap_or("no reason is known")),
+                format!("it has failed: {}", reason.unwrap_or("no reason is known")),
                 format!("remove the cause, then use `millrace connector restart {name}`; {logs}"),
             ),
             (_, Some(reason)) => (

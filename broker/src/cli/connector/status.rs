@@ -9,7 +9,7 @@ use millrace_api::connect::ConnectorInfo;
 use millrace_api::{StatusAnswer, TopicInfo};
 use millrace_config::connector::{CLASS, ConnectorSettings, Topics};
 use millrace_config::suggest::did_you_mean;
-use millrace_metadata::{ConnectorKind, RunState};
+use millrace_metadata::{ConnectorKind, RunState, THROTTLED};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -82,8 +82,12 @@ impl Status {
     fn task_counts(&self) -> String {
         let mut counts = BTreeMap::<_, usize>::new();
         for task in &self.tasks {
-            let is_held_up = task.state == RunState::Running && task.trace.is_some();
-            *counts.entry(if is_held_up { "held up".to_owned() } else { word(task.state) }).or_default() += 1;
+            let state = match task.trace.as_ref().filter(|_| task.state == RunState::Running) {
+                Some(trace) if trace.starts_with(THROTTLED) => "throttled".to_owned(),
+                Some(_) => "held up".to_owned(),
+                None => word(task.state),
+            };
+            *counts.entry(state).or_default() += 1;
         }
         joined(counts.iter().map(|(state, count)| format!("{count} {state}")), ", ")
     }
@@ -188,8 +192,11 @@ fn print(Description { status, plugin, positions }: &Description, output: &mut O
         output.table(&["topic", "partition", "committed", "end", "lag"], positions.iter().map(row));
     }
     for (run, trace) in status.runs().filter_map(|run| Some((run, run.trace.as_ref()?))) {
-        let (paint, what) =
-            if run.state == RunState::Failed { (Paint::Red, "has failed") } else { (Paint::Yellow, "is tried again") };
+        let (paint, what, trace) = match trace.strip_prefix(THROTTLED) {
+            _ if run.state == RunState::Failed => (Paint::Red, "has failed", trace.as_str()),
+            Some(reason) => (Paint::Yellow, "is throttled", reason),
+            None => (Paint::Yellow, "is tried again", trace.as_str()),
+        };
         output.line(output.paint(paint, format!("\n{} {what}:", run.subject())));
         trace.lines().for_each(|line| output.line(format!("  {}", printable(line))));
     }

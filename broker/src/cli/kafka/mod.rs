@@ -251,8 +251,7 @@ impl Kafka {
                 led.iter().zip(results).try_for_each(|(FetchPosition { partition, offset, .. }, result)| {
                     let position = positions.entry(partition.index.get()).or_insert(*offset);
                     match result {
-                        // Kafka answers a fetch beyond a quota without partitions (KIP-219).
-                        Err(ClientError::Incomplete { .. }) => Ok(()),
+                        Err(ClientError::Throttled) => Ok(()),
                         result => take(result?, partition.index, position, &mut found),
                     }
                 })
