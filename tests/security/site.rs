@@ -126,7 +126,7 @@ impl Site {
 
     #[track_caller]
     pub fn post(&self, topic: &str, number: u32) {
-        self.ok("admin", &format!("POST /v1/topics/{topic}/records"), &json!({"number": number}));
+        self.ok("admin", &format!("POST /v1/topics/{topic}/records"), &json!({"email": null, "number": number}));
     }
 
     /// Returns the numbers in the records of a topic's first partition, or the error code.
