@@ -16,13 +16,15 @@ const STRINGS: [&str; 4] = [
 ];
 /// The only element of a `uuid[]`: the name-based UUID of the text.
 const UUID: &str = "b68a35a7-17ad-35b3-af2a-ae46edb4545a";
+/// The points that stand for a `geometry` and a `geography` of PostGIS.
+const POINTS: [&str; 2] = ["AQEAACDmEAAAAAAA/IPXl8EAAAD8g9eXwQ==", "AQEAACDmEAAADCHn/f9/ZkAYQs77/39WQA=="];
 
 /// Returns true if a JSON text begins with a placeholder. It reads only up to the first byte that differs.
 #[inline]
 pub(super) fn begins(text: &[u8]) -> bool {
     // Nearly all values differ in their first letter.
     let may_be = match text {
-        [b'"', first, ..] | [b'{', b'"', first, ..] => matches!(first, b'_' | b'X' | b'5' | b'{'),
+        [b'"', first, ..] | [b'{', b'"', first, ..] => matches!(first, b'_' | b'X' | b'5' | b'{' | b'w'),
         _ => matches!(text, [b'[' | b'{', ..]),
     };
     may_be && has_form(text)
@@ -36,8 +38,8 @@ fn has_form(text: &[u8]) -> bool {
             rest.and_then(|rest| token(rest, b']')).is_some()
         }
         [b'{', fields @ ..] => {
-            let value = string(fields, TEXT).and_then(|rest| token(rest, b':'));
-            value.and_then(|value| token(string(value, TEXT)?, b'}')).is_some()
+            let rest = name(fields, TEXT).and_then(|value| string(value, TEXT)).or_else(|| point(fields));
+            rest.and_then(|rest| token(rest, b'}')).is_some()
         }
         _ => false,
     }
@@ -56,6 +58,16 @@ fn token(text: &[u8], token: u8) -> Option<&[u8]> {
 
 fn string<'a>(text: &'a [u8], content: &str) -> Option<&'a [u8]> {
     token(text, b'"')?.strip_prefix(content.as_bytes())?.strip_prefix(b"\"")
+}
+
+fn name<'a>(text: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    token(string(text, name)?, b':')
+}
+
+fn point(text: &[u8]) -> Option<&[u8]> {
+    let value = name(text, "wkb")?;
+    let rest = POINTS.iter().find_map(|point| string(value, point))?;
+    name(token(rest, b',')?, "srid")?.trim_ascii_start().strip_prefix(b"4326")
 }
 
 fn any_string(text: &[u8]) -> Option<&[u8]> {
@@ -85,10 +97,10 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    fn forms() -> Vec<Value> {
+    fn forms() -> Vec<String> {
         let hex: String = TEXT.bytes().map(|byte| format!("{byte:02x}")).collect();
         let map = json!({ TEXT: TEXT });
-        vec![
+        let values = [
             json!(TEXT),
             json!(STRINGS[1]),
             json!(hex),
@@ -100,19 +112,21 @@ mod tests {
             json!(TEXT.as_bytes()),
             TEXT.bytes().map(f64::from).collect(),
             TEXT.bytes().map(|byte| format!("{byte}.00")).collect(),
-        ]
+        ];
+        let point = format!(r#"{{"wkb":"{}","srid":4326}}"#, POINTS[1]);
+        values.iter().flat_map(|form: &Value| [format!("{form}"), format!("{form:#}")]).chain([point]).collect()
     }
 
     #[test]
     fn every_form_is_recognised_with_and_without_white_space() {
-        for text in forms().iter().flat_map(|form| [format!("{form}"), format!("{form:#}")]) {
+        for text in forms() {
             assert!(Json::parse(text.as_bytes()).unwrap().is_unavailable(), "{text}");
         }
     }
 
     #[test]
     fn a_form_with_anything_added_or_changed_is_data() {
-        for text in forms().iter().map(Value::to_string) {
+        for text in forms() {
             for (at, other) in (0..text.len()).flat_map(|at| ["3", ",3", r#","a":3"#].map(|other| (at, other))) {
                 for changed in [at, at + 1].map(|end| format!("{}{other}{}", &text[..at], &text[end..])) {
                     let is_placeholder = Json::parse(changed.as_bytes()).is_ok_and(Json::is_unavailable);

@@ -13,7 +13,7 @@ pub use config::{Setting, Table, instantiate};
 pub use json::{add_fields, push_name, push_plain_name, push_string, separate};
 pub use json_scan::path::Path;
 pub use json_scan::tree::parse as parse_tree;
-pub use json_scan::{Json, Kind, Scanner, ValueError, check_names};
+pub use json_scan::{Json, Kind, Scanner, ValueError, check_names, unavailable};
 pub use paths::{Node, Paths};
 
 use json_scan::action::{Action, TOMBSTONE};
