@@ -81,6 +81,22 @@ fn lines_continue_at_the_saved_byte_and_awkward_ones_are_rejected() {
 }
 
 #[test]
+fn marks_encodings_and_line_ends_make_no_difference() {
+    let values = Vec::from_iter((0..9000).map(|number| format!("\"ü{number:099}\"")));
+    for (mark, end) in [("\u{feff}", "\r\n"), ("", "\r")] {
+        let text = format!("{mark}{}", values.join(end));
+        for bytes in [text.encode_utf16().flat_map(u16::to_le_bytes).collect(), text.into_bytes()] {
+            let mut fixture = Fixture::default();
+            fixture.storage.insert("a", 0, bytes);
+            assert!(fixture.read() == values, "{end:?}");
+        }
+    }
+    let mut fixture = Fixture::default();
+    fixture.storage.insert("a", 0, b"\x1f\x8b\x08\n1\n".to_vec());
+    assert_eq!(fixture.read(), ["a at 0: the object is compressed with gzip; unpack it first"]);
+}
+
+#[test]
 fn an_object_that_is_replaced_while_it_is_read_begins_anew() {
     let mut fixture = Fixture::default();
     fixture.storage.insert("a", 0, "1\n".repeat(50_000));
