@@ -38,5 +38,6 @@ mod rest;
 mod runtime;
 mod secrets;
 mod slow_topic;
+mod spreadsheets;
 mod syslog;
 mod tls;

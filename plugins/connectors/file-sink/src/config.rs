@@ -1,9 +1,11 @@
 //! The settings.
 
+use crate::csv::Table;
 use crate::format::Format;
 use crate::layout::Layout;
 use millrace::connector::{Field, Problem};
 use serde::Deserialize;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 pub const FIELDS: &[Field] = &[
@@ -12,9 +14,16 @@ pub const FIELDS: &[Field] = &[
     Field::text(
         "format",
         "`lines` writes the value. `envelope` writes a JSON object with key, value, headers, timestamp and offset. \
-         `envelope-json` does the same, with the value as JSON instead of a string.",
+         `envelope-json` does the same, with the value as JSON instead of a string. `csv` writes the fields of a JSON object.",
     )
     .default("lines"),
+    Field::texts("csv.columns", "The fields that become columns. By default all do."),
+    Field::text("csv.separator", "The character between two fields: `,`, `;`, `|` or `tab`.").default(","),
+    Field::boolean(
+        "csv.escape.text",
+        "Whether an apostrophe is put before a text that a spreadsheet would take for a formula, a number or a date.",
+    )
+    .default("true"),
     Field::integer("flush.size", "A rolling file is finished when it has this many records."),
     Field::integer("file.max.bytes", "A rolling file is finished when it has this many bytes.").default("134217728"),
     Field::integer("file.max.age.ms", "A rolling file is finished this long after it was begun.").default("60000"),
@@ -40,6 +49,10 @@ pub struct Config {
     file: Option<String>,
     directory: Option<String>,
     pub format: Format,
+    #[serde(default)]
+    csv_columns: Vec<String>,
+    csv_separator: String,
+    csv_escape_text: bool,
     pub flush_size: Option<u64>,
     pub file_max_bytes: u64,
     pub file_max_age_ms: u64,
@@ -56,6 +69,7 @@ pub enum Target {
 impl Config {
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems: Vec<_> = self.target().err().into_iter().chain(self.layout().err()).collect();
+        problems.extend(self.table().err());
         for (field, value) in [("flush.size", self.flush_size), ("file.max.bytes", Some(self.file_max_bytes))] {
             problems.extend((value == Some(0)).then(|| Problem::new(field, "write a number of at least 1")));
         }
@@ -78,6 +92,19 @@ impl Config {
             return Err(Problem::new(field, "write an absolute path without `..`, such as /srv/export/orders"));
         }
         Ok(target)
+    }
+
+    /// Returns the table for a new file, if the format is CSV.
+    pub fn table(&self) -> Result<Option<Table>, Problem> {
+        let separator = match self.csv_separator.as_bytes() {
+            b"tab" => b'\t',
+            &[separator @ (b',' | b';' | b'|' | b'\t')] => separator,
+            _ => return Err(Problem::new("csv.separator", "write `,`, `;`, `|` or `tab`")),
+        };
+        if BTreeSet::from_iter(&self.csv_columns).len() < self.csv_columns.len() {
+            return Err(Problem::new("csv.columns", "name each field once"));
+        }
+        Ok((self.format == Format::Csv).then(|| Table::new(separator, self.csv_escape_text, &self.csv_columns)))
     }
 
     pub fn layout(&self) -> Result<Layout, Problem> {

@@ -13,11 +13,17 @@ pub enum Format {
     Lines,
     Envelope,
     EnvelopeJson,
+    /// The rows are made by a [`Table`](crate::csv::Table).
+    Csv,
 }
 
 impl Format {
     pub fn extension(self) -> &'static str {
-        if self == Self::Lines { "txt" } else { "jsonl" }
+        match self {
+            Self::Lines => "txt",
+            Self::Envelope | Self::EnvelopeJson => "jsonl",
+            Self::Csv => "csv",
+        }
     }
 
     /// Appends the line for one of `records`.
@@ -26,6 +32,7 @@ impl Format {
             // Kafka's FileStreamSink writes the same for a tombstone.
             Self::Lines => out.extend_from_slice(record.value().unwrap_or(b"null")),
             Self::Envelope | Self::EnvelopeJson => self.write_envelope(out, records, offset, record),
+            Self::Csv => return,
         }
         out.push(b'\n');
     }

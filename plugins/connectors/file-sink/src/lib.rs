@@ -1,6 +1,7 @@
 //! A sink that appends records to a file, or writes rolling files to a directory. README.md describes it.
 
 mod config;
+mod csv;
 mod disk;
 mod format;
 mod layout;
@@ -35,7 +36,7 @@ impl Sink for FileSink {
 
     fn open(config: Config, _: &Task, assigned: &[Position]) -> Result<Self, Error> {
         match config.target()? {
-            Target::File(path) => SingleFile::open(path, config.format).map(Self::Single),
+            Target::File(path) => SingleFile::open(path, &config).map(Self::Single),
             Target::Directory(path) => RollingFiles::open(path, &config, assigned).map(Self::Rolling),
         }
     }
@@ -47,10 +48,10 @@ impl Sink for FileSink {
         }
     }
 
-    fn put(&mut self, records: SinkRecords<'_>, _: &mut Unconfirmed) -> Result<(), Error> {
+    fn put(&mut self, records: SinkRecords<'_>, unconfirmed: &mut Unconfirmed) -> Result<(), Error> {
         match self {
-            Self::Single(file) => file.put(records),
-            Self::Rolling(files) => files.put(records),
+            Self::Single(file) => file.put(records, unconfirmed),
+            Self::Rolling(files) => files.put(records, unconfirmed),
         }
     }
 

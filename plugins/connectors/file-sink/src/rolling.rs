@@ -4,12 +4,13 @@
 //! their number is not limited by descriptors.
 
 use crate::config::Config;
+use crate::csv::Table;
 use crate::disk;
 use crate::format::Format;
 use crate::layout::{Layout, escape};
 use crate::staging::{Commit, Staging};
 use millrace::Record;
-use millrace::connector::{Error, Position, SinkRecords};
+use millrace::connector::{Error, Position, SinkRecords, Unconfirmed};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -19,6 +20,7 @@ const BUFFER: usize = 4 << 20;
 
 struct UnfinishedFile {
     temporary: String,
+    subdirectory: String,
     first_offset: i64,
     records: u64,
     written: u64,
@@ -38,18 +40,20 @@ impl UnfinishedFile {
 
 struct Partition {
     staging: Staging,
-    /// The unfinished files, and the index of each by its subdirectory.
+    /// The unfinished files, and for each subdirectory the index of the one that gets its records.
     files: Vec<UnfinishedFile>,
     subdirectories: BTreeMap<String, usize>,
     /// The time of the first record in them.
     begun: Instant,
     /// The offset after the last record.
     next: i64,
+    /// For CSV, the columns of the files that get records.
+    table: Option<Table>,
 }
 
 impl Partition {
-    fn new(staging: Staging, next: i64) -> Self {
-        Self { staging, files: Vec::new(), subdirectories: BTreeMap::new(), begun: Instant::now(), next }
+    fn new(staging: Staging, next: i64, table: Option<Table>) -> Self {
+        Self { staging, files: Vec::new(), subdirectories: BTreeMap::new(), begun: Instant::now(), next, table }
     }
 
     /// Returns the index of the file in a subdirectory. If there is none, it begins one at the offset.
@@ -62,21 +66,38 @@ impl Partition {
             self.begun = Instant::now();
         }
         let temporary = format!("{offset}-{index}.tmp");
-        self.files.push(UnfinishedFile { temporary, first_offset: offset, records: 0, written: 0, buffer: Vec::new() });
-        self.subdirectories.insert(subdirectory.to_owned(), index);
+        let (subdirectory, buffer) = (subdirectory.to_owned(), Vec::new());
+        self.subdirectories.insert(subdirectory.clone(), index);
+        self.files.push(UnfinishedFile {
+            temporary,
+            subdirectory,
+            first_offset: offset,
+            records: 0,
+            written: 0,
+            buffer,
+        });
         index
+    }
+
+    /// Makes the row of CSV for a record. With further columns it needs a new file, whose name has the offset.
+    fn make_row(&mut self, offset: i64, record: Record<'_>) -> Result<(), String> {
+        let Some(table) = &mut self.table else { return Ok(()) };
+        if table.make_row(record, self.files.last().is_none_or(|file| file.first_offset < offset))? {
+            self.subdirectories.clear();
+        }
+        Ok(())
     }
 
     fn finish(&mut self, id: &PartitionId, extension: &str) -> Result<(), Error> {
         let (topic, name, mut files) = (escaped(&id.0), name(id), Vec::new());
-        for (subdirectory, index) in std::mem::take(&mut self.subdirectories) {
-            let Some(file) = self.files.get_mut(index) else { continue };
+        self.subdirectories.clear();
+        for mut file in std::mem::take(&mut self.files) {
             file.write(&self.staging, true)?;
+            let subdirectory = &file.subdirectory;
             let slash = if subdirectory.is_empty() { "" } else { "/" };
             let path = format!("{topic}/{subdirectory}{slash}{name}+{:020}.{extension}", file.first_offset);
-            files.push((std::mem::take(&mut file.temporary), path));
+            files.push((file.temporary, path));
         }
-        self.files = Vec::new();
         self.staging.commit(&Commit { next: self.next, files })
     }
 }
@@ -101,6 +122,7 @@ fn position((topic, partition): &PartitionId, offset: i64) -> Position {
 pub struct RollingFiles {
     root: PathBuf,
     format: Format,
+    table: Option<Table>,
     layout: Layout,
     most_records: u64,
     most_bytes: u64,
@@ -114,16 +136,18 @@ pub struct RollingFiles {
 impl RollingFiles {
     pub fn open(root: PathBuf, config: &Config, assigned: &[Position]) -> Result<Self, Error> {
         disk::create_directory(&root.join(".millrace"))?;
-        let mut partitions = BTreeMap::new();
+        let (mut partitions, table) = (BTreeMap::new(), config.table()?);
         for saved in assigned {
             let id = (saved.topic.clone(), saved.partition);
             if let Some((staging, next)) = Staging::take_over(&root, &name(&id))? {
-                partitions.insert(id, Partition::new(staging, next.map_or(-1, |next| next.max(saved.offset))));
+                let next = next.map_or(-1, |next| next.max(saved.offset));
+                partitions.insert(id, Partition::new(staging, next, table.clone()));
             }
         }
         Ok(Self {
             root,
             format: config.format,
+            table,
             layout: config.layout()?,
             most_records: config.flush_size.unwrap_or(u64::MAX),
             most_bytes: config.file_max_bytes,
@@ -139,20 +163,28 @@ impl RollingFiles {
         known.map(|(id, partition)| position(id, partition.next)).collect()
     }
 
-    pub fn put(&mut self, records: SinkRecords<'_>) -> Result<(), Error> {
+    pub fn put(&mut self, records: SinkRecords<'_>, unconfirmed: &mut Unconfirmed) -> Result<(), Error> {
         let id = (records.topic.to_owned(), records.partition);
         let mut partition = match self.partitions.remove(&id) {
             Some(partition) => partition,
-            None => Partition::new(Staging::create(&self.root, &name(&id))?, -1),
+            None => Partition::new(Staging::create(&self.root, &name(&id))?, -1, self.table.clone()),
         };
         let (mut subdirectory, mut is_full, mut other_files) = (String::new(), false, self.count_files());
+        let mut has_rejected = false;
         for (index, (offset, record)) in records.iter().enumerate() {
+            if let Err(reason) = partition.make_row(offset, record) {
+                unconfirmed.reject(index, reason);
+                has_rejected = true;
+                continue;
+            }
             self.layout.subdirectory(&mut subdirectory, record);
             let file = partition.file(&subdirectory, offset);
-            is_full |= partition.files.get_mut(file).is_some_and(|file| self.add(file, &records, offset, record));
+            let (file, table) = (partition.files.get_mut(file), partition.table.as_ref());
+            is_full |= file.is_some_and(|file| self.add(file, table, &records, offset, record));
             partition.next = offset + 1;
-            // A position cannot lie between two records with the same offset.
-            if records.offsets.get(index + 1) != Some(&offset) {
+            // A position cannot lie between two records with the same offset. Nor may it pass a rejected record before the
+            // broker has stored its dead letter, which is after this call.
+            if !has_rejected && records.offsets.get(index + 1) != Some(&offset) {
                 if other_files + partition.files.len() > self.most_files {
                     is_full |= !self.finish_larger(partition.files.len())?;
                     other_files = self.count_files();
@@ -170,9 +202,19 @@ impl RollingFiles {
     }
 
     /// Adds a record to a file. Returns true if the file is full.
-    fn add(&mut self, file: &mut UnfinishedFile, records: &SinkRecords<'_>, offset: i64, record: Record<'_>) -> bool {
+    fn add(
+        &mut self,
+        file: &mut UnfinishedFile,
+        table: Option<&Table>,
+        records: &SinkRecords<'_>,
+        offset: i64,
+        record: Record<'_>,
+    ) -> bool {
         let before = file.buffer.len();
-        self.format.write(&mut file.buffer, records, offset, record);
+        match table {
+            Some(table) => table.write(&mut file.buffer, file.records == 0),
+            None => self.format.write(&mut file.buffer, records, offset, record),
+        }
         self.buffered += file.buffer.len() - before;
         file.records += 1;
         file.records >= self.most_records || file.written + file.buffer.len() as u64 >= self.most_bytes

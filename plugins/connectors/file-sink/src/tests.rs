@@ -143,3 +143,91 @@ fn a_task_that_was_replaced_cannot_commit() {
     assert!(put(&mut old, 1, &[0]).unwrap_err().reason.contains("another task has taken over"));
     assert_eq!(finished(directory.path()), [""; 0]);
 }
+
+const CSV: (&str, &str) = ("format", "csv");
+
+/// Puts values from an offset on, and returns the reasons of the rejections.
+fn put_values(sink: &mut FileSink, first: i64, values: &[&str]) -> Vec<String> {
+    let batch: TestBatch = values.iter().map(|value| TestRecord::new().value(*value)).collect();
+    let (offsets, mut unconfirmed) = (Vec::from_iter((first..).take(values.len())), Unconfirmed::default());
+    let records = SinkRecords { topic: "t", partition: 0, offsets: &offsets, batch: batch.batch() };
+    sink.put(records, &mut unconfirmed).unwrap();
+    unconfirmed.outcomes().iter().map(|(_, _, reason)| reason.to_string()).collect()
+}
+
+#[test]
+fn a_text_stays_a_text_in_a_spreadsheet() {
+    let cells = [
+        (r#""=HYPERLINK(\"x\")""#, r#""'=HYPERLINK(""x"")""#),
+        (r#""007""#, r#""'007""#),
+        (r#""2026-01-31""#, r#""'2026-01-31""#),
+        (r#""Zoë,\r\n😀""#, "\"Zoë,\r\n😀\""),
+        ("-1.5", "-1.5"),
+        ("9007199254740993", r#""'9007199254740993""#),
+        ("true", "true"),
+        ("null", r#""""#),
+        (r#"{"b":[1]}"#, r#""{""b"":[1]}""#),
+    ];
+    for (value, cell) in cells {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("out");
+        assert!(put_values(&mut open(("file", &path), &[CSV]), 0, &[&format!(r#"{{"@a":{value}}}"#)]).is_empty());
+        assert_eq!(fs::read_to_string(path).unwrap(), format!("\u{feff}\"'@a\"\r\n{cell}\r\n"));
+    }
+}
+
+#[test]
+fn a_csv_file_is_continued_with_its_columns_wherever_a_crash_has_cut_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("out");
+    let rows = ["\u{feff}\"a\",\"b\"\"\"\r\n", "1,\"x\"\"\r\n\"\r\n", "2,\"y\"\r\n"];
+    let whole = rows.concat();
+    for length in 0..=whole.len() {
+        fs::write(&path, &whole.as_bytes()[..length]).unwrap();
+        assert!(put_values(&mut open(("file", &path), &[CSV]), 0, &[r#"{"a":3,"b\"":4}"#]).is_empty());
+        let kept = (1..=3).map(|count| rows[..count].concat()).rfind(|kept| kept.len() <= length);
+        assert_eq!(fs::read_to_string(&path).unwrap(), kept.unwrap_or(rows[0].into()) + "3,4\r\n", "{length}");
+    }
+    let mut sink = open(("file", &path), &[CSV]);
+    let reasons = put_values(&mut sink, 0, &[r#"{"c":1}"#, "[]", r#"{"a":1,"a":2}"#, r#"{"b\"":5}"#]);
+    assert!(reasons.len() == 3 && reasons[0].contains("no column for the field \"c\""), "{reasons:?}");
+    assert!(fs::read_to_string(&path).unwrap().ends_with("3,4\r\n,5\r\n"));
+    fs::write(&path, "").unwrap();
+    put_values(&mut sink, 0, &[r#"{"a":6}"#]);
+    assert_eq!(fs::read_to_string(&path).unwrap(), format!("{}6,\r\n", rows[0]));
+}
+
+#[test]
+fn a_file_with_another_header_is_left_alone() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("out");
+    for content in ["a\n1", "a", "\u{feff}\"b\"\r\n1"] {
+        fs::write(&path, content).unwrap();
+        let config = read_config(FileSink::FIELDS, &[("file", path.to_str().unwrap()), CSV, ("csv.columns", "a")]);
+        let error = SingleFile::open(path.clone(), &config.unwrap()).err().unwrap();
+        assert!(error.reason.contains("another header row") && fs::read_to_string(&path).unwrap() == content);
+    }
+}
+
+#[test]
+fn a_new_field_begins_a_new_rolling_file_unless_the_columns_are_listed() {
+    let written = |settings: &[(&str, &str)]| {
+        let directory = tempfile::tempdir().unwrap();
+        let mut sink = open(("directory", directory.path()), settings);
+        assert!(put_values(&mut sink, 0, &[r#"{"a":"1"}"#, r#"{"b":2,"a":3}"#, r#"{"a":4}"#]).is_empty());
+        sink.flush(true).unwrap();
+        finished(directory.path()).join(" ").replace(['\u{feff}', '\r', '"'], "")
+    };
+    let semicolon = ("csv.separator", ";");
+    assert_eq!(written(&[CSV, semicolon]), "t/t+0+0.csv a,'1 t/t+0+1.csv a;b,3;2,4;");
+    assert_eq!(written(&[CSV, ("csv.columns", "a"), ("csv.escape.text", "false")]), "t/t+0+0.csv a,1,3,4");
+}
+
+#[test]
+fn no_file_is_finished_after_a_rejected_record_before_the_broker_has_seen_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut sink = open(("directory", directory.path()), &[CSV, ("flush.size", "1")]);
+    assert_eq!(put_values(&mut sink, 0, &[r#"{"a":0}"#, "text", r#"{"a":2}"#]).len(), 1);
+    drop(sink);
+    assert_eq!(open(("directory", directory.path()), &[CSV]).positions(), [at(0, 1)]);
+}

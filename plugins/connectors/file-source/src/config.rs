@@ -1,5 +1,7 @@
 //! The settings, and the names of the files that they select.
 
+use crate::header::Options;
+use encoding_rs::Encoding;
 use millrace::connector::{Field, Problem};
 use serde::Deserialize;
 
@@ -9,14 +11,25 @@ pub const FIELDS: &[Field] = &[
     Field::text("file.pattern", "Instead of `file`: an absolute path with * or ? in its last part."),
     Field::text("format", "`lines`, `json` for one JSON value in each line, or `csv` with a header row.")
         .default("lines"),
-    Field::text("csv.separator", "The character between two fields, or `tab`.").default(","),
+    Field::text("encoding", "The encoding of files without a byte order mark, such as `windows-1252`."),
+    Field::text("csv.separator", "The character between two fields, or `tab`. By default it is found in each file."),
+    Field::text("csv.quote", "The character around a field, or `none`.").default("\""),
+    Field::integer(
+        "csv.header.line",
+        "The number of the line with the header row. By default it is found in each file.",
+    ),
+    Field::texts("csv.columns", "The names of the columns. Without `csv.header.line`, the files have no header row."),
+    Field::boolean(
+        "csv.escape.text",
+        "Whether the apostrophes are removed that file-sink puts before texts. By default they are in files like its own.",
+    ),
     Field::integer("max.line.bytes", "A longer line or CSV row is rejected.").default("1000000"),
     Field::integer("poll.interval.ms", "The longest time between two checks for new lines.").default("1000"),
     Field::integer("rotate.wait.ms", "A rotated file is followed until it has not changed for this time.")
         .default("5000"),
     Field::integer(
         "last.line.wait.ms",
-        "A last line without a line feed is read when the file has not changed for this time. By default it is not.",
+        "A last line without a line end is read when the file has not changed for this time. By default that depends on the format.",
     ),
 ];
 
@@ -34,7 +47,12 @@ pub struct Config {
     file: Option<String>,
     pub file_pattern: Option<String>,
     pub format: Format,
-    csv_separator: String,
+    encoding: Option<String>,
+    csv_separator: Option<String>,
+    csv_quote: String,
+    csv_header_line: Option<u64>,
+    csv_columns: Option<Vec<String>>,
+    csv_escape_text: Option<bool>,
     pub max_line_bytes: usize,
     pub poll_interval_ms: u64,
     pub rotate_wait_ms: u64,
@@ -44,10 +62,7 @@ pub struct Config {
 impl Config {
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems = Vec::from_iter(self.selection().err());
-        if self.separator().is_none() {
-            let reason = "write one ASCII character that is no quote or line break, or `tab`";
-            problems.push(Problem::new("csv.separator", reason));
-        }
+        problems.extend(self.encoding().err().into_iter().chain(self.csv().err()));
         if !(1..=4 << 20).contains(&self.max_line_bytes) {
             problems.push(Problem::new("max.line.bytes", "write a number from 1 to 4194304"));
         }
@@ -57,12 +72,43 @@ impl Config {
         problems
     }
 
-    pub fn separator(&self) -> Option<u8> {
-        match self.csv_separator.as_bytes() {
-            b"tab" => Some(b'\t'),
-            &[byte] if !b"\"\r\n".contains(&byte) => Some(byte),
-            _ => None,
+    pub fn encoding(&self) -> Result<Option<&'static Encoding>, Problem> {
+        let Some(label) = &self.encoding else { return Ok(None) };
+        let named = |label: &str| Encoding::for_label_no_replacement(label.as_bytes());
+        let reason = "write a name such as utf-8, utf-16le, windows-1252, windows-1251, macintosh, shift_jis or gbk";
+        named(label)
+            .or_else(|| named(&label.replace('-', "")))
+            .map(Some)
+            .ok_or_else(|| Problem::new("encoding", reason))
+    }
+
+    /// Returns the settings for CSV, if that is the format.
+    pub fn csv(&self) -> Result<Option<Options>, Problem> {
+        let quote = match self.csv_quote.as_bytes() {
+            b"none" => None,
+            &[quote @ (b'"' | b'\'')] => Some(quote),
+            _ => return Err(Problem::new("csv.quote", "write \", ' or `none`")),
+        };
+        let separator = self.csv_separator.as_deref().map(|text| {
+            let reason = "write one ASCII character that is no quote or line break, or `tab`";
+            let separator = parse_separator(text).filter(|separator| Some(*separator) != quote);
+            separator.ok_or_else(|| Problem::new("csv.separator", reason))
+        });
+        if self.csv_header_line == Some(0) {
+            return Err(Problem::new(
+                "csv.header.line",
+                "the first line is 1; for files without a header, set `csv.columns`",
+            ));
         }
+        let options = Options {
+            separator: separator.transpose()?,
+            quote,
+            header_line: self.csv_header_line,
+            columns: self.csv_columns.clone().filter(|names| !names.is_empty()),
+            escapes_text: self.csv_escape_text,
+            most_bytes: self.max_line_bytes,
+        };
+        Ok((self.format == Format::Csv).then_some(options))
     }
 
     pub fn selection(&self) -> Result<Selection, Problem> {
@@ -82,6 +128,14 @@ impl Config {
             return Err(Problem::new(field, reason));
         }
         Ok(Selection { directory: directory.to_owned(), name: name.to_owned(), is_pattern })
+    }
+}
+
+pub fn parse_separator(text: &str) -> Option<u8> {
+    match text.as_bytes() {
+        b"tab" => Some(b'\t'),
+        &[byte] if !b"\"\r\n".contains(&byte) => Some(byte),
+        _ => None,
     }
 }
 

@@ -1,96 +1,155 @@
-//! Turns rows of CSV (RFC 4180) into JSON objects.
+//! Splits a row of CSV (RFC 4180) into cells.
+//!
+//! Spaces may surround a quoted cell, and a quote within a cell that does not begin with one is a letter. Any other use of quotes
+//! makes the row malformed, because its cells would be a guess.
 
 use crate::format::Next;
-use csv_core::{ReadRecordResult, Reader, ReaderBuilder};
-use std::collections::BTreeSet;
+use crate::text::Text;
 
-/// The most fields of a row that are kept. A row with more is not valid.
-const MOST_FIELDS: usize = 16_384;
+/// The most cells of a row. Spreadsheets have no more columns.
+const MOST_CELLS: usize = 16_384;
+const TOO_MANY: &str = "has more than 16384 fields";
+const AFTER_QUOTE: &str =
+    "has text after a closing quote; write a quote within quotes twice, or set `csv.quote` to `none`";
+const NEVER_CLOSED: &str = "has a quote that is never closed; correct the file, or set `csv.quote` to `none`";
 
-/// The names of the columns, each as JSON text followed by a colon.
-pub struct Columns(Vec<String>);
-
-/// A parser with the fields of the last row.
-pub struct Rows {
-    reader: Reader,
-    fields: Vec<u8>,
-    ends: Vec<usize>,
-    count: usize,
-    object: Vec<u8>,
+#[derive(Clone, Copy)]
+pub struct Dialect {
+    /// An ASCII character, like the quote.
+    pub separator: u8,
+    pub quote: Option<u8>,
 }
 
-impl Rows {
-    pub fn new(separator: u8) -> Self {
-        let reader = ReaderBuilder::new().delimiter(separator).build();
-        Self { reader, fields: vec![0; 256], ends: vec![0; 16], count: 0, object: Vec::new() }
-    }
+#[derive(Clone, Copy)]
+pub struct Cell<'a> {
+    pub text: &'a str,
+    pub is_quoted: bool,
+}
 
-    /// Parses the first row. The line breaks before a row count as an empty row.
-    pub fn next<'a>(&mut self, bytes: &'a [u8], is_last: bool, most_bytes: usize) -> Next<'a> {
-        let blank = bytes.iter().take_while(|byte| b"\r\n".contains(byte)).count();
-        if blank > 0 || bytes.is_empty() {
-            return Next::Complete(&[], blank);
-        }
-        let (mut used, mut written) = (0, 0);
-        let bytes = bytes.get(..=most_bytes).unwrap_or(bytes);
-        self.reader.reset();
-        self.count = 0;
+/// The row that was parsed last.
+#[derive(Default)]
+pub struct Row {
+    text: String,
+    /// For each cell its end in `text`, and whether it is quoted.
+    ends: Vec<(usize, bool)>,
+    /// The reason why the row is not valid.
+    pub fault: Option<&'static str>,
+    /// True if it begins with a byte order mark, as the header row of a further file does if files were joined.
+    pub has_mark: bool,
+    /// True if the parser has looked beyond the bytes that it has used.
+    pub has_looked_ahead: bool,
+}
+
+/// Splits a text at an ASCII character. Cells are too short for a search by words to pay.
+#[inline]
+fn split(text: &str, character: u8) -> Option<(&str, &str)> {
+    let at = text.bytes().position(|byte| byte == character)?;
+    text.get(..at).zip(text.get(at + 1..))
+}
+
+impl Row {
+    /// Parses the first row. Of a malformed row only the first line is used, because the usual cause is a stray quote.
+    pub fn parse<'a>(
+        &mut self,
+        text: &Text,
+        dialect: Dialect,
+        bytes: &'a [u8],
+        is_last: bool,
+        most: usize,
+    ) -> Next<'a> {
+        self.text.clear();
+        self.ends.clear();
+        (self.fault, self.has_mark, self.has_looked_ahead) = (None, false, false);
+        let (mut start, mut lines, mut first) = (0, 0, None);
         loop {
-            // An empty input tells the reader that the file has ended.
-            let input = bytes.split_at(used).1;
-            if input.is_empty() && (used > most_bytes || !is_last) {
-                return if used > most_bytes { Next::TooLong } else { Next::Incomplete };
+            let rest = bytes.split_at(start).1;
+            let (length, used) = text.csv_line(rest).unwrap_or((rest.len(), rest.len()));
+            if start + length > most {
+                return Next::TooLong;
+            } else if length == used && !is_last {
+                return Next::Incomplete;
             }
-            let kept = self.count.min(MOST_FIELDS);
-            let (output, ends) = (self.fields.split_at_mut(written).1, self.ends.split_at_mut(kept).1);
-            let (result, read, wrote, ended) = self.reader.read_record(input, output, ends);
-            (used, written, self.count) = (used + read, written + wrote, self.count + ended);
-            match result {
-                ReadRecordResult::InputEmpty => {}
-                ReadRecordResult::OutputFull => self.fields.resize(2 * self.fields.len(), 0),
-                ReadRecordResult::OutputEndsFull => self.ends.resize(2 * self.ends.len().min(MOST_FIELDS), 0),
-                ReadRecordResult::End => return Next::Complete(&[], used),
-                ReadRecordResult::Record => {
-                    return Next::Complete(bytes.split_at(used - usize::from(!input.is_empty())).0, used);
+            lines += u64::from(used > length);
+            let row = Next::Complete { bytes: bytes.split_at(start + length).0, used: start + used, lines };
+            let (first, line) = (*first.get_or_insert(row), rest.split_at(length).0);
+            let decoded = text.string(line).unwrap_or_else(|reason| {
+                self.fault = Some(reason);
+                String::from_utf8_lossy(line)
+            });
+            self.has_mark |= start == 0 && decoded.starts_with('\u{feff}');
+            let decoded = if start == 0 { decoded.trim_start_matches('\u{feff}') } else { &decoded };
+            let fault = match self.add_line(decoded, dialect, start > 0) {
+                Ok(false) => return row,
+                Ok(true) if used > length => {
+                    let end = rest.get(length..used).unwrap_or_default();
+                    self.text.push_str(&text.string(end).unwrap_or_default());
+                    start += used;
+                    continue;
                 }
+                Ok(true) => NEVER_CLOSED,
+                Err(fault) => fault,
+            };
+            self.ends.clear();
+            (self.fault, self.has_looked_ahead) = (Some(fault), start > 0);
+            return first;
+        }
+    }
+
+    /// Adds the cells of a line. Returns true if it ends within quotes.
+    fn add_line(&mut self, mut rest: &str, dialect: Dialect, mut is_in_quotes: bool) -> Result<bool, &'static str> {
+        let (separator, quote) = (char::from(dialect.separator), dialect.quote.map(char::from));
+        let is_padding = |next: char| next == ' ' && separator != ' ';
+        loop {
+            if self.ends.len() >= MOST_CELLS {
+                return Err(TOO_MANY);
             }
-        }
-    }
-
-    /// Takes the last row for the header. A name that occurs again gets the number of its column.
-    pub fn columns(&self) -> Columns {
-        let mut seen = BTreeSet::new();
-        let names = (1..).zip(fields(&self.fields, &self.ends, self.count)).map(|(number, field)| {
-            let mut name = String::from_utf8_lossy(field).into_owned();
-            while !seen.insert(name.clone()) {
-                name = format!("{name}_{number}");
+            let opened = || rest.trim_start_matches(is_padding).strip_prefix(quote?);
+            let quoted = if std::mem::take(&mut is_in_quotes) { Some(rest) } else { opened() };
+            let (Some(mut quoted), Some(quote)) = (quoted, quote) else {
+                let next = split(rest, dialect.separator);
+                self.text.push_str(next.map_or(rest, |(cell, _)| cell));
+                self.ends.push((self.text.len(), false));
+                let Some((_, after)) = next else { return Ok(false) };
+                rest = after;
+                continue;
+            };
+            let after = loop {
+                let Some((part, after)) = split(quoted, quote as u8) else {
+                    self.text.push_str(quoted);
+                    return Ok(true);
+                };
+                self.text.push_str(part);
+                let Some(more) = after.strip_prefix(quote) else { break after.trim_start_matches(is_padding) };
+                self.text.push(quote);
+                quoted = more;
+            };
+            self.ends.push((self.text.len(), true));
+            if after.is_empty() {
+                return Ok(false);
             }
-            format!("{}:", serde_json::Value::from(name))
-        });
-        Columns(names.collect())
+            rest = after.strip_prefix(separator).ok_or(AFTER_QUOTE)?;
+        }
     }
 
-    /// Returns the last row as an object of strings. Fails with the reason if it is not valid.
-    pub fn object(&mut self, Columns(names): &Columns) -> Result<&[u8], String> {
-        if self.count > MOST_FIELDS {
-            return Err(format!("has more than {MOST_FIELDS} fields"));
-        }
-        if self.count != names.len() {
-            return Err(format!("has {} fields, but the header row has {}", self.count, names.len()));
-        }
-        self.object.clear();
-        for (name, field) in names.iter().zip(fields(&self.fields, &self.ends, self.count)) {
-            self.object.push(if self.object.is_empty() { b'{' } else { b',' });
-            self.object.extend_from_slice(name.as_bytes());
-            let text = str::from_utf8(field).map_err(|_| "is not UTF-8")?;
-            serde_json::to_writer(&mut self.object, text).map_err(|error| error.to_string())?;
-        }
-        self.object.push(b'}');
-        Ok(&self.object)
+    /// Returns the number of cells. A malformed row has none.
+    pub fn width(&self) -> usize {
+        self.ends.len()
     }
-}
 
-fn fields<'a>(bytes: &'a [u8], ends: &'a [usize], count: usize) -> impl Iterator<Item = &'a [u8]> {
-    let ends = ends.iter().take(count.min(MOST_FIELDS));
-    ends.scan(0, |start, &end| bytes.get(std::mem::replace(start, end)..end))
+    pub fn cells(&self) -> impl Iterator<Item = Cell<'_>> {
+        self.ends.iter().scan(0, |start, &(end, is_quoted)| {
+            Some(Cell { text: self.text.get(std::mem::replace(start, end)..end)?, is_quoted })
+        })
+    }
+
+    /// Returns true for a blank line, and for the bare separators that a spreadsheet writes for an empty row.
+    pub fn is_blank(&self) -> bool {
+        self.fault.is_none() && self.text.trim_start().is_empty() && self.cells().all(|cell| !cell.is_quoted)
+    }
+
+    /// Returns true if a space follows each separator that is not before a quote or an empty cell, and there is such a one.
+    pub fn is_padded(&self) -> bool {
+        let mut plain = self.cells().skip(1).filter(|cell| !cell.is_quoted && !cell.text.is_empty()).peekable();
+        plain.peek().is_some() && plain.all(|cell| cell.text.starts_with(char::is_whitespace))
+    }
 }

@@ -184,7 +184,8 @@ mod system {
 impl File {
     /// Returns `length` bytes, or fewer if the file ends before.
     pub fn read(&self, from: u64, length: usize) -> std::io::Result<Vec<u8>> {
-        let mut bytes = Vec::with_capacity(length);
+        let mut bytes = self.read_some(from, length)?;
+        bytes.reserve_exact(length.saturating_sub(bytes.len()));
         while bytes.len() < length {
             let part = self.read_some(from + bytes.len() as u64, length - bytes.len())?;
             if part.is_empty() {

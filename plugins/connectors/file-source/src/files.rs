@@ -3,7 +3,7 @@
 //! A file is known from the time when it is found until it is deleted, also after its rotation. So a rotated file that is not known
 //! has never been read, and no clock decides that.
 
-use crate::config::{Config, Selection};
+use crate::config::{Config, Format, Selection};
 use crate::directory::{Directory, if_found};
 use crate::format::Decoder;
 use crate::rotation::Search;
@@ -21,6 +21,13 @@ const OPEN_FILES: usize = 64;
 const POLL_BYTES: usize = 8 << 20;
 /// The time after which an incomplete record at the end of a file is a problem. A writer that is alive completes it sooner.
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
+/// The time after which the last row of a CSV file that has appeared whole needs no line end.
+const WHOLE_FILE_WAIT: Duration = Duration::from_secs(5);
+/// Programs buffer their output in multiples of this, so a file that ends there has probably more to come.
+const BLOCK: u64 = 4096;
+const MISSING: &str = "a line feed or a closing quote is missing";
+const COMPLETE: &str =
+    "complete the record in the file, or set last.line.wait.ms so that the end of a file also ends a line";
 
 pub struct Files {
     selection: Selection,
@@ -34,7 +41,8 @@ pub struct Files {
     /// True if the next round must search the directory.
     must_search: bool,
     rotate_wait: Duration,
-    last_line_wait: Duration,
+    last_line_wait: Option<Duration>,
+    is_csv: bool,
 }
 
 /// Returns the error of a task for an error of a file.
@@ -68,7 +76,8 @@ impl Files {
             obsolete: Vec::new(),
             must_search: true,
             rotate_wait: Duration::from_millis(config.rotate_wait_ms),
-            last_line_wait: config.last_line_wait_ms.map_or(Duration::MAX, Duration::from_millis),
+            last_line_wait: config.last_line_wait_ms.map(Duration::from_millis),
+            is_csv: config.format == Format::Csv,
         })
     }
 
@@ -100,13 +109,24 @@ impl Files {
             Search { selection: &self.selection, directory: &self.directory }.sort_unread(&mut self.tails);
             self.forget_deleted();
         }
-        for tail in self.tails.iter_mut().filter(|tail| tail.position < tail.stat.size) {
-            let is_rotated = tail.is_missing || !self.selection.contains(&tail.name);
-            let wait = if is_rotated { self.rotate_wait.min(self.last_line_wait) } else { self.last_line_wait };
-            tail.is_finished = tail.changed.elapsed() >= wait;
-            tail.is_unread |= tail.is_finished;
-        }
+        self.plan();
         Ok(true)
+    }
+
+    /// Decides which files this round verifies, and in which it takes the end for the end of a line.
+    fn plan(&mut self) {
+        for tail in self.tails.iter_mut().filter(|tail| tail.stat.size > 0) {
+            let is_rotated = tail.is_missing || !self.selection.contains(&tail.name);
+            let quiet = tail.changed.elapsed();
+            if !is_rotated {
+                tail.content.schedule(tail.position, tail.stat, quiet);
+            }
+            let is_export = self.is_csv && tail.is_whole && !tail.stat.size.is_multiple_of(BLOCK);
+            let wait = self.last_line_wait.unwrap_or(if is_export { WHOLE_FILE_WAIT } else { Duration::MAX });
+            let wait = if is_rotated { self.rotate_wait.min(wait) } else { wait };
+            tail.is_finished = tail.position < tail.stat.size && quiet >= wait;
+            tail.is_unread |= tail.is_finished || tail.content.is_verifying();
+        }
     }
 
     /// Checks the files that may change, or all. Returns true if one has lost its name.
@@ -168,8 +188,12 @@ impl Files {
         while !polled.is_full() && bytes < POLL_BYTES {
             let Some(tail) = self.tails.iter_mut().find(|tail| tail.is_unread) else { break };
             let (position, was_open) = (tail.position, tail.file.is_some());
-            let read = tail.read(&self.directory, decoder, polled);
-            bytes += read.map_err(|error| failure(&self.selection, &tail.name, &error))?;
+            bytes += match tail.read(&self.directory, decoder, polled) {
+                Ok(bytes) => bytes,
+                // An error would discard the records so far. The next poll meets it again.
+                Err(_) if has_advanced => break,
+                Err(error) => return Err(failure(&self.selection, &tail.name, &error)),
+            };
             has_advanced |= tail.position > position;
             if tail.file.is_none() {
                 // The rest of this file must be found before its successor is read.
@@ -184,19 +208,32 @@ impl Files {
     }
 
     /// Reports the files whose last bytes have not become a record for a long time.
-    pub fn report_waiting(&self, polled: &mut Polled) {
-        let waits = |tail: &&Tail| tail.incomplete_since.is_some_and(|since| since.elapsed() >= LONGEST_WAIT);
-        let mut waiting = self.tails.iter().filter(waits).filter(|tail| tail.position < tail.stat.size);
-        let Some(tail) = waiting.next() else { return };
-        let (path, position, bytes) = (self.selection.path(&tail.name), tail.position, tail.stat.size - tail.position);
-        let others = match waiting.count() {
-            0 => String::new(),
-            count => format!("; {count} more files end like this"),
+    pub fn report_waiting(&mut self, polled: &mut Polled) {
+        let waits = |tail: &&mut Tail| {
+            tail.incomplete_since.is_some_and(|since| since.elapsed() >= LONGEST_WAIT)
+                && tail.position < tail.stat.size
+                && tail.syntax.is_waiting()
         };
-        polled.report_waiting(
-            &format!("{bytes} bytes wait in {path} from byte {position} on: a line feed or a closing quote is missing{others}"),
-            "complete the record in the file, or set last.line.wait.ms so that the end of a file also ends a line",
-        );
+        let (mut first, mut count) = (None, 0);
+        for tail in self.tails.iter_mut().filter(waits) {
+            let (position, bytes) = (tail.position, tail.stat.size - tail.position);
+            let path = || self.selection.path(&tail.name);
+            let cause = || format!("{bytes} bytes wait in {} from byte {position} on: {MISSING}", path());
+            first.get_or_insert_with(cause);
+            if !std::mem::replace(&mut tail.has_warned, true) {
+                log(Level::Warn, &format!("{}; {COMPLETE}", cause()));
+            }
+            count += 1;
+        }
+        let Some(cause) = first else { return };
+        let others = if count > 1 { format!("; {} more files end like this", count - 1) } else { String::new() };
+        polled.report_waiting(&(cause + &others), COMPLETE);
+    }
+
+    /// Pretends that the files have not changed for a longer time.
+    #[cfg(test)]
+    pub fn age(&mut self, time: Duration) {
+        self.tails.iter_mut().for_each(|tail| tail.changed -= time);
     }
 
     /// Adds the offsets that have changed. The deletions come first, because another file may have taken over a name.

@@ -1,24 +1,16 @@
 //! Turns the bytes of a file into records.
 
 use crate::config::{Config, Format};
-use crate::csv::{Columns, Rows};
-use crate::directory::File;
-use memchr::memchr;
-use millrace::connector::{Polled, SourceRecord};
-use std::io;
+use crate::csv::Row;
+use crate::syntax::{Rules, Saved, State, Syntax};
+use crate::table::Table;
+use crate::text::Text;
+use millrace::connector::{Polled, Problem, SourceRecord};
 
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// The bytes of a line that is too long that its dead letter gets.
 const EXCERPT: usize = 1024;
-
-/// What the earlier bytes of a file mean for the next ones.
-#[derive(Default)]
-pub struct Syntax {
-    /// True within a line that was rejected because it is too long.
-    pub is_skipping: bool,
-    /// The header row of a CSV file, once it is read.
-    pub columns: Option<Columns>,
-}
+const CONTINUED: &str =
+    "continues a row that was read before its end was written; correct that record, and raise `last.line.wait.ms`";
 
 /// Bytes of a file.
 #[derive(Clone, Copy)]
@@ -26,6 +18,10 @@ pub struct Chunk<'a> {
     pub bytes: &'a [u8],
     /// The position of the first.
     pub position: u64,
+    /// The last bytes before it.
+    pub before: &'a [u8],
+    /// True if the file has no more bytes now.
+    pub is_end: bool,
     /// True if no more bytes will follow.
     pub is_last: bool,
     pub name: &'a str,
@@ -33,129 +29,177 @@ pub struct Chunk<'a> {
 }
 
 /// The beginning of some bytes.
+#[derive(Clone, Copy)]
 pub enum Next<'a> {
-    /// A line or row without its end, and the number of bytes with it.
-    Complete(&'a [u8], usize),
+    /// A line or row without its end, the number of bytes with it, and the number of line ends in those.
+    Complete {
+        bytes: &'a [u8],
+        used: usize,
+        lines: u64,
+    },
     Incomplete,
     TooLong,
 }
 
 pub struct Decoder {
+    pub rules: Rules,
     topic: String,
     has_keys: bool,
     checks_json: bool,
-    most_bytes: usize,
-    rows: Option<Box<Rows>>,
+    row: Row,
+    object: Vec<u8>,
 }
 
-fn next_line(bytes: &[u8], is_last: bool, most_bytes: usize) -> Next<'_> {
-    let (line, used) = memchr(b'\n', bytes).map_or((bytes, 0), |at| (bytes.split_at(at).0, at + 1));
-    match line.strip_suffix(b"\r").unwrap_or(line) {
-        line if line.len() > most_bytes => Next::TooLong,
-        line if used > 0 => Next::Complete(line, used),
-        line if is_last => Next::Complete(line, bytes.len()),
-        _ => Next::Incomplete,
-    }
+fn check_json(line: &str) -> Result<(), String> {
+    serde_json::from_str::<serde::de::IgnoredAny>(line).map(drop).map_err(|error| {
+        let error = error.to_string().replace(" at line 1 column ", " at column ");
+        format!("is not JSON: {error}; write one value in each line")
+    })
 }
 
-fn check_json(line: &[u8]) -> Result<(), String> {
-    let text = str::from_utf8(line).map_err(|_| "is not UTF-8")?;
-    serde_json::from_str::<serde::de::IgnoredAny>(text).map(drop).map_err(|error| format!("is not JSON: {error}"))
+/// Returns true for JSON that no further bytes can make a longer value.
+fn is_closed_json(text: &Text, line: &[u8]) -> bool {
+    text.string(line).is_ok_and(|line| {
+        line.trim_ascii_end().ends_with(['}', ']', '"']) && check_json(line.trim_start_matches('\u{feff}')).is_ok()
+    })
 }
 
-fn header_too_long() -> io::Error {
-    let reason = "its header row is longer than `max.line.bytes`; correct the file, or raise the limit";
-    io::Error::new(io::ErrorKind::InvalidData, reason)
+/// Returns the bytes after the next line end.
+fn skip_line<'a>(bytes: &'a [u8], text: &mut Text, is_csv: bool, saved: &mut Saved) -> &'a [u8] {
+    let used = match is_csv {
+        true => text.csv_line(bytes).map(|(_, used)| used),
+        false => text.form.line(bytes, false).map(|(_, used)| used),
+    };
+    saved.skipping = used.is_none();
+    saved.lines = saved.lines.map(|lines| lines + u64::from(used.is_some()));
+    bytes.split_at(used.unwrap_or(bytes.len() - bytes.len() % text.form.width())).1
 }
 
 impl Decoder {
-    pub fn new(config: Config) -> Self {
-        Self {
+    pub fn new(config: Config) -> Result<Self, Problem> {
+        Ok(Self {
+            rules: Rules::new(&config)?,
             has_keys: config.file_pattern.is_some(),
             checks_json: config.format == Format::Json,
-            most_bytes: config.max_line_bytes,
-            rows: config.separator().filter(|_| config.format == Format::Csv).map(Rows::new).map(Box::new),
             topic: config.topic,
-        }
-    }
-
-    /// Reads the header row of a CSV file again, if the task continues after it.
-    pub fn prepare(&mut self, file: &File, position: u64, syntax: &mut Syntax) -> io::Result<()> {
-        if let Some(rows) = self.rows.as_mut().filter(|_| syntax.columns.is_none() && position > 0) {
-            let bytes = file.read(0, position.min((self.most_bytes + EXCERPT) as u64) as usize)?;
-            let bytes = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&bytes);
-            let blank = bytes.iter().take_while(|byte| b"\r\n".contains(byte)).count();
-            match rows.next(bytes.split_at(blank).1, true, self.most_bytes) {
-                Next::Complete([], _) | Next::Incomplete => {}
-                Next::Complete(..) => syntax.columns = Some(rows.columns()),
-                Next::TooLong => return Err(header_too_long()),
-            }
-        }
-        Ok(())
+            row: Row::default(),
+            object: Vec::new(),
+        })
     }
 
     /// Adds records until the poll is full. Returns the number of bytes that it has used.
-    pub fn decode(&mut self, chunk: Chunk<'_>, syntax: &mut Syntax, polled: &mut Polled) -> io::Result<usize> {
-        let mut rest = chunk.bytes.strip_prefix(BYTE_ORDER_MARK).filter(|_| chunk.position == 0).unwrap_or(chunk.bytes);
-        if syntax.is_skipping {
-            rest = skip_line(rest, syntax);
+    pub fn decode(&mut self, chunk: Chunk<'_>, Syntax { saved, state }: &mut Syntax, polled: &mut Polled) -> usize {
+        let (text, start, table) = match state {
+            State::Known { text, start, table } => (text, *start, table.as_deref()),
+            State::Unknown { .. } => return if chunk.is_last { chunk.bytes.len() } else { 0 },
+            State::Hole => {
+                let zeros = chunk.bytes.iter().take_while(|byte| **byte == 0).count();
+                saved.hole = Some(chunk.position + zeros as u64);
+                return zeros;
+            }
+        };
+        let width = text.form.width();
+        let (skipped, is_within_line) = match chunk.position.checked_sub(start) {
+            None | Some(0) => (usize::try_from(start - chunk.position).unwrap_or(usize::MAX), false),
+            // The first releases split UTF-16 within its line feeds.
+            Some(read) if read % width as u64 != 0 => (1, false),
+            _ if text.ends_with(chunk.before, b'\r') => (width * usize::from(text.is(chunk.bytes, 0, b'\n')), false),
+            _ => (0, !text.ends_with(chunk.before, b'\n') && !saved.skipping),
+        };
+        let mut rest = chunk.bytes.get(skipped..).unwrap_or_default();
+        if saved.skipping {
+            rest = skip_line(rest, text, table.is_some(), saved);
         }
         while !rest.is_empty() && !polled.is_full() {
-            let position = chunk.position + (chunk.bytes.len() - rest.len()) as u64;
-            let next = match &mut self.rows {
-                Some(rows) => rows.next(rest, chunk.is_last, self.most_bytes),
-                None => next_line(rest, chunk.is_last, self.most_bytes),
-            };
-            match next {
-                Next::Complete(line, used) => {
-                    if let Err(reason) = self.add(line, &chunk, syntax, polled) {
-                        self.reject(line, &chunk, position, &reason, polled);
+            let at = chunk.bytes.len() - rest.len();
+            match self.next(rest, text, table, &chunk) {
+                Next::Complete { bytes, used, lines } => {
+                    let added = match is_within_line && at == 0 {
+                        true if bytes.is_empty() => Ok(()),
+                        true if table.is_some() => Err(CONTINUED.to_owned()),
+                        _ => self.add(bytes, text, table, &chunk, polled),
+                    };
+                    if let Err(reason) = added {
+                        self.reject(bytes, &chunk, at, saved, &reason, polled);
                     }
                     rest = rest.split_at(used).1;
+                    saved.lines = saved.lines.map(|before| before + lines);
                 }
                 Next::Incomplete => break,
-                Next::TooLong if self.rows.is_some() && syntax.columns.is_none() => return Err(header_too_long()),
                 Next::TooLong => {
-                    let excerpt = rest.split(|&byte| byte == b'\n').next().unwrap_or_default();
-                    let reason = format!("is longer than {} bytes (`max.line.bytes`)", self.most_bytes);
-                    self.reject(excerpt.get(..EXCERPT).unwrap_or(excerpt), &chunk, position, &reason, polled);
-                    rest = skip_line(rest, syntax);
-                    // Quotes that are never closed could make each line cost that many bytes. The caller limits the sum.
+                    let excerpt = rest.get(..EXCERPT).unwrap_or(rest);
+                    let excerpt = excerpt.split_at(text.form.find_break(excerpt).unwrap_or(excerpt.len())).0;
+                    let reason = format!("is longer than {} bytes (`max.line.bytes`)", self.rules.most_bytes);
+                    self.reject(excerpt, &chunk, at, saved, &reason, polled);
+                    rest = skip_line(rest, text, table.is_some(), saved);
                     break;
                 }
             }
+            // Quotes that are never closed could make each line cost `max.line.bytes`. The caller limits the sum.
+            if self.row.has_looked_ahead {
+                break;
+            }
         }
-        Ok(chunk.bytes.len() - rest.len())
+        chunk.bytes.len() - rest.len()
+    }
+
+    fn next<'a>(&mut self, rest: &'a [u8], text: &mut Text, table: Option<&Table>, chunk: &Chunk<'_>) -> Next<'a> {
+        let most = self.rules.most_bytes;
+        if let Some(table) = table {
+            return self.row.parse(text, table.dialect, rest, chunk.is_last, most);
+        }
+        let (bytes, used, lines) = match text.form.line(rest, false) {
+            Some((bytes, used)) => (bytes, used, 1),
+            None => {
+                // What follows may still show that a last CR is a part of CRLF, so the form must not learn from it.
+                let Some((bytes, used)) = { text.form }.line(rest, true) else {
+                    return Next::Complete { bytes: &[], used: rest.len(), lines: 1 };
+                };
+                let is_closed = chunk.is_last || (chunk.is_end && self.checks_json && is_closed_json(text, bytes));
+                if !is_closed && bytes.len() <= most {
+                    return Next::Incomplete;
+                }
+                (bytes, used, u64::from(text.is(rest, used.saturating_sub(text.form.width()), b'\r')))
+            }
+        };
+        if bytes.len() > most { Next::TooLong } else { Next::Complete { bytes, used, lines } }
     }
 
     /// Adds the record for a line or row. Fails with the reason if it is not valid.
-    fn add(&mut self, line: &[u8], chunk: &Chunk<'_>, syntax: &mut Syntax, polled: &mut Polled) -> Result<(), String> {
-        let value = match (&mut self.rows, &syntax.columns) {
-            (Some(_), _) if line.is_empty() => return Ok(()),
-            (Some(rows), Some(columns)) => rows.object(columns)?,
-            (Some(rows), None) => {
-                syntax.columns = Some(rows.columns());
-                return Ok(());
-            }
-            (None, _) if !self.checks_json => line,
-            (None, _) if line.trim_ascii().is_empty() => return Ok(()),
-            (None, _) => check_json(line).map(|()| line)?,
-        };
+    fn add(
+        &mut self,
+        line: &[u8],
+        text: &Text,
+        table: Option<&Table>,
+        chunk: &Chunk<'_>,
+        polled: &mut Polled,
+    ) -> Result<(), String> {
         let key = self.has_keys.then_some(chunk.origin.as_bytes());
-        polled.push(&self.topic, SourceRecord { key, ..SourceRecord::value(value) });
+        let mut push = |value: &[u8]| polled.push(&self.topic, SourceRecord { key, ..SourceRecord::value(value) });
+        match table {
+            Some(table) if table.skips(&self.row) => {}
+            Some(table) => {
+                table.write(&self.row, &mut self.object)?;
+                push(&self.object);
+            }
+            None if self.checks_json => {
+                let line = text.string(line)?;
+                if let Some(value) = text_lines::json_line(line.as_bytes()) {
+                    check_json(line.split_at(line.len() - value.len()).1)?;
+                    push(value);
+                }
+            }
+            None => push(&text.bytes(line)?),
+        }
         Ok(())
     }
 
-    fn reject(&self, line: &[u8], chunk: &Chunk<'_>, position: u64, reason: &str, polled: &mut Polled) {
+    /// Adds the dead letter for a line that begins at a byte of the chunk.
+    fn reject(&self, line: &[u8], chunk: &Chunk<'_>, at: usize, saved: &Saved, reason: &str, polled: &mut Polled) {
         let record =
             SourceRecord { key: self.has_keys.then_some(chunk.origin.as_bytes()), ..SourceRecord::value(line) };
-        polled.reject(&self.topic, record, format_args!("the line at byte {position} of {} {reason}", chunk.name));
+        let (position, name) = (chunk.position + at as u64, chunk.name);
+        let number = saved.lines.map(|lines| format!("; see line {}", lines + 1)).unwrap_or_default();
+        polled.reject(&self.topic, record, format_args!("the line at byte {position} of {name} {reason}{number}"));
     }
-}
-
-/// Returns the bytes after the next line feed.
-fn skip_line<'a>(bytes: &'a [u8], syntax: &mut Syntax) -> &'a [u8] {
-    let end = memchr(b'\n', bytes);
-    syntax.is_skipping = end.is_none();
-    end.map_or(&[], |at| bytes.split_at(at + 1).1)
 }

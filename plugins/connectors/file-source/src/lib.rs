@@ -4,15 +4,21 @@
 //! the oldest first. So a file that grows fast does not starve the others, and a rotated file is read before its successor.
 
 mod config;
+mod content;
 mod csv;
 mod directory;
 mod files;
 mod fingerprint;
 mod format;
+mod header;
 mod rotation;
+mod sample;
+mod syntax;
+mod table;
 mod tail;
 #[cfg(test)]
 mod tests;
+mod text;
 
 use config::Config;
 use files::Files;
@@ -40,7 +46,7 @@ impl Source for FileSource {
 
     fn open(config: Config, _: &Task, saved: &Offsets) -> Result<Self, Error> {
         let (files, longest_pause) = (Files::open(&config, saved)?, Duration::from_millis(config.poll_interval_ms));
-        Ok(Self { files, decoder: Decoder::new(config), pause: longest_pause, longest_pause })
+        Ok(Self { files, decoder: Decoder::new(config)?, pause: longest_pause, longest_pause })
     }
 
     fn poll(&mut self, _: Duration, polled: &mut Polled) -> Result<(), Error> {

@@ -9,6 +9,7 @@
 //! lead to the expected inode, the search is abandoned, and repeated later.
 
 use crate::config::Selection;
+use crate::content::Content;
 use crate::directory::{Directory, File, Inode, Stat, if_found};
 use crate::files::failure;
 use crate::fingerprint::Fingerprint;
@@ -97,7 +98,7 @@ impl Search<'_> {
     /// Sorts the files of which nothing is read yet by their age, behind the others. The order in which they were found is not enough: a
     /// file that is copied and truncated is known before its copy, but has newer lines.
     pub fn sort_unread(&self, tails: &mut Vec<Tail>) {
-        let mut unread: Vec<_> = tails.extract_if(.., |tail| tail.position == 0).collect();
+        let mut unread: Vec<_> = tails.extract_if(.., |tail| tail.is_at_beginning()).collect();
         unread.sort_by_cached_key(|tail| (tail.stat.size == 0, !tail.is_missing, self.age(&tail.name, tail.stat)));
         for mut tail in unread {
             if tail.sequence < next_sequence(tails) {
@@ -210,7 +211,7 @@ impl Search<'_> {
                 return Ok(());
             }
             if skips_rotated && !self.selection.contains(name) {
-                (tail.position, tail.fingerprint) = (stat.size, Some(fingerprint));
+                (tail.position, tail.fingerprint, tail.content) = (stat.size, Some(fingerprint), Content::default());
             }
         }
         if tails.len() >= MOST_FILES {
@@ -247,11 +248,15 @@ fn move_to(tail: &mut Tail, candidate: &Candidate, file: &File, evidence: Eviden
         if !tail.fingerprint.is_some_and(|known| known.begins_like(copy)) {
             return Ok(false);
         }
-        (tail.position, tail.fingerprint) = (candidate.stat.size, Some(copy));
+        (tail.position, tail.fingerprint, tail.content) = (candidate.stat.size, Some(copy), Content::default());
+        tail.syntax.saved.lines = None;
     } else if !tail.continues_in(file)? {
         return Ok(false);
     } else if tail.fingerprint.is_none() {
         tail.fingerprint = Some(Fingerprint::of(file, tail.position)?);
+    }
+    if tail.inode != Some(candidate.inode) {
+        tail.content.distrust();
     }
     tail.name.clone_from(&candidate.name);
     tail.preview = None;

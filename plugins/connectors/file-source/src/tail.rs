@@ -3,10 +3,13 @@
 //! No bytes are kept between two reads: an incomplete line is read again when the file has grown. So the offset is the whole state.
 
 use crate::config::Selection;
+use crate::content::{self, Content, Verdict};
 use crate::directory::{Directory, File, Inode, Stat, if_found};
 use crate::fingerprint::{self, Fingerprint, WINDOW};
-use crate::format::{Chunk, Decoder, Syntax};
+use crate::format::{Chunk, Decoder};
+use crate::syntax::{self, Place, Syntax};
 use millrace::connector::{Error, Polled};
+use millrace::{Level, log};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::io;
@@ -27,8 +30,10 @@ struct Offset {
     sequence: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     origin: Option<String>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    skipping: bool,
+    #[serde(flatten)]
+    syntax: syntax::Saved,
+    #[serde(flatten)]
+    content: content::Saved,
 }
 
 pub struct Tail {
@@ -53,6 +58,10 @@ pub struct Tail {
     pub changed: Instant,
     /// Since when the bytes at the position are no complete record, even if the file still grows.
     pub incomplete_since: Option<Instant>,
+    /// True if the log has a warning about that.
+    pub has_warned: bool,
+    /// True if the file has been as it is since this task has found it, as an export is.
+    pub is_whole: bool,
     /// True if the current round has yet to read this file.
     pub is_unread: bool,
     /// True if the current round takes the end of the file for the end of a line.
@@ -61,7 +70,8 @@ pub struct Tail {
     pub is_unsaved: bool,
     /// The source partition under which the offset is saved.
     pub saved_as: Option<Value>,
-    syntax: Syntax,
+    pub syntax: Syntax,
+    pub content: Content,
 }
 
 impl Tail {
@@ -79,11 +89,14 @@ impl Tail {
             stat: Stat::default(),
             changed: Instant::now(),
             incomplete_since: None,
+            has_warned: false,
+            is_whole: true,
             is_unread: false,
             is_finished: false,
             is_unsaved: true,
             saved_as: None,
-            syntax: Syntax::default(),
+            syntax: Syntax::new(syntax::Saved::default()),
+            content: Content::empty(),
         }
     }
 
@@ -97,6 +110,11 @@ impl Tail {
             ))
         })?;
         let origin = offset.origin.as_deref().unwrap_or(name);
+        // An operator who sets a position removes the fingerprint, but perhaps nothing else.
+        let (syntax, content) = match offset.fingerprint {
+            Some(_) => (offset.syntax, Content::restore(&offset.content)),
+            None => Default::default(),
+        };
         Ok((selection.contains(origin) || selection.origin(origin).is_some()).then(|| Self {
             is_missing: partition.get("missing").is_some() || offset.fingerprint.is_none(),
             position: offset.position,
@@ -104,7 +122,9 @@ impl Tail {
             inode: offset.inode.and_then(|text| u64::from_str_radix(&text, 16).ok()).map(Inode),
             is_unsaved: false,
             saved_as: Some(partition.clone()),
-            syntax: Syntax { is_skipping: offset.skipping, columns: None },
+            is_whole: offset.position == 0,
+            syntax: Syntax::new(syntax),
+            content,
             ..Self::new(name, origin, offset.sequence)
         }))
     }
@@ -124,7 +144,8 @@ impl Tail {
             inode: self.inode.map(|inode| format!("{:016x}", inode.0)),
             sequence: self.sequence,
             origin: (self.origin != self.name).then(|| self.origin.clone()),
-            skipping: self.syntax.is_skipping,
+            syntax: self.syntax.saved.clone(),
+            content: self.content.saved(),
         })
     }
 
@@ -157,6 +178,7 @@ impl Tail {
             let position = stat.size.min(WINDOW as u64);
             self.preview = Some((position, Fingerprint::of(file, position)?));
         } else if stat != self.stat {
+            self.is_whole &= self.stat.size == 0 || self.stat.size == stat.size;
             (self.stat, self.changed, self.is_unread) = (stat, Instant::now(), stat.size > self.position);
         }
         Ok(())
@@ -192,6 +214,9 @@ impl Tail {
     /// Adds the records of the next chunk, and returns the number of bytes that it has read.
     pub fn read(&mut self, directory: &Directory, decoder: &mut Decoder, polled: &mut Polled) -> io::Result<usize> {
         self.open(directory)?;
+        if self.content.is_verifying() {
+            return self.verify().map(|()| CHUNK);
+        }
         let rest = usize::try_from(self.stat.size.saturating_sub(self.position)).unwrap_or(usize::MAX);
         let mut length = rest.min(CHUNK);
         loop {
@@ -199,22 +224,31 @@ impl Tail {
                 self.is_unread = false;
                 return Ok(0);
             };
-            decoder.prepare(file, self.position, &mut self.syntax)?;
+            let (position, is_finished) = (self.position, self.is_finished);
+            let place = Place { file, name: &self.name, position, size: self.stat.size, is_finished };
+            let saved = self.syntax.saved.clone();
+            let prepared = self.syntax.prepare(&decoder.rules, place);
             let bytes = file.read(self.position, length)?;
             // This comes after the read. So it proves that the file was not truncated and written again before or during the read.
             let window = fingerprint::window(file, self.position)?;
             if bytes.len() < length || !known.ends_with(&window) || !self.has_previewed_bytes(file)? {
+                self.syntax = Syntax::new(saved);
                 self.lose_file();
                 return Ok(length);
             }
-            let is_last = self.is_finished && length == rest;
-            let chunk =
-                Chunk { bytes: &bytes, position: self.position, is_last, name: &self.name, origin: &self.origin };
-            let used = decoder.decode(chunk, &mut self.syntax, polled)?;
+            prepared?;
+            let (is_end, name, origin) = (length == rest, &*self.name, &*self.origin);
+            let is_last = is_end && is_finished;
+            let chunk = Chunk { bytes: &bytes, position, before: &window, is_end, is_last, name, origin };
+            let used = decoder.decode(chunk, &mut self.syntax, polled);
             if used == 0 && length < rest {
                 length = rest.min(length.saturating_mul(4));
                 continue;
             }
+            if used > 0 && self.syntax.saved.hole == Some(used as u64) {
+                log(Level::Info, &format!("{name} begins with zeros, as after a truncation; they are skipped"));
+            }
+            self.content.advance(&window, position, bytes.split_at(used).0);
             self.fingerprint = Some(known.advanced(window, bytes.split_at(used).0));
             self.position += used as u64;
             self.preview = self.preview.filter(|_| used == 0);
@@ -225,8 +259,37 @@ impl Tail {
         }
     }
 
+    /// Continues a verification. If the file has other bytes than were read, it begins again.
+    fn verify(&mut self) -> io::Result<()> {
+        let Some(file) = &self.file else {
+            self.is_unread = false;
+            return Ok(());
+        };
+        match self.content.verify(file, self.position, self.stat, CHUNK)? {
+            Verdict::Unfinished => {}
+            Verdict::Same => (self.is_unread, self.is_unsaved) = (self.stat.size > self.position, true),
+            // It was truncated meanwhile, and may have a copy.
+            Verdict::Changed if !self.continues_in(file)? => self.lose_file(),
+            Verdict::Changed => {
+                let (name, position) = (&self.name, self.position);
+                log(
+                    Level::Warn,
+                    &format!("{name} has changed before byte {position}; it is read again from its beginning"),
+                );
+                let new = Self::new(name, &self.origin, self.sequence);
+                *self = Self { inode: self.inode, saved_as: self.saved_as.take(), ..new };
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns true if nothing has been read, or only a hole.
+    pub fn is_at_beginning(&self) -> bool {
+        self.position == self.syntax.saved.hole.unwrap_or(0)
+    }
+
     /// Returns true if so few bytes have been read that another file may well begin with the same.
     pub fn is_ambiguous(&self) -> bool {
-        self.position < WINDOW as u64
+        self.position < WINDOW as u64 || self.is_at_beginning()
     }
 }

@@ -1,5 +1,8 @@
 //! Tests of a whole task on real files. Most run twice: with a task that keeps running, and with one that is opened for each poll.
 
+mod changed;
+mod saved;
+
 use super::*;
 use millrace::connector::read_config;
 use serde_json::json;
@@ -50,7 +53,7 @@ impl Fixture {
         fs::write(self.path(name), text).unwrap();
     }
 
-    /// Returns the values of one poll. For a rejected record it returns the reason.
+    /// Returns the values of one poll. For a rejected record it returns the reason, and likewise for an error.
     fn poll(&mut self) -> Vec<String> {
         let task = Task { connector: "c".into(), index: 0, count: 1 };
         let config = read_config(FileSource::FIELDS, &self.settings).unwrap();
@@ -58,7 +61,11 @@ impl Fixture {
         let source =
             self.source.insert(running.unwrap_or_else(|| FileSource::open(config, &task, &self.saved).unwrap()));
         let mut polled = Polled::default();
-        source.poll(Duration::ZERO, &mut polled).unwrap();
+        if let Err(error) = source.poll(Duration::ZERO, &mut polled) {
+            assert!(!error.retriable, "{}", error.reason);
+            self.source = None;
+            return vec![error.reason.replace(self.directory.path().to_str().unwrap(), "")];
+        }
         polled.save_to(&mut self.saved);
         polled.records().map(|(_, record, reason)| reason.or(record.text()).unwrap().to_owned()).collect()
     }
@@ -66,7 +73,7 @@ impl Fixture {
     /// Polls until the offsets stay the same.
     fn read(&mut self) -> Vec<String> {
         let (mut values, mut unchanged) = (Vec::new(), 0);
-        while unchanged < 3 {
+        while unchanged < 3 && (values.is_empty() || self.source.is_some()) {
             let before = self.saved.clone();
             values.extend(self.poll());
             unchanged = if self.saved == before { unchanged + 1 } else { 0 };
@@ -131,7 +138,7 @@ fn a_large_file_is_read_in_several_polls() {
 fn a_long_line_is_rejected_once() {
     both(&[("max.line.bytes", "4")], |files| {
         files.append("a.log", "1234\r\n12345");
-        files.expect(&["1234", "the line at byte 6 of a.log is longer than 4 bytes (`max.line.bytes`)"]);
+        files.expect(&["1234", "the line at byte 6 of a.log is longer than 4 bytes (`max.line.bytes`); see line 2"]);
         files.append("a.log", "6".repeat(600_000));
         files.expect(&[]);
         files.append("a.log", "7\nnext\n");
@@ -334,8 +341,11 @@ fn more_files_are_read_than_stay_open() {
 fn invalid_json_is_rejected() {
     both(&[("format", "json")], |files| {
         files.append("a.log", b"{\"a\":1}\n \n1 2\n\"\xff\"\n");
-        let trailing = "the line at byte 10 of a.log is not JSON: trailing characters at line 1 column 3";
-        files.expect(&[r#"{"a":1}"#, trailing, "the line at byte 14 of a.log is not UTF-8"]);
+        let trailing = "the line at byte 10 of a.log is not JSON: trailing characters at column 3; \
+                        write one value in each line; see line 3";
+        let latin = "the line at byte 14 of a.log is not UTF-8; save the file as UTF-8, or set `encoding`, \
+                     such as windows-1252; see line 4";
+        files.expect(&[r#"{"a":1}"#, trailing, latin]);
         files.append("a.log", "[".repeat(500_000) + "\n");
         assert!(files.read()[0].contains("is not JSON"));
     });
@@ -343,15 +353,15 @@ fn invalid_json_is_rejected() {
 
 #[test]
 fn csv_rows_become_objects() {
-    both(&[("format", "csv"), ("csv.separator", ";")], |files| {
+    both(&[("format", "csv"), ("csv.separator", ";"), ("csv.header.line", "1")], |files| {
         files.append("a.log", "\u{feff}id;\"te\"\"xt\";id\r\n1;\"two\r\n");
         files.expect(&[]);
         files.append("a.log", "lines\";\r\n\r\nshort\n");
-        let short = "the line at byte 38 of a.log has 1 fields, but the header row has 3";
+        let short = "the line at byte 38 of a.log has 1 fields, but the table has 3 columns; see line 5";
         files.expect(&[r#"{"id":"1","te\"xt":"two\r\nlines","id_3":""}"#, short]);
         files.rename("a.log", "a.log.1");
         files.append("a.log", format!("other\nx\n{}\n", ";".repeat(100_000)));
-        files.expect(&[r#"{"other":"x"}"#, "the line at byte 8 of a.log has more than 16384 fields"]);
+        files.expect(&[r#"{"other":"x"}"#, "the line at byte 8 of a.log has more than 16384 fields; see line 3"]);
     });
 }
 
@@ -359,7 +369,7 @@ fn csv_rows_become_objects() {
 fn a_quote_that_is_never_closed_costs_one_line() {
     both(&[("format", "csv"), ("max.line.bytes", "6"), ("last.line.wait.ms", "0")], |files| {
         files.append("a.log", "a\n\"1\n22\n33");
-        let rejected = "the line at byte 2 of a.log is longer than 6 bytes (`max.line.bytes`)";
+        let rejected = "the line at byte 2 of a.log is longer than 6 bytes (`max.line.bytes`); see line 2";
         files.expect(&[rejected, r#"{"a":"22"}"#, r#"{"a":"33"}"#]);
     });
 }

@@ -1,0 +1,80 @@
+//! Turns the rows of a CSV file into JSON objects.
+
+use crate::csv::{Cell, Dialect, Row};
+use std::collections::BTreeSet;
+use text_lines::spreadsheet::unescape;
+
+/// Returns the name in a cell of a header row, without the blank and invisible characters around it.
+pub fn name(cell: Cell<'_>) -> &str {
+    cell.text.trim_matches(|next: char| next.is_whitespace() || matches!(next, '\u{feff}' | '\u{200b}'))
+}
+
+pub struct Table {
+    pub dialect: Dialect,
+    /// The number of the line with the header row, if the file has one.
+    pub header_line: Option<u64>,
+    /// The position of the first row, and the number of lines before it.
+    pub start: (u64, u64),
+    /// True if the spaces around cells are padding.
+    pub trims: bool,
+    /// True if texts have the apostrophes of `file-sink`.
+    pub unescapes: bool,
+    pub columns: Vec<Column>,
+}
+
+pub struct Column {
+    /// The name as the header row has it.
+    name: String,
+    /// The name of the field as JSON text, followed by a colon.
+    key: String,
+}
+
+/// Returns the columns with these names. A name that occurs again gets the number of its column.
+pub fn columns<'a>(names: impl Iterator<Item = &'a str>, unescapes: bool) -> Vec<Column> {
+    let mut seen = BTreeSet::new();
+    let column = |(number, name): (usize, &str)| {
+        let mut field = if unescapes { unescape(name) } else { name }.to_owned();
+        while !seen.insert(field.clone()) {
+            field = format!("{field}_{number}");
+        }
+        Column { name: name.to_owned(), key: format!("{}:", serde_json::Value::from(field)) }
+    };
+    (1..).zip(names).map(column).collect()
+}
+
+impl Table {
+    /// Returns true if a row is blank, or the header row again, as in files that were joined.
+    pub fn skips(&self, row: &Row) -> bool {
+        let is_name = |(cell, column): (Cell<'_>, &Column)| name(cell) == column.name;
+        // `file-sink` writes a mark with each header, so a row without one is a record.
+        let could_repeat = row.width() == self.columns.len() && (row.has_mark || (row.width() > 1 && !self.unescapes));
+        row.is_blank() || (could_repeat && row.cells().zip(&self.columns).all(is_name))
+    }
+
+    /// Replaces `out` with a row as an object of strings. Fails with the reason if the row is not valid.
+    pub fn write(&self, row: &Row, out: &mut Vec<u8>) -> Result<(), String> {
+        row.fault.map_or(Ok(()), Err)?;
+        if self.columns.get(row.width()..).is_none_or(|missing| missing.iter().any(|column| !column.name.is_empty())) {
+            return Err(format!("has {} fields, but the table has {} columns", row.width(), self.columns.len()));
+        }
+        out.clear();
+        out.push(b'{');
+        for (column, cell) in self.columns.iter().zip(row.cells()) {
+            let text = match cell.is_quoted {
+                true if self.unescapes => unescape(cell.text),
+                false if self.trims => cell.text.trim(),
+                _ => cell.text,
+            };
+            // Spreadsheets write empty columns beside a table.
+            if column.name.is_empty() && text.is_empty() {
+                continue;
+            } else if out.len() > 1 {
+                out.push(b',');
+            }
+            out.extend_from_slice(column.key.as_bytes());
+            serde_json::to_writer(&mut *out, text).map_err(|error| error.to_string())?;
+        }
+        out.push(b'}');
+        Ok(())
+    }
+}

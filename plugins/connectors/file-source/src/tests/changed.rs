@@ -1,0 +1,82 @@
+//! Files that are changed in other ways than by appending and renaming.
+
+use super::*;
+use std::time::SystemTime;
+
+/// Returns lines of which only the second differs. It is outside of the fingerprint.
+fn export(second: &str, lines: usize) -> String {
+    format!("stock\n{second}\n{}", "0123456789\n".repeat(lines))
+}
+
+impl Fixture {
+    /// Writes `a.log` with a time of its own, because the clock of files is coarse.
+    fn replace(&self, text: &str, is_in_place: bool, second: u64) {
+        let name = if is_in_place { "a.log" } else { "new" };
+        self.rewrite(name, text);
+        let file = fs::File::options().write(true).open(self.path(name)).unwrap();
+        file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(second)).unwrap();
+        self.rename(name, "a.log");
+    }
+}
+
+#[test]
+fn a_file_is_read_again_if_any_byte_that_was_read_has_changed() {
+    for (is_in_place, lines, more) in [(false, 300, 0), (false, 30_000, 1), (true, 30_000, 0), (true, 300, 1)] {
+        both(&[], |files| {
+            files.replace(&export("old", lines), is_in_place, 1);
+            assert_eq!(files.read().len(), 2 + lines);
+            files.replace(&export("new", lines + more), is_in_place, 2);
+            assert!(files.read().iter().eq(export("new", lines + more).lines()), "{is_in_place} {lines} {more}");
+        });
+    }
+}
+
+#[test]
+fn a_file_is_continued_if_it_is_written_again_with_the_same_bytes() {
+    for is_in_place in [false, true] {
+        both(&[], |files| {
+            for line in export("same", 120).split_inclusive('\n') {
+                files.append("a.log", line);
+                files.read();
+            }
+            files.replace(&export("same", 120), is_in_place, 1);
+            files.expect(&[]);
+            files.replace(&export("same", 121), is_in_place, 2);
+            files.expect(&["0123456789"]);
+        });
+    }
+}
+
+#[test]
+fn an_offset_of_the_first_releases_is_continued_and_completed() {
+    both(&[("format", "csv")], |files| {
+        let old = format!("id,id\n0,0\n{}", "1,2\n".repeat(600));
+        files.replace(&format!("{old}3,4\n"), true, 1);
+        let file = directory::Directory::new(files.path("").to_str().unwrap()).unwrap().open("a.log").unwrap();
+        let fingerprint = fingerprint::Fingerprint::of(&file, old.len() as u64).unwrap().to_string();
+        let inode = format!("{:016x}", file.inode().unwrap().0);
+        let offset = json!({"position": old.len(), "fingerprint": fingerprint, "inode": inode, "sequence": 0});
+        files.saved.0.push((json!({"filename": files.path("a.log")}), offset));
+        files.expect(&[r#"{"id":"3","id_2":"4"}"#]);
+        files.replace(&format!("{}3,4\n", old.replace("0,0", "0,1")), true, 2);
+        assert!(files.read()[0].contains("column 2 has the name of column 1"));
+    });
+}
+
+#[test]
+fn the_hole_that_a_writer_leaves_after_a_truncation_is_skipped() {
+    for (format, length) in [("lines", 1), ("json", 300_000)] {
+        both(&[("format", format), ("max.line.bytes", "400000")], |files| {
+            let mut writer = fs::File::create(files.path("a.log")).unwrap();
+            for round in 1..5 {
+                let lines = [round, 5].map(|digit| digit.to_string().repeat(length));
+                writeln!(writer, "{}", lines[0]).unwrap();
+                assert!(files.read() == lines[..1], "round {round}");
+                writeln!(writer, "{}", lines[1]).unwrap();
+                files.copy("a.log", &format!("a.log-{round}"));
+                writer.set_len(0).unwrap();
+                assert!(files.read() == lines[1..], "round {round}");
+            }
+        });
+    }
+}
