@@ -3,6 +3,7 @@
 mod capture;
 mod cost;
 mod ddl;
+mod generated;
 mod identity;
 mod keys;
 mod pgbench;

@@ -79,7 +79,7 @@ pub fn spring() -> Option<&'static Java> {
     once(&CELL, "Java", prepare_spring)
 }
 
-/// Returns a directory for Kafka Connect's `plugin.path` with Debezium's connectors. Only a benchmark needs it.
+/// Returns a directory for Kafka Connect's `plugin.path` with Debezium's connectors. Only campaigns need it.
 pub fn debezium() -> Option<&'static Path> {
     static CELL: OnceLock<Option<PathBuf>> = OnceLock::new();
     once(&CELL, "Debezium", || jars("java-debezium", "debezium")).map(PathBuf::as_path)
@@ -157,7 +157,10 @@ pub fn prometheus() -> Option<&'static str> {
 }
 
 fn prepare_java() -> Result<Java, String> {
-    project("java", &["Driver.java", "Counts.java", "Job.java", "Transform.java", "AppInfoParser.java"])
+    project(
+        "java",
+        &["Driver.java", "Counts.java", "Job.java", "Transform.java", "AppInfoParser.java", "Sanitizer.java"],
+    )
 }
 
 fn prepare_spring() -> Result<Java, String> {

@@ -38,7 +38,6 @@ pub enum Version {
     #[default]
     Debian,
     /// The one whose programs are in the directory `MILLRACE_POSTGRES_18`.
-    #[allow(dead_code, reason = "no test needs it yet")]
     V18,
 }
 
@@ -102,7 +101,6 @@ pub fn run(command: &mut Command) -> String {
 }
 
 /// Returns the program PgBouncer, or `None` if it is not installed.
-#[allow(dead_code, reason = "no test needs it yet")]
 pub fn pgbouncer() -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let dirs = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
