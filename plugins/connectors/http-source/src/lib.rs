@@ -74,8 +74,9 @@ impl HttpSource {
         let (url, response) = self.get(transport, &requested)?;
         let interval = Duration::from_millis(self.config.request_interval_ms.into());
         match response.status {
-            // With 202, the records are not ready.
             200 | 201 | 203..=299 => {}
+            // Otherwise, 202 means that the records are not ready.
+            202 if Page::parse(&self.config, &response).is_ok_and(|page| page.has_list()) => {}
             304 if self.etag(&requested, &url).is_some() => return Ok(interval),
             _ => return pause_after_failure(&url, &response),
         }

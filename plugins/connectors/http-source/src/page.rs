@@ -49,6 +49,11 @@ impl<'a> Page<'a> {
         Ok(page)
     }
 
+    /// Returns true if the body is JSON that contains records, and is not itself the only one.
+    pub fn has_list(&self) -> bool {
+        self.body.zip(self.records.first()).is_some_and(|(body, first)| first.len() < body.get().len())
+    }
+
     /// Adds the records that `written` does not cover to the poll, and moves `reached` over them. `met` is that of
     /// [`Cursor::covers`].
     pub fn write(
@@ -157,7 +162,8 @@ type Text<'a> = Option<Cow<'a, str>>;
 /// Fails unless the body of a success is a whole page, as it is (RFC 9110, sections 8.4 and 15.3.7).
 fn check_whole(config: &Config, response: &Response) -> Result<(), Error> {
     let range = response.header("content-range").unwrap_or_default();
-    if response.status == 206 && (config.pagination == Pagination::None || range.starts_with("bytes")) {
+    let gets_the_rest = config.pagination != Pagination::None || config.cursor_mode != CursorMode::None;
+    if response.status == 206 && (!gets_the_rest || range.starts_with("bytes")) {
         let range = excerpt(range.as_bytes());
         return Err(Error::fatal(format!(
             "the server sent only a part (status 206, range {range:?}); set `pagination`, or ask for all records"

@@ -269,6 +269,8 @@ fn a_success_that_is_not_the_whole_page_is_not_taken_for_it() {
     let paged = [("pagination", "offset"), ("pagination.parameter", "o")];
     assert!(!error(&paged, response(206, &[("content-range", "bytes 0-1/9")], "[]")).retriable);
     assert_eq!(run(&paged, &[response(206, &[("content-range", "0-1/9")], "[1,2]")]).unwrap().records, ["1", "2"]);
+    assert_eq!(run(&[], &[response(202, &[], "[1]")]).unwrap().records, ["1"]);
+    assert_eq!(run(&GREATEST_ID, &[response(206, &[], r#"[{"id":1}]"#)]).unwrap().records.len(), 1);
     assert_eq!(sent(&run(&[], &[ok("[]")]).unwrap(), "accept-encoding"), [true]);
 }
 
