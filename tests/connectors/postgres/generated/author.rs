@@ -293,6 +293,10 @@ impl Author {
         self.draw_columns(&mut table);
         let can_list = can_filter && layout == Layout::Plain && !is_full && !table.has_generated();
         table.has_secret = can_list && self.dice.one_in(3) && self.kind == Kind::Ours;
+        if key == Key::Deferrable && !is_full {
+            // The server sends no deletions, so a key that returns is a duplicate until the table is read again.
+            self.excuse("a deferrable key that is no replica identity", &table.name, &["duplicate key"]);
+        }
         if key == Key::Deferrable || (table.has_generated() && self.is_risky) {
             self.excuse_truncation(&table.name);
         }

@@ -179,6 +179,8 @@ impl Author {
             }
             (4, ..) if table.key == Key::Primary => {
                 self.excuse("a dropped key", &table.name, &["the key of"]);
+                // The source may never have seen the key, which the copy still has.
+                self.excuse("two rows with one former key", &table.name, &["duplicate key"]);
                 self.push(Step::AllowRefusals);
                 let statement = format!(
                     "DO $$ BEGIN EXECUTE (SELECT format('ALTER TABLE %s DROP CONSTRAINT %I, REPLICA IDENTITY FULL', conrelid::regclass, \

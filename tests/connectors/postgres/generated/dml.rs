@@ -76,6 +76,13 @@ impl Author {
         self.kind == Kind::Debezium && !self.dice.one_in(10)
     }
 
+    /// While a statement changes several keys, two rows can have the same one if the key is deferrable.
+    fn excuse_shift(&mut self, table: &Table) {
+        if table.key == Key::Deferrable {
+            self.excuse("two rows with one deferrable key", &table.name, &["duplicate key"]);
+        }
+    }
+
     fn update(&mut self, table: &Table) -> String {
         let (mut assignments, moves) = (Vec::new(), self.dice.one_in(3));
         let renews = moves && self.renews_large_values();
@@ -85,6 +92,9 @@ impl Author {
             }
         }
         if moves {
+            if table.key_columns.iter().any(|name| name == "p") {
+                self.excuse_shift(table);
+            }
             assignments.push(format!("p = (p + {}) % 6", 1 + self.dice.below(5)));
         }
         if assignments.is_empty() || self.dice.one_in(2) {
@@ -117,8 +127,8 @@ impl Author {
                 assignments += &format!(", {} = {}", column.quoted(), self.value(column));
             }
         }
-        if table.key == Key::Deferrable && !wants_one {
-            self.excuse("two rows with one deferrable key", &table.name, &["duplicate key", "another row"]);
+        if !wants_one {
+            self.excuse_shift(table);
         }
         format!("UPDATE {} SET {assignments} WHERE {}", table.quoted(), self.rows(table, wants_one))
     }

@@ -22,6 +22,9 @@ use crate::support::{committed, deploy, rest};
 /// The time in which nothing changes, after which a difference is final.
 const PATIENCE: Duration = Duration::from_secs(90);
 
+/// The time in which nothing changes, after which a sink that holds a partition up counts as stopped.
+const HELD: Duration = Duration::from_secs(20);
+
 pub const TWINS: &str = "rows had the same event in snapshot and stream";
 
 const SETTINGS: &str = "max_connections = 400\nmax_replication_slots = 100\nmax_wal_senders = 100\njit = off";
@@ -201,15 +204,15 @@ impl<'a> Trial<'a> {
         found.map_or(Value::Null, |it| it["offset"].clone())
     }
 
-    /// Returns the tasks that do not simply run. Fails if one has failed.
-    fn troubles(&self) -> Result<Vec<Value>, Halt> {
+    /// Returns the tasks that do not simply run. Fails if one has failed, or if it `is_held` up for a cause in the seed.
+    fn troubles(&self, is_held: bool) -> Result<Vec<Value>, Halt> {
         let mut troubles = Vec::new();
         for (http, name) in &self.connectors {
             let (_, status) = rest(*http, "GET", &format!("/connectors/{name}/status"), None);
             for task in status["tasks"].as_array().into_iter().flatten() {
                 let trace = task["trace"].as_str().unwrap_or_default();
-                if task["state"] == "FAILED" {
-                    let excuse = self.excuses.iter().find(|excuse| excuse.is_named_in(trace));
+                let excuse = self.excuses.iter().find(|excuse| excuse.is_named_in(trace));
+                if task["state"] == "FAILED" || (task["state"] == "RUNNING" && is_held && excuse.is_some()) {
                     let fault =
                         || Halt::Fault(format!("{name} has stopped without a cause in the seed: {trace:.1000}"));
                     return Err(excuse.map_or_else(fault, |excuse| Halt::Excused(excuse.cause)));
@@ -226,10 +229,10 @@ impl<'a> Trial<'a> {
     pub fn wait(&mut self, mut obstacle: impl FnMut(&mut Self) -> Option<String>) -> Result<(), Halt> {
         let (began, mut since, mut last) = (Instant::now(), Instant::now(), String::new());
         while let Some(found) = obstacle(self) {
-            let troubles = self.troubles()?;
             if found != last {
                 (since, last) = (Instant::now(), found);
             }
+            let troubles = self.troubles(since.elapsed() > HELD)?;
             if since.elapsed() > PATIENCE || began.elapsed() > 4 * PATIENCE {
                 return Err(Halt::Fault(format!(
                     "{last}; no task has failed, and these do not run: {}",
