@@ -66,10 +66,12 @@ pub struct FetchedPartition {
     pub high_watermark: Offset,
     /// The offset from which the log differs from what was fetched before, if it does.
     pub diverges_at: Option<Offset>,
+    /// Whether the request had only the name of the topic, so that these may be the records of a later one.
+    pub is_by_name: bool,
 }
 
 impl FetchedPartition {
-    fn new(data: PartitionData) -> Result<Self, ClientError> {
+    fn new(data: PartitionData, version: i16) -> Result<Self, ClientError> {
         check("Fetch", data.error_code)?;
         let aborted = data.aborted_transactions.iter().flatten();
         let aborted = aborted.map(|it| (Offset::new(it.first_offset), ProducerId::new(it.producer_id.0)));
@@ -79,6 +81,7 @@ impl FetchedPartition {
             log_start: Offset::new(data.log_start_offset),
             high_watermark: Offset::new(data.high_watermark),
             diverges_at: Some(Offset::new(data.diverging_epoch.end_offset)).filter(|end| *end >= Offset::ZERO),
+            is_by_name: version <= WITH_NAMES,
         })
     }
 
@@ -124,13 +127,17 @@ impl Client {
     ) -> Result<Vec<Result<FetchedPartition, ClientError>>, ClientError> {
         let have_ids = positions.iter().all(|it| it.partition.topic_id != TopicId::NIL);
         let newest = if have_ids { i16::MAX } else { WITH_NAMES };
-        let (answer, _) = self.ask_by_version(leader, newest, |version| request(positions, options, version)).await?;
+        let (answer, version) =
+            self.ask_by_version(leader, newest, |version| request(positions, options, version)).await?;
         check("Fetch", answer.error_code)?;
         let (mut results, is_throttled) = (PartitionResults::new("Fetch"), answer.throttle_time_ms > 0);
         for topic in answer.responses {
             results.add(&topic.topic, TopicId::new(topic.topic_id), topic.partitions, |it| it.partition_index);
         }
-        let result = |it: &FetchPosition| match results.take(&it.partition).and_then(FetchedPartition::new) {
+        let result = |it: &FetchPosition| match results
+            .take(&it.partition)
+            .and_then(|data| FetchedPartition::new(data, version))
+        {
             // Beyond a quota, Kafka answers without partitions, and Millrace without records.
             Err(ClientError::Incomplete { .. }) if is_throttled => Err(ClientError::Throttled),
             Ok(data) if is_throttled && data.lacks_records_from(it.offset) => Err(ClientError::Throttled),

@@ -12,6 +12,7 @@ use millrace_tests::record::Record;
 use serde_json::{Value, json};
 use std::ops::Range;
 use std::path::PathBuf;
+use uuid::Uuid;
 
 pub const REPLACED: &str = "the topic was created anew, or it has lost records";
 
@@ -65,7 +66,10 @@ fn records_configs_and_groups_are_copied_without_topic_ids_and_after_an_upgrade_
     fill(&from, "orders");
     let configs = vec![("message.format.version", "2.4-IV1"), ("segment.bytes", "1000"), ("segment.ms", "777777777")];
     let old = [("a", Release::V2_4), ("b", Release::V3_3)].map(|(name, release)| {
-        let old = StandIn::before(&from, Behaviour { release, configs: configs.clone(), ..Behaviour::default() });
+        let old = StandIn::before(
+            &from,
+            Behaviour { release, topic_id: Some(Uuid::nil()), configs: configs.clone(), ..Behaviour::default() },
+        );
         deploy(http, name, mirror("source", &old.address(), aliases(name, "here")));
         old
     });
@@ -85,7 +89,7 @@ fn records_configs_and_groups_are_copied_without_topic_ids_and_after_an_upgrade_
     forget_anchors(http, "a");
     produce(&from, "orders", &records(300..320, 2));
     turn(http, "a", "resume");
-    old[1].behaviour().has_topic_ids = true;
+    old[1].behaviour().topic_id = None;
     // When this topic is copied, the mirror has seen the ids.
     produce(&from, "later", &records(0..5, 1));
     await_records(&to, "b.later", &committed(&from, "later"));
@@ -101,7 +105,10 @@ fn a_topic_without_an_id_that_is_created_anew_or_loses_records_never_joins_its_c
     let (mut source, target) = (millrace(), millrace());
     let (from, to, http) = (source.bootstrap(), target.bootstrap(), target.http());
     let (old, mut client) = (StandIn::before(&from, Behaviour::default()), Librdkafka::new(&from));
-    let topics = ["more", "equal", "fewer", "running", "released", "expired", "wider", "cut"];
+    // Kafka 2.8 has ids only in its metadata, which the mirror may have from before the deletion.
+    let stale = Behaviour { release: Release::V2_8, topic_id: Some(Uuid::from_u128(7)), ..Behaviour::default() };
+    let stale = StandIn::before(&from, stale);
+    let topics = ["stale", "more", "equal", "fewer", "running", "released", "expired", "wider", "cut"];
     let mut length = 0;
     for topic in topics {
         client.create(topic, 2, json!({}));
@@ -111,7 +118,8 @@ fn a_topic_without_an_id_that_is_created_anew_or_loses_records_never_joins_its_c
         if topic == "expired" {
             delete_records(&from, topic, 10);
         }
-        deploy(http, topic, mirror("source", &old.address(), json!({"topics": topic})));
+        let proxy = if topic == "stale" { &stale } else { &old };
+        deploy(http, topic, mirror("source", &proxy.address(), json!({"topics": topic})));
     }
     for topic in topics {
         until(|| range(&to, topic, 0), |range| range.as_ref().is_some_and(|range| range.end == 10));
@@ -193,7 +201,7 @@ fn messages_of_the_formats_0_and_1_are_converted_and_a_damaged_or_lost_one_is_na
     let (mut source, target) = (millrace(), millrace());
     let (from, to, http) = (source.bootstrap(), target.bootstrap(), target.http());
     let (release, formats) = (Release::V2_8, vec![(20, 0), (41, 1)]);
-    let old = StandIn::before(&from, Behaviour { release, has_topic_ids: true, formats, ..Behaviour::default() });
+    let old = StandIn::before(&from, Behaviour { release, formats, ..Behaviour::default() });
     let mut client = Librdkafka::new(&from);
     client.create("log", 1, json!({}));
     client.create("cut", 1, json!({}));

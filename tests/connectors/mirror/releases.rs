@@ -165,7 +165,7 @@ fn converts_messages(kafka: &Kafka, ours: &Broker) {
     rest(ours.http(), "DELETE", "/connectors/ancient", None);
 }
 
-fn notices_a_new_topic(kafka: &Kafka, ours: &Broker, words: &str) {
+fn notices_a_new_topic(kafka: &Kafka, ours: &Broker) {
     let (there, here, http) = (&kafka.address, &ours.bootstrap(), ours.http());
     let mut client = Librdkafka::new(there);
     for topic in ["stopped", "running"] {
@@ -182,7 +182,11 @@ fn notices_a_new_topic(kafka: &Kafka, ours: &Broker, words: &str) {
         client.await_topic(topic, 1);
         produce(there, topic, &records(100..130, 1));
         turn(http, topic, "resume");
-        await_problem(http, topic, words);
+        // With ids, either the metadata or a fetch shows it first.
+        status_when(http, topic, |status| {
+            let trace = status["tasks"][0]["trace"].as_str().unwrap_or_default();
+            trace.contains(REPLACED) || trace.contains("mirrors an earlier topic of that name")
+        });
         assert_eq!(range(here, topic, 0), Some(0..10));
         rest(http, "DELETE", &format!("/connectors/{topic}"), None);
     }
@@ -232,11 +236,7 @@ fn leave(kafka: &Kafka, protocol: (u32, u32)) {
     if protocol < (3, 0) {
         converts_messages(kafka, &ours);
     }
-    notices_a_new_topic(
-        kafka,
-        &ours,
-        if protocol < (2, 8) { REPLACED } else { "mirrors an earlier topic of that name" },
-    );
+    notices_a_new_topic(kafka, &ours);
     copies_acls_and_obeys_a_quota(kafka, &ours, protocol >= (2, 6));
 }
 
@@ -247,7 +247,7 @@ fn kafka_2_4() {
     let ours = millrace();
     copies_in_both_directions(&kafka, &ours);
     converts_messages(&kafka, &ours);
-    notices_a_new_topic(&kafka, &ours, REPLACED);
+    notices_a_new_topic(&kafka, &ours);
     // No request sets a quota yet, and this one is also for the clients of the test.
     kafka.restart_with(&format!("quota.consumer.default={QUOTA}"));
     copies_acls_and_obeys_a_quota(&kafka, &ours, false);
@@ -274,7 +274,7 @@ fn kafka_3_3_before_and_after_its_topics_get_ids() {
     produce(&there, "kept", &records(0..10, 1));
     deploy(ours.http(), "kept", kafka.mirror("source", json!({"topics": "kept"})));
     await_records(&ours.bootstrap(), "kept", &committed(&there, "kept"));
-    notices_a_new_topic(&kafka, &ours, REPLACED);
+    notices_a_new_topic(&kafka, &ours);
     converts_messages(&kafka, &ours);
 
     kafka.restart_with("inter.broker.protocol.version=3.3");

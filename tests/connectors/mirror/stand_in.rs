@@ -12,6 +12,7 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
+use uuid::Uuid;
 
 /// The newest version of the requests that a mirror sends, in Kafka 2.4, 2.8 and 3.3. The broker lacks those with -1.
 const VERSIONS: [(ApiKey, [i16; 3]); 16] = [
@@ -45,7 +46,8 @@ pub enum Release {
 #[derive(Debug, Default)]
 pub struct Behaviour {
     pub release: Release,
-    pub has_topic_ids: bool,
+    /// The id that the metadata gives for every topic. Kafka 2.4 gives none.
+    pub topic_id: Option<Uuid>,
     /// The message format of the batches before an offset. Those with a codec become messages with gzip.
     pub formats: Vec<(i64, u8)>,
     /// The offset of a message whose checksum is wrong.
@@ -110,9 +112,7 @@ impl StandIn {
             }),
             ApiKey::Metadata => edit::<MetadataRequest>(&header, &response, |all| {
                 all.brokers[0].port = port;
-                for topic in all.topics.iter_mut().filter(|_| !behaviour.has_topic_ids) {
-                    topic.topic_id = uuid::Uuid::nil();
-                }
+                all.topics.iter_mut().for_each(|it| it.topic_id = behaviour.topic_id.unwrap_or(it.topic_id));
             }),
             ApiKey::FindCoordinator => edit::<FindCoordinatorRequest>(&header, &response, |found| {
                 found.port = if header.version < 4 { port } else { 0 };

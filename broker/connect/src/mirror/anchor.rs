@@ -1,9 +1,11 @@
 //! Notices that the source has other records than those that were copied, where the source cannot tell.
 //!
 //! A topic id shows that a topic was created anew, and a leader epoch shows that a partition has lost records. Kafka
-//! before 2.8 has no ids, and the message formats v0 and v1 have no epochs. There the mirror remembers the last record
-//! that it has read, and reads it again after each fetch, before it appends anything. A record is compared, not its
-//! batch, because compaction rewrites batches. Any source is also compared with a copy that is ahead of the saved progress.
+//! before 2.8 has no ids, its fetches have none before 3.1, and the message formats v0 and v1 have no epochs. There the
+//! mirror remembers the last record that it has read, and reads it again after each fetch, before it appends anything.
+//! Any source is also compared with a copy that is ahead of the saved progress.
+//!
+//! A record is compared, not its batch, because compaction rewrites batches.
 
 use super::{MirrorTask, batches};
 use crate::MirrorError;
@@ -202,7 +204,14 @@ mod tests {
     fn verdict(anchor: Anchor, batch: Batch) -> Verdict {
         let (high_watermark, aborted) = (batch.header().next_offset(), AbortedProducers::new(Vec::new()));
         let records = batch.into_bytes();
-        let data = FetchedPartition { records, aborted, log_start: Offset::ZERO, high_watermark, diverges_at: None };
+        let data = FetchedPartition {
+            records,
+            aborted,
+            log_start: Offset::ZERO,
+            high_watermark,
+            diverges_at: None,
+            is_by_name: true,
+        };
         anchor.compare(&data).unwrap().unwrap()
     }
 

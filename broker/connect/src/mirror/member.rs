@@ -32,6 +32,8 @@ pub(super) struct Member {
     pub outcome: Result<(), MirrorError>,
     /// Whether a quota has kept the source from answering for it.
     pub is_withheld: bool,
+    /// Whether the original or the fetch has no topic id.
+    lacks_id: bool,
     /// The log start offset of the source.
     start: i64,
 }
@@ -41,8 +43,9 @@ impl Member {
     pub fn new(task: &MirrorTask, name: &PartitionName, pair: &Arc<Pair>) -> Option<Self> {
         let progress = lock(&task.progress).get(name).filter(|it| it.ids == Some(pair.ids()) && !it.is_new)?.clone();
         let (may_copy, name, pair) = (task.may_copy(pair), name.clone(), Arc::clone(pair));
-        let (parcels, differs_at) = (VecDeque::new(), progress.differs_at);
-        let mut member = Self { name, pair, progress, parcels, outcome: Ok(()), is_withheld: false, start: 0 };
+        let (parcels, differs_at, lacks_id) = (VecDeque::new(), progress.differs_at, pair.lacks_id());
+        let mut member =
+            Self { name, pair, progress, parcels, outcome: Ok(()), is_withheld: false, lacks_id, start: 0 };
         differs_at.into_iter().for_each(|offset| member.refute(task, offset));
         may_copy.then_some(member)
     }
@@ -56,7 +59,7 @@ impl Member {
     pub async fn resume(&mut self, task: &MirrorTask, end: Offset) -> Result<(), MirrorError> {
         let (progress, copy) = (&mut self.progress, self.pair.target.partition(self.name.partition));
         // The copy may be ahead of the saved progress, or another connector may have made it.
-        if !progress.skips && (progress.offset < end.get() || self.pair.lacks_id() && progress.anchor.is_none()) {
+        if !progress.skips && (progress.offset < end.get() || self.lacks_id && progress.anchor.is_none()) {
             progress.anchor = anchor::of_copy(task, copy).await?.or(progress.anchor);
         }
         progress.continue_at(end);
@@ -70,6 +73,7 @@ impl Member {
         leader: Destination,
         result: Result<FetchedPartition, ClientError>,
     ) -> Result<Option<FetchedPartition>, MirrorError> {
+        self.lacks_id |= result.as_ref().is_ok_and(|data| data.is_by_name);
         match result {
             Err(ClientError::Throttled) => self.is_withheld = true,
             Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => self.out_of_range(task, leader).await?,
@@ -95,7 +99,7 @@ impl Member {
                 task.metrics.skipped.inc_by(start.abs_diff(from));
             }
             (progress.offset, progress.epoch, progress.skips) = (start.max(from), None, true);
-            if self.pair.lacks_id() && progress.anchor.is_none_or(|it| it.offset < start) {
+            if self.lacks_id && progress.anchor.is_none_or(|it| it.offset < start) {
                 progress.anchor = Some(Anchor { offset: start - 1, checksum: None });
             }
             return Ok(());
@@ -111,7 +115,7 @@ impl Member {
 
     fn lost(&self, task: &MirrorTask, from: i64) -> MirrorError {
         match task.settings.is_inbound {
-            true if self.pair.lacks_id() => MirrorError::Replaced(from),
+            true if self.lacks_id => MirrorError::Replaced(from),
             true => MirrorError::Lost { from, advice: REPLACE_COPY },
             false => MirrorError::Lost { from, advice: "stop the connector, and set that offset to continue there" },
         }
@@ -134,7 +138,7 @@ impl Member {
     }
 
     fn must_compare(&self, data: &FetchedPartition) -> bool {
-        (self.pair.lacks_id() || self.progress.anchor.is_some())
+        (self.lacks_id || self.progress.anchor.is_some())
             && (self.is_extended_by(data) || self.progress.compared.is_none_or(|time| time.elapsed() > COMPARED))
     }
 
@@ -144,10 +148,10 @@ impl Member {
         let (offset, is_set_by_operator) = (anchor.map_or(0, |it| it.offset), anchor.is_none() && self.progress.skips);
         self.outcome = match verdict {
             // Without an election nothing is lost, but a view can show a record differently each time.
-            Ok(Verdict::Other(epoch)) if !pair.lacks_id() && self.progress.epoch == Some(epoch.get()) => Ok(()),
+            Ok(Verdict::Other(epoch)) if !self.lacks_id && self.progress.epoch == Some(epoch.get()) => Ok(()),
             Ok(Verdict::Other(_)) => return self.refute(task, offset),
             Ok(Verdict::Short) => Err(MirrorError::Replaced(offset)),
-            Ok(Verdict::Unknown) if pair.lacks_id() && self.is_extended_by(data) && !is_set_by_operator => {
+            Ok(Verdict::Unknown) if self.lacks_id && self.is_extended_by(data) && !is_set_by_operator => {
                 if anchor.is_some_and(|it| it.checksum.is_some() && it.offset >= data.log_start.get()) {
                     let (connector, partition) = (&task.connector, &self.name);
                     tracing::warn!(connector, %partition, offset, "compaction has removed the record that identifies the original");
@@ -166,7 +170,7 @@ impl Member {
         if !self.is_extended_by(&data) {
             return Ok(());
         }
-        let (end, most_bytes, lacks_id) = (self.progress.end, self.pair.most_bytes, self.pair.lacks_id());
+        let (end, most_bytes, lacks_id) = (self.progress.end, self.pair.most_bytes, self.lacks_id);
         let convert = move || match end {
             Some(end) => batches::with_offsets(data, from, end, lacks_id).map(VecDeque::from_iter),
             None => batches::as_produced(data, from, most_bytes),
@@ -179,7 +183,7 @@ impl Member {
         let progress = &mut self.progress;
         progress.lag = progress.lag.saturating_sub(parcel.next.saturating_sub(progress.offset)).max(0);
         (progress.offset, progress.epoch) = (parcel.next, parcel.epoch);
-        progress.anchor = parcel.anchor.or(progress.anchor.filter(|_| self.pair.lacks_id()));
+        progress.anchor = parcel.anchor.or(progress.anchor.filter(|_| self.lacks_id));
         progress.skips = false;
     }
 
